@@ -24,7 +24,7 @@ impl Meter {
     /// A server with the module and these settings.
     pub(crate) fn start(settings: impl FnOnce(Builder) -> Builder) -> Self {
         // One tick a second, so that the server's work of each tick is seldom among what is counted.
-        let builder = Server::builder(Version::Redis70)
+        let builder = Server::builder(Version::named("redis-7.0"))
             .callgrind()
             .config("maxclients", 15_000)
             .config("hz", 1)

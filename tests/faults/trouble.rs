@@ -5,9 +5,7 @@ use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{
-    Client, Clock, Server, Version, cmd, eventually, follow, promote, slot_of, wait_in_sync,
-};
+use redislock_testkit::{Client, Clock, Server, cmd, eventually, follow, promote, slot_of, wait_in_sync};
 
 use crate::plan::{Fault, Kind};
 use crate::stage::Stage;
@@ -22,7 +20,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
     let main = &stage.servers()[stage.main()];
     // Older servers may lose a lock that they evict in the very turn in which such a fault comes: see docs/guarantees.md.
     let loses = match fault.kind {
-        Kind::Kill | Kind::PowerLoss | Kind::FullDisk => main.version() == Version::Redis62,
+        Kind::Kill | Kind::PowerLoss | Kind::FullDisk => main.version().is_redis_6(),
         Kind::Failover => !main.version().has_post_notification_jobs(),
         _ => false,
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Client, Holder, LockInfo, Reply, Server, Version, cmd, eventually, every_server, module_path, raw, send,
+    Client, Holder, LockInfo, Reply, Server, cmd, eventually, every_server, module_path, raw, send,
 };
 
 /// A command: its name, arity, flags, first key, and categories beside `@lock`.
@@ -79,7 +79,7 @@ every_server! {
             let info = info.array()[0].array();
             assert_eq!(info[0].text().to_lowercase(), name);
             // 6.2 checks no arity for modules, which do it themselves.
-            assert_eq!(info[1].int(), if version == Version::Redis62 { -1 } else { arity }, "{name}");
+            assert_eq!(info[1].int(), if version.is_redis_6() { -1 } else { arity }, "{name}");
             let has = names(&info[2]);
             for flag in flags {
                 assert!(has.contains(&(*flag).to_owned()), "{name} lacks the flag {flag}: {has:?}");
@@ -88,7 +88,7 @@ every_server! {
                 assert!(flags.contains(&flag) || !has.contains(&flag.to_owned()), "{name} has the flag {flag}");
             }
             // Where keys are counted, newer servers say no more than that they can be asked for.
-            let counted = first == 2 && version != Version::Redis62;
+            let counted = first == 2 && !version.is_redis_6();
             assert_eq!(info[3].int(), if counted { 0 } else { first }, "{name}");
             if version.has_acl_categories() {
                 let mut wanted: Vec<_> = categories.iter().map(|category| (*category).to_owned()).collect();
@@ -112,7 +112,7 @@ every_server! {
                 }
             }
         }
-        if version != Version::Redis62 {
+        if !version.is_redis_6() {
             let listed = names(&cmd!(client, "COMMAND", "LIST", "FILTERBY", "MODULE", "lock"));
             let mut known: Vec<_> = COMMANDS.iter().map(|command| command.0.to_owned()).collect();
             known.sort();
@@ -245,7 +245,7 @@ every_server! {
                 assert_eq!(say(&mut guard, line).error_code(), "NOPERM", "{line}");
             }
         }
-        if version == Version::Redis62 {
+        if version.is_redis_6() {
             return;
         }
         let mut reader = user(&mut client, "%R~* +@all");
@@ -371,7 +371,7 @@ every_server! {
             cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED", "LIMIT", 2).int();
             let info = text(raw!(client, "LOCK.INFO", "k"));
             // 6.2 lets no module send a map.
-            let map = |pairs: usize| match protocol == 3 && version != Version::Redis62 {
+            let map = |pairs: usize| match protocol == 3 && !version.is_redis_6() {
                 true => format!("%{pairs}\r\n"),
                 false => format!("*{}\r\n", pairs * 2),
             };
@@ -474,9 +474,9 @@ every_server! {
         cmd!(client, "MULTI").ok();
         cmd!(client, "LOCK.ACQUIRE", "k");
         let reply = cmd!(client, "EXEC");
-        match version {
-            Version::Redis62 => assert!(reply.array()[0].is_error()),
-            _ => assert_eq!(reply.error_code(), "EXECABORT"),
+        match version.is_redis_6() {
+            true => assert!(reply.array()[0].is_error()),
+            false => assert_eq!(reply.error_code(), "EXECABORT"),
         }
         cmd!(client, "MULTI").ok();
         cmd!(client, "LOCK.RELEASE", "k", "B");

@@ -2,7 +2,7 @@
 
 use crate::support::{SOON, is_silent};
 use redislock_testkit::{
-    Client, Server, Version, cmd, eventually, every_server, holders, send, until_blocked, waiters,
+    Client, Server, cmd, eventually, every_server, holders, send, until_blocked, waiters,
 };
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ every_server! {
         is_revoked_by(&server, |client| cmd!(client, "FLUSHALL", "ASYNC").ok());
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "EXPIRE", "k", -1).int(), 1));
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "PEXPIREAT", "k", 1).int(), 1));
-        if version != Version::Redis62 {
+        if !version.is_redis_6() {
             is_revoked_by(&server, |client| assert_eq!(cmd!(client, "EXPIREAT", "k", 1).int(), 1));
         }
         until_blocked(&server, 0);

@@ -1,7 +1,7 @@
 //! What operators see: five incidents, each solved with at most two commands, and what is behind the answers.
 
 use crate::support::SOON;
-use redislock_testkit::{Client, Reply, Server, Version, cmd, eventually, every_server, send, until_waiting};
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, send, until_waiting};
 
 const LONG: u64 = 3_000_000;
 
@@ -211,7 +211,7 @@ every_server! {
         cmd!(client, "LOCK.ACQUIRE", "l", "A", LONG).int();
         cmd!(client, "SET", "k", 1).ok();
         cmd!(client, "RENAME", "k", "l").ok();
-        let expected = if version == Version::Redis62 { 1 } else { 2 };
+        let expected = if version.is_redis_6() { 1 } else { 2 };
         assert_eq!(log(&mut client, "broken").len(), expected);
         assert!(log(&mut client, "broken").iter().all(|entry| entry.field("how").text() == "overwritten"));
     }

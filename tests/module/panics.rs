@@ -172,8 +172,8 @@ fn is_called(callback: &str, version: Version) -> bool {
         // Watched for a moment after a hand-over, which may be over before anything happens.
         "command filter" | "turn of the loop" | "end of a turn" => false,
         // Newer servers tell the database.
-        "unlink" => version == Version::Redis62,
-        "unlink2" => version != Version::Redis62,
+        "unlink" => version.is_redis_6(),
+        "unlink2" => !version.is_redis_6(),
         "after an event" => version.has_post_notification_jobs(),
         // Only where memory is fragmented.
         "defrag" => false,

@@ -2,8 +2,8 @@
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, Clock, Fsync, LockInfo, Server, Version, cmd, eventually, every_server, follow, holders, promote,
-    send, until_waiting, wait_in_sync,
+    Client, Clock, Fsync, LockInfo, Server, cmd, eventually, every_server, follow, holders, promote, send,
+    until_waiting, wait_in_sync,
 };
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -195,7 +195,7 @@ every_server! {
 
     /// A module that was loaded and never used leaves no trace in a dump, from Redis 7.2 on.
     fn a_dump_without_locks_loads_without_the_module(version) {
-        if matches!(version, Version::Redis62 | Version::Redis70) {
+        if version.release() < (7, 2) {
             return;
         }
         let server = Server::builder(version).save().start();
@@ -207,7 +207,7 @@ every_server! {
 
     /// Where a script travels as it was sent, its locks would get lost on replicas, and all that comes after them.
     fn scripts_that_travel_as_they_are_take_no_locks(version) {
-        if version != Version::Redis62 {
+        if !version.is_redis_6() {
             return;
         }
         let server = Server::builder(version).config("lua-replicate-commands", "no").start();

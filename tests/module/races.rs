@@ -281,12 +281,6 @@ fn under_valgrind(version: Version) {
 
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
-fn valgrind_races_on_redis_6_2() {
-    under_valgrind(Version::Redis62);
-}
-
-#[test]
-#[ignore = "slow: run by `make valgrind`"]
-fn valgrind_races_on_valkey_8_1() {
-    under_valgrind(Version::Valkey81);
+fn valgrind_races() {
+    redislock_testkit::on_every_server(under_valgrind);
 }

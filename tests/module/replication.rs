@@ -222,7 +222,7 @@ every_server! {
             say(&mut client, line);
             let mut unit = vec!["LOCK.APPLY".to_owned(); records];
             // 6.2 takes whatever a module sends for a unit.
-            if records > 1 || (records == 1 && version == Version::Redis62) {
+            if records > 1 || (records == 1 && version.is_redis_6()) {
                 unit.insert(0, "MULTI".to_owned());
                 unit.push("EXEC".to_owned());
             }
@@ -246,7 +246,7 @@ every_server! {
         let from = appended(&primary).len();
         cmd!(client, "LOCK.RELEASE", "x", "A").int();
         waiter.read().int();
-        let unit = if version == Version::Redis62 { &["MULTI", "LOCK.APPLY", "EXEC"][..] } else { &["LOCK.APPLY"] };
+        let unit = if version.is_redis_6() { &["MULTI", "LOCK.APPLY", "EXEC"][..] } else { &["LOCK.APPLY"] };
         assert_eq!(names_since(&primary, from), unit);
         are_equal(&primary, &replica);
         assert_eq!(stat(&replica, "lock_waiters"), 0);
@@ -546,7 +546,7 @@ every_server! {
         churn(&mut one.connect(), 9, 500);
         churn(&mut other.connect(), 10, 500);
         let mut client = other.connect();
-        if version != Version::Redis62 {
+        if !version.is_redis_6() {
             cmd!(client, "CONFIG", "SET", "repl-diskless-load", "swapdb").ok();
         }
         follow(&other, &one);
@@ -560,14 +560,18 @@ every_server! {
 
 /// One build, every server: a newer server takes the locks of an older one over, as in an upgrade.
 #[test]
-fn a_newer_server_takes_over_from_an_older_one() {
-    use Version::{Redis62, Redis70, Redis82, Valkey81};
-    for (older, newer) in
-        [(Redis62, Redis70), (Redis62, Redis82), (Redis70, Redis82), (Redis62, Valkey81), (Redis70, Valkey81)]
-    {
-        if !older.is_selected() || !newer.is_selected() {
-            continue;
-        }
+#[ignore = "needs several servers: run by `make test-all`"]
+fn across_servers_a_newer_one_takes_over_from_an_older_one() {
+    let servers = Version::selected();
+    // Valkey reads what Redis up to 7.2 wrote.
+    let can_follow = |(older, newer): &(Version, Version)| {
+        older.release() < newer.release()
+            && (older.is_valkey() == newer.is_valkey() || older.release() <= (7, 2))
+    };
+    let pairs = servers.iter().flat_map(|older| servers.iter().map(|newer| (*older, *newer)));
+    let pairs: Vec<_> = pairs.filter(can_follow).collect();
+    assert!(!pairs.is_empty(), "REDISLOCK_SERVERS names no server that can follow another");
+    for (older, newer) in pairs {
         let primary = Server::start(older);
         let mut client = primary.connect();
         churn(&mut client, 12, 300);

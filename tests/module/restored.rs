@@ -366,7 +366,7 @@ every_server! {
 
     /// The module asks the server in a way that no renamed command hides.
     fn nothing_is_handed_on_where_writes_are_refused_and_config_is_renamed(version) {
-        if version == Version::Redis62 {
+        if version.is_redis_6() {
             // It can't be asked otherwise. What can't be read counts as a refusal.
             return;
         }
@@ -422,12 +422,6 @@ fn restore_under_valgrind(version: Version) {
 
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
-fn valgrind_restore_on_redis_6_2() {
-    restore_under_valgrind(Version::Redis62);
-}
-
-#[test]
-#[ignore = "slow: run by `make valgrind`"]
-fn valgrind_restore_on_valkey_8_1() {
-    restore_under_valgrind(Version::Valkey81);
+fn valgrind_restore() {
+    redislock_testkit::on_every_server(restore_under_valgrind);
 }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, Fsync, Holder, LockInfo, Reply, Server, Version, cmd, eventually, every_server, promote,
-    wait_in_sync,
+    Client, Fsync, Holder, LockInfo, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync,
 };
 
 /// Every command, with arguments that it takes.
@@ -97,7 +96,7 @@ every_server! {
                 getkeys.extend(&whole[..count]);
                 let reply = client.cmd(&getkeys);
                 // 6.2 knows no arity of module commands.
-                assert!(reply.is_error() || version == Version::Redis62, "{getkeys:?}: {reply:?}");
+                assert!(reply.is_error() || version.is_redis_6(), "{getkeys:?}: {reply:?}");
             }
             for more in [&["x"][..], &["x", "y"], &["1", "2", "3", "4"]] {
                 let longer = [&whole[..], more].concat();

@@ -3,8 +3,8 @@
 use crate::stream::Stream;
 use crate::support::{SOON, is_silent_for, waiter};
 use redislock_testkit::{
-    Client, Fsync, Server, Version, cmd, eventually, every_server, follow, holders, promote, send,
-    until_blocked, wait_in_sync,
+    Client, Fsync, Server, cmd, eventually, every_server, follow, holders, promote, send, until_blocked,
+    wait_in_sync,
 };
 use std::time::{Duration, Instant};
 
@@ -298,7 +298,7 @@ every_server! {
         cmd!(control, "SET", "unheard", 1).ok();
         send!(control, "SHUTDOWN", "SAVE");
         due.close();
-        if version != Version::Redis62 {
+        if !version.is_redis_6() {
             let granted = due.line.iter_mut().filter_map(|client| {
                 client.try_read_timeout(Duration::from_millis(100)).ok().flatten()
             });

@@ -3,13 +3,14 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{module_path, server_binary};
+use redislock_testkit::{Version, module_path};
 
 #[test]
-fn redis_5_refuses_the_module_with_a_line_that_says_why() {
+#[ignore = "needs a server that is too old: run by `make test-all`"]
+fn an_old_server_refuses_the_module_with_a_line_that_says_why() {
     let dir = folder();
     // It listens in its folder alone, so that nothing can be in its way.
-    let mut server = Command::new(server_binary("redis-5.0"))
+    let mut server = Command::new(Version::first().binary())
         .args(["--port", "0", "--unixsocket", "socket", "--save", "", "--loadmodule"])
         .arg(module_path())
         .current_dir(&dir)
@@ -20,7 +21,7 @@ fn redis_5_refuses_the_module_with_a_line_that_says_why() {
     while server.try_wait().expect("a child can be waited for").is_none() {
         if Instant::now() > end {
             server.kill().expect("a child can be killed");
-            panic!("Redis 5 has loaded the module");
+            panic!("the old server has loaded the module");
         }
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -319,7 +319,7 @@ every_server! {
             let (waited, left) = (b.field("waited").int(), b.field("timeout").int());
             assert!(waited >= 0 && (29_998..=30_000).contains(&(waited + left)), "{waited} {left}");
             assert_eq!(c.field("timeout").int(), -1);
-            assert_eq!(matches!(b, Reply::Map(_)), protocol == 3 && version != Version::Redis62);
+            assert_eq!(matches!(b, Reply::Map(_)), protocol == 3 && !version.is_redis_6());
             assert_eq!(cmd!(control, "LOCK.WAITERS", "k", "COUNT", 1).array().len(), 1);
             assert_eq!(cmd!(control, "LOCK.INFO", "k").field("waiters").int(), 2);
         }

@@ -156,7 +156,7 @@ every_server! {
 fn an_open_door_is_closed_with_the_password_that_is_typed_in() {
     // The second address is nowhere, so the server only says that it listens there.
     let server =
-        good(Version::Redis70).config("bind", "127.0.0.1 -192.0.2.1").config("protected-mode", "no").start();
+        good(Version::first()).config("bind", "127.0.0.1 -192.0.2.1").config("protected-mode", "no").start();
     let found = doctor(&[&server.url()], &[]);
     assert_eq!(found.rules(), ["password"]);
     found.mend("a long password\n");
@@ -166,7 +166,7 @@ fn an_open_door_is_closed_with_the_password_that_is_typed_in() {
 
 #[test]
 fn all_members_of_a_cluster_are_looked_at() {
-    let cluster = Cluster::start_with(Version::Redis70, 3, |_| good(Version::Redis70).cluster());
+    let cluster = Cluster::start_with(Version::first(), 3, |_| good(Version::first()).cluster());
     let url = format!("redis-cluster://127.0.0.1:{}", cluster.node(0).port());
     is_well(&[&url]);
     for node in cluster.nodes() {
@@ -184,10 +184,10 @@ fn all_members_of_a_cluster_are_looked_at() {
 #[test]
 fn the_primary_is_found_through_sentinels() {
     let (primary, replica) =
-        (good(Version::Redis70).config("timeout", 60).start(), good(Version::Redis70).start());
+        (good(Version::first()).config("timeout", 60).start(), good(Version::first()).start());
     follow(&replica, &primary);
     wait_in_sync(&primary, &replica);
-    let sentinel = Server::builder(Version::Redis70).sentinel_of(&primary).start();
+    let sentinel = Server::builder(Version::first()).sentinel_of(&primary).start();
     let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
     let found = doctor(&[&url], &[]);
     assert_eq!(found.rules(), ["replicas", "timeout"]);
@@ -198,7 +198,7 @@ fn the_primary_is_found_through_sentinels() {
 #[test]
 fn nodes_are_compared_and_those_out_of_reach_give_69() {
     let clock = Clock::new();
-    let servers = [good(Version::Redis70).clock(&clock).start(), good(Version::Redis70).start()];
+    let servers = [good(Version::first()).clock(&clock).start(), good(Version::first()).start()];
     let urls = servers.each_ref().map(Server::url);
     let [a, b] = urls.each_ref().map(String::as_str);
     assert_eq!(doctor(&[a, b], &[]).rules(), ["even"]);
@@ -220,7 +220,7 @@ fn nodes_are_compared_and_those_out_of_reach_give_69() {
 
 #[test]
 fn what_may_not_be_asked_is_said() {
-    let server = good(Version::Redis70).config("rename-command", "CONFIG \"\"").start();
+    let server = good(Version::first()).config("rename-command", "CONFIG \"\"").start();
     cmd!(server.connect(), "ACL", "SETUSER", "poor", "on", ">pw", "~*", "-@all", "+ping", "+lock.acquire")
         .ok();
     let found = doctor(&[&server.url()], &[]);

@@ -81,7 +81,7 @@ fn one_view_shows_what_there_is_when_nodes_are_gone_and_commands_are_refused() {
 #[test]
 fn a_server_without_the_module_is_named() {
     heed_signals();
-    let server = Server::builder(Version::Redis70).without_module().start();
+    let server = Server::builder(Version::first()).without_module().start();
     let output = redislock(&[&server]).args(["top", "--once"]).output().unwrap();
     assert_eq!(code(&output), 69, "{output:?}");
     assert!(text(&output.stderr).contains("the module redislock is not loaded"), "{output:?}");
@@ -236,7 +236,7 @@ fn locks_of_other_clients_are_shown() {
 #[test]
 fn all_that_an_owner_has_is_taken_away_at_every_node_of_a_cluster() {
     heed_signals();
-    let cluster = Cluster::start_with(Version::Redis70, 3, |node| node.module(newest_module()));
+    let cluster = Cluster::start_with(Version::first(), 3, |node| node.module(newest_module()));
     let keys = ["a", "b", "c", "d", "e", "f"];
     let mut clients = Vec::new();
     for key in keys {

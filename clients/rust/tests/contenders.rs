@@ -202,7 +202,7 @@ fn b72_contenders_over_faulty_networks_and_servers_hold_one_at_a_time() {
     let seed = setting("REDISLOCK_CONTEND_SEED").unwrap_or_else(rand::random);
     println!("REDISLOCK_CONTEND_SEED={seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut servers: Vec<_> = (0..5).map(|_| settings(Version::Redis70).aof(Fsync::Always).start()).collect();
+    let mut servers: Vec<_> = (0..5).map(|_| settings(Version::first()).aof(Fsync::Always).start()).collect();
     servers.sort_by_key(Server::port);
     let proxies = vec![proxies(&servers), proxies(&servers)];
     let urls = |proxies: &Vec<Proxy>| proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ");

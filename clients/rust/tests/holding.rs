@@ -98,7 +98,7 @@ async fn b11_a_rejected_argument_is_no_refusal_and_is_not_retried() {
 
 #[tokio::test]
 async fn b11_a_server_without_the_module_is_an_error_of_its_own() {
-    let server = redislock_testkit::Server::builder(Version::Redis70).without_module().start();
+    let server = redislock_testkit::Server::builder(Version::first()).without_module().start();
     let outcome = locker([&server]).lock("k").acquire_within(ms(1000)).await;
     assert!(
         matches!(&outcome, Err(Error::Rejected { votes }) if votes.to_string().contains("is not loaded"))

@@ -25,7 +25,7 @@ async fn works_over(url: &str) -> Guard {
 #[tokio::test(flavor = "multi_thread")]
 async fn sockets_logins_databases_and_protocols() {
     let dir = std::env::temp_dir().join(format!("redislock-socket-{}", std::process::id()));
-    let settings = settings(Version::Redis70).requires_password("secret").config("unixsocket", dir.display());
+    let settings = settings(Version::first()).requires_password("secret").config("unixsocket", dir.display());
     let server = settings.start();
     let port = server.port();
     drop(works_over(&format!("redis://:secret@127.0.0.1:{port}/2")).await);
@@ -43,7 +43,7 @@ async fn sockets_logins_databases_and_protocols() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_votes_as_one_node() {
     let module = redislock_testkit::newest_module();
-    let cluster = Cluster::start_with(Version::Redis70, 3, |builder| builder.module(&module));
+    let cluster = Cluster::start_with(Version::first(), 3, |builder| builder.module(&module));
     let seeds: Vec<_> = cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
     let url = format!("redis-cluster://{}", seeds.join(","));
     drop(works_over(&url).await);
@@ -102,7 +102,7 @@ async fn a_client_brings_its_own_certificates() {
     use redislock_client::redis::{Client, ClientTlsConfig, TlsCertificates};
 
     let (certificates, port) = (Certificates::new(), free_port());
-    let server = settings(Version::Redis70)
+    let server = settings(Version::first())
         .config("tls-port", port)
         .config("tls-cert-file", certificates.path("server.crt"))
         .config("tls-key-file", certificates.path("server.key"))
@@ -133,7 +133,7 @@ fn free_port() -> u16 {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_locks_of_a_cluster_are_listed() {
     let module = redislock_testkit::newest_module();
-    let cluster = Cluster::start_with(Version::Redis70, 3, |builder| builder.module(&module));
+    let cluster = Cluster::start_with(Version::first(), 3, |builder| builder.module(&module));
     let seed = format!("redis://127.0.0.1:{}", cluster.nodes()[0].port());
     let locker = Locker::builder().cluster("main", ClusterClientBuilder::new([seed])).build().unwrap();
     let mut guards = Vec::new();
@@ -160,7 +160,7 @@ impl Sentinel {
             primary.port()
         );
         std::fs::write(&config, text).unwrap();
-        let mut command = Command::new(Version::Redis70.binary());
+        let mut command = Command::new(Version::first().binary());
         command.arg(&config).arg("--sentinel").stdout(Stdio::null()).stderr(Stdio::null());
         Self { child: command.spawn().unwrap(), port }
     }
@@ -176,7 +176,7 @@ impl Drop for Sentinel {
 #[tokio::test(flavor = "multi_thread")]
 async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     let primary = server();
-    let replica = settings(Version::Redis70).replica_of(&primary).start();
+    let replica = settings(Version::first()).replica_of(&primary).start();
     redislock_testkit::wait_in_sync(&primary, &replica);
     let sentinel = Sentinel::start(&primary);
     let url = format!("redis-sentinel://127.0.0.1:{}/main", sentinel.port);

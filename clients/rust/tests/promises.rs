@@ -118,8 +118,8 @@ async fn b64_one_bad_node_is_one_vote_against_and_a_majority_of_them_an_error() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b64_wrong_passwords_and_missing_modules_are_votes_too() {
-    let with_password = settings(Version::Redis70).requires_password("secret").start();
-    let without_module = Server::builder(Version::Redis70).without_module().start();
+    let with_password = settings(Version::first()).requires_password("secret").start();
+    let without_module = Server::builder(Version::first()).without_module().start();
     let good = servers(2);
     let wrong = format!("redis://:wrong@127.0.0.1:{}", with_password.port());
     for bad in [wrong.clone(), without_module.url()] {
@@ -143,7 +143,7 @@ async fn b72_a_node_whose_tokens_the_others_refuse_is_one_vote_against() {
     for bad in 0..3 {
         let clock = redislock_testkit::Clock::new();
         clock.step(1000 * DAY.as_millis() as i64);
-        let mut servers = vec![server(), server(), settings(Version::Redis70).clock(&clock).start()];
+        let mut servers = vec![server(), server(), settings(Version::first()).clock(&clock).start()];
         servers.swap(bad, 2);
         let locker = locker(&servers);
         let mut highest = 0;

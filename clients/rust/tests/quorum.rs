@@ -251,7 +251,7 @@ async fn b72_fences_of_different_majorities_are_ordered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b73_servers_that_keep_what_they_acknowledged_grant_no_second_holder() {
-    let always = || settings(Version::Redis70).aof(Fsync::Always).start();
+    let always = || settings(Version::first()).aof(Fsync::Always).start();
     let servers = [always(), always(), always()];
     let locker_a = locker(&servers);
     servers[2].stop_signal();
@@ -269,7 +269,7 @@ async fn b73_servers_that_keep_what_they_acknowledged_grant_no_second_holder() {
 #[tokio::test(flavor = "multi_thread")]
 async fn b74_a_grant_that_replicas_do_not_have_is_released() {
     let primary = server();
-    let replica = settings(Version::Redis70).replica_of(&primary).start();
+    let replica = settings(Version::first()).replica_of(&primary).start();
     redislock_testkit::wait_in_sync(&primary, &replica);
     let locker = locker([&primary]);
     // A replica that has just been filled may take its time for the first answer.
@@ -323,7 +323,7 @@ async fn b74_a_grant_by_hand_off_is_acknowledged_by_replicas_on_every_version() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b74_a_primary_without_its_replicas_is_out_of_reach_not_a_refusal() {
-    let primary = settings(Version::Redis70).config("min-replicas-to-write", 1).start();
+    let primary = settings(Version::first()).config("min-replicas-to-write", 1).start();
     let outcome = locker([&primary]).lock("k").try_acquire().await;
     let Err(error @ Error::NoQuorum { votes }) = &outcome else { panic!("{outcome:?}") };
     assert!(votes.to_string().contains("NOREPLICAS") && error.is_retryable(), "{votes}");

@@ -57,7 +57,7 @@ impl Builder {
             .config("repl-diskless-sync", "yes")
             .config("repl-diskless-sync-delay", "0")
             .config("repl-ping-replica-period", "1");
-        if version == Version::Redis62 {
+        if version.is_redis_6() {
             return builder;
         }
         builder

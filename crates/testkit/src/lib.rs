@@ -2,7 +2,7 @@
 //!
 //! A test starts a [`Server`] (or a [`Cluster`]), talks to it through a [`Client`] that can also look at raw bytes,
 //! and causes faults: [`Server::kill9`], [`Server::stop_signal`], a [`Proxy`] between the two, a [`Clock`] that steps.
-//! [`every_server!`](crate::every_server) makes one test a server version out of one body.
+//! [`every_server!`](crate::every_server) makes tests that run on each selected server.
 //!
 //! ```no_run
 //! use redislock_testkit::{Server, cmd, every_server};
@@ -51,6 +51,6 @@ pub use replication::{follow, promote, wait_in_sync};
 pub use reply::Reply;
 pub use server::Server;
 pub use valgrind::{assert_clean_memory, start_under_valgrind};
-pub use version::{Version, on_every_server, server_binary};
+pub use version::{Version, on_every_server};
 pub use wait::{Outcome, eventually, now_ms};
 pub use waiting::{holders, until_blocked, until_waiting, waiters};

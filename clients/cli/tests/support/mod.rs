@@ -23,7 +23,7 @@ pub fn ms(millis: u64) -> Duration {
 /// Each test begins with a server. From then on the signals that it sends have their effect.
 pub fn settings() -> Builder {
     heed_signals();
-    Server::builder(Version::Redis70).module(newest_module())
+    Server::builder(Version::first()).module(newest_module())
 }
 
 pub fn server() -> Server {

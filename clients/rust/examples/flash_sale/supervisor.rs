@@ -21,7 +21,7 @@ struct Sale<'a> {
 }
 
 pub(crate) async fn run(module: &Path) -> Outcome<()> {
-    let start = || Server::builder(Version::Redis70).module(module).start();
+    let start = || Server::builder(Version::first()).module(module).start();
     let shop = start();
     let nodes: Vec<_> = (0..5).map(|_| start()).collect();
     let urls: Vec<_> = nodes.iter().map(Server::url).collect();

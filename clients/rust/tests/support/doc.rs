@@ -6,7 +6,7 @@ where
     F: FnOnce(String) -> O,
     O: std::future::Future<Output = Result<(), Box<dyn std::error::Error>>>,
 {
-    let settings = redislock_testkit::Server::builder(redislock_testkit::Version::Redis70);
+    let settings = redislock_testkit::Server::builder(redislock_testkit::Version::first());
     let server = settings.module(redislock_testkit::newest_module()).start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     if let Err(error) = runtime.block_on(example(server.url())) {
@@ -19,7 +19,7 @@ pub fn with_server_blocking<F>(example: F)
 where
     F: FnOnce(String) -> Result<(), Box<dyn std::error::Error>>,
 {
-    let settings = redislock_testkit::Server::builder(redislock_testkit::Version::Redis70);
+    let settings = redislock_testkit::Server::builder(redislock_testkit::Version::first());
     let server = settings.module(redislock_testkit::newest_module()).start();
     if let Err(error) = example(server.url()) {
         panic!("{error}");

@@ -20,7 +20,7 @@ pub fn settings(version: Version) -> Builder {
 }
 
 pub fn server() -> Server {
-    settings(Version::Redis70).start()
+    settings(Version::first()).start()
 }
 
 /// In the order in which clients take them.
