@@ -1,0 +1,94 @@
+//! The driver of this crate for the suite of all clients. `docs/clients.md` describes its orders.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use redislock_client::{Error, Guard, LockRequest, Locker};
+use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+/// The orders for one lock, each as its words.
+type Orders = UnboundedReceiver<Vec<String>>;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (mut lockers, mut locks) = (HashMap::new(), HashMap::new());
+    let mut lines = BufReader::new(stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            [id, "connect", port] => {
+                let builder = Locker::builder().node(format!("redis://127.0.0.1:{port}"));
+                let locker = builder.node_timeout(Duration::from_secs(5)).build()?;
+                // A locker connects at its first request.
+                answer(id, locker.with(port, async |_| ()).await);
+                lockers.insert(port.to_owned(), locker);
+            }
+            [id, "acquire", port, key, ttl, wait, ref options @ ..] => {
+                let mut request = lockers[port].lock(key).ttl(Duration::from_millis(ttl.parse()?));
+                if !options.contains(&"renew") {
+                    request = request.without_watchdog();
+                }
+                for option in options {
+                    request = match option.split_once('=').unwrap_or((option, "")) {
+                        ("session", _) => request.session(),
+                        ("shared", _) => request.shared(),
+                        ("limit", places) => request.limit(places.parse()?),
+                        _ => request,
+                    };
+                }
+                let (sender, orders) = unbounded_channel();
+                locks.insert(id.to_owned(), sender);
+                tokio::spawn(acquire(id.to_owned(), request, Duration::from_millis(wait.parse()?), orders));
+            }
+            [id, verb, lock, ..] => {
+                let _ = locks[lock].send(line.split(' ').map(String::from).collect());
+                if verb == "cancel" {
+                    answer(id, Ok(()));
+                }
+            }
+            _ => return Err(format!("unknown order: {line}").into()),
+        }
+    }
+    Ok(())
+}
+
+async fn acquire(id: String, request: LockRequest, wait: Duration, mut orders: Orders) {
+    let outcome = tokio::select! {
+        outcome = request.acquire_within(wait) => outcome,
+        _ = orders.recv() => return println!("{id} cancelled"),
+    };
+    match outcome {
+        Ok(guard) => {
+            println!("{id} granted {}", guard.fence());
+            hold(guard, orders).await;
+        }
+        Err(error) => answer(&id, Err(error)),
+    }
+}
+
+async fn hold(guard: Guard, mut orders: Orders) {
+    let mut watchers = Vec::new();
+    loop {
+        tokio::select! {
+            _ = guard.lost(), if !watchers.is_empty() => watchers.drain(..).for_each(|id| println!("{id} lost")),
+            Some(order) = orders.recv() => match (&order[0], order[1].as_str()) {
+                (id, "renew") => answer(id, guard.renew().await.map(drop)),
+                (id, "release") => return answer(id, guard.release().await),
+                (id, "check") => answer(id, guard.loss().map(Error::Lost).map_or(Ok(()), Err)),
+                (id, "watch") => watchers.push(id.clone()),
+                (id, "guard") => answer(id, guard.guarded(["INCR", &order[3]]).await.map(drop)),
+                _ => {}
+            },
+            else => return,
+        }
+    }
+}
+
+fn answer(id: &str, outcome: Result<(), Error>) {
+    match outcome {
+        Ok(()) => println!("{id} ok"),
+        Err(Error::Lost(_)) => println!("{id} lost"),
+        Err(Error::Refused { .. } | Error::TimedOut { .. }) => println!("{id} refused"),
+        Err(error) => println!("{id} error {error}"),
+    }
+}

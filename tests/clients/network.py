@@ -1,0 +1,121 @@
+"""A proxy between a client and its server, which does what bad networks do."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Literal
+
+from server import encode, read
+
+
+class Link:
+    """One connection. While the event of a direction is clear, its bytes wait, and so does the end of the stream."""
+
+    def __init__(self, client: asyncio.StreamWriter) -> None:
+        self.requests, self.replies, self.ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.client = client
+        self.is_dropped = False
+        # The event loop does not keep a task alive that waits for an event.
+        self._task = asyncio.current_task()
+
+    def resume(self) -> None:
+        self.requests.set()
+        self.replies.set()
+
+    def silence(self) -> None:
+        self.requests.clear()
+        self.replies.clear()
+
+    def cut(self) -> None:
+        """Ends the connection for the client. A request that is held back can still reach the server."""
+        self.client.close()
+
+
+class Network:
+    """All connections of one client. A `word` is a command or an option; TAKE is any command that takes a lock."""
+
+    def __init__(self, server: int, note: Callable[[str], None]) -> None:
+        self.server = server
+        self._links: list[Link] = []
+        self.errors: dict[str, list[str]] = {}
+        """For each word, the error codes that the next requests with it get. The server does not run these requests."""
+        self.seen: list[str] = []
+        """The words of all LOCK requests so far."""
+        self._note = note
+        self._silent = False
+        self._traps: dict[str, tuple[str, asyncio.Future[Link]]] = {}
+
+    async def listen(self) -> int:
+        # It listens until the run ends: the driver keeps its client, which must not reach another scenario's port.
+        listener = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        return int(listener.sockets[0].getsockname()[1])
+
+    def hold(self, direction: Literal["requests", "replies"], word: str) -> asyncio.Future[Link]:
+        """Stops one direction of the next link that carries the word, from that request on."""
+        self._traps[word] = direction, asyncio.Future()
+        return self._traps[word][1]
+
+    def silence(self) -> None:
+        """Stops all links, also new ones."""
+        self._silent = True
+        for link in self._links:
+            link.silence()
+
+    def resume(self) -> None:
+        self._silent = False
+        for link in self._links:
+            if not link.is_dropped:
+                link.resume()
+
+    def cut(self) -> None:
+        """Cuts all links, and drops what they hold back."""
+        for link in self._links:
+            link.cut()
+            link.is_dropped = True
+
+    async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        link = Link(client)
+        self._links.append(link)
+        if not self._silent:
+            link.resume()
+        with closing(client), suppress(OSError, asyncio.CancelledError):
+            replies, server = await asyncio.open_connection("127.0.0.1", self.server)
+            with closing(server):
+                await asyncio.gather(self._requests(link, requests, server), self._replies(link, replies))
+
+    async def _requests(self, link: Link, requests: asyncio.StreamReader, server: asyncio.StreamWriter) -> None:
+        with suppress(OSError, EOFError):
+            while True:
+                request = self._meddle(link, await read(requests))
+                await link.requests.wait()
+                server.write(encode(*request))
+        await link.requests.wait()
+        server.write_eof()
+
+    async def _replies(self, link: Link, replies: asyncio.StreamReader) -> None:
+        with suppress(OSError):
+            while data := await replies.read(65536):
+                await link.replies.wait()
+                if not link.client.is_closing():
+                    link.client.write(data)
+        await link.replies.wait()
+        link.cut()
+        link.ended.set()
+
+    def _meddle(self, link: Link, request: list[str]) -> list[str]:
+        words = [word.upper() for word in request]
+        if not words[0].startswith("LOCK."):
+            return request
+        self._note(f"connection {link.client.get_extra_info('peername')[1]}: {' '.join(request)}")
+        if words[0] in ("LOCK.ACQUIRE", "LOCK.REENTER"):
+            words.append("TAKE")
+        self.seen += words
+        for word in words:
+            if word in self._traps:
+                direction, caught = self._traps.pop(word)
+                getattr(link, direction).clear()
+                caught.set_result(link)
+            if self.errors.get(word):
+                # The server sends the error, so that it has its place among the other replies.
+                return ["EVAL", "return {err = ARGV[1]}", "0", f"{self.errors[word].pop(0)} not now"]
+        return request

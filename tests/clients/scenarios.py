@@ -1,0 +1,395 @@
+"""The scenarios, by the rules of docs/clients.md. They judge what the program and the server see."""
+
+import asyncio
+import re
+import signal
+from asyncio import sleep
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from server import ask, start
+from stage import BOUND, LONG, Stage, until
+
+Play = Callable[..., Awaitable[None]]
+PASSING = ["LOADING", "BUSY", "READONLY", "MASTERDOWN", "NOREPLICAS", "MISCONF", "QUARANTINE", "TRYAGAIN", "CLUSTERDOWN"]
+
+
+class Scenario(NamedTuple):
+    play: Play
+    words: list[str]
+    alone: bool
+
+
+SCENARIOS: dict[str, Scenario] = {}
+
+
+def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], None]:
+    """Adds a scenario, once for each variant. While one with `alone` runs, its driver process does nothing else."""
+
+    def add(play: Play) -> None:
+        for variant in variants or [""]:
+            SCENARIOS[f"rule{number} {play.__name__} {variant}".strip()] = Scenario(play, variant.split(), alone)
+
+    return add
+
+
+# It takes longest, so it begins first.
+@rule(6)
+async def a_silent_wait_asks_again_and_keeps_its_place(s: Stage) -> None:
+    caught = s.network.hold("replies", "WAIT")
+    lock = await s.waiting()
+    (await caught).silence()
+    [silent] = await s.waiters()
+    later = asyncio.create_task(s.ask("LOCK.ACQUIRE", "later", 1, "WAIT", LONG))
+    others = (silent["client"], "later")
+    await until(s.waiters, lambda line: any(it["client"] not in others and it["owner"] not in others for it in line), 100)
+    assert [it["owner"] for it in await s.waiters()] == [silent["owner"], "later"], "the place is lost"
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+    await later
+
+
+@rule(1)
+async def each_acquisition_has_a_new_owner(s: Stage) -> None:
+    owners = []
+    for _ in range(3):
+        lock = await s.holding()
+        await s.acquire(wait=0).answers("refused")
+        owners += [it["owner"] for it in await s.holders()]
+        await s.holds_and_releases(lock)
+    assert len(set(owners)) == 3, owners
+    assert all(re.fullmatch(r".+/\d+/.+/.{16,}", owner) for owner in owners), owners
+
+
+@rule(2, "", "session")
+async def a_wait_outlasts_timeouts_and_gets_the_full_lease(s: Stage, *options: str) -> None:
+    lock = await s.waiting(*options)
+    await sleep(12)
+    assert (await s.waiters())[0]["waited"] > 11_000, "the client has left the line"
+    await s.rival_releases()
+    await lock.answers("granted")
+    assert [it["session"] for it in await s.holders()] == [len(options)]
+    await s.holds_and_releases(lock)
+
+
+@rule(2)
+async def waiters_do_not_block_their_holder(s: Stage) -> None:
+    async def take_turn() -> None:
+        await s.order("release", await s.holding()).answers("ok")
+
+    lock = await s.holding()
+    turns = asyncio.gather(*(take_turn() for _ in range(10)))
+    await until(s.waiters, lambda line: len(line) == 10)
+    await s.order("release", lock).answers("ok")
+    await turns
+    await s.is_free()
+
+
+@rule(2)
+async def a_grant_that_nobody_hears_has_a_short_lease(s: Stage) -> None:
+    await s.waiting()
+    s.network.silence()
+    await s.rival_releases()
+    assert all(it["ttl"] <= 2001 for it in await s.holders()), "the lease is longer than 2 s"
+
+
+@rule(2, "shared", "limit=2")
+async def shared_holders_stand_together(s: Stage, mode: str) -> None:
+    first, _ = await s.holding(mode), await s.holding(mode)
+    await s.acquire(wait=0).answers("refused")
+    await s.acquire(mode, wait=0).answers("granted" if mode == "shared" else "refused")
+    next_one = s.acquire(mode)
+    await s.order("release", first).answers("ok")
+    await next_one.answers("granted")
+
+
+@rule(3, "calm", "cuts", "errors")
+async def a_lease_is_renewed_until_the_release(s: Stage, trouble: str) -> None:
+    lock = await s.holding("renew")
+    notice = s.order("watch", lock)
+    s.network.errors["LOCK.RENEW"] = ["NOREPLICAS"] * 2 if trouble == "errors" else []
+    for _ in range(4):
+        if trouble == "cuts":
+            s.network.cut()
+        await sleep(8)
+    await s.holds_and_releases(lock)
+    await sleep(1)
+    s.network.seen.clear()
+    await sleep(11)
+    assert "LOCK.RENEW" not in s.network.seen, "the client renews after the release"
+    assert not notice.done(), "the client told of a loss"
+
+
+@rule(3, "TAKE", "LOCK.RENEW")
+async def a_lease_counts_from_before_the_request(s: Stage, request: str) -> None:
+    caught = s.network.hold("replies", request)
+    lock = slow = s.acquire(ttl=20_000)
+    if request == "LOCK.RENEW":
+        await lock.answers("granted")
+        slow = s.order("renew", lock)
+    link = await caught
+    await sleep(2)
+    link.resume()
+    await slow.answers("granted", "ok", "error")
+    await s.rival_takes()
+    await s.has_lost(lock)
+
+
+@rule(3)
+async def a_renewal_by_hand_makes_the_lease_longer(s: Stage) -> None:
+    lock = await s.holding(ttl=30_000)
+    await sleep(18)
+    await s.order("renew", lock).answers("ok")
+    await sleep(13)
+    await s.holds_and_releases(lock)
+
+
+@rule(3)
+async def a_grant_that_comes_after_its_lease_is_none(s: Stage) -> None:
+    caught = s.network.hold("replies", "TAKE")
+    lock = s.acquire(ttl=1000, wait=0)
+    link = await caught
+    await sleep(1)
+    await s.rival_takes()
+    link.resume()
+    await lock.answers("refused", "error")
+
+
+@rule(4, "silent", "cut")
+async def a_holder_without_a_network_knows_before_the_next_grant(s: Stage, trouble: str) -> None:
+    lock = await s.holding("renew")
+    s.network.silence()
+    if trouble == "cut":
+        s.network.cut()
+    await s.rival_takes()
+    await s.order("check", lock).answers("lost")
+    await s.order("watch", lock).answers("lost")
+    s.network.resume()
+    await s.has_lost(lock)
+    assert [it["owner"] for it in await s.holders()] == ["rival"]
+
+
+@rule(4)
+async def the_notice_comes_although_nobody_checks(s: Stage) -> None:
+    await s.order("watch", await s.holding(ttl=10_000)).answers("lost")
+
+
+@rule(4, alone=True)
+async def a_stopped_process_knows_at_its_first_check(s: Stage) -> None:
+    lock = await s.holding("renew")
+    s.driver.signal(signal.SIGSTOP)
+    try:
+        await s.rival_takes()
+        check = s.order("check", lock)
+    finally:
+        s.driver.signal(signal.SIGCONT)
+    await check.answers("lost")
+    await s.has_lost(lock)
+
+
+@rule(4, "LOCK.BREAK", "SET text")
+async def a_broken_lock_is_lost_at_the_next_renewal(s: Stage, *harm: str) -> None:
+    lock = await s.holding("renew")
+    await s.ask(*harm)
+    # The clock alone would tell it after 29.7 seconds.
+    await s.order("watch", lock).answers("lost", within=27)
+    await s.has_lost(lock)
+
+
+@rule(4, "renew", "release")
+async def a_broken_lock_is_lost_at_the_next_call(s: Stage, call: str) -> None:
+    for harm in (["LOCK.BREAK"], ["SET", "text"]):
+        lock = await s.holding()
+        await s.ask(*harm)
+        await s.order(call, lock).answers("lost")
+        if call == "renew":
+            await s.has_lost(lock)
+
+
+@rule(4)
+async def a_session_is_lost_with_its_connection(s: Stage) -> None:
+    lock = await s.holding("session")
+    await s.acquire("session", wait=0).answers("refused")
+    s.network.cut()
+    await s.is_free()
+    await s.order("watch", lock).answers("lost")
+    await s.has_lost(lock)
+
+
+@rule(5)
+async def a_grant_whose_reply_is_lost_is_one_hold(s: Stage) -> None:
+    caught = s.network.hold("replies", "TAKE")
+    lock = s.acquire()
+    await until(s.holders, bool)
+    (await caught).cut()
+    await s.holds_and_releases(lock)
+
+
+@rule(5, "WAIT", "LOCK.RENEW")
+async def a_hand_off_whose_reply_is_lost_is_one_hold(s: Stage, request: str) -> None:
+    caught = s.network.hold("replies", request)
+    lock = await s.waiting()
+    await s.rival_releases()
+    (await caught).cut()
+    await s.holds_and_releases(lock)
+
+
+@rule(5)
+async def a_wait_outlasts_cuts_and_its_own_late_request(s: Stage) -> None:
+    lock = await s.waiting()
+    caught = s.network.hold("requests", "WAIT")
+    s.network.cut()
+    (late := await caught).cut()
+    await until(s.waiters, bool)
+    late.resume()
+    await late.ended.wait()
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+
+
+@rule(5, "TAKE", "WAIT")
+async def a_wait_outlasts_errors_that_pass(s: Stage, request: str) -> None:
+    lock = await s.waiting()
+    errors = s.network.errors[request] = [*PASSING] if request == "TAKE" else ["QUEUEFULL", "UNBLOCKED"]
+    s.network.cut()
+    await until(s.waiters, lambda line: lock.done() or (line and not errors), 2 * BOUND)
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+
+
+@rule(5)
+async def other_errors_end_the_attempt(s: Stage) -> None:
+    await s.ask("SET", "text")
+    assert "WRONGTYPE" in await s.acquire().answers("error")
+    assert await s.ask("GET") == "text"
+
+
+@rule(5)
+async def holder_and_waiter_outlast_a_failover(s: Stage) -> None:
+    async with start(s.server_name) as old, start(s.server_name) as new:
+        await ask(new, "REPLICAOF", "127.0.0.1", old)
+        await until(lambda: ask(new, "ROLE"), lambda role: "connected" in role)
+        s.network.server = old
+        s.network.cut()
+        holder, waiter = await s.holding("renew"), s.acquire()
+        await until(s.waiters, bool)
+        await until(lambda: ask(new, "LOCK.INFO", s.key), bool)
+        await ask(new, "REPLICAOF", "NO", "ONE")
+        await ask(old, "REPLICAOF", "127.0.0.1", new)
+        # For a moment the address still leads to the old primary, which answers READONLY.
+        await sleep(1)
+        s.network.server = new
+        s.network.cut()
+        await sleep(30)
+        assert not waiter.done(), "the wait has ended"
+        await s.order("release", holder).answers("ok")
+        await s.holds_and_releases(waiter)
+
+
+@rule(7, "calm", "silent")
+async def a_wait_ends_when_its_time_is_over(s: Stage, trouble: str) -> None:
+    await s.rival_takes()
+    if trouble == "silent":
+        s.network.hold("replies", "WAIT")
+    await s.acquire(wait=3000).answers("refused", "error" if trouble == "silent" else "refused")
+    await s.rival_releases()
+    await s.is_free()
+
+
+@rule(7)
+async def a_server_that_hangs_keeps_no_grant_for_a_client_that_gave_up(s: Stage) -> None:
+    s.network.silence()
+    await s.acquire(wait=0).answers("error", "refused")
+    s.network.resume()
+    await sleep(1)
+    await s.is_free()
+
+
+@rule(7, "calm", "silent", alone=True)
+async def a_cancelled_wait_leaves_the_line(s: Stage, trouble: str) -> None:
+    caught = s.network.hold("replies", "WAIT")
+    lock = await s.waiting("cancellable")
+    link = await caught
+    link.silence() if trouble == "silent" else link.resume()
+    s.order("cancel", lock)
+    await lock.answers("cancelled")
+    await until(s.waiters, lambda line: not line)
+
+
+@rule(7, "TAKE", "WAIT", "LOCK.RENEW", alone=True)
+async def a_grant_that_crosses_the_cancellation_is_released(s: Stage, request: str) -> None:
+    caught = s.network.hold("replies", request)
+    lock = s.acquire("cancellable") if request == "TAKE" else await s.waiting("cancellable")
+    await s.rival_releases()
+    link = await caught
+    s.order("cancel", lock)
+    await lock.answers("cancelled")
+    link.resume()
+    await s.is_free()
+
+
+@rule(7, alone=True)
+async def a_wait_that_arrives_after_its_cancellation_leaves_the_line(s: Stage) -> None:
+    await s.rival_takes()
+    caught = s.network.hold("requests", "WAIT")
+    lock = s.acquire("cancellable")
+    link = await caught
+    s.order("cancel", lock)
+    await lock.answers("cancelled")
+    await sleep(0.5)
+    link.resume()
+    await sleep(0.5)
+    await until(s.waiters, lambda line: not line)
+
+
+@rule(8)
+async def a_release_whose_reply_is_lost_is_no_loss(s: Stage) -> None:
+    lock = await s.holding()
+    caught = s.network.hold("replies", "LOCK.RELEASE")
+    release = s.order("release", lock)
+    await s.is_free()
+    (await caught).cut()
+    await release.answers("ok")
+
+
+@rule(8, "", "session")
+async def a_release_without_a_network_goes_on_in_the_background(s: Stage, *options: str) -> None:
+    lock = await s.holding(*options)
+    s.network.silence()
+    await s.order("release", lock).answers("ok", "error")
+    s.network.cut()
+    s.network.resume()
+    await s.is_free()
+
+
+@rule(8)
+async def a_request_that_arrives_after_the_release_is_released(s: Stage) -> None:
+    caught = s.network.hold("requests", "TAKE")
+    lock = s.acquire()
+    (late := await caught).cut()
+    await s.holds_and_releases(lock)
+    late.resume()
+    await late.ended.wait()
+    await s.is_free()
+
+
+@rule(9)
+async def a_guarded_write_runs_once_and_only_under_the_lock(s: Stage) -> None:
+    lock, counter = await s.holding(), f"{s.key}:count"
+    if "redis_version:6." in await ask(s.network.server, "INFO", "server"):
+        assert "needs Redis 7.0" in await s.order("guard", lock, counter).answers("error")
+        return
+    caught = s.network.hold("replies", "LOCK.GUARD")
+    write = s.order("guard", lock, counter)
+    await until(lambda: ask(s.network.server, "GET", counter), bool)
+    (await caught).cut()
+    await write.answers("error")
+    await sleep(2)
+    await s.order("guard", lock, counter).answers("ok")
+    # This WRONGTYPE is about the write, not about the lock.
+    assert "WRONGTYPE" in await s.order("guard", lock, s.key).answers("error")
+    await s.order("check", lock).answers("ok")
+    await s.ask("LOCK.BREAK")
+    await s.order("guard", lock, counter).answers("lost")
+    await s.has_lost(lock)
+    assert await ask(s.network.server, "GET", counter) == "2"

@@ -1,0 +1,163 @@
+"""What a scenario works with: a driver, a network of its own, and a key of its own in a real server."""
+
+import asyncio
+import itertools
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from subprocess import PIPE
+from typing import Any
+
+from network import Network
+from server import ask
+
+# How long the suite waits for what must happen soon, in seconds.
+BOUND = 40
+# A ttl or a wait that no scenario sees the end of, in milliseconds.
+LONG = 600_000
+_numbers = itertools.count(1)
+
+
+class Order(asyncio.Future[str]):
+    """An order that was sent. Its result is the answer."""
+
+    number: int
+
+    async def answers(self, *expected: str, within: float = BOUND) -> str:
+        await asyncio.wait([self], timeout=within)
+        answer = self.result() if self.done() else "no answer"
+        assert answer.partition(" ")[0] in expected, f"expected {' or '.join(expected)}, got {answer}"
+        return answer
+
+
+class Driver:
+    """The process of a driver."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self._process = process
+        self._orders: dict[str, Order] = {}
+        self._listening = asyncio.create_task(self._listen())
+
+    def send(self, text: str) -> Order:
+        assert self._process.stdin is not None
+        assert not self._listening.done(), "the driver has ended"
+        order = Order()
+        order.number = next(_numbers)
+        self._orders[str(order.number)] = order
+        self._process.stdin.write(f"{order.number} {text}\n".encode())
+        return order
+
+    def signal(self, number: int) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(self._process.pid, number)
+
+    async def _listen(self) -> None:
+        assert self._process.stdout is not None
+        async for line in self._process.stdout:
+            number, _, answer = line.decode(errors="replace").strip().partition(" ")
+            if number in self._orders:
+                self._orders.pop(number).set_result(answer)
+            else:
+                print(f"a driver wrote a line that answers no order: {line!r}")
+        for order in self._orders.values():
+            order.set_result("nothing: the driver has ended")
+
+
+@asynccontextmanager
+async def drive(command: str) -> AsyncIterator[Driver]:
+    process = await asyncio.create_subprocess_shell(command, stdin=PIPE, stdout=PIPE, process_group=0)
+    driver = Driver(process)
+    try:
+        yield driver
+    finally:
+        driver.signal(signal.SIGKILL)
+        await process.wait()
+
+
+def fields(flat: list[Any]) -> dict[str, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+async def until(look: Callable[[], Awaitable[Any]], wanted: Callable[[Any], object], within: float = BOUND) -> None:
+    began = time.monotonic()
+    while not wanted(seen := await look()):
+        waited = time.monotonic() - began
+        assert waited < within, f"after {within} s the server still shows {seen}"
+        await asyncio.sleep(min(0.02 + waited / 4, 1))
+
+
+class Stage:
+    """The rival is the suite itself: it talks to the server directly."""
+
+    def __init__(self, driver: Driver, server_name: str, server: int) -> None:
+        self.driver, self.server_name = driver, server_name
+        self.key = f"key:{next(_numbers)}"
+        self.log: list[str] = []
+        self.network = Network(server, self._note)
+        self._began = time.monotonic()
+
+    def _note(self, text: str) -> None:
+        self.log.append(f"{time.monotonic() - self._began:7.3f} {text}")
+
+    async def connect(self) -> None:
+        self._port = await self.network.listen()
+        await self.order("connect", self._port).answers("ok", within=3 * BOUND)
+
+    def order(self, *words: object) -> Order:
+        text = " ".join(str(word.number if isinstance(word, Order) else word) for word in words)
+        order = self.driver.send(text)
+        self._note(f"> {order.number} {text}")
+        order.add_done_callback(lambda _: self._note(f"< {order.number} {order.result()}"))
+        return order
+
+    def acquire(self, *options: str, ttl: int = LONG, wait: int = LONG) -> Order:
+        # Some clients renew only leases of 30 seconds.
+        return self.order("acquire", self._port, self.key, 30_000 if "renew" in options else ttl, wait, *options)
+
+    async def holding(self, *options: str, ttl: int = LONG) -> Order:
+        lock = self.acquire(*options, ttl=ttl)
+        await lock.answers("granted")
+        return lock
+
+    async def waiting(self, *options: str) -> Order:
+        """Lets the client wait behind the rival."""
+        await self.rival_takes()
+        lock = self.acquire(*options)
+        await until(self.waiters, bool)
+        return lock
+
+    async def holds_and_releases(self, lock: Order) -> None:
+        """The good end: the client has one hold with the full lease, and its release leaves nothing."""
+        answer = await lock.answers("granted")
+        holders = await self.holders()
+        assert [(f"granted {it['fence']}", it["holds"]) for it in holders] == [(answer, 1)], holders
+        assert holders[0]["ttl"] > 5000, f"the lease is short: {holders}"
+        await self.order("check", lock).answers("ok")
+        await self.order("release", lock).answers("ok")
+        await self.is_free()
+
+    async def has_lost(self, lock: Order) -> None:
+        """The bad end: the client says in every way that the lock is lost."""
+        for verb in ("check", "watch", "release"):
+            await self.order(verb, lock).answers("lost")
+
+    async def ask(self, command: str, *words: object) -> Any:
+        """Sends a command about the key."""
+        return await ask(self.network.server, command, self.key, *words)
+
+    async def rival_takes(self) -> None:
+        assert await self.ask("LOCK.ACQUIRE", "rival", LONG, "WAIT", 2000 * BOUND), "the lock stays held"
+
+    async def rival_releases(self) -> None:
+        await self.ask("LOCK.RELEASE", "rival")
+
+    async def holders(self) -> list[dict[str, Any]]:
+        return [fields(holder) for holder in fields(await self.ask("LOCK.INFO") or []).get("holders", [])]
+
+    async def waiters(self) -> list[dict[str, Any]]:
+        return [fields(waiter) for waiter in await self.ask("LOCK.WAITERS")]
+
+    async def is_free(self) -> None:
+        await until(lambda: self.ask("LOCK.INFO"), lambda info: info is None)

@@ -1,0 +1,86 @@
+"""Plays the scenarios of docs/clients.md with clients of redislock, side by side."""
+
+import argparse
+import asyncio
+import os
+import resource
+import subprocess
+import sys
+import traceback
+from pathlib import Path
+
+from scenarios import SCENARIOS
+from server import start
+from stage import BOUND, Stage, drive
+
+HERE = Path(__file__).resolve().parent
+LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
+
+
+async def play(name: str, stage: Stage) -> str:
+    """Gives the report of a failure, or an empty text."""
+    try:
+        await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 4 * BOUND)
+    except Exception as error:
+        frames = traceback.extract_tb((error.__cause__ or error).__traceback__)
+        places = [f"scenarios.py:{it.lineno}: {it.line}" for it in frames if it.filename.endswith("scenarios.py")]
+        return "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
+    return ""
+
+
+async def play_in_one_process(command: str, names: list[str], server: str, port: int) -> list[str]:
+    plays = []
+    async with drive(command) as driver:
+        for name in names:
+            stage = Stage(driver, server, port)
+            await stage.connect()
+            plays.append(asyncio.create_task(play(name, stage)))
+            # The pause spreads the load.
+            await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.3)
+        return [report for report in await asyncio.gather(*plays) if report]
+
+
+async def judge(driver: str, command: str, names: list[str], server: str) -> bool:
+    groups = [[name for name in names if SCENARIOS[name].alone == alone] for alone in (False, True)]
+    async with start(server) as port:
+        results = await asyncio.gather(*(play_in_one_process(command, it, server, port) for it in groups if it))
+    reports = [report for result in results for report in result]
+    for report in reports:
+        print(f"FAILED {driver}: {report}")
+    print(f"{driver} on {server}: {len(names) - len(reports)} of {len(names)} scenarios pass", flush=True)
+    return not reports
+
+
+def build(language: str) -> dict[str, str]:
+    """The script of a language builds its drivers, and prints a name and a command for each."""
+    lines = subprocess.check_output([HERE / f"drivers/{language}.sh"], cwd=HERE.parents[1], text=True).splitlines()
+    assert lines, f"drivers/{language}.sh names no driver"
+    return dict(line.split(" ", 1) for line in lines)
+
+
+async def main() -> bool:
+    parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
+    parser.add_argument("languages", nargs="*", help=f"some of {', '.join(LANGUAGES)}; all by default")
+    parser.add_argument("--driver", metavar="COMMAND", help="the shell command that starts your own driver")
+    parser.add_argument("-k", metavar="TEXT", default="", help="only scenarios with this in their name, such as rule7")
+    options = parser.parse_intermixed_args()
+    if unknown := set(options.languages) - set(LANGUAGES):
+        parser.error(f"no driver for {', '.join(unknown)}; there are {', '.join(LANGUAGES)}")
+    if not (names := [name for name in SCENARIOS if options.k in name]):
+        parser.error(f"no scenario has '{options.k}' in its name")
+    drivers = {"your driver": options.driver} if options.driver else {}
+    for language in options.languages or ([] if drivers else LANGUAGES):
+        drivers |= build(language)
+    results = []
+    for server in os.environ.get("REDISLOCK_SERVERS", "default").split(","):
+        results += await asyncio.gather(*(judge(*driver, names, server) for driver in drivers.items()))
+    return all(results)
+
+
+if __name__ == "__main__":
+    # The proxies need more sockets than the usual limit of 1,024.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    try:
+        sys.exit(not asyncio.run(main()))
+    except (AssertionError, OSError, subprocess.CalledProcessError) as problem:
+        sys.exit(f"the suite can't run: {problem}")
