@@ -1,7 +1,7 @@
 -- Metrics of redislock for redis_exporter: prometheus-redis-exporter -script /usr/share/redislock/redislock.lua
 --
 -- Each number in the module's section of INFO becomes redis_script_values{key="<name of the field>"}. Each part of a
--- field becomes one, too: lock_waits:le_10=15,... is key="lock_waits_le_10". docs/operating.md explains the fields.
+-- field becomes one, too: lock_waits:le_10=15,... is key="lock_waits_le_10". docs/monitoring.md explains the fields.
 --
 -- There is one more: lock_version, the version of the module. 100 is 0.1.0, and 0 means that the server does not have the
 -- module.

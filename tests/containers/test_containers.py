@@ -68,7 +68,8 @@ def serve(version: str, arguments: list[str]) -> Iterator[redis.Redis]:
                 with contextlib.suppress(redis.ConnectionError):
                     client.ping()
                     break
-                assert process.poll() is None and time.monotonic() < end, f"{version} does not start"
+                assert process.poll() is None, f"{version} does not start"
+                assert time.monotonic() < end, f"{version} does not answer"
                 time.sleep(0.02)
             yield client
     finally:

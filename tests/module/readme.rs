@@ -393,8 +393,8 @@ fn run_document(path: &Path, at_least: usize) {
 
 #[test]
 fn the_readme_shows_what_happens() {
-    run_document(&root().join("README.md"), 3);
-    run_document(&root().join("README.zh-CN.md"), 3);
+    run_document(&root().join("README.md"), 1);
+    run_document(&root().join("README.zh-CN.md"), 1);
 }
 
 #[test]

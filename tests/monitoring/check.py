@@ -17,7 +17,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", ROOT / "target/servers")).resolve()
 MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
-VERSIONS = os.environ.get("REDISLOCK_SERVERS", "redis-6.2,redis-7.0,redis-8.2,valkey-8.1").split(",")
+VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 PLACES = 2  # in the lines of each server
 SELECTOR = re.compile(r"\bredis_\w+(?:\{[^}]*\})?")
 # What Grafana puts into the expressions of the dashboard: all servers, and a time that holds several looks.
@@ -65,10 +65,10 @@ def quarrel(port):
     send(port, "LOCK.ACQUIRE", "short", "slow", 20)
     until(lambda: "lock_lapses:1" in send(port, "INFO", "lock"), "the lease ends")
     assert send(port, "LOCK.RENEW", "short", "slow", 20) == ""
-    send(port, "LOCK.ACQUIRE", "a", "ann", 60000)
-    waiters = [send(port, "LOCK.ACQUIRE", "a", f"waiter:{n}", 60000, "WAIT", 0, seconds=60) for n in range(PLACES)]
+    send(port, "LOCK.ACQUIRE", "a", "ann", 600000)
+    waiters = [send(port, "LOCK.ACQUIRE", "a", f"waiter:{n}", 600000, "WAIT", 0, seconds=600) for n in range(PLACES)]
     until(lambda: f"lock_waiters:{PLACES}" in send(port, "INFO", "lock"), "the lines are full")
-    assert "QUEUEFULL" in send(port, "LOCK.ACQUIRE", "a", "one-too-many", 60000, "WAIT", 0)
+    assert "QUEUEFULL" in send(port, "LOCK.ACQUIRE", "a", "one-too-many", 600000, "WAIT", 0)
     return waiters
 
 

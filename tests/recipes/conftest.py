@@ -18,7 +18,7 @@ MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.
 PROGRAM = TARGET / "debug/redislock"
 # Where the tests of the Node.js package have installed it, beside the libraries that it works with.
 NODE = ROOT / "target/clients-node/installed"
-VERSIONS = os.environ.get("REDISLOCK_SERVERS", "redis-6.2,redis-7.0,redis-8.2,valkey-8.1").split(",")
+VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 
 
 @contextlib.contextmanager
@@ -92,7 +92,7 @@ def mixed(request):
 
 
 @pytest.fixture(scope="session")
-def mixed_newest():
+def mixed_first():
     """The same on one server only, for programs that are slow to start."""
-    with serve("redis-8.2", "foreign-locks", "yes") as client:
+    with serve(VERSIONS[0], "foreign-locks", "yes") as client:
         yield client

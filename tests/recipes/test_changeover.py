@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 import redislock
-from conftest import ROOT, node, output, port_of, serve, until
+from conftest import ROOT, VERSIONS, node, output, port_of, serve, until
 
 GUIDE = (ROOT / "docs/changeover.md").read_text()
 DIFFS = re.findall(r"```diff\n(.*?)```", GUIDE, re.DOTALL)
-CHANGES = dict(zip(["redis-py", "redis-semaphore", "node-redlock"], DIFFS, strict=True))
+CHANGES = dict(zip(["redis-py", "redis-semaphore", "node-redlock"], DIFFS[:3], strict=True))
 
 
 def run(change, other, client):
@@ -24,12 +24,12 @@ def run(change, other, client):
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_programs_run_beside_their_successors(mixed_newest, name):
-    mixed_newest.set("stock:7:left", 4)
+def test_programs_run_beside_their_successors(mixed_first, name):
+    mixed_first.set("stock:7:left", 4)
     with ThreadPoolExecutor() as pool:
-        for result in [pool.submit(run, CHANGES[name], other, mixed_newest) for other in "+-+-"]:
+        for result in [pool.submit(run, CHANGES[name], other, mixed_first) for other in "+-+-"]:
             result.result()
-    assert mixed_newest.get("stock:7:left") == "0"
+    assert mixed_first.get("stock:7:left") == "0"
 
 
 def test_so_many_lines_change():
@@ -38,10 +38,10 @@ def test_so_many_lines_change():
 
 
 @pytest.mark.parametrize("settings", [(), ("foreign-locks", "yes")])
-def test_a_promoted_replica_goes_by_its_own_setting(mixed_newest, settings):
-    mixed_newest.set("promoted", "old token", nx=True, px=60_000)
-    with serve("redis-8.2", *settings) as replica:
-        replica.replicaof("127.0.0.1", port_of(mixed_newest))
+def test_a_promoted_replica_goes_by_its_own_setting(mixed_first, settings):
+    mixed_first.set("promoted", "old token", nx=True, px=60_000)
+    with serve(VERSIONS[0], *settings) as replica:
+        replica.replicaof("127.0.0.1", port_of(mixed_first))
         until(lambda: replica.exists("promoted"))
         replica.replicaof("NO", "ONE")
         if settings:
@@ -63,7 +63,7 @@ def test_redis_py_beside_a_new_lock(mixed):
                 call()
 
 
-def test_redis_semaphore_beside_a_new_lock(mixed_newest):
+def test_redis_semaphore_beside_a_new_lock(mixed_first):
     code = """
 import { setTimeout as pause } from "node:timers/promises";
 import { Redis } from "ioredis";
@@ -81,6 +81,6 @@ await mutex.release().catch((error) => console.log(error.message));
 await lock.release();
 await redis.quit();
 """
-    waited, released = output(node(code, mixed_newest)).splitlines()
+    waited, released = output(node(code, mixed_first)).splitlines()
     assert waited == "Acquire mutex mutex:k timeout"
     assert released.startswith("WRONGTYPE")

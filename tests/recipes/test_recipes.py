@@ -16,17 +16,19 @@ def php(code, server):
 
 # What an application relies on, with each of the two clients.
 USE = """
-$first = new ServerLock($send, 'k', 500);
-$second = new ServerLock($send, 'k', 500);
+$first = new ServerLock($send, 'k');
+$second = new ServerLock($send, 'k');
 assert($first->acquire() && $first->isHeld() && $first->fence > 0);
 assert(!$second->acquire(0) && !$second->acquire(50) && !$second->isHeld());
-usleep(300_000);
-assert($first->renew());
-usleep(300_000);
-assert($first->isHeld());
-assert($second->acquire(5_000) && !$first->isHeld());
+$worker = new ServerLock($send, 'k', 600_000, $first->owner);
+assert($worker->renew() && $worker->fence === $first->fence && $send('PTTL', 'k') > 30_000);
+$short = new ServerLock($send, 'k', 100, $first->owner);
+assert($short->renew() && $second->acquire() && !$short->isHeld());
 assert(!$first->renew() && !$first->release());
-assert($second->release());
+assert((new ServerLock($send, 'k', owner: $second->owner))->release() && !$second->renew());
+// The drift allowance leaves nothing of 2 ms.
+$tiny = new ServerLock($send, 'tiny', 2);
+assert($tiny->acquire() && !$tiny->isHeld());
 try {
     $send('LOCK.RENEW', 'k', 'owner', 0);
     assert(false);
@@ -37,33 +39,34 @@ echo 'done';
 """
 
 
-def test_phpredis(mixed_newest):
-    printed = php(LOCK + PHPREDIS + USE, mixed_newest)
+def test_phpredis(mixed_first):
+    printed = php(LOCK + PHPREDIS + USE, mixed_first)
     assert re.fullmatch(r"held, token \d{16}\ndone", printed)
 
 
-def test_phpredis_after_a_wait_that_it_gave_up(mixed_newest):
+def test_phpredis_after_a_wait_that_it_gave_up(mixed_first):
     code = """
-$redis->setOption(Redis::OPT_READ_TIMEOUT, 0.2);
 $first = new ServerLock($send, 'k');
 $second = new ServerLock($send, 'k');
 assert($first->acquire());
+$redis->setOption(Redis::OPT_READ_TIMEOUT, 0.2);
 try {
     $second->acquire(10_000);
     assert(false);
 } catch (RedisException) {
 }
+$redis->setOption(Redis::OPT_READ_TIMEOUT, 15);
 assert($send('LOCK.WAITERS', 'k') === [] && $first->release());
 """
-    php(LOCK + PHPREDIS + code, mixed_newest)
+    php(LOCK + PHPREDIS + code, mixed_first)
 
 
-def test_predis(mixed_newest):
-    printed = php(LOCK + PREDIS + USE, mixed_newest)
+def test_predis(mixed_first):
+    printed = php(LOCK + PREDIS + USE, mixed_first)
     assert re.fullmatch(r"held, token \d{16}\ndone", printed)
 
 
-def test_laravel(mixed_newest):
+def test_laravel(mixed_first):
     code = """
 $redis = new Predis\\Client('tcp://127.0.0.1:6379');
 $first = new LaravelLock($redis, 'k', 10);
@@ -82,16 +85,16 @@ assert($first->block(1) === true);
 $second->forceRelease();
 assert(!$first->release());
 """
-    php(LARAVEL + code, mixed_newest)
+    php(LARAVEL + code, mixed_first)
 
 
-def test_shell(mixed_newest, tmp_path, monkeypatch):
+def test_shell(mixed_first, tmp_path, monkeypatch):
     (recipe,) = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
     monkeypatch.chdir(tmp_path)
     script = tmp_path / "make-report.sh"
     script.write_text("#!/bin/sh\nredis-cli -u $REDIS_URL LOCK.INFO nightly-report\n")
     script.chmod(0o755)
     monkeypatch.setenv("PATH", str(PROGRAM.parent), prepend=":")
-    printed = output(start(["sh", "-ec", recipe.replace("6379", str(port_of(mixed_newest)))], mixed_newest))
+    printed = output(start(["sh", "-ec", recipe.replace("6379", str(port_of(mixed_first)))], mixed_first))
     assert "exclusive" in printed
-    assert mixed_newest.exists("nightly-report") == 0
+    assert mixed_first.exists("nightly-report") == 0
