@@ -1,0 +1,154 @@
+package redislock
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// validity is the part of a lease that a holder may rely on. The rest is for clocks that run at different speeds.
+func validity(ttl time.Duration) time.Duration {
+	return ttl.Truncate(time.Millisecond) - ttl/100 - 2*time.Millisecond
+}
+
+// lease knows until when a lock is held, and why it has ended. It has a timer only if somebody listens.
+type lease struct {
+	mutex sync.Mutex
+	key   string
+	// The lease is valid before until. Renewals move that up to last, the end of MaxHold.
+	until, last time.Duration
+	// ttl is what the last renewal asked for.
+	ttl time.Duration
+	// The server may run unanswered renewals in any order, so only the shortest ttl among them is sure.
+	unanswered int
+	sure       time.Duration
+	ended      error
+	listeners  []func(error)
+	alarm      *time.Timer
+}
+
+// left returns for how long the lease is valid, or why it has ended.
+func (l *lease) left() (time.Duration, error) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	left := l.endIfOver()
+	return left, l.ended
+}
+
+func (l *lease) length() time.Duration {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	return l.ttl
+}
+
+// beginRenewal returns the moment from which the renewal counts. A shorter ttl counts at once: its reply may be lost.
+func (l *lease) beginRenewal(ttl time.Duration) time.Duration {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if l.unanswered == 0 || ttl < l.sure {
+		l.sure = ttl
+	}
+	l.unanswered++
+	asked := now()
+	l.ttl, l.until = ttl, min(l.until, asked+validity(ttl))
+	l.setAlarm()
+	return asked
+}
+
+func (l *lease) finishRenewal(asked time.Duration, granted bool) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.unanswered--
+	if l.endIfOver() > 0 && granted {
+		l.until = min(l.last, max(l.until, asked+validity(l.sure)))
+	}
+}
+
+// onEnd calls the listener once. The listener must not use the lease.
+func (l *lease) onEnd(listener func(error)) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if l.ended != nil {
+		listener(l.ended)
+		return
+	}
+	l.listeners = append(l.listeners, listener)
+	l.setAlarm()
+}
+
+// end returns nil, or why the lease had ended before.
+func (l *lease) end(why error) error {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if l.endIfOver() == 0 {
+		return l.ended
+	}
+	l.tell(why)
+	return nil
+}
+
+func (l *lease) lose(why string) { _ = l.end(l.loss(why)) }
+
+func (l *lease) loss(why string) error {
+	return fmt.Errorf("%w: %q is lost: %s", ErrLockNotHeld, l.key, why)
+}
+
+// endIfOver returns the time that is left. The caller holds the mutex.
+func (l *lease) endIfOver() time.Duration {
+	switch left := l.until - now(); {
+	case l.ended != nil:
+	case left > 0:
+		return left
+	case l.until == l.last:
+		l.tell(l.loss("MaxHold is reached"))
+	default:
+		l.tell(l.loss("it was not renewed in time"))
+	}
+	return 0
+}
+
+// tell ends the lease. The caller holds the mutex.
+func (l *lease) tell(why error) {
+	l.ended = why
+	if l.alarm != nil {
+		l.alarm.Stop()
+	}
+	for _, listener := range l.listeners {
+		listener(why)
+	}
+}
+
+// setAlarm looks at least each second, since timers stand still while the machine sleeps. The caller holds the mutex.
+func (l *lease) setAlarm() {
+	switch left := min(l.endIfOver(), time.Second); {
+	case left == 0 || l.listeners == nil:
+	case l.alarm != nil:
+		l.alarm.Reset(left)
+	default:
+		l.alarm = time.AfterFunc(left, func() {
+			l.mutex.Lock()
+			defer l.mutex.Unlock()
+			l.setAlarm()
+		})
+	}
+}
+
+// leaseContext looks at the clock before it answers. After the process was stopped, the work may run before the alarm.
+type leaseContext struct {
+	context.Context
+	lease *lease
+}
+
+func (c leaseContext) Done() <-chan struct{} {
+	_ = c.Err()
+	return c.Context.Done()
+}
+
+func (c leaseContext) Err() error {
+	// While the lease cancels this context it holds its mutex, and derived contexts may ask then.
+	if c.Context.Err() == nil {
+		_, _ = c.lease.left()
+	}
+	return c.Context.Err()
+}

@@ -1,0 +1,165 @@
+package redislock_test
+
+// The manners of this package. What all clients must do is tested in tests/clients of the repository.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"redislock"
+)
+
+func TestProgramsForBsmCompareErrorsDirectly(t *testing.T) {
+	s, locker := setUp(t)
+	lock, err := redislock.Obtain(background, redis.Cmdable(s.Client), "k", time.Hour, &redislock.Options{Metadata: "für job 7"})
+	ok(t, err)
+	equal(t, fmt.Sprint(lock.Key(), lock.Keys(), lock.Metadata()), "k[k]für job 7")
+	says(t, s.Do(background, "LOCK.INFO", "k").Val(), lock.Token())
+	for _, strategy := range []redislock.RetryStrategy{
+		nil, redislock.NoRetry(), redislock.LimitRetry(redislock.LinearBackoff(20*time.Millisecond), 3),
+	} {
+		none, err := locker.Obtain(background, "k", time.Hour, &redislock.Options{RetryStrategy: strategy})
+		equal(t, err, redislock.ErrNotObtained)
+		equal(t, none.Release(background), redislock.ErrLockNotHeld)
+	}
+	s.awaitWaiters(t, "k", 0)
+	ok(t, lock.Release(background))
+	equal(t, lock.Release(background), redislock.ErrLockNotHeld)
+	equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
+	select {
+	case <-lock.Lost():
+		t.Fatal("a release counts as a loss")
+	default:
+	}
+}
+
+func TestAStrategyWaitsInTheLineDuringItsPause(t *testing.T) {
+	s, locker := setUp(t)
+	lock := obtain(t, locker, "k", nil)
+	outcome := visit(background, locker, "k", &redislock.Options{RetryStrategy: redislock.LinearBackoff(time.Hour)})
+	s.awaitWaiters(t, "k", 1)
+	ok(t, lock.Release(background))
+	ok(t, receive(t, outcome))
+}
+
+func ExampleLimitRetry() {
+	strategy := redislock.LimitRetry(redislock.ExponentialBackoff(5*time.Millisecond, 20*time.Millisecond), 4)
+	for range 5 {
+		fmt.Print(strategy.NextBackoff(), " ")
+	}
+	// Output: 5ms 8ms 16ms 20ms 0s
+}
+
+func TestRefreshSetsTheTTLAndTTLAsksTheServer(t *testing.T) {
+	s, locker := setUp(t)
+	lock := obtain(t, locker, "k", nil)
+	for _, ttl := range []time.Duration{5 * time.Hour, 2 * time.Hour, 3 * time.Hour} {
+		ok(t, lock.Refresh(background, ttl, nil))
+		left, err := lock.TTL(background)
+		ok(t, err)
+		equal(t, left.Round(time.Hour), ttl)
+		equal(t, s.PTTL(background, "k").Val().Round(time.Hour), ttl)
+	}
+	ok(t, s.Set(background, "k", "text", 0).Err())
+	left, err := lock.TTL(background)
+	ok(t, err)
+	equal(t, left, 0)
+	equal(t, lock.Release(background), redislock.ErrLockNotHeld)
+}
+
+func TestAShorterTTLCountsWithoutAReply(t *testing.T) {
+	s, locker := setUp(t)
+	lock := obtain(t, locker, "k", nil)
+	lost := lock.Lost()
+	ok(t, s.process.Signal(syscall.SIGSTOP))
+	go func() { _ = lock.Refresh(t.Context(), 50*time.Millisecond, nil) }()
+	receive(t, lost)
+	says(t, lock.Err(), "not renewed in time")
+}
+
+func TestWithReleasesHoweverTheWorkEnds(t *testing.T) {
+	s, locker := setUp(t)
+	failure := errors.New("no lamps")
+	equal(t, locker.With(background, "k", nil, func(context.Context, *redislock.Lock) error { return failure }), failure)
+	ok(t, locker.With(background, "k", nil, func(ctx context.Context, lock *redislock.Lock) error { return lock.Release(ctx) }))
+	wraps(t, locker.With(background, "k", nil, func(ctx context.Context, _ *redislock.Lock) error {
+		return s.Del(ctx, "k").Err()
+	}), redislock.ErrLockNotHeld)
+	defer func() {
+		equal[any](t, recover(), failure)
+		equal(t, s.holds("k"), false)
+	}()
+	_ = locker.With(background, "k", nil, func(context.Context, *redislock.Lock) error { panic(failure) })
+}
+
+func TestWithRenewsUntilCancelledWorkHasEnded(t *testing.T) {
+	s, locker := setUp(t)
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	ok(t, locker.With(ctx, "k", &redislock.Options{TTL: 9 * time.Second}, func(ctx context.Context, lock *redislock.Lock) error {
+		says(t, lock.Refresh(ctx, time.Second, nil), "its ttl stays 9s")
+		cancel()
+		equal(t, ctx.Err(), context.Canceled)
+		until(t, func() bool {
+			return strings.Contains(strings.ToLower(s.Info(background, "commandstats").Val()), "lock.renew")
+		})
+		return nil
+	}))
+}
+
+func TestSharedAndLimit(t *testing.T) {
+	_, locker := setUp(t)
+	obtain(t, locker, "k", &redislock.Options{Shared: true})
+	equal(t, receive(t, visit(background, locker, "k", nil)), redislock.ErrNotObtained)
+	obtain(t, locker, "k", &redislock.Options{Limit: 2})
+	equal(t, receive(t, visit(background, locker, "k", &redislock.Options{Limit: 2})), redislock.ErrNotObtained)
+}
+
+func TestTakenHereReleasedThere(t *testing.T) {
+	s, locker := setUp(t)
+	here := obtain(t, locker, "k", &redislock.Options{Metadata: "job 7"})
+	worker := redislock.New(closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr})))
+	opt := &redislock.Options{AutoRefresh: true, Session: true}
+	there, err := worker.TakeOver(background, "k", here.Token(), time.Hour, opt)
+	ok(t, err)
+	equal(t, there.Fence(), here.Fence())
+	equal(t, there.Metadata(), "job 7")
+	ok(t, there.Release(background))
+	_, err = worker.TakeOver(background, "k", here.Token(), time.Hour, opt)
+	equal(t, err, redislock.ErrLockNotHeld)
+	equal(t, s.holds("k"), false)
+}
+
+func TestWrongArgumentsAreNamedAndTakeNothing(t *testing.T) {
+	s, locker := setUp(t)
+	for words, opt := range map[string]redislock.Options{
+		"Wait is -1ns":           {Wait: -1},
+		"don't go together":      {Wait: time.Second, RetryStrategy: redislock.NoRetry()},
+		"Options.TTL is 1s":      {TTL: time.Second},
+		"MaxHold is 60ns":        {MaxHold: 60},
+		"Limit is -1":            {Limit: -1},
+		"Metadata has 257 bytes": {Metadata: strings.Repeat("x", 257)},
+	} {
+		says(t, receive(t, visit(background, locker, "k", &opt)), words)
+	}
+	for ttl, words := range map[time.Duration]string{0: "the ttl is 0s", 5000: "the ttl is 5µs", 1<<63 - 1: "ttl must be between"} {
+		_, err := locker.Obtain(background, "k", ttl, waiting)
+		says(t, err, words)
+	}
+	ring := closing(t, redis.NewRing(&redis.RingOptions{}))
+	for client, words := range map[redislock.RedisClient]string{nil: "is nil", (*redis.Client)(nil): "is nil", ring: "is a *redis.Ring"} {
+		says(t, receive(t, visit(background, redislock.New(client), "k", nil)), words)
+	}
+	says(t, receive(t, visit(background, locker, "", nil)), "the key is empty")
+	says(t, locker.With(background, "k", nil, nil), "is nil")
+	equal(t, s.DBSize(background).Val(), 0)
+	lock := obtain(t, locker, "k", nil)
+	says(t, lock.Refresh(background, 30, nil), "the ttl is 30ns")
+	ok(t, lock.Release(background))
+}

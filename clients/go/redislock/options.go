@@ -1,0 +1,84 @@
+package redislock
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Forever is no limit, for [Options.Wait] and [Options.MaxHold].
+const Forever = 100 * 365 * 24 * time.Hour
+
+const (
+	defaultTTL     = 30 * time.Second
+	defaultMaxHold = 24 * time.Hour
+	// The drift allowance leaves nothing of a shorter lease.
+	shortestTTL = 3 * time.Millisecond
+	// The server takes owners of up to 512 bytes.
+	longestMetadata = 256
+)
+
+// Options say how to ask for a lock. Nil is the same as the zero value.
+type Options struct {
+	// Wait is how long to wait in the line. The default is not to wait. The context can end the wait earlier.
+	Wait time.Duration
+	// RetryStrategy is another way to say how long to wait: until the strategy gives up or the context ends. If the
+	// context has no deadline, the wait lasts for one ttl at most.
+	RetryStrategy RetryStrategy
+	// TTL is the length of the lease for [Client.With]. The default is 30 seconds.
+	TTL time.Duration
+	// AutoRefresh renews the lease in the background until the release. [Client.With] always does that.
+	AutoRefresh bool
+	// MaxHold ends the lock of a holder that hangs. The default is a day with AutoRefresh, and otherwise no limit.
+	MaxHold time.Duration
+	// Shared lets other shared holders hold the lock at the same time.
+	Shared bool
+	// Limit makes the lock a semaphore: at most so many holders share it.
+	Limit int
+	// Session ties the lease to a connection of its own. When the process dies, the next waiter has the lock at once.
+	Session bool
+	// Metadata becomes the end of the owner's name, where operators see it. It has at most 256 bytes.
+	Metadata string
+}
+
+// termsOf checks a request, and returns its options with the ttl and all defaults.
+func termsOf(key string, ttl time.Duration, opt *Options) (Options, error) {
+	terms := *cmp.Or(opt, &Options{})
+	if err := cmp.Or(checkTTL(ttl), terms.check(key, ttl)); err != nil {
+		return terms, err
+	}
+	if terms.AutoRefresh {
+		terms.MaxHold = cmp.Or(terms.MaxHold, defaultMaxHold)
+	}
+	// Longer times would overflow when they are added to the clock.
+	terms.TTL, terms.Wait, terms.MaxHold = min(ttl, Forever), min(terms.Wait, Forever), min(cmp.Or(terms.MaxHold, Forever), Forever)
+	return terms, nil
+}
+
+func (o *Options) check(key string, ttl time.Duration) error {
+	switch {
+	case key == "":
+		return errors.New("redislock: the key is empty")
+	case o.TTL != 0 && o.TTL != ttl:
+		return fmt.Errorf("redislock: the ttl is %v, but Options.TTL is %v: leave Options.TTL out", ttl, o.TTL)
+	case o.Wait != 0 && o.RetryStrategy != nil:
+		return errors.New("redislock: Wait and RetryStrategy don't go together")
+	case o.Wait < 0:
+		return fmt.Errorf("redislock: Wait is %v, but must not be negative: redislock.Forever has no limit", o.Wait)
+	case o.MaxHold != 0 && o.MaxHold < shortestTTL:
+		return fmt.Errorf("redislock: MaxHold is %v, but must be at least %v", o.MaxHold, shortestTTL)
+	case o.Limit < 0:
+		return fmt.Errorf("redislock: Limit is %d, but must not be negative", o.Limit)
+	case len(o.Metadata) > longestMetadata:
+		return fmt.Errorf("redislock: Metadata has %d bytes, but may have at most %d", len(o.Metadata), longestMetadata)
+	}
+	return nil
+}
+
+func checkTTL(ttl time.Duration) error {
+	if ttl < shortestTTL {
+		return fmt.Errorf("redislock: the ttl is %v, but must be at least %v: write it as 30*time.Second", ttl, shortestTTL)
+	}
+	return nil
+}

@@ -1,0 +1,197 @@
+package redislock_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	"go.uber.org/goleak"
+	"redislock"
+)
+
+// bound is how long a test waits for something that must happen. Leases of an hour can't lapse in this time.
+const bound = time.Minute
+
+var (
+	background = context.Background()
+	waiting    = &redislock.Options{Wait: redislock.Forever}
+)
+
+func TestMain(m *testing.M) {
+	logging.Disable()
+	status, end := m.Run(), time.Now().Add(bound)
+	for status == 0 && goleak.Find() != nil {
+		if time.Now().After(end) {
+			fmt.Println(goleak.Find())
+			status = 1
+		}
+	}
+	os.Exit(status)
+}
+
+// server is a real server, and a client of it.
+type server struct {
+	*redis.Client
+	process *os.Process
+	port    int
+}
+
+// setUp lets a test run beside the others, with a server of its own.
+func setUp(t *testing.T) (*server, *redislock.Client) {
+	t.Parallel()
+	s := startServer(t, withModule())
+	return s, redislock.New(s.Client)
+}
+
+func withModule() string {
+	module, _ := filepath.Abs(cmp.Or(os.Getenv("REDISLOCK_MODULE"), "../../../target/release/libredislock.so"))
+	return fmt.Sprintf("save \"\"\nloadmodule %q\n", module)
+}
+
+var ports atomic.Int64
+
+// startServer tries ports until the server gets one. They are low, since a cluster also needs the port 10,000 above.
+func startServer(t *testing.T, settings string, flags ...string) *server {
+	name, _, _ := strings.Cut(cmp.Or(os.Getenv("REDISLOCK_SERVERS"), "default"), ",")
+	program := filepath.Join(cmp.Or(os.Getenv("REDISLOCK_SERVERS_DIR"), "../../../target/servers"), name, "redis-server")
+	var log strings.Builder
+	for range 20 {
+		folder, port := t.TempDir(), 12000+(os.Getpid()*100+int(ports.Add(1)))%10000
+		file := filepath.Join(folder, "redis.conf")
+		ok(t, os.WriteFile(file, fmt.Appendf(nil, "bind 127.0.0.1\nport %d\ndir %q\nunixsocket socket\n%s", port, folder, settings), 0o600))
+		command := exec.CommandContext(t.Context(), program, append([]string{file}, flags...)...)
+		log.Reset()
+		command.Stdout, command.Stderr = &log, &log
+		ok(t, command.Start())
+		var ended atomic.Bool
+		go func() { _ = command.Wait(); ended.Store(true) }()
+		t.Cleanup(func() { until(t, ended.Load) })
+		client := closing(t, redis.NewClient(&redis.Options{Addr: fmt.Sprint("127.0.0.1:", port)}))
+		until(t, func() bool {
+			// The server makes this file after it has got its port.
+			_, err := os.Stat(filepath.Join(folder, "socket"))
+			return ended.Load() || err == nil && client.Ping(background).Err() == nil
+		})
+		if !ended.Load() {
+			return &server{client, command.Process, port}
+		}
+	}
+	t.Fatal("the server does not start:\n", &log)
+	return nil
+}
+
+func closing[C redis.UniversalClient](t *testing.T, client C) C {
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+func (s *server) holds(key string) bool { return s.Exists(background, key).Val() == 1 }
+
+func (s *server) awaitFree(t *testing.T, key string) {
+	t.Helper()
+	until(t, func() bool { return s.Do(background, "LOCK.INFO", key).Err() == redis.Nil })
+}
+
+func (s *server) awaitWaiters(t *testing.T, key string, count int) {
+	t.Helper()
+	until(t, func() bool {
+		waiters, err := s.Do(background, "LOCK.WAITERS", key).Slice()
+		return err == nil && len(waiters) == count
+	})
+}
+
+func (s *server) info(section, name string) string {
+	return s.InfoMap(background, section).Item(section, name)
+}
+
+// dialing returns a client whose sockets are wrapped.
+func (s *server) dialing(t *testing.T, wrap func(net.Conn) net.Conn) *redis.Client {
+	return closing(t, redis.NewClient(&redis.Options{
+		Addr: s.Options().Addr,
+		Dialer: func(_ context.Context, network, address string) (net.Conn, error) {
+			socket, err := net.Dial(network, address)
+			if err != nil {
+				return nil, err
+			}
+			return wrap(socket), nil
+		},
+	}))
+}
+
+func obtain(t *testing.T, locker *redislock.Client, key string, opt *redislock.Options) *redislock.Lock {
+	t.Helper()
+	lock, err := locker.Obtain(background, key, time.Hour, opt)
+	ok(t, err)
+	return lock
+}
+
+// visit takes and releases a lock in the background.
+func visit(ctx context.Context, locker *redislock.Client, key string, opt *redislock.Options) <-chan error {
+	outcome := make(chan error, 1)
+	go func() {
+		lock, err := locker.Obtain(ctx, key, time.Hour, opt)
+		if err == nil {
+			err = lock.Release(ctx)
+		}
+		outcome <- err
+	}()
+	return outcome
+}
+
+func receive[T any](t *testing.T, from <-chan T) (value T) {
+	t.Helper()
+	select {
+	case value = <-from:
+	case <-time.After(bound):
+		t.Fatal("nothing came")
+	}
+	return value
+}
+
+func until(t *testing.T, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(bound); !holds(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("it did not happen")
+		}
+	}
+}
+
+func ok(t *testing.T, err error) {
+	t.Helper()
+	equal(t, err, nil)
+}
+
+func equal[T comparable](t *testing.T, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func wraps(t *testing.T, err error, targets ...error) {
+	t.Helper()
+	for _, target := range targets {
+		if !errors.Is(err, target) {
+			t.Fatalf("got %v, want %v in it", err, target)
+		}
+	}
+}
+
+func says(t *testing.T, got any, words string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), words) {
+		t.Fatalf("got %v, want %q in it", got, words)
+	}
+}
