@@ -14,6 +14,9 @@ use crate::error::Error;
 const SENTINEL_SCHEME: &str = "redis-sentinel://";
 const CLUSTER_SCHEME: &str = "redis-cluster://";
 
+/// What may stand between two nodes. Some readers of environment files leave the quotes in a value.
+const BETWEEN: [char; 8] = [',', ';', ' ', '\t', '\r', '\n', '"', '\''];
+
 /// The redis crate wants a response timeout for clusters.
 pub(crate) const WITHOUT_LIMIT: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -39,8 +42,15 @@ pub(crate) enum Place {
 }
 
 impl Address {
-    /// Reads a URL, as [`LockerBuilder::node`](crate::LockerBuilder::node) describes it.
-    pub(crate) fn parse(url: &str) -> Result<Self, Error> {
+    /// Reads one node, as [`LockerBuilder::node`](crate::LockerBuilder::node) describes it.
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        match &node_urls(text)?[..] {
+            [url] => Self::of_url(url),
+            urls => Err(wrong(format!("one node is expected, not {}", urls.len()))),
+        }
+    }
+
+    fn of_url(url: &str) -> Result<Self, Error> {
         if let Some(rest) = url.strip_prefix(SENTINEL_SCHEME) {
             sentinel(rest)
         } else if let Some(rest) = url.strip_prefix(CLUSTER_SCHEME) {
@@ -55,8 +65,8 @@ impl Address {
 
     pub(crate) fn server(info: ConnectionInfo) -> Self {
         let place = match info.addr() {
-            ConnectionAddr::Tcp(host, port) => format!("redis://{host}:{port}"),
-            ConnectionAddr::TcpTls { host, port, .. } => format!("rediss://{host}:{port}"),
+            ConnectionAddr::Tcp(host, port) => format!("redis://{}", host_and_port(host, *port)),
+            ConnectionAddr::TcpTls { host, port, .. } => format!("rediss://{}", host_and_port(host, *port)),
             other => format!("unix://{other}"),
         };
         let db = info.redis_settings().db();
@@ -84,7 +94,7 @@ impl Address {
         let place = self.name.split_once("://").map_or(self.name.as_str(), |(_, place)| place);
         let first = place.split([',', '/']).next().unwrap_or_default();
         match first.rsplit_once(':') {
-            Some((host, port)) => (host, port.parse().unwrap_or(0), place),
+            Some((host, port)) => (host.trim_matches(['[', ']']), port.parse().unwrap_or(0), place),
             None => (first, 0, place),
         }
     }
@@ -108,8 +118,116 @@ pub(crate) fn kept_alive(settings: TcpSettings) -> TcpSettings {
     settings.set_keepalive(keepalive)
 }
 
+/// The full URL of each node in a text, with its login: the nodes that [`Locker::connect`](crate::Locker::connect) uses.
+///
+/// Commas, semicolons or spaces separate the nodes, and quotes around them are ignored. `host` and `host:port` mean
+/// `redis://`, and `/path` means `unix://`. A node that follows a cluster or a socket needs its scheme. A Sentinel
+/// without a port is asked at 26379, and then at 6379.
+///
+/// # Errors
+/// [`Error::Configuration`] names the node that can't be read, without its password.
+pub(crate) fn node_urls(text: &str) -> Result<Vec<String>, Error> {
+    let mut urls = Vec::new();
+    let mut text = text.trim_matches(BETWEEN);
+    while !text.is_empty() {
+        let (node, rest) = text.split_at(end_of_node(text));
+        let node = node.trim_end_matches(BETWEEN);
+        let url = full_url(node).and_then(|url| Address::of_url(&url).map(|_| url));
+        urls.push(url.map_err(|why| wrong(format!("{:?} is not a node: {why}", without_password(node))))?);
+        text = rest.trim_start_matches(BETWEEN);
+    }
+    Ok(urls)
+}
+
+/// Where the first node of a text ends. Its login, its hosts and the path of its socket may contain separators.
+fn end_of_node(text: &str) -> usize {
+    let mut gaps = text.match_indices(BETWEEN).map(|(at, _)| at);
+    let next_url = gaps.clone().find(|at| !split_scheme(&text[at + 1..]).0.is_empty()).unwrap_or(text.len());
+    let (scheme, rest) = split_scheme(&text[..next_url]);
+    let (_, place) = split_login(rest);
+    let tail = match scheme.as_str() {
+        SENTINEL_SCHEME | CLUSTER_SCHEME => split_path(place).1,
+        scheme if scheme.contains("unix") => "",
+        _ => place,
+    };
+    gaps.find(|at| *at >= next_url - tail.len()).unwrap_or(next_url)
+}
+
+fn full_url(node: &str) -> Result<String, Error> {
+    let (scheme, rest) = split_scheme(node);
+    let (login, place) = split_login(rest);
+    let (hosts, path) = split_path(place);
+    let hosts: Vec<_> = hosts.split(BETWEEN).filter(|host| !host.is_empty()).collect();
+    match scheme.as_str() {
+        "" if node.starts_with('/') => Ok(format!("unix://{node}")),
+        scheme if scheme.contains("unix") => Ok(node.to_owned()),
+        _ if login.contains(['#', '/', '?']) => {
+            Err(wrong("percent-encode its password: # is %23, / is %2F, ? is %3F"))
+        }
+        "" if !login.is_empty() => Err(wrong("write redis:// in front of a login")),
+        _ if !hosts.iter().all(|host| is_host(host)) => {
+            Err(wrong("write HOST:PORT, or [ADDRESS]:PORT for IPv6"))
+        }
+        "" => Ok(format!("redis://{node}")),
+        SENTINEL_SCHEME => {
+            let ports = |host: &&str| match host.ends_with(']') || !host.contains(':') {
+                true => format!("{host}:26379,{host}:6379"),
+                false => host.to_string(),
+            };
+            Ok(format!("{scheme}{login}{}{path}", hosts.iter().map(ports).collect::<Vec<_>>().join(",")))
+        }
+        _ => Ok(format!("{scheme}{login}{}{path}", hosts.join(","))),
+    }
+}
+
+/// The redis crate takes nearly any text for a host: also a port alone, or a variable that nobody has expanded.
+fn is_host(text: &str) -> bool {
+    let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
+    let is_name = host.chars().all(|letter| letter.is_alphanumeric() || "-._".contains(letter));
+    text.starts_with('[') || (is_name && !host.is_empty() && text.parse::<u16>().is_err())
+}
+
+fn without_password(node: &str) -> String {
+    let (scheme, rest) = split_scheme(node);
+    // `?pass=...` of a socket, or `password=...` as other clients have it.
+    if let Some((start, _)) = rest.split_once('=').filter(|_| rest.starts_with('/') || !rest.contains('@')) {
+        return format!("{}=***", without_password(&format!("{scheme}{start}")));
+    }
+    let is_port = |text: &str| split_path(text).0.bytes().all(|byte| byte.is_ascii_digit());
+    match (rest.rsplit_once('@'), rest.split_once(':')) {
+        (Some((_, place)), _) => format!("{scheme}***@{}", without_password(place)),
+        // An environment file cuts a URL at a `#` in its password.
+        (_, Some((user, _)))
+            if !scheme.is_empty() && (user.is_empty() || !rest.rsplit(':').take(1).all(is_port)) =>
+        {
+            format!("{scheme}{user}:***")
+        }
+        _ => node.to_owned(),
+    }
+}
+
+/// The scheme in small letters, with its slashes, and what follows it. The scheme is empty if the text has none.
+fn split_scheme(text: &str) -> (String, &str) {
+    let rest = text.trim_start_matches(|letter: char| letter.is_ascii_alphabetic() || "+-".contains(letter));
+    let rest = rest.strip_prefix("://").or(rest.strip_prefix(":/")).unwrap_or(text);
+    (text[..text.len() - rest.len()].to_ascii_lowercase(), rest)
+}
+
+fn split_path(place: &str) -> (&str, &str) {
+    place.split_at(place.find(['/', '?', '#']).unwrap_or(place.len()))
+}
+
+/// As a URL has them: an IPv6 address stands in brackets.
+pub(crate) fn host_and_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 fn list(servers: &[ConnectionInfo]) -> String {
-    servers.iter().map(|server| server.addr().to_string()).collect::<Vec<_>>().join(",")
+    let name = |server: &ConnectionInfo| match server.addr() {
+        ConnectionAddr::Tcp(host, port) => host_and_port(host, *port),
+        other => other.to_string(),
+    };
+    servers.iter().map(name).collect::<Vec<_>>().join(",")
 }
 
 fn split_login(rest: &str) -> (&str, &str) {
@@ -124,7 +242,7 @@ fn sentinel(rest: &str) -> Result<Address, Error> {
     let mut parts = rest.splitn(3, '/');
     let (hosts, service) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().to_owned());
     if service.is_empty() {
-        return Err(Error::Configuration("a Sentinel URL ends with /service".into()));
+        return Err(wrong("a Sentinel URL ends with /service"));
     }
     let login = server(&format!("redis://{login}localhost/{}", parts.next().unwrap_or("0")))?;
     let primary = SentinelNodeConnectionInfo::default()
@@ -149,7 +267,11 @@ fn server(url: &str) -> Result<ConnectionInfo, Error> {
 }
 
 fn unreadable(error: RedisError) -> Error {
-    Error::Configuration(format!("a node's URL can't be read, it looks like redis://HOST:PORT: {error}"))
+    wrong(format!("a URL looks like redis://HOST:PORT ({error})"))
+}
+
+fn wrong(why: impl Into<String>) -> Error {
+    Error::Configuration(why.into())
 }
 
 #[cfg(test)]
@@ -184,11 +306,72 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_urls_are_a_configuration_error() {
-        for url in
-            ["", "localhost", "http://localhost", "redis://", "redis-sentinel://a:1", "redis://h:99999"]
-        {
-            assert!(matches!(Address::parse(url), Err(Error::Configuration(_))), "{url}");
+    fn nodes_are_read_as_people_write_them() {
+        for (text, names) in [
+            ("localhost:7600", "redis://localhost:7600"),
+            ("redis", "redis://redis:6379"),
+            ("redis:7000/2", "redis://redis:7000/2"),
+            ("REDIS://a:1\r\n", "redis://a:1"),
+            ("\"redis://a:1,redis://b:2\"", "redis://a:1 redis://b:2"),
+            ("'a:1', 'b:2',", "redis://a:1 redis://b:2"),
+            (" a:1 ;redis://u:p@b:2\tc:3;", "redis://a:1 redis://b:2 redis://c:3"),
+            ("[::1]:7600,redis://[::2]", "redis://[::1]:7600 redis://[::2]:6379"),
+            ("/run/a.sock,unix:/run/b c.sock", "unix:///run/a.sock unix:///run/b c.sock"),
+            ("redis-cluster://a,b", "redis-cluster://a:6379,b:6379"),
+            ("redis-cluster://a:1; [::1]:2, redis://c:3", "redis-cluster://a:1,[::1]:2 redis://c:3"),
+            ("redis-sentinel://a:1, b:2/main,c:3", "redis-sentinel://a:1,b:2/main redis://c:3"),
+            ("redis-sentinel://a,b/main", "redis-sentinel://a:26379,a:6379,b:26379,b:6379/main"),
+            (" \"\" ", ""),
+        ] {
+            let read =
+                |text| node_urls(text).unwrap().iter().map(|url| Address::parse(url).unwrap().name).collect();
+            let (first, again): (Vec<_>, Vec<_>) = (read(text), read(names));
+            assert_eq!(first.join(" "), names, "{text}");
+            assert_eq!(again, first, "what is shown can be given again");
+        }
+    }
+
+    #[test]
+    fn separators_in_a_password_belong_to_it() {
+        for password in ["a,b", "a;b", "a b", "a'b\"c", "a@b", "1,b", "ä=ö"] {
+            for url in [format!("redis://u:{password}@a"), format!("unix:///a?pass={password}")] {
+                let urls = node_urls(&format!("{url},redis://b")).unwrap();
+                assert_eq!(urls, [&url, "redis://b"]);
+                assert_eq!(server(&url).unwrap().redis_settings().password(), Some(password));
+            }
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_node_without_its_password() {
+        for (text, told) in [
+            ("", "one node is expected, not 0"),
+            ("a,b", "one node is expected, not 2"),
+            ("http://localhost", "\"http://localhost\""),
+            ("redis://", "\"redis://\""),
+            ("redis://h:99999", "\"redis://h:99999\""),
+            ("redis-sentinel://a:1,b:2", "\"redis-sentinel://a:1,b:2\" is not a node: a Sentinel URL ends"),
+            ("a:7000,7001", "\"7001\""),
+            ("${HOST}:1", "\"${HOST}:1\""),
+            ("::1:7600", "[ADDRESS]:PORT"),
+            ("redis://u:12#secret@a", "\"redis://***@a\" is not a node: percent-encode"),
+            ("redis-cluster://:secret/secret=@a,b", "percent-encode"),
+            ("redis://u:secret", "\"redis://u:***\""),
+            ("u:secret,secret@a", "redis:// in front"),
+            ("a:1,password=secret", "\"password=***\""),
+            ("unix:///a?db=x&pass=secret@secret", "\"unix:///a?db=***\""),
+        ] {
+            let Err(Error::Configuration(message)) = Address::parse(text) else { panic!("{text} was read") };
+            assert!(message.contains(told) && !message.contains("secret"), "{text}: {message}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_read_or_refused(text in "(redis://|redis-sentinel://|unix:/|[a1ä:/@,; '=#?\\[\\]]){0,12}") {
+            for url in node_urls(&text).unwrap_or_default() {
+                assert!(url.contains(":/"), "{url}");
+            }
         }
     }
 }
