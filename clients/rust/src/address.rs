@@ -126,7 +126,13 @@ pub(crate) fn kept_alive(settings: TcpSettings) -> TcpSettings {
 ///
 /// # Errors
 /// [`Error::Configuration`] names the node that can't be read, without its password.
-pub(crate) fn node_urls(text: &str) -> Result<Vec<String>, Error> {
+///
+/// ```
+/// let urls = redislock_client::node_urls("a:7000, redis-cluster://b,c")?;
+/// assert_eq!(urls, ["redis://a:7000", "redis-cluster://b,c"]);
+/// # Ok::<(), redislock_client::Error>(())
+/// ```
+pub fn node_urls(text: &str) -> Result<Vec<String>, Error> {
     let mut urls = Vec::new();
     let mut text = text.trim_matches(BETWEEN);
     while !text.is_empty() {

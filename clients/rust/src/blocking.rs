@@ -76,7 +76,7 @@ impl Locker {
     /// assert!(Locker::connect("").is_err(), "a locker needs a node");
     /// ```
     pub fn connect(urls: impl AsRef<str>) -> Result<Self, Error> {
-        Self::new(crate::Locker::builder().nodes(urls.as_ref().split_whitespace()))
+        Self::new(crate::Locker::builder().nodes(crate::address::node_urls(urls.as_ref())?))
     }
 
     /// Makes a locker from settings.

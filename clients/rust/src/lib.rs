@@ -112,6 +112,7 @@ mod thread;
 mod votes;
 mod wire;
 
+pub use address::node_urls;
 pub use error::{Error, LossReason};
 pub use guard::Guard;
 pub use inspect::{HolderInfo, LockInfo, WaiterInfo};

@@ -324,7 +324,7 @@ impl Link {
         if servers.iter().any(|(node, known)| *node != self.index && *known == id) {
             let message = "is the same server as another node: its vote counts once";
             warn!(node = self.address.name, "{message}");
-            return Err(Vote::Unreachable(message.into()));
+            return Err(Vote::Rejected(message.into()));
         }
         servers.insert(self.index, id);
         Ok(())

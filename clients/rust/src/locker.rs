@@ -49,7 +49,7 @@ impl Locker {
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
     pub fn connect(urls: impl AsRef<str>) -> Result<Self, Error> {
-        Self::builder().nodes(urls.as_ref().split_whitespace()).build()
+        Self::builder().nodes(crate::address::node_urls(urls.as_ref())?).build()
     }
 
     /// Settings for a new locker.

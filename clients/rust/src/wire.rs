@@ -139,7 +139,7 @@ impl Wire {
             let [Value::Int(first), _, Value::Array(primary), ..] = &range[..] else { continue };
             let [host, port, ..] = &primary[..] else { continue };
             let (host, port): (String, u16) = (from_redis_value_ref(host)?, from_redis_value_ref(port)?);
-            let name = format!("{host}:{port}");
+            let name = crate::address::host_and_port(&host, port);
             let slot = u16::try_from(*first).ok().and_then(Slot::new);
             if let Some(slot) = slot.filter(|_| shards.iter().all(|(known, _)| *known != name)) {
                 shards.push((name, Route::with_slot(slot, SlotAddr::Master)));

@@ -108,7 +108,7 @@ async fn b65_a_server_listed_twice_votes_once() {
     tokio::time::sleep(ms(200)).await;
     let outcome = locker.lock("k").try_acquire().await;
     let Err(Error::NoQuorum { votes }) = &outcome else { panic!("{outcome:?}") };
-    let duplicate = |vote: &Vote| matches!(vote, Vote::Unreachable(why) if why.contains("same server"));
+    let duplicate = |vote: &Vote| matches!(vote, Vote::Rejected(why) if why.contains("same server"));
     assert_eq!(
         votes.iter().filter_map(|(_, vote)| vote).filter(|vote| duplicate(vote)).count(),
         1,
