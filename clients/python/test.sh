@@ -10,6 +10,8 @@ cd "$(dirname "$0")"
 rm -rf "$environment"
 python3 -m venv "$environment"
 export PATH=$environment/bin:$PATH
+# The tests start Python many times, and only the first one has to compile the libraries.
+unset PYTHONDONTWRITEBYTECODE
 pip install --quiet --disable-pip-version-check --no-compile '.[test]'
 
 ruff check --no-cache .

@@ -2,14 +2,15 @@
 
 import asyncio
 import inspect
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 import redis.asyncio
 import valkey.asyncio
 from proxy import Proxy
-from servers import VERSIONS, Server
+from servers import VERSIONS, Server, until
 
 import redislock
 
@@ -29,7 +30,7 @@ def server(any_server: Server) -> Server:
 
 @pytest.fixture(scope="session")
 def new_server() -> Iterator[Server]:
-    with Server("redis-8.2") as server:
+    with Server(VERSIONS[0]) as server:
         yield server
 
 
@@ -69,8 +70,15 @@ class Front:
     def enter(self, lock: Any) -> Any:
         return self.do(lock.__aenter__() if self.is_async else lock.__enter__())
 
-    def leave(self, lock: Any) -> Any:
-        return self.do(lock.__aexit__(None, None, None) if self.is_async else lock.__exit__(None, None, None))
+    def leave(self, lock: Any, raised: BaseException | None = None) -> Any:
+        return self.do((lock.__aexit__ if self.is_async else lock.__exit__)(raised and type(raised), raised, None))
+
+    def sleep(self, seconds: float) -> None:
+        """Lets time pass, in which the event loop goes on."""
+        self.do(asyncio.sleep(seconds) if self.is_async else time.sleep(seconds))
+
+    def until(self, condition: Callable[[], object]) -> None:
+        until(lambda: self.sleep(0.01) or condition())
 
     def close(self) -> None:
         for client in self._clients:

@@ -13,13 +13,11 @@ class Proxy:
         self._target = port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
-        self._links: list[_Link] = []
+        self.links: list[_Link] = []
         # Replies come so many seconds late.
         self.delay = 0.0
         # The next request with this word is passed on, its reply is not, and the link is cut.
         self.lose_reply_to: bytes | None = None
-        # The next request with this word is passed on a second late, though its client may be gone by then.
-        self.hold_up: bytes | None = None
         # New links are silent from their beginning.
         self.silent = False
         threading.Thread(target=self._accept, daemon=True).start()
@@ -37,16 +35,16 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
-                self._links.append(_Link(self, client, socket.create_connection(("127.0.0.1", self._target))))
+                _Link(self, client, socket.create_connection(("127.0.0.1", self._target)))
 
     def cut(self) -> None:
         """Cuts all links. New ones are served."""
-        while self._links:
-            self._links.pop().cut()
+        while self.links:
+            self.links.pop().cut()
 
     def silence(self) -> None:
         """Swallows all that the present links carry from now on, and leaves them open."""
-        for link in self._links:
+        for link in self.links:
             link.silent = True
 
 
@@ -55,7 +53,9 @@ class _Link:
         self._proxy = proxy
         self._ends = (client, server)
         self._doomed = False
+        self.requests = b""
         self.silent = proxy.silent
+        proxy.links.append(self)
         threading.Thread(target=self._pass, args=(client, server, self._request), daemon=True).start()
         threading.Thread(target=self._pass, args=(server, client, self._reply), daemon=True).start()
 
@@ -79,10 +79,7 @@ class _Link:
         if word is not None and word in data:
             self._proxy.lose_reply_to = None
             self._doomed = True
-        word = self._proxy.hold_up
-        if word is not None and word in data:
-            self._proxy.hold_up = None
-            time.sleep(1)
+        self.requests += data
         return True
 
     def _reply(self, data: bytes) -> bool:

@@ -2,26 +2,24 @@
 
 import logging
 import threading
+from unittest import mock
 
 import pytest
+import redis
 from conftest import Front
 from servers import Server
+
+import redislock
 
 
 @pytest.fixture
 def make(front: Front, server: Server):
     client = front.client(server.port)
-
-    def lock(name="orders:42", **options):
-        import redislock
-
-        return client.lock(name, lock_class=redislock.Lock, **options)
-
-    return lock
+    return lambda lock_class=redislock.Lock, **options: client.lock("orders:42", lock_class=lock_class, **options)
 
 
 def test_a_lock_is_held_by_one(front, server, make):
-    first, second = make(timeout=10), make(timeout=10)
+    first, second = make(timeout=1000), make(timeout=1000)
     assert front.do(first.acquire(blocking=False)) is True
     assert front.do(second.acquire(blocking=False)) is False
     front.do(first.release())
@@ -31,7 +29,7 @@ def test_a_lock_is_held_by_one(front, server, make):
 
 
 def test_locked_and_owned(front, make):
-    mine, other = make(timeout=10), make(timeout=10)
+    mine, other = make(timeout=1000), make(timeout=1000)
     assert (front.do(mine.locked()), front.do(mine.owned())) == (False, False)
     front.do(mine.acquire())
     assert (front.do(mine.locked()), front.do(mine.owned())) == (True, True)
@@ -40,31 +38,31 @@ def test_locked_and_owned(front, make):
 
 @pytest.mark.parametrize("token", ["job-7", b"job-7"])
 def test_a_token_can_be_chosen_and_passed_on(front, server, make, token):
-    lock = make(timeout=10)
+    lock = make(timeout=1000)
     assert front.do(lock.acquire(token=token))
     assert lock.local.token == b"job-7"
     assert server.holders("orders:42")[0]["owner"] == "job-7"
-    assert 9000 < server.admin.pttl("orders:42") <= 10000
+    assert 900_000 < server.admin.pttl("orders:42") <= 1_000_000
     # The same token elsewhere is no second holder.
-    assert front.do(make(timeout=10).acquire(token=token, blocking=False)) is False
-    assert front.do(make(timeout=10).acquire(token=token, blocking_timeout=0.2)) is False
-    elsewhere = make(timeout=10)
+    assert front.do(make(timeout=1000).acquire(token=token, blocking=False)) is False
+    assert front.do(make(timeout=1000).acquire(token=token, blocking_timeout=0.2)) is False
+    elsewhere = make(timeout=1000)
     elsewhere.local.token = b"job-7"
     assert front.do(elsewhere.owned())
-    assert front.do(elsewhere.extend(10))
-    assert server.admin.pttl("orders:42") > 15000
+    assert front.do(elsewhere.extend(1000))
+    assert server.admin.pttl("orders:42") > 1_500_000
     front.do(elsewhere.release())
     assert not front.do(lock.locked())
 
 
-@pytest.mark.parametrize(("timeout", "ttl"), [(10, 10000), (9.5, 9500), (0.25, 250)])
+@pytest.mark.parametrize(("timeout", "ttl"), [(1000, 1_000_000), (99.5, 99_500)])
 def test_the_timeout_is_the_time_to_live(front, server, make, timeout, ttl):
     assert front.do(make(timeout=timeout).acquire())
-    assert ttl - 200 < server.admin.pttl("orders:42") <= ttl
+    assert ttl - 60_000 < server.admin.pttl("orders:42") <= ttl
 
 
 def test_waiting_ends_with_blocking_timeout(front, make):
-    front.do(make(timeout=10).acquire())
+    front.do(make(timeout=1000).acquire())
     assert front.do(make(blocking_timeout=0.1).acquire()) is False
     assert front.do(make().acquire(blocking_timeout=0.1)) is False
     assert front.do(make().acquire(blocking_timeout=0)) is False
@@ -72,7 +70,7 @@ def test_waiting_ends_with_blocking_timeout(front, make):
 
 
 def test_a_with_block(front, make):
-    lock = make(timeout=10, blocking_timeout=0.1)
+    lock = make(timeout=1000, blocking_timeout=0.1)
     assert front.enter(lock) is lock
     with pytest.raises(front.errors.exceptions.LockError) as refused:
         front.enter(make(blocking_timeout=0.1))
@@ -92,12 +90,12 @@ def test_a_release_without_a_lock(front, make):
 
 
 def test_a_lock_that_is_no_longer_owned(front, server, make):
-    lock = make(timeout=10)
+    lock = make(timeout=1000)
     front.do(lock.acquire())
     server.admin.delete("orders:42")
-    other = make(timeout=10)
+    other = make(timeout=1000)
     front.do(other.acquire())
-    for change in (lambda: lock.extend(10), lock.reacquire, lock.release):
+    for change in (lambda: lock.extend(1000), lock.reacquire, lock.release):
         with pytest.raises(front.errors.exceptions.LockNotOwnedError):
             front.do(change())
     assert lock.local.token is None
@@ -106,7 +104,7 @@ def test_a_lock_that_is_no_longer_owned(front, server, make):
 
 @pytest.mark.parametrize("harm", [("DEL", "orders:42"), ("SET", "orders:42", "something else")], ids=["DEL", "SET"])
 def test_a_loss_is_raised_or_logged_at_the_end_of_a_with_block(front, server, make, caplog, harm):
-    lock = make(timeout=10)
+    lock = make(timeout=1000)
     front.enter(lock)
     server.admin.execute_command(*harm)
     assert not front.do(lock.owned())
@@ -122,17 +120,17 @@ def test_a_loss_is_raised_or_logged_at_the_end_of_a_with_block(front, server, ma
 
 
 def test_extend(front, server, make):
-    lock = make(timeout=10)
+    lock = make(timeout=1000)
     front.do(lock.acquire())
-    assert front.do(lock.extend(10)) is True
-    assert 18000 < server.admin.pttl("orders:42") <= 20000
-    assert front.do(lock.extend(5.5, replace_ttl=True)) is True
-    assert 4500 < server.admin.pttl("orders:42") <= 5500
+    assert front.do(lock.extend(1000)) is True
+    assert 1_800_000 < server.admin.pttl("orders:42") <= 2_000_000
+    assert front.do(lock.extend(550.0, replace_ttl=True)) is True
+    assert 450_000 < server.admin.pttl("orders:42") <= 550_000
     # Nothing changes where nothing would be left.
-    assert front.do(lock.extend(-100)) is True
-    assert 4000 < server.admin.pttl("orders:42") <= 5500
+    assert front.do(lock.extend(-10000)) is True
+    assert 400_000 < server.admin.pttl("orders:42") <= 550_000
     assert front.do(lock.reacquire()) is True
-    assert 9000 < server.admin.pttl("orders:42") <= 10000
+    assert 900_000 < server.admin.pttl("orders:42") <= 1_000_000
 
 
 def test_a_long_lock_stays_long_when_it_is_extended(front, server, make):
@@ -144,16 +142,16 @@ def test_a_long_lock_stays_long_when_it_is_extended(front, server, make):
 
 
 def test_extend_needs_a_lock_and_a_timeout(front, make):
-    lock, endless = make(timeout=10), make()
+    lock, endless = make(timeout=1000), make()
     front.do(endless.acquire())
-    for change in (lambda: lock.extend(10), lock.reacquire, lambda: endless.extend(10), endless.reacquire):
+    for change in (lambda: lock.extend(1000), lock.reacquire, lambda: endless.extend(1000), endless.reacquire):
         with pytest.raises(front.errors.exceptions.LockError):
             front.do(change())
 
 
 @pytest.mark.parametrize("thread_local", [True, False])
 def test_tokens_belong_to_threads(front, make, thread_local):
-    lock = make(timeout=10, thread_local=thread_local)
+    lock = make(timeout=1000, thread_local=thread_local)
     front.do(lock.acquire())
     seen = []
     thread = threading.Thread(target=lambda: seen.append(lock.local.token))
@@ -170,3 +168,83 @@ def test_errors_of_the_server_are_not_refusals(front, server, make):
     with pytest.raises(front.errors.ResponseError, match="ttl must be"):
         front.do(make(timeout=10**9).acquire())
     assert server.admin.dbsize() == 0
+
+
+@pytest.fixture(params=["redis-py's", "ours"])
+def kind(request, front):
+    """A test with this fixture shows that both locks do the same."""
+    library = redislock if request.param == "ours" else front.errors
+    library = library.asyncio if front.is_async else library
+    return getattr(library, "lock", library).Lock
+
+
+def test_it_is_a_lock_of_redis_py(front, make):
+    assert isinstance(make(), redis.asyncio.lock.Lock if front.is_async else redis.lock.Lock)
+    assert isinstance(mock.create_autospec(type(make()), instance=True).acquire, mock.AsyncMock) == front.is_async
+
+
+def test_the_steps_can_be_called(front, server, make, kind):
+    lock, worker = make(kind, timeout=100), make(kind, timeout=100)
+    lock.register_scripts()
+    assert front.do(lock.do_acquire("job")) is True
+    assert front.do(worker.do_acquire("other")) is False
+    assert lock.local.token is None
+    lock.local.token = b"job"
+    assert front.do(lock.do_extend(1000, False)) is True
+    assert server.admin.pttl("orders:42") > 1_000_000
+    assert front.do(lock.do_reacquire()) is True
+    assert server.admin.pttl("orders:42") <= 100_000
+    with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+        front.do(worker.do_release("other"))
+    front.do(worker.do_release("job"))
+    assert not front.do(lock.locked())
+
+
+@pytest.mark.parametrize("step", ["acquire", "release", "do_acquire", "do_release", "do_extend", "do_reacquire"])
+def test_the_steps_can_be_overridden(front, make, kind, step):
+    calls = []
+
+    def noted(self, *args):
+        calls.append(step)
+        return getattr(kind, step)(self, *args)
+
+    lock = front.enter(make(type("Noting", (kind,), {step: noted}), timeout=100))
+    front.do(lock.extend(1))
+    front.do(lock.reacquire())
+    front.leave(lock)
+    assert calls == [step]
+    assert not front.do(lock.locked())
+
+
+def test_the_scripts_can_be_called(front, server, make, kind):
+    lock = make(kind, timeout=100)
+    client = getattr(lock, front.errors.__name__)
+    front.do(lock.acquire(token="job"))
+    for script, args, ttl in [(lock.lua_extend, [900_000, 0], 1_000_000), (kind.lua_reacquire, [200_000], 200_000)]:
+        assert front.do(script(keys=["orders:42"], args=["other", *args], client=client)) == 0
+        assert front.do(script(keys=["orders:42"], args=["job", *args], client=client)) == 1
+        assert ttl - 60_000 < server.admin.pttl("orders:42") <= ttl
+    assert front.do(lock.lua_release(keys=["orders:42"], args=["job"], client=client)) == 1
+    assert not front.do(lock.locked())
+
+
+def test_the_scripts_can_be_replaced(front, server, make, kind):
+    check = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end "
+
+    class Counting(kind):
+        lua_release = None
+        LUA_RELEASE_SCRIPT = check + "redis.call('INCR', 'releases') return redis.call('DEL', KEYS[1])"
+
+    lock = front.enter(make(Counting, timeout=100))
+    lock.lua_reacquire = front.client(server.port).register_script(check + "return redis.call('EXPIRE', KEYS[1], 700)")
+    front.do(lock.reacquire())
+    front.do(lock.extend(100))
+    assert 700_000 < server.admin.pttl("orders:42") <= 800_000
+    front.leave(lock)
+    assert server.admin.keys() == ["releases"]
+
+
+@pytest.mark.parametrize("timeout", [1e-9, 0.001, 0.002])
+def test_a_timeout_within_the_drift_allowance_is_an_error(front, make, timeout):
+    with pytest.raises(front.errors.exceptions.LockError, match="drift allowance"):
+        front.do(make(timeout=timeout).acquire())

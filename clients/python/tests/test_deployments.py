@@ -1,8 +1,9 @@
-"""Clients of a cluster, of Sentinel, and of Django."""
+"""Clients of a cluster, of Sentinel, of Django and of redbeat; servers that allow little, or lack the module."""
 
-import asyncio
-import threading
-import time
+import runpy
+import uuid
+from contextlib import nullcontext
+from pathlib import Path
 
 import pytest
 import redis
@@ -10,7 +11,7 @@ import redis.asyncio
 import redis.asyncio.cluster
 import redis.cluster
 import redis.sentinel
-from servers import Server, free_port, until
+from servers import VERSIONS, Server, until
 
 import redislock
 from redislock import _lease, _lock
@@ -19,11 +20,10 @@ from redislock import _lease, _lock
 @pytest.fixture
 def cluster():
     """Two nodes, of which the first has all slots."""
-    buses = [free_port(), free_port()]
-    first, second = (Server("redis-8.2", "--cluster-enabled", "yes", "--cluster-port", str(bus)) for bus in buses)
+    first, second = (Server(VERSIONS[0], "--cluster-enabled", "yes") for _ in range(2))
     with first, second:
-        first.admin.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
-        first.admin.execute_command("CLUSTER MEET", "127.0.0.1", second.port, buses[1])
+        first.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
+        first.admin.execute_command("CLUSTER MEET", "127.0.0.1", second.port)
         for node in (first, second):
             until(lambda node=node: node.admin.execute_command("CLUSTER INFO")["cluster_state"] == "ok")
         yield first, second
@@ -37,52 +37,50 @@ def move_slot(nodes, key):
         node.admin.execute_command("CLUSTER SETSLOT", slot, "NODE", target)
 
 
-def test_a_cluster(cluster):
-    client = redis.cluster.RedisCluster(host="127.0.0.1", port=cluster[0].port)
-    mine, other = (redislock.Lock(client, "orders:42", timeout=10) for _ in range(2))
-    assert mine.acquire()
-    assert other.acquire(blocking_timeout=0.05) is False
-    assert mine.guarded("INCR", "{orders:42}:count") == 1
-    mine.release()
-    cluster[0].admin.delete("{orders:42}:count")
-    move_slot(cluster, "orders:42")
-    assert mine.acquire()
-    assert mine.guarded("INCR", "{orders:42}:count") == 1
-    threading.Timer(0.2, mine.redis.execute_command, ("LOCK.RELEASE", "orders:42", mine.local.token)).start()
-    assert other.acquire(blocking_timeout=10)
-    assert cluster[1].holders("orders:42")
-    other.release()
-    client.close()
-
-
-def test_a_cluster_with_asyncio(cluster):
-    async def main():
-        client = redis.asyncio.cluster.RedisCluster(host="127.0.0.1", port=cluster[0].port)
-        mine, other = (redislock.Lock(client, "orders:42", timeout=10) for _ in range(2))
-        assert await mine.acquire()
-        assert await other.acquire(blocking_timeout=0.05) is False
-        assert await mine.guarded("INCR", "{orders:42}:count") == 1
-        await mine.release()
-        cluster[0].admin.delete("{orders:42}:count")
-        move_slot(cluster, "orders:42")
-        assert await mine.acquire()
-        waiting = asyncio.create_task(other.acquire(blocking_timeout=10))
-        await asyncio.sleep(0.2)
-        await mine.release()
-        assert await waiting
-        assert cluster[1].holders("orders:42")
-        await client.aclose()
-
-    asyncio.run(main())
-
-
-@pytest.mark.parametrize(
+both_clients = pytest.mark.parametrize(
     "front", [redis.cluster.RedisCluster, redis.asyncio.cluster.RedisCluster], ids=["redis", "asyncio"], indirect=True
 )
+
+
+@both_clients
+def test_a_cluster(front, cluster):
+    client = front.client(cluster[0].port, host="127.0.0.1")
+    mine, other = (redislock.Lock(client, "orders:42", timeout=60, session=session) for session in (True, False))
+    for node in cluster:
+        assert front.do(mine.acquire())
+        assert node.holders("orders:42")[0]["session"] == 1
+        assert front.do(other.acquire(blocking_timeout=0.05)) is False
+        assert not node.guards or front.do(mine.guarded("EXISTS", "orders:42")) == 1
+        node.admin.execute_command("LOCK.RENEW", "orders:42", mine.local.token, 200)
+        assert front.do(other.acquire(token="job-7"))
+        # The client of a worker has not connected yet.
+        front.do(redislock.Lock(front.client(node.port, host="127.0.0.1"), "orders:42").do_release("job-7"))
+        assert not node.holders("orders:42")
+        move_slot(cluster, "orders:42")
+
+
+@both_clients
+def test_a_cluster_without_the_module(front):
+    with Server(VERSIONS[0], "--cluster-enabled", "yes", module=False) as node:
+        node.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
+        with pytest.raises(redis.ResponseError, match="lacks the redislock module"):
+            front.do(redislock.Lock(front.client(node.port, host="127.0.0.1"), "orders:42").acquire())
+
+
+def test_a_server_without_the_module(front):
+    with Server(VERSIONS[0], module=False) as server:
+        lock = front.lock(server.port, blocking_timeout=600)
+        tied = front.lock(server.port, session=True)
+        for call in (lock.acquire, tied.acquire, lambda: lock.acquire(token="job"), lambda: lock.do_release("job")):
+            with pytest.raises(front.errors.ResponseError, match=r"lacks the redislock module.*--loadmodule"):
+                front.do(call())
+
+
+@both_clients
 def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkeypatch):
     """The program sends no commands meanwhile, from which its client could learn."""
     for module in (_lease, _lock):
-        monkeypatch.setattr(module, "RENEWED", 6000)
+        monkeypatch.setattr(module, "RENEWED", 15000)
     first, second = cluster
     first.admin.config_set("repl-diskless-sync-delay", 0)
     second.admin.execute_command("CLUSTER REPLICATE", first.admin.execute_command("CLUSTER MYID"))
@@ -92,11 +90,12 @@ def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkey
     until(lambda: str(second.port) in str(first.admin.execute_command("CLUSTER SLOTS")))
     lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42")
     front.do(lock.acquire())
-    assert first.admin.wait(1, 10000) == 1
+    until(lambda: second.admin.dbsize() == 1)
     first.process.kill()
     first.process.wait()
     second.admin.execute_command("CLUSTER FAILOVER", "TAKEOVER")
-    front.do(asyncio.sleep(7) if front.is_async else time.sleep(7))
+    granted_until = lock.local.lease.until
+    front.until(lambda: lock.local.lease.until > granted_until)
     assert not lock.lost
     assert second.holders("orders:42")
     front.do(lock.release())
@@ -104,10 +103,10 @@ def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkey
 
 def test_sentinel(one_server):
     """Connections of our own ask Sentinel for the primary, as the client's do."""
-    with Server("redis-8.2", sentinel=f"sentinel monitor orders 127.0.0.1 {one_server.port} 1\n") as sentinel:
+    with Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {one_server.port} 1\n") as sentinel:
         client = redis.sentinel.Sentinel([("127.0.0.1", sentinel.port)]).master_for("orders")
-        with redislock.Lock(client, "orders:42", timeout=10) as lock:
-            assert lock.guarded("INCR", "count") == 1
+        with redislock.Lock(client, "orders:42", timeout=60) as lock:
+            assert not one_server.guards or lock.guarded("INCR", "count") == 1
             assert redislock.Lock(client, "orders:42").acquire(blocking_timeout=0.05) is False
             assert one_server.holders("orders:42")
         client.close()
@@ -117,20 +116,65 @@ def test_django(one_server):
     import django
     from django.conf import settings
 
-    settings.configure(
-        CACHES={
-            "default": {
-                "BACKEND": "django_redis.cache.RedisCache",
-                "LOCATION": one_server.url,
-                "OPTIONS": {"REDIS_CLIENT_CLASS": "redislock.Redis"},
-            }
-        }
-    )
+    caches = runpy.run_path(Path(__file__).parent / "released/django_settings.py")["CACHES"]
+    caches["default"]["LOCATION"] = one_server.url
+    settings.configure(CACHES=caches)
     django.setup()
     from django.core.cache import cache
 
-    with cache.lock("orders:42", timeout=10) as lock:
+    with cache.lock("orders:42", timeout=60) as lock:
         assert isinstance(lock, redislock.Lock)
         assert one_server.holders(":1:orders:42")[0]["fence"] == lock.fence
-        assert cache.lock("orders:42", timeout=10, blocking_timeout=0.05).acquire() is False
+        assert cache.lock("orders:42", timeout=60, blocking_timeout=0.05).acquire() is False
     cache.close()
+
+
+def test_redbeat(server):
+    """It replaces `lua_extend`, so that each tick sets the lease instead of adding to it."""
+    from celery import Celery
+    from celery.beat import Service
+    from celery.signals import beat_init
+    from redbeat import RedBeatScheduler
+
+    app = Celery(broker="memory://")
+    app.conf.update(redbeat_redis_url=server.url, redbeat_redis_options={}, result_expires=None)
+    app.redbeat_redis = redislock.Redis.from_url(server.url, decode_responses=True)
+    service = Service(app, scheduler_cls=RedBeatScheduler)
+    scheduler = service.scheduler
+    beat_init.send(sender=service)
+    server.admin.execute_command("LOCK.RENEW", scheduler.lock_key, scheduler.lock.local.token, 60_000)
+    for _ in range(60):
+        scheduler.tick()
+    assert 1_400_000 < server.holders(scheduler.lock_key)[0]["ttl"] <= 1_500_000
+    server.admin.execute_command("LOCK.BREAK", scheduler.lock_key)
+    with pytest.raises(redis.exceptions.LockNotOwnedError):
+        scheduler.tick()
+    scheduler.close()
+
+
+RIGHTS = {
+    "acquire": (lambda lock: lock.acquire(), "lock.reenter"),
+    "acquire with a token": (lambda lock: lock.acquire(token="other"), "lock.acquire lock.renew"),
+    "session": (lambda lock: setattr(lock, "session", True) or lock.acquire(), "lock.reenter lock.renew"),
+    "release": (lambda lock: lock.release(), "lock.release"),
+    "reacquire": (lambda lock: lock.reacquire(), "lock.renew"),
+    "extend what was taken over": (lambda lock: lock.extend(1), "lock.renew pttl"),
+    "locked": (lambda lock: lock.locked(), "exists"),
+    "owned": (lambda lock: lock.owned(), "lock.fence"),
+}
+
+
+@pytest.mark.parametrize(("call", "rights"), RIGHTS.values(), ids=RIGHTS)
+def test_a_method_needs_these_rights_and_no_others(server, call, rights):
+    server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "job", 60000, "SHARED")
+    for missing in [*rights.split(), None]:
+        rules = [f"+{right}" for right in rights.split() if right != missing]
+        # A new user: the background may still send a release that was refused.
+        user = uuid.uuid4().hex
+        server.admin.execute_command("ACL", "SETUSER", user, "on", ">secret", "~orders:*", *rules)
+        server.admin.execute_command("LOCK.RELEASE", "orders:42", "other")
+        with redislock.Redis(port=server.port, username=user, password="secret") as client:
+            lock = client.lock("orders:42", timeout=60, shared=True)
+            lock.local.token = "job"
+            with pytest.raises(redis.exceptions.NoPermissionError) if missing else nullcontext():
+                assert call(lock) is not False

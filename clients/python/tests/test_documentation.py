@@ -3,27 +3,75 @@
 import asyncio
 import doctest
 import inspect
+import os
 import re
+import subprocess
+import sys
+from functools import partialmethod
 from pathlib import Path
 
 import pytest
 import redis
+from servers import MODULE, SERVERS
 
 import redislock
 import redislock.asyncio
 
 README = Path(__file__).parents[1].joinpath("README.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+FIXTURE = next(example for example in EXAMPLES if "pytest" in example)
+# The examples of the README of commit 9dd6133, and what they print. Nobody edits them: users have such programs.
+RELEASED = {
+    "first_lock": "nobody else is here\n",
+    "with_asyncio": "True\n",
+    "own_client": "other readers may be here\n",
+    "on_lost": "page 0\npage 1\npage 2\n",
+    "guarded": r"fence \d{16}\n",
+    "limit": "one of two\n",
+}
 
 
-@pytest.mark.parametrize("example", EXAMPLES)
-def test_readme(one_server, monkeypatch, capsys, example):
+@pytest.fixture
+def output_of(server, monkeypatch, capsys):
+    """Runs a program whose clients name no server."""
     for client in (redis.Redis, redis.asyncio.Redis):
-        begin = client.__init__
-        monkeypatch.setattr(client, "__init__", lambda self, begin=begin: begin(self, port=one_server.port))
-    exec(example, {})
-    assert capsys.readouterr().out or "CACHES" in example
-    assert one_server.admin.keys("*") in ([], ["stock:apples"])
+        monkeypatch.setattr(client, "__init__", partialmethod(client.__init__, port=server.port))
+
+    def run(program: str) -> str:
+        if "guarded" in program and not server.guards:
+            with pytest.raises(redis.ResponseError, match="needs Redis 7"):
+                exec(program, {})
+        else:
+            exec(program, {})
+            assert server.admin.getdel("stock:apples") == ("-1" if "guarded" in program else None)
+        assert server.admin.dbsize() == 0
+        return capsys.readouterr().out
+
+    return run
+
+
+@pytest.mark.parametrize("number", [number for number, example in enumerate(EXAMPLES) if example != FIXTURE])
+def test_readme(output_of, number):
+    assert output_of(EXAMPLES[number]) or "CACHES" in EXAMPLES[number]
+
+
+@pytest.mark.parametrize("name", RELEASED)
+def test_released_examples_do_the_same(output_of, name):
+    assert re.fullmatch(RELEASED[name], output_of((Path(__file__).parent / f"released/{name}.py").read_text()))
+
+
+def test_the_fixture_of_the_readme(server, tmp_path):
+    (tmp_path / "test_export.py").write_text(FIXTURE)
+    found = {"PATH": str(SERVERS / server.version), "REDISLOCK_MODULE": str(MODULE)}
+    subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=os.environ | found, check=True)
+
+
+def test_the_readme_has_no_link_that_leads_nowhere_in_a_registry():
+    assert re.findall(r"\]\((?!#|https://).*", README) == []
+
+
+def test_one_import_is_enough_for_asyncio():
+    subprocess.run([sys.executable, "-c", "import redislock; redislock.asyncio.Lock"], check=True)
 
 
 def public_names():
@@ -39,7 +87,7 @@ def public_names():
                     yield f"{module.__name__}.{name}.{member}", value
 
 
-DOCUMENTED = dict(public_names())
+DOCUMENTED = {name: value for name, value in public_names() if ">>>" in inspect.getdoc(value)}
 
 
 @pytest.mark.parametrize("name", DOCUMENTED)
@@ -55,7 +103,7 @@ def test_docstrings(one_server, name):
         loop.run_until_complete(client.aclose())
     loop.close()
     assert result.attempted > 0
-    assert result.failed == 0
+    assert result.failed == (name.endswith("guarded") and not one_server.guards)
 
 
 PROGRAM = """

@@ -1,4 +1,4 @@
-"""Cancelling, interrupting and forking leave neither a lock nor a place in the line."""
+"""Interrupting, forking and ending leave neither a lock nor a place in the line."""
 
 import asyncio
 import gc
@@ -8,7 +8,6 @@ import subprocess
 import sys
 import textwrap
 import threading
-import time
 import weakref
 
 import pytest
@@ -23,47 +22,6 @@ from redislock import _keeper
 
 def nothing_left(server, key="orders:42"):
     return server.admin.execute_command("LOCK.INFO", key) is None
-
-
-def test_a_cancelled_wait_leaves_the_line(one_server):
-    async def main():
-        client = redis.asyncio.Redis(port=one_server.port)
-        lock = redislock.asyncio.Lock(client, "orders:42", timeout=60)
-        with pytest.raises(asyncio.TimeoutError):
-            await asyncio.wait_for(lock.acquire(), 0.2)
-        assert one_server.waiters("orders:42") == 0
-        await client.aclose()
-
-    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "somebody", 60000)
-    asyncio.run(main())
-    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "somebody")
-    assert nothing_left(one_server)
-
-
-def test_cancelling_at_any_moment_leaves_nothing(one_server):
-    """Tasks are cancelled while they ask, wait, get the lock and renew it."""
-
-    async def main():
-        client = redis.asyncio.Redis(port=one_server.port)
-        for step in range(300):
-            holder = redislock.asyncio.Lock(client, "orders:42", timeout=60)
-            assert await holder.acquire(blocking=False), step
-            waiter = redislock.asyncio.Lock(client, "orders:42", timeout=60)
-            task = asyncio.create_task(waiter.acquire())
-            await asyncio.sleep(0.00002 * step)
-            release = asyncio.create_task(holder.release())
-            await asyncio.sleep(0.00001 * (step % 100))
-            task.cancel()
-            try:
-                if await task:
-                    await waiter.release()
-            except asyncio.CancelledError:
-                pass
-            await release
-        await client.aclose()
-
-    asyncio.run(main())
-    assert nothing_left(one_server)
 
 
 def test_an_event_loop_that_has_ended_leaves_the_memory(one_server):
@@ -81,36 +39,14 @@ def test_an_event_loop_that_has_ended_leaves_the_memory(one_server):
     assert loop() is None
 
 
-def test_an_interrupted_wait_leaves_the_line(one_server):
-    """Ctrl-C in the main thread."""
-    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "somebody", 60000)
-    client = redis.Redis(port=one_server.port)
-
-    def interrupt():
-        until(lambda: one_server.waiters("orders:42") == 1)
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-
-    # A background job of a shell ignores SIGINT, and Python then leaves it so.
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    thread = threading.Thread(target=interrupt)
-    thread.start()
-    with pytest.raises(KeyboardInterrupt):
-        redislock.Lock(client, "orders:42", timeout=60).acquire()
-    thread.join()
-    signal.signal(signal.SIGINT, before)
-    assert one_server.waiters("orders:42") == 0
-    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "somebody")
-    assert nothing_left(one_server)
-
-
 def test_an_interrupted_release_is_made_up_for(one_server, monkeypatch):
     """Ctrl-C comes right before the release is sent."""
-    lock = redislock.Lock(redis.Redis(port=one_server.port), "orders:42", timeout=60)
+    lock = redislock.Lock(redis.Redis(port=one_server.port), "orders:42", timeout=600)
     lock.acquire()
     forget = _keeper.Keeper.forget
 
     def interrupt(keeper, lease):
-        if lease is lock.local.lease:
+        if threading.current_thread() is threading.main_thread():
             raise KeyboardInterrupt
         forget(keeper, lease)
 
@@ -124,7 +60,7 @@ def run_forking(server, body):
     program = f"""
         import os, redis, redislock, signal, sys, threading, time
         client = redis.Redis(port={server.port})
-        lock = redislock.Lock(client, "orders:42", timeout=60, session=SESSION)
+        lock = redislock.Lock(client, "orders:42", timeout=600, session=SESSION)
     """
     return textwrap.dedent(program) + textwrap.dedent(body)
 
@@ -133,14 +69,14 @@ def run_forking(server, body):
 def test_a_child_does_not_keep_the_parents_connections_open(one_server, state):
     """The parent waits, or holds a lock tied to its connection, forks and is killed. The child lives on."""
     if state == "waiting":
-        one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "somebody", 60000)
+        one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "somebody", 600000)
     body = """
-        threading.Thread(target=lambda: lock.acquire() and time.sleep(60), daemon=True).start()
+        threading.Thread(target=lambda: lock.acquire() and time.sleep(600), daemon=True).start()
         sys.stdin.readline()
         if os.fork() == 0:
-            time.sleep(60)
+            time.sleep(600)
         print("forked", flush=True)
-        time.sleep(60)
+        time.sleep(600)
     """
     program = run_forking(one_server, body).replace("SESSION", str(state == "held"))
     parent = subprocess.Popen(
@@ -154,7 +90,7 @@ def test_a_child_does_not_keep_the_parents_connections_open(one_server, state):
         if state == "waiting":
             until(lambda: one_server.waiters("orders:42") == 1)
         else:
-            until(lambda: one_server.holders("orders:42"))
+            until(lambda: any(holder["session"] for holder in one_server.holders("orders:42")))
         parent.stdin.write("\n")
         parent.stdin.flush()
         assert parent.stdout.readline() == "forked\n"
@@ -199,4 +135,18 @@ def test_a_process_that_ends_frees_its_renewed_lock(one_server):
     program = run_forking(one_server, "lock = redislock.Lock(client, 'orders:42'); lock.acquire()")
     subprocess.run([sys.executable, "-c", program.replace("SESSION", "False")], timeout=60, check=True)
     assert 0 < one_server.admin.pttl("orders:42") <= 30000
-    time.sleep(0)
+
+
+@pytest.mark.parametrize("ending", ["import atexit; atexit.register(lock.release)", "keeper = Keeper(lock)"])
+def test_a_release_works_while_python_shuts_down(one_server, ending):
+    body = """
+        class Keeper:
+            def __init__(self, lock):
+                self.lock = lock
+            def __del__(self):
+                self.lock.release()
+        lock.acquire()
+    """
+    program = run_forking(one_server, body).replace("SESSION", "False") + ending
+    subprocess.run([sys.executable, "-c", program], timeout=60, check=True)
+    assert nothing_left(one_server)

@@ -16,7 +16,7 @@ def name_of_holder(server):
 
 
 def test_owners_and_connections_name_host_process_and_program(front, server):
-    lock = front.lock(server.port, timeout=10, session=True)
+    lock = front.lock(server.port, timeout=60, session=True)
     assert front.do(lock.acquire())
     where, _, random = server.holders("orders:42")[0]["owner"].rpartition("/")
     assert (where, len(random)) == (origin(), 32)
@@ -28,7 +28,7 @@ def test_owners_and_connections_name_host_process_and_program(front, server):
 @one_of_each
 def test_a_name_that_the_user_has_chosen_stays(front, one_server):
     client = front.client(one_server.port, client_name="billing")
-    lock = redislock.Lock(client, "orders:42", timeout=10, session=True)
+    lock = redislock.Lock(client, "orders:42", timeout=60, session=True)
     assert front.do(lock.acquire())
     assert name_of_holder(one_server) == "billing"
     front.do(lock.release())
@@ -36,9 +36,9 @@ def test_a_name_that_the_user_has_chosen_stays(front, one_server):
 
 @one_of_each
 def test_who_may_not_name_connections_locks_all_the_same(front, one_server):
-    one_server.admin.execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client|setname")
+    one_server.admin.execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client")
     client = front.client(one_server.port, username="app", password="secret")
-    lock = redislock.Lock(client, "orders:42", timeout=10, session=True)
+    lock = redislock.Lock(client, "orders:42", timeout=60, session=True)
     assert front.do(lock.acquire())
     assert name_of_holder(one_server) == ""
     assert front.do(lock.owned())

@@ -6,6 +6,7 @@
 `redislock.asyncio` has the same for asyncio.
 """
 
+from . import asyncio as asyncio
 from ._sync import Lock, Redis
 
 __all__ = ["Lock", "Redis"]

@@ -15,6 +15,8 @@ from ._link import IDLE, Connection, Connections
 REST = 1.0
 # For so many seconds the network may still deliver a request that the client has given up.
 STRAY = 60.0
+# The longest silence on a connection that a lease is tied to, in seconds: proxies and servers close idle ones.
+BEAT = 1.0
 
 
 class Keeper(abc.ABC):
@@ -58,8 +60,11 @@ class Keeper(abc.ABC):
     def sweep(self, connections: Connections) -> None:
         """Closes connections when they have been idle for a while."""
         with self._mutex:
-            self._idle.add(connections)
-        self.wake(connections.idle_since + IDLE)
+            if connections not in self._idle:
+                self._idle.add(connections)
+                # A Python that shuts down starts no thread, and closes the connections anyway.
+                with suppress(RuntimeError):
+                    self.wake(connections.idle_since + IDLE)
 
     def forget(self, lease: Lease) -> None:
         """Leaves a lease alone from now on."""
@@ -102,12 +107,14 @@ class Keeper(abc.ABC):
                 if moment >= until:
                     self.lose(lease)
                     continue
-                # What is due soon goes along, so that many leases make few requests. A lease with a timeout just ends.
-                if (lease.renews or lease.released) and moment >= lease.look_at - lease.pace:
+                # A lease with a timeout just ends, and a tied one is renewed over its own connection.
+                tended = lease.released or (lease.renews and lease.tie is None)
+                # What is due soon goes along, so that many leases make few requests.
+                if tended and moment >= lease.look_at - lease.pace:
                     lease.look_at = moment + 5 * lease.pace
                     with suppress(Exception):
                         due.setdefault(lease.link.connections(), []).append(lease)
-                following = min(following, lease.look_at, until)
+                following = min(following, until, lease.look_at if tended else until)
             for connections in [*self._idle]:
                 if moment >= connections.idle_since + IDLE:
                     self._idle.discard(connections)
@@ -121,9 +128,9 @@ class Keeper(abc.ABC):
     async def _tend(self, connections: Connections, leases: list[Lease]) -> None:
         """Renews a group of leases, or gives them back, in one go that is given up before their next turn."""
         began = now()
-        sent = [(lease, lease.released, lease.upkeep()) for lease in leases]
+        commands = [lease.upkeep() for lease in leases]
         try:
-            replies = await connections.exchange([command for *_, command in sent], 5 * min(x.pace for x in leases))
+            replies = await connections.exchange(commands, 5 * min(lease.pace for lease in leases))
         except Exception:
             link = leases[0].link
             if hasattr(link.client, "get_node_from_key"):
@@ -134,28 +141,46 @@ class Keeper(abc.ABC):
                 lease.look_at = now() + 2 * lease.pace
                 self.wake(lease.look_at)
             return
-        for (lease, released, command), reply in zip(sent, replies, strict=True):
-            known = reply is not None
-            if isinstance(reply, Exception):
-                # A slot that moved, a server that is no longer the primary: the client finds its way by itself.
-                try:
-                    known = await lease.link.known(lease.link.ask(*command))
-                except Exception:
-                    continue
-            if released:
-                self.settle(lease)
-            elif lease.released:
-                continue
-            elif not known or lease.is_lost() or not lease.confirm(began, lease.ttl):
-                self.lose(lease)
+        for lease, command, reply in zip(leases, commands, replies, strict=True):
+            await self._note(lease, command, reply, began)
 
-    async def watch_tie(self, held: "weakref.ref[Lease]", connection: Connection) -> None:
-        """Loses a lease when the connection ends that it is tied to."""
+    async def _note(self, lease: Lease, command: tuple[object, ...], reply: object, began: float) -> None:
+        """Acts on the reply to a renewal or a release."""
+        known = reply is not None
+        if isinstance(reply, Exception):
+            # A slot that moved, a server that is no longer the primary: the client finds its way by itself.
+            try:
+                known = await lease.link.known(lease.link.ask(*command))
+            except Exception:
+                return
+        if command[0] == "LOCK.RELEASE":
+            self.settle(lease)
+        elif not lease.released and (not known or lease.is_lost() or not lease.confirm(began, lease.ttl)):
+            self.lose(lease)
+
+    async def keep_tie(self, held: "weakref.ref[Lease]", connection: Connection, pace: float) -> None:
+        """Keeps the connection busy that a lease is tied to, and loses the lease when the connection ends.
+
+        Others only hang up. If they closed the connection, the client would open it again for the next read.
+        """
         try:
             with suppress(Exception):
-                await connection.read(math.inf)
+                while True:
+                    with suppress(connection.silence):
+                        await connection.read(min(BEAT, 2 * pace))
+                    await self._beat(held(), connection)
         finally:
             await connection.close()
         # Once the owner has released the lock, this is no loss. The background may still have to send the release.
         if (lease := held()) is not None and not lease.released:
             self.lose(lease)
+
+    async def _beat(self, lease: Lease | None, connection: Connection) -> None:
+        """Sends the renewal if it is due, and PING otherwise. If no reply comes, the end of the lease hangs up."""
+        began = now()
+        due = lease and lease.renews and not lease.released and began >= lease.look_at - lease.pace
+        command = lease.renewal() if lease and due else ("PING",)
+        await connection.send(command)
+        reply = await connection.reply(math.inf)
+        if lease and due:
+            await self._note(lease, command, reply, began)

@@ -23,8 +23,8 @@ def now() -> float:
 
 def sure_end(began: float, ttl: int) -> float:
     """Before this moment a lease that the server granted after `began` can't have ended by time."""
-    # Clocks may run at speeds that differ by one per cent, and the server counts whole milliseconds.
-    return began + ttl * 0.00099 - 0.001
+    # The drift allowance: 1 % for clocks that run at different speeds, and 2 ms since they count whole milliseconds.
+    return began + ttl * 0.00099 - 0.002
 
 
 class Lease:
@@ -61,14 +61,20 @@ class Lease:
         self.look_at = began + 10 * self.pace if self.renews else self.until
         return now() < self.until
 
+    def is_of(self, token: object) -> bool:
+        """Whether a token of the program's names this lease's owner."""
+        return self.owner == self.link.encode(token)
+
     def is_lost(self) -> bool:
         """Whether the lease ended, or may have ended, before it was released. What is lost stays lost."""
         if not self.released and now() >= self.until:
             self.lost = True
         return self.lost
 
-    def upkeep(self) -> tuple[object, ...]:
-        """What the background sends for this lease: a renewal, or once more a release that was not answered."""
-        if self.released:
-            return ("LOCK.RELEASE", self.link.name, self.owner, "ALL")
+    def renewal(self) -> tuple[object, ...]:
+        """The command that gives the lease its full length."""
         return ("LOCK.RENEW", self.link.name, self.owner, self.ttl)
+
+    def upkeep(self) -> tuple[object, ...]:
+        """The command that this lease needs: its renewal, or in the end its release."""
+        return ("LOCK.RELEASE", self.link.name, self.owner, "ALL") if self.released else self.renewal()

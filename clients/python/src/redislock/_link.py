@@ -1,8 +1,10 @@
 """What a lock needs of a client, and connections of its own beside the client's."""
 
 import abc
+import itertools
 import math
 import os
+import re
 import socket
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -10,13 +12,15 @@ from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from inspect import Parameter, signature
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from ._lease import now
 from ._origin import origin
 
 if TYPE_CHECKING:
     from ._keeper import Keeper
+
+T = TypeVar("T")
 
 # How long a connection of ours may take for a step that the server does at once, in seconds.
 STALL = 5.0
@@ -31,6 +35,9 @@ _KEEPALIVE = {
 }
 # Settings of the client's connections that a wait can't live with, or that belong to the client's pool.
 _NOT_OURS = ("retry", "maint", "oss_", "orig_", "cache", "client_cache", "health_check")
+# The server can't serve now, and may do so soon. The client makes classes of some codes, and leaves others in the text.
+_PASSING_KINDS = ("OutOfMemoryError", "ReadOnlyError", "AskError", "TryAgainError", "ClusterError", "ClusterException")
+_PASSING_CODES = ("UNBLOCKED ", "REPLACED ", "BUSY ", "MASTERDOWN ", "NOREPLICAS ", "MISCONF ", "QUEUEFULL ")
 
 
 @cache
@@ -87,6 +94,13 @@ class Connection(abc.ABC):
             self._awaits_name = False
         return await self._read(max(end - now(), 0.001))
 
+    async def reply(self, limit: float) -> Any:
+        """As `read`, but returns an error of the server."""
+        try:
+            return await self.read(limit)
+        except self._refusal as error:
+            return error.with_traceback(None)
+
     @abc.abstractmethod
     async def close(self) -> None:
         """Closes the connection."""
@@ -102,6 +116,10 @@ class Connection(abc.ABC):
     @abc.abstractmethod
     def fileno(self) -> int:
         """The file descriptor of the socket, or -1."""
+
+    @abc.abstractmethod
+    def is_open(self) -> bool:
+        """False if the other side has closed this idle connection."""
 
     def hang_up(self) -> None:
         """Ends the connection from any thread. Who reads from it notices, and closes it."""
@@ -143,13 +161,20 @@ class Connections:
         self.keeper = link.keeper
         self.idle: list[Connection] = []
         self.idle_since = 0.0
+        self.misses = itertools.count(1)
 
-    def take(self) -> Connection:
-        """An idle connection, or a new one."""
+    async def spare(self) -> Connection | None:
+        """An idle connection that is still open."""
         try:
-            return self.idle.pop()
+            while not (connection := self.idle.pop()).is_open():
+                await connection.close()
         except IndexError:
-            return self._kind(self._source, self._errors)
+            return None
+        return connection
+
+    async def take(self) -> Connection:
+        """An idle connection, or a new one."""
+        return await self.spare() or self._kind(self._source, self._errors)
 
     async def keep(self, connection: Connection) -> None:
         """Takes a connection back that owes no reply."""
@@ -161,22 +186,19 @@ class Connections:
 
     async def clear(self) -> None:
         """Closes what is idle."""
-        while self.idle:
-            await self.idle.pop().close()
+        while connection := await self.spare():
+            await connection.close()
 
-    async def exchange(self, commands: Sequence[Sequence[object]], limit: float) -> list[Any]:
+    async def exchange(
+        self, commands: Sequence[Sequence[object]], limit: float, on: Connection | None = None
+    ) -> list[Any]:
         """Sends commands once, and returns their replies, errors of the server among them."""
-        connection = self.take()
-        replies: list[Any] = []
+        connection = on or await self.take()
         try:
             await connection.send(*commands)
             # Connecting has limits of its own, and may take most of the time of a short lease.
             end = now() + limit
-            for _ in commands:
-                try:
-                    replies.append(await connection.read(max(end - now(), 0.001)))
-                except self._errors.ResponseError as error:
-                    replies.append(error)
+            replies = [await connection.reply(max(end - now(), 0.001)) for _ in commands]
         except BaseException:
             await connection.close()
             # What the server closed, it closed for the others, too.
@@ -220,9 +242,40 @@ class Link(abc.ABC):
         """After so many seconds without a reply the client gives a request up, and may send it again."""
         return self.place()[0].connection_kwargs.get("socket_timeout", STALL) or math.inf
 
+    def encode(self, token: object) -> bytes:
+        """The bytes that the client sends for a token."""
+        return token if isinstance(token, bytes) else bytes(self.client.get_encoder().encode(token))
+
+    def fail(self, message: str, kind: str = "LockError") -> NoReturn:
+        """Raises an error about this lock."""
+        raise getattr(self.errors, kind)(message, lock_name=self.name)
+
+    def may_pass(self, error: Exception) -> bool:
+        """Whether the same request may work a little later."""
+        if isinstance(error, self.trouble):
+            return not isinstance(error, self.errors.AuthenticationError)
+        kinds = (kind.__name__ for kind in type(error).__mro__)
+        return any(kind.endswith(_PASSING_KINDS) for kind in kinds) or str(error).startswith(_PASSING_CODES)
+
     @abc.abstractmethod
+    async def result(self, call: Any) -> Any:
+        """The result of a call of the client or the lock: with asyncio it is awaited."""
+
     async def ask(self, *command: object) -> Any:
         """Runs a command as the client does, which may send it several times."""
+        try:
+            return await self.result(self.client.execute_command(*command))
+        except Exception as error:
+            self._explain(error)
+            raise
+
+    def _explain(self, error: Exception) -> None:
+        # The second is what the client of a cluster says.
+        if found := re.match(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist", str(error)):
+            raise self.errors.ResponseError(
+                f"unknown command '{found[1] or found[2]}': the server lacks the redislock module. `make release` in "
+                "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file"
+            ) from None
 
     async def known(self, reply: Awaitable[Any]) -> bool:
         """Whether the server knows the holder that a command names. It knows none where another value lies by now."""
@@ -233,20 +286,35 @@ class Link(abc.ABC):
                 return False
             raise
 
-    @abc.abstractmethod
-    async def once(self, *command: object) -> Any:
-        """Runs a command on a connection of the client's, and sends it once."""
+    async def once(self, *command: object, unheard: Callable[[], None] | None = None) -> Any:
+        """Sends a command once, on a connection of the client's. Calls `unheard` if it went out and got no reply."""
+        pool = getattr(self.client, "connection_pool", None)
+        if pool is None:
+            return await self.once_on_ours(*command)
+        connection = await self.result(pool.get_connection(*pool_arguments(pool.__class__)))
+        try:
+            await self.result(connection.send_command(*command))
+            return await self.result(connection.read_response())
+        except self.errors.ResponseError as error:
+            self._explain(error)
+            raise
+        except BaseException:
+            if unheard:
+                unheard()
+            raise
+        finally:
+            await self.result(pool.release(connection))
 
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None:
         """Lets time pass."""
 
     @abc.abstractmethod
-    async def within(self, seconds: float, work: Coroutine[Any, Any, None]) -> None:
-        """Runs something in the background, and waits for its end, but no longer than that."""
+    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
+        """Runs something in the background, and waits for its result. Raises the client's TimeoutError after that."""
 
-    async def once_in_cluster(self, *command: object) -> Any:
-        """As `once`, for clients of a cluster, which have a pool for each node and learn from commands that fail."""
+    async def once_on_ours(self, *command: object) -> Any:
+        """As `once`, on a connection of ours. The client of a cluster learns of a moved slot by its own commands."""
         for attempt in (1, 2):
             (reply,) = await self.connections().exchange([command], STALL)
             if not isinstance(reply, Exception):

@@ -3,17 +3,18 @@
 import logging
 import math
 import os
-import secrets
-import threading
 import weakref
-from collections.abc import Callable
-from types import SimpleNamespace
+from asyncio import CancelledError
+from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Literal, NoReturn, TypeVar
 
 from ._lease import RENEWED, Lease, now, sure_end
 from ._link import Link
+from ._local import Hold, Local, Ticket
 from ._origin import origin
+from ._release import release
 from ._request import Request
+from ._scripts import EXTEND, REACQUIRE, RELEASE
 
 logger = logging.getLogger("redislock")
 
@@ -21,16 +22,18 @@ Key = str | bytes | memoryview
 L = TypeVar("L")
 
 
-class _PerThread(threading.local):
-    token: bytes | None = None
-    lease: Lease | None = None
-
-
 class LockLogic:
-    """The coroutines behind both locks."""
+    """The coroutines behind both locks. Methods call one another as in redis-py, since programs override them."""
 
-    # How this front talks to the server.
+    # How this front talks to the server, and what its methods make of a coroutine.
     _link_class: type[Link]
+    _run: Callable[[Coroutine[Any, Any, Any]], Any]
+    release: Callable[..., Any]
+    register_scripts: Callable[..., None]
+
+    lua_release: Any = RELEASE
+    lua_extend: Any = EXTEND
+    lua_reacquire: Any = REACQUIRE
 
     def __init__(
         self,
@@ -49,7 +52,8 @@ class LockLogic:
         on_lost: Callable[[], object] | None = None,
     ):
         self._link = self._link_class(redis, name)
-        self.redis = redis
+        # valkey-py's Lock has the second name.
+        self.redis = self.valkey = redis
         self.name: Any = name
         self.timeout = timeout
         self.sleep = sleep
@@ -59,11 +63,11 @@ class LockLogic:
         self.raise_on_release_error = raise_on_release_error
         self.session = session
         self.on_lost = on_lost
-        self.local: Any = _PerThread() if thread_local else SimpleNamespace(token=None, lease=None)
-        self._latest: weakref.ref[Lease] | None = None
+        self.local: Any = Local(self.thread_local)
         self._mode: tuple[object, ...] = ("SHARED",) if shared or limit is not None else ()
         if limit is not None:
             self._mode += ("LIMIT", limit)
+        self.register_scripts()
 
     @property
     def fence(self) -> int:
@@ -88,127 +92,133 @@ class LockLogic:
         """
         return self._lease().is_lost()
 
-    async def _acquire(
-        self, sleep: float | None, blocking: bool | None, blocking_timeout: float | None, token: str | bytes | None
-    ) -> bool:
-        if blocking is None:
-            blocking = self.blocking
-        if blocking_timeout is None:
-            blocking_timeout = self.blocking_timeout
-        end = now() + (math.inf if blocking_timeout is None else blocking_timeout)
-        owner = f"{origin()}/{secrets.token_hex(16)}" if token is None else token
-        lease = Lease(
-            self._link,
-            owner.encode() if isinstance(owner, str) else bytes(owner),
-            math.ceil(round(self.timeout * 1000, 3)) if self.timeout else RENEWED,
-            renews=not self.timeout,
-            on_lost=self.on_lost,
-        )
-        request = Request(lease, self._mode, self.session, chosen=token is not None)
-        try:
-            granted = await request.at_once()
-            if not granted and blocking:
-                granted = await request.in_line(end, self.sleep if sleep is None else sleep)
-            if granted:
-                self._hold(lease)
-            elif request.unsure:
-                await request.withdraw()
-        except self._link.errors.ResponseError:
-            raise
-        except BaseException:
-            await request.withdraw()
-            raise
-        return granted
+    def do_acquire(self, token: str | bytes) -> Any:
+        """Tries once to take the lock for this owner, and returns whether that worked. `local.token` is not set."""
+        return self._run(self._request(self.local.begin(), token, -math.inf, 0, sets_token=False))
 
-    def _hold(self, lease: Lease) -> None:
-        self.local.token, self.local.lease = lease.owner, lease
-        self._latest = weakref.ref(lease)
-        keeper = self._link.keeper
+    def do_release(self, expected_token: str | bytes) -> Any:
+        """Releases what this owner holds, also if another process acquired it. May raise `LockNotOwnedError`."""
+        return self._run(self._release_owner(expected_token))
+
+    def do_extend(self, additional_time: float, replace_ttl: bool) -> Any:
+        """The work of `extend`."""
+        ttl = int(additional_time * 1000)
+        script = EXTEND.replacement(self, self.local.token, ttl, "1" if replace_ttl else "0")
+        return self._run(self._renew("extend", ttl, script, adds=not replace_ttl))
+
+    def do_reacquire(self) -> Any:
+        """The work of `reacquire`."""
+        ttl = int((self.timeout or 0) * 1000)
+        return self._run(self._renew("reacquire", ttl, REACQUIRE.replacement(self, self.local.token, ttl), adds=False))
+
+    async def _acquire(
+        self, ticket: Ticket, sleep: float | None, blocking: bool | None, wait: float | None, token: str | bytes | None
+    ) -> bool:
+        sleep = self.sleep if sleep is None else sleep
+        wait = self.blocking_timeout if wait is None else wait
+        if not (self.blocking if blocking is None else blocking):
+            wait = 0
+        end = math.inf if wait is None else now() + wait
+        if getattr(self.do_acquire, "__func__", None) is LockLogic.do_acquire:
+            return await self._request(ticket, token, end, sleep, sets_token=True)
+        # The program's own do_acquire decides each try, so there is no wait in the server's line.
+        owner = self._owner(token)
+        while not await self._link.result(self.do_acquire(owner)):
+            if now() + sleep >= end:
+                return False
+            await self._link.sleep(sleep)
+        self.local.token = owner
+        return True
+
+    def _owner(self, token: str | bytes | None) -> bytes:
+        return f"{origin()}/{os.urandom(16).hex()}".encode() if token is None else self._link.encode(token)
+
+    async def _request(self, ticket: Ticket, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
+        ttl = math.ceil(round(self.timeout * 1000, 3)) if self.timeout else RENEWED
+        if ttl >= 0 >= sure_end(0, ttl):
+            self._link.fail(f"The timeout is too short: {self.timeout} s is within the drift allowance, 1 % and 2 ms")
+        lease = Lease(self._link, self._owner(token), ttl, renews=not self.timeout, on_lost=self.on_lost)
+        if not await Request(lease, self._mode, self.session, chosen=token is not None).run(end, sleep):
+            return False
+        self.local.keep(ticket, Hold(lease.owner if sets_token else None, lease))
         if lease.renews or lease.on_lost or lease.tie:
-            keeper.watch(lease)
+            self._link.keeper.watch(lease)
         if (tie := lease.tie) is not None:
+            keeper = self._link.keeper
             # A lock that is dropped ends with its connection.
-            keeper.start(keeper.watch_tie(weakref.ref(lease, lambda _: tie.hang_up()), tie))
+            keeper.start(keeper.keep_tie(weakref.ref(lease, lambda _: tie.hang_up()), tie, lease.pace))
+        return True
 
     async def _release(self) -> None:
-        lease = self._required("Cannot release a lock that's not owned or is already unlocked.")
-        held = await self._give_back(lease)
-        # With thread_local=False another thread may have acquired the lock meanwhile.
-        if self.local.token == lease.owner:
-            self.local.token = None
-        if lease.lost or not held:
-            self._fail("Cannot release a lock that's no longer owned", "LockNotOwnedError")
-
-    async def _give_back(self, lease: Lease) -> bool:
-        """Releases, and returns whether the lock was held. If that fails, the background goes on with it."""
-        link = self._link
-        command = ("LOCK.RELEASE", self.name, lease.owner, "HOLD", 1)
+        hold = self.local.hold()
+        if hold.token is None or hold.is_inherited():
+            self._link.fail("Cannot release a lock that's not owned or is already unlocked.")
+        # After any other error the token stays, so that the caller can try again.
         try:
-            lease.released = True
-            link.keeper.forget(lease)
-            try:
-                held = await link.known(link.once(*command))
-            except link.trouble:
-                lease.unsure = True
-                held = await link.known(link.ask(*command))
-            # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
-            held = held or (lease.unsure and now() < lease.until)
-            link.keeper.settle(lease)
-            return held
-        except BaseException:
-            lease.unsure = True
-            link.keeper.owe(lease)
+            await self._link.result(self.do_release(hold.token))
+        except self._link.errors.LockNotOwnedError:
+            hold.token = None
             raise
-        finally:
-            if lease.tie is not None:
-                await lease.tie.close()
+        hold.token = None
 
-    async def _leave(self) -> None:
+    async def _release_owner(self, token: str | bytes) -> None:
+        lease = self._lease_of(token)
+        if not await release(lease, RELEASE.replacement(self, token)) or lease.lost:
+            lease.lost = True
+            self._not_owned("release")
+
+    async def _leave(self, raised: BaseException | None) -> None:
         """The end of a `with` block. In a process that was forked inside of it, the lock is the parent's."""
-        lease: Lease | None = self.local.lease
-        if lease is not None and lease.pid != os.getpid():
+        hold = self.local.hold()
+        if hold.is_inherited():
             return
+        lost = hold.lease is not None and (hold.lease.lost or now() >= hold.lease.until)
         try:
-            await self._release()
+            await self._link.result(self.release())
         except self._link.errors.LockError:
             if self.raise_on_release_error:
                 raise
             logger.warning("Lock was unlocked or no longer owned when exiting context manager.")
+        except Exception as error:
+            if not self._link.may_pass(error):
+                raise
+            hold.token = None
+            logger.warning("The release of %r failed, and goes on in the background: %s", self.name, error)
+            # A cancellation is how on_lost stops a task.
+            if lost and self.raise_on_release_error and isinstance(raised, CancelledError | None):
+                self._not_owned("release")
 
-    async def _extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
-        lease = self._required("Cannot extend an unlocked lock")
+    def _check_timeout(self, action: str) -> None:
+        self._required(f"Cannot {action} an unlocked lock")
         if self.timeout is None:
-            self._fail("Cannot extend a lock with no timeout")
-        ttl = int(additional_time * 1000)
-        if not replace_ttl:
-            left = (lease.ends - now()) * 1000 if lease.ends else await self._link.ask("PTTL", self.name)
-            ttl += max(int(left), 0)
-        return await self._renew(lease, ttl, "extend")
+            self._link.fail(f"Cannot {action} a lock with no timeout")
 
-    async def _reacquire(self) -> Literal[True]:
-        lease = self._required("Cannot reacquire an unlocked lock")
-        if self.timeout is None:
-            self._fail("Cannot reacquire a lock with no timeout")
-        return await self._renew(lease, int(self.timeout * 1000), "reacquire")
-
-    async def _renew(self, lease: Lease, ttl: int, action: str) -> Literal[True]:
+    async def _renew(self, action: str, ttl: int, script: Callable[[], Any] | None, adds: bool) -> Literal[True]:
         """Gives the lease a new length. One that isn't positive changes nothing, as in redis-py."""
+        link = self._link
+        lease = self._required(f"Cannot {action} an unlocked lock")
+        if script and not lease.lost:
+            self._expect(lease, ttl)
+            if not await link.result(script()):
+                link.keeper.lose(lease)
+            # Only the server knows what the script has done.
+            ttl = await link.ask("PTTL", self.name)
+        elif adds:
+            ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await link.ask("PTTL", self.name))
         began = now()
-        keeper = self._link.keeper
-        watched = lease.on_lost or lease.tie
-        if ttl > 0:
-            # The server may make the lease shorter although its reply is lost.
-            lease.until = min(lease.until, sure_end(began, ttl))
-            if watched:
-                keeper.wake(lease.until)
+        self._expect(lease, ttl)
         if lease.lost or not await self._holds(lease, ttl):
-            self._fail(f"Cannot {action} a lock that's no longer owned", "LockNotOwnedError")
+            self._not_owned(action)
         if ttl > 0:
             lease.confirm(began, ttl)
-            # If the lease was reported as lost meanwhile, on_lost must not be called again.
-            if watched and not lease.lost:
-                keeper.watch(lease)
         return True
+
+    def _expect(self, lease: Lease, ttl: int) -> None:
+        """The server may make the lease as short as `ttl` although its reply is lost."""
+        if ttl > 0:
+            lease.until = min(lease.until, sure_end(now(), ttl))
+            if lease.on_lost or lease.tie:
+                self._link.keeper.wake(lease.until)
 
     async def _holds(self, lease: Lease, ttl: int = 0) -> bool:
         """Whether the server knows this holder, whose lease becomes `ttl` where that is positive."""
@@ -233,33 +243,37 @@ class LockLogic:
         except self._link.errors.ResponseError as error:
             if str(error).startswith("NOTHELD"):
                 self._link.keeper.lose(lease)
-                self._fail("Cannot guard a command with a lock that's no longer owned", "LockNotOwnedError")
+                self._not_owned("guard a command with")
             raise
         callbacks = getattr(self.redis, "response_callbacks", {})
         return callbacks[command[0]](reply) if command[0] in callbacks else reply
 
     def _held(self) -> Lease | None:
         """What is held here, also under a token that was put into `local` by hand. A forked process holds nothing."""
-        token: bytes | None = self.local.token
-        lease: Lease | None = self.local.lease
-        if token is not None and (lease is None or lease.owner != token):
-            lease = Lease(self._link, token, RENEWED)
-        return lease if token is not None and lease is not None and lease.pid == os.getpid() else None
+        hold = self.local.hold()
+        return None if hold.token is None or hold.is_inherited() else self._lease_of(hold.token)
 
-    def _required(self, problem: str) -> Lease:
-        return self._held() or self._fail(problem)
-
-    def _lease(self) -> Lease:
-        """What this thread acquired. One that acquired nothing looks after the work of another."""
-        lease: Lease | None = self.local.lease
-        if lease is None and self._latest is not None:
-            lease = self._latest()
-        if lease is None or lease.pid != os.getpid():
-            self._fail("This lock has not been acquired")
+    def _lease_of(self, token: str | bytes) -> Lease:
+        """The caller's lease if it has this owner. Otherwise a stand-in for a lease that was acquired elsewhere."""
+        hold: Hold = self.local.hold()
+        if hold.lease and hold.lease.is_of(token) and hold.is_open() and not hold.is_inherited():
+            return hold.lease
+        lease = Lease(self._link, self._link.encode(token), RENEWED)
+        # Its end is unknown. For so long the background repeats a release that fails.
+        lease.until = now() + RENEWED / 1000
         return lease
 
-    def _fail(self, message: str, kind: str = "LockError") -> NoReturn:
-        raise getattr(self._link.errors, kind)(message, lock_name=self.name)
+    def _required(self, problem: str) -> Lease:
+        return self._held() or self._link.fail(problem)
+
+    def _lease(self) -> Lease:
+        lease: Lease | None = self.local.lease
+        if lease is None or lease.pid != os.getpid():
+            self._link.fail("This lock has not been acquired")
+        return lease
+
+    def _not_owned(self, action: str) -> NoReturn:
+        self._link.fail(f"Cannot {action} a lock that's no longer owned", "LockNotOwnedError")
 
 
 class MakesLocks(Generic[L]):

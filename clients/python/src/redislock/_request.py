@@ -2,6 +2,7 @@
 
 import math
 import random
+from contextlib import suppress
 from typing import Any
 
 from ._lease import Lease, now
@@ -9,11 +10,13 @@ from ._link import STALL, Connections
 
 # The lease that a waiter asks for, in milliseconds. It is renewed to its full length when the grant has arrived, so a
 # grant that nobody hears ends soon.
-UNHEARD = 5_000
+UNHEARD = 2_000
 # After so many seconds without a word a waiter asks again from another connection, and keeps its place.
 PATIENCE = 60.0
 # The longest pause between two tries while the server lets nobody wait, in seconds.
-PAUSE = 2.0
+PAUSE = 1.0
+# After so many grants that were over when they arrived, a wait without limit ends with an error.
+LATE = 5
 # What is longer than the server can count is a wait without limit, in seconds.
 _ENDLESS = 1e12
 
@@ -30,108 +33,144 @@ class Request:
         self._lease = lease
         self._link = lease.link
         self._mode = mode
-        self._session = session
+        self._session = ("SESSION",) if session else ()
         self._chosen = chosen
         self._unheard = min(lease.ttl, UNHEARD)
         # Whether a request went out whose answer nobody heard.
-        self.unsure = False
+        self._unsure = False
         # Whether a grant was heard that a renewal is to confirm.
         self._heard = False
+        self._late = 0
 
     def _command(self, ttl: int, wait: float | None) -> list[object]:
         name = "LOCK.ACQUIRE" if self._chosen else "LOCK.REENTER"
         command = [name, self._link.name, self._lease.owner, ttl, *self._mode]
-        if self._session:
-            command.append("SESSION")
         if wait is not None:
             # 0 means without limit, so a short wait is never rounded down to it.
-            command += ["WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
+            command += [*self._session, "WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
         return command if self._chosen else [*command, "HOLD", 1]
 
-    @property
-    def _renewal(self) -> tuple[object, ...]:
-        return ("LOCK.RENEW", self._link.name, self._lease.owner, self._lease.ttl)
-
-    async def at_once(self) -> bool:
-        """Tries without a wait, on the client's own connection unless the lease is to be tied to one."""
+    async def run(self, end: float, pause: float) -> bool:
+        """Acquires the lock before `end`, or leaves nothing behind in the server."""
         try:
-            if self._session:
-                return await self._on_line(None)
+            granted = await self._tries(end, pause)
+        except BaseException as error:
+            if self._unsure or self._heard or not isinstance(error, Exception):
+                await self._withdraw()
+            raise
+        if self._unsure and not granted:
+            await self._withdraw()
+        return granted
+
+    async def _tries(self, end: float, pause: float) -> bool:
+        """A wait without limit ends at an error of the client's, as in redis-py: nobody would ever hear of it."""
+        while True:
+            try:
+                if await self._at_once() or (now() < end and await self._in_line(end)):
+                    return True
+            except Exception as error:
+                if not (now() < end < math.inf and self._link.may_pass(error)):
+                    raise
+            else:
+                if now() >= end:
+                    return False
+            if self._late >= LATE and end == math.inf:
+                self._link.fail(f"The timeout is too short: {self._lease.ttl} ms were over before each grant arrived")
+            await self._link.sleep(max(0, min(min(pause, PAUSE) * random.uniform(0.5, 1), end - now())))
+            pause = max(2.0 * pause, 0.001)
+
+    async def _at_once(self) -> bool:
+        """Tries without a wait, on the client's own connection."""
+        try:
+            if self._session or self._chosen:
+                return await self._in_two_steps()
             began = now()
-            reply = await (self._ask_for_chosen() if self._chosen else self._ask())
+            reply = await self._ask(self._lease.ttl)
         except self._link.errors.ResponseError as error:
             if str(error).startswith(("HELD", "QUARANTINE")):
                 return False
             raise
-        return reply is not None and await self._accept(reply, began)
+        return reply is not None and await self._accept(reply[1], began)
 
-    async def _ask(self) -> Any:
-        """Asks as the client does, and notes when that gave a request up, though another one may have been answered."""
-        gave_up = True
+    async def _ask(self, ttl: int) -> Any:
+        """Asks as the client does, and notes when a request got no reply, which the client would hide."""
+        link = self._link
+        command = self._command(ttl, None)
+        if self._chosen:
+            return await link.ask(*command)
+        if not self._unsure and hasattr(link.client, "connection_pool"):
+            try:
+                return await link.once(*command, unheard=self._give_up)
+            except link.trouble:
+                if not self._unsure:
+                    raise
         began = now()
         try:
-            reply = await self._link.ask(*self._command(self._lease.ttl, None))
-            gave_up = now() - began >= self._link.patience
-            return reply
-        except self._link.errors.ResponseError:
-            gave_up = False
+            reply = await link.ask(*command)
+        except link.errors.ResponseError:
             raise
-        finally:
-            if gave_up:
-                self.unsure = True
-                self._lease.gave_up = now()
-
-    async def _ask_for_chosen(self) -> Any:
-        """Asks for a short lease, and makes it a long one once its grant was heard."""
-        if not self._heard:
-            self._heard = await self._link.ask(*self._command(self._unheard, None)) is not None
-        reply = await self._link.ask(*self._renewal) if self._heard else None
-        self._heard = reply is not None
+        except BaseException:
+            self._give_up()
+            raise
+        # In a cluster only the time tells that the client has asked twice.
+        if self._unsure or now() - began >= min(link.patience, 0.1):
+            self._give_up()
         return reply
 
-    async def in_line(self, end: float, pause: float) -> bool:
-        """Waits until `end`. Whatever goes wrong meanwhile, the client's own connection tells whether it lasts."""
-        while now() < end:
-            try:
-                if await self._on_line(end):
-                    return True
-            except self._link.errors.ResponseError as error:
-                if str(error).startswith("DEADLOCK"):
-                    raise self._link.errors.LockError(str(error), lock_name=self._link.name) from error
-            except self._link.trouble:
-                self.unsure = True
-            if now() >= end:
-                break
-            await self._link.sleep(max(0, min(pause * random.uniform(0.5, 1), end - now())))
-            pause = max(pause, min(2 * pause, PAUSE))
-            if await self.at_once():
-                return True
+    def _give_up(self) -> None:
+        self._unsure = True
+        self._lease.gave_up = now()
+
+    async def _in_two_steps(self) -> bool:
+        """Asks for a short lease. When its grant was heard, a renewal makes it a long one, and ties it."""
+        self._heard = self._heard or await self._ask(self._unheard) is not None
+        if not self._heard:
+            return False
+        if not self._session:
+            began = now()
+            return await self._accept(await self._link.ask(*self._lease.renewal()), began)
+        # An idle connection may have ended unnoticed. The second try has a new one.
+        with suppress(*self._link.trouble):
+            return await self._on_line(None)
+        self._heard = self._chosen or await self._ask(self._unheard) is not None
+        return self._heard and await self._on_line(None)
+
+    async def _in_line(self, end: float) -> bool:
+        """Waits until `end`. Whatever goes wrong meanwhile, the next try on the client tells whether it lasts."""
+        try:
+            return await self._on_line(end)
+        except self._link.errors.ResponseError as error:
+            if str(error).startswith("DEADLOCK"):
+                self._link.fail(str(error))
+        except self._link.trouble:
+            self._unsure = True
         return False
 
-    async def _accept(self, reply: Any, began: float) -> bool:
-        """Takes a grant, unless it took so long to arrive that the lease may be over."""
-        self._lease.fence = reply[1] if isinstance(reply, list) else reply
-        if self._lease.confirm(began, self._lease.ttl):
-            return True
-        await self._link.ask("LOCK.RELEASE", self._link.name, self._lease.owner, "ALL")
+    async def _accept(self, fence: int | None, began: float) -> bool:
+        """Takes a grant, unless it took so long to arrive that the lease is over, or may be."""
+        if fence is not None:
+            self._lease.fence = fence
+            if self._lease.confirm(began, self._lease.ttl):
+                return True
+            await self._link.ask("LOCK.RELEASE", self._link.name, self._lease.owner, "ALL")
+        self._heard = False
+        self._late += 1
         return False
 
     async def _on_line(self, end: float | None) -> bool:
-        """Asks on a connection of our own, and waits there until `end`.
+        """Waits on a connection of our own until `end`, which is None if the grant is there already.
 
         Nobody knows when the lease of a waiter began, so it is renewed at once, where the grant came from.
         """
         connections = self._link.connections()
-        self._connection = connections.take()
+        self._connection = await connections.take()
+        accepted = False
         try:
-            await self._connection.send(self._command(self._unheard, None if end is None else end - now()))
-            reply = await self._hear(connections, end)
-            began = now()
-            if reply is not None:
+            if end is None or await self._hear(connections, end) is not None:
                 self._heard = True
-                await self._connection.send(self._renewal)
-                reply = await self._connection.read(STALL) and reply
-            accepted = reply is not None and await self._accept(reply, began)
+                began = now()
+                await self._connection.send((*self._lease.renewal(), *self._session))
+                accepted = await self._accept(await self._connection.read(STALL), began)
         except self._link.errors.ResponseError:
             await connections.keep(self._connection)
             raise
@@ -146,21 +185,21 @@ class Request:
             await connections.keep(self._connection)
         return accepted
 
-    async def _hear(self, connections: Connections, end: float | None) -> Any:
-        """Waits for the reply.
+    async def _hear(self, connections: Connections, end: float) -> Any:
+        """Joins the line, and waits for the reply.
 
         A connection that stays silent may be dead without anybody having noticed. So the same request is sent on
         another one, which takes over the place in the line, and only then the first is left. Where no other can be
         had, the first is listened to again.
         """
+        await self._connection.send(self._command(self._unheard, end - now()))
         while True:
-            left = 0 if end is None else end - now()
             try:
-                return await self._connection.read(min(PATIENCE, left + STALL))
+                return await self._connection.read(min(PATIENCE, end - now() + STALL))
             except self._link.errors.TimeoutError:
-                if end is None or now() >= end:
+                if now() >= end:
                     raise
-            heir = connections.take()
+            heir = await connections.take()
             try:
                 await heir.send(self._command(self._unheard, end - now()))
             except BaseException as error:
@@ -171,7 +210,7 @@ class Request:
             silent, self._connection = self._connection, heir
             await silent.leave()
 
-    async def withdraw(self) -> None:
+    async def _withdraw(self) -> None:
         """Gives back what the server may have granted, and the place in its line; in the background if need be."""
         if self._chosen and not self._heard:
             return
@@ -181,11 +220,9 @@ class Request:
         if lease.tie is not None:
             await lease.tie.close()
         # To connect may take longer, and the caller wants to leave.
-        await self._link.within(1.0, self._give_back())
+        with suppress(Exception):
+            await self._link.within(1.0, self._give_back())
 
     async def _give_back(self) -> None:
-        try:
-            await self._link.connections().exchange([self._lease.upkeep()], 1.0)
-        except Exception:
-            return
+        await self._link.once_on_ours(*self._lease.upkeep())
         self._link.keeper.settle(self._lease)

@@ -2,27 +2,24 @@
 
 import logging
 import math
+import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future
 from inspect import iscoroutinefunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
-import redis
+import redis.lock
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import Connection, Link, after_fork, pool_arguments
+from ._link import Connection, Link, after_fork
 from ._lock import LockLogic, MakesLocks
+from .asyncio import Lock as AsyncLock
 
 T = TypeVar("T")
-
-# redis-py's `lock()` is typed to return its own class; at run time nothing of that class is needed.
-if TYPE_CHECKING:
-    from redis.lock import Lock as _RedisLock
-else:
-    _RedisLock = object
 
 logger = logging.getLogger("redislock")
 
@@ -35,6 +32,16 @@ def run(work: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     raise RuntimeError("a coroutine of the blocking front suspended")
+
+
+def spawn(name: str, work: Callable[[], object]) -> threading.Thread:
+    """Starts a thread that doesn't keep the process alive."""
+    # Before Python 3.12 the start would hang.
+    if sys.is_finalizing():
+        raise RuntimeError("can't start a thread while Python shuts down")
+    thread = threading.Thread(target=work, name=f"redislock-{name}", daemon=True)
+    thread.start()
+    return thread
 
 
 class ThreadConnection(Connection):
@@ -55,6 +62,12 @@ class ThreadConnection(Connection):
         socket = self.raw._sock
         return -1 if socket is None else socket.fileno()
 
+    def is_open(self) -> bool:
+        try:
+            return self.fileno() >= 0 and not self.raw.can_read(timeout=0)
+        except Exception:
+            return False
+
 
 class ThreadKeeper(Keeper):
     """One thread for the process, which does nothing that can hang. Requests get threads of their own."""
@@ -66,12 +79,10 @@ class ThreadKeeper(Keeper):
         self._thread: threading.Thread | None = None
 
     def start(self, work: Coroutine[Any, Any, None]) -> threading.Thread:
-        thread = threading.Thread(target=run, args=(work,), name="redislock-request", daemon=True)
-        thread.start()
-        return thread
+        return spawn("request", lambda: run(work))
 
     def call(self, notice: Callable[[], object]) -> None:
-        threading.Thread(target=notice, name="redislock-on-lost", daemon=True).start()
+        spawn("on-lost", notice)
 
     def wake(self, moment: float) -> None:
         with self._changed:
@@ -79,8 +90,7 @@ class ThreadKeeper(Keeper):
                 self._following = moment
                 self._changed.notify()
             if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="redislock-keeper", daemon=True)
-                self._thread.start()
+                self._thread = spawn("keeper", self._run)
 
     def _run(self) -> None:
         while True:
@@ -121,28 +131,32 @@ class ThreadLink(Link):
             client = client.get_redis_connection(client.get_node_from_key(self.name))
         return client.connection_pool, client.connection_pool, "_redislock"
 
-    async def ask(self, *command: object) -> Any:
-        return self.client.execute_command(*command)
-
-    async def once(self, *command: object) -> Any:
-        pool = getattr(self.client, "connection_pool", None)
-        if pool is None:
-            return await self.once_in_cluster(*command)
-        connection = pool.get_connection(*pool_arguments(pool.__class__))
-        try:
-            connection.send_command(*command)
-            return connection.read_response()
-        finally:
-            pool.release(connection)
+    async def result(self, call: Any) -> Any:
+        return call
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    async def within(self, seconds: float, work: Coroutine[Any, Any, None]) -> None:
-        _keeper.start(work).join(seconds)
+    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
+        outcome: Future[T] = Future()
+
+        def finish() -> None:
+            try:
+                outcome.set_result(run(work))
+            except Exception as error:
+                outcome.set_exception(error)
+
+        try:
+            spawn("request", finish).join(seconds)
+        except RuntimeError:
+            # Programs release in `atexit` and `__del__`, where Python may start no thread.
+            finish()
+        if not outcome.done():
+            raise self.errors.TimeoutError(f"No reply within {seconds:.1f} seconds")
+        return outcome.result()
 
 
-class Lock(LockLogic, _RedisLock):
+class Lock(LockLogic, redis.lock.Lock):
     """A lock on a Redis or Valkey server with the redislock module, used like redis-py's own `Lock`.
 
     >>> with client.lock("orders:42", timeout=10, lock_class=redislock.Lock) as lock:
@@ -154,7 +168,7 @@ class Lock(LockLogic, _RedisLock):
     - `timeout`: without one the lease is 30 seconds, and is renewed in the background until the lock is released or
       dropped. So a process that dies frees its locks. With one, nothing is renewed.
     - `sleep`: waiting happens in the server, first come, first served. This is only the first pause between two tries
-      while the server lets nobody wait.
+      while the server lets nobody wait, and one second at most.
 
     These are new:
 
@@ -170,6 +184,7 @@ class Lock(LockLogic, _RedisLock):
     """
 
     _link_class = ThreadLink
+    _run = staticmethod(run)
 
     # Type checkers are to know this class alone.
     if not TYPE_CHECKING:
@@ -180,19 +195,17 @@ class Lock(LockLogic, _RedisLock):
                 return super().__new__(cls)
             if cls is not Lock:
                 raise TypeError("for a client of asyncio, derive from redislock.asyncio.Lock")
-            from .asyncio import Lock as AsyncLock
-
             return AsyncLock(redis, *args, **options)
 
     def __enter__(self) -> "Lock":
         if self.acquire():
             return self
-        self._fail("Unable to acquire lock within the time specified")
+        self._link.fail("Unable to acquire lock within the time specified")
 
     def __exit__(
         self, exc_type: type[BaseException] | None, exc_value: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        run(self._leave())
+        run(self._leave(exc_value))
 
     def acquire(
         self,
@@ -212,7 +225,7 @@ class Lock(LockLogic, _RedisLock):
         >>> client.lock("orders:42", timeout=10).acquire(blocking=False)
         False
         """
-        return run(self._acquire(sleep, blocking, blocking_timeout, token))
+        return run(self._acquire(self.local.begin(), sleep, blocking, blocking_timeout, token))
 
     def release(self) -> None:
         """Gives the lock back. Raises `LockNotOwnedError` when it was lost before.
@@ -233,7 +246,8 @@ class Lock(LockLogic, _RedisLock):
         ...     lock.extend(20), lock.extend(5, replace_ttl=True)
         (True, True)
         """
-        return run(self._extend(additional_time, replace_ttl))
+        self._check_timeout("extend")
+        return cast("Literal[True]", self.do_extend(additional_time, replace_ttl))
 
     def reacquire(self) -> Literal[True]:
         """Lets the timeout begin anew.
@@ -242,7 +256,8 @@ class Lock(LockLogic, _RedisLock):
         ...     lock.reacquire()
         True
         """
-        return run(self._reacquire())
+        self._check_timeout("reacquire")
+        return cast("Literal[True]", self.do_reacquire())
 
     def locked(self) -> bool:
         """Whether anybody holds the lock.

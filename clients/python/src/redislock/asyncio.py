@@ -8,26 +8,24 @@ True
 """
 
 import asyncio
+import inspect
 import math
+import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal, TypeVar, cast
 
-import redis.asyncio
+import redis.asyncio.lock
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import Connection, Link, pool_arguments
+from ._link import Connection, Link
 from ._lock import LockLogic, MakesLocks
 
 __all__ = ["Lock", "Redis"]
 
-# redis-py's `lock()` is typed to take and return its own class; at run time nothing of that class is needed.
-if TYPE_CHECKING:
-    from redis.asyncio.lock import Lock as _RedisLock
-else:
-    _RedisLock = object
+T = TypeVar("T")
 
 
 class TaskConnection(Connection):
@@ -45,7 +43,10 @@ class TaskConnection(Connection):
 
     def fileno(self) -> int:
         writer = self.raw._writer
-        return -1 if writer is None else writer.get_extra_info("socket").fileno()
+        return -1 if writer is None or writer.is_closing() else writer.get_extra_info("socket").fileno()
+
+    def is_open(self) -> bool:
+        return self.fileno() >= 0 and not self.raw._reader.at_eof()
 
 
 class TaskKeeper(Keeper):
@@ -55,7 +56,7 @@ class TaskKeeper(Keeper):
         super().__init__()
         self._following = math.inf
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         # A loop that shuts down closes the generators that were begun in it.
         self._end = self._close_at_the_end()
         with suppress(StopIteration):
@@ -65,10 +66,15 @@ class TaskKeeper(Keeper):
         try:
             yield
         finally:
+            # The loop has cancelled its tasks, but the timer may have started another one since.
+            self._following = -math.inf
+            if self._timer is not None:
+                self._timer.cancel()
+            await asyncio.gather(*(task for task in [*self._tasks] if task.cancel()), return_exceptions=True)
             for connections in [*self._idle]:
                 await connections.clear()
 
-    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -116,28 +122,23 @@ class TaskLink(Link):
         node = self.client.get_node_from_key(self.name)
         return node, self.client, f"_redislock_{node.name}"
 
-    async def ask(self, *command: object) -> Any:
-        return await self.client.execute_command(*command)
-
-    async def once(self, *command: object) -> Any:
-        pool = getattr(self.client, "connection_pool", None)
-        if pool is None:
-            return await self.once_in_cluster(*command)
-        connection = await pool.get_connection(*pool_arguments(pool.__class__))
-        try:
-            await connection.send_command(*command)
-            return await connection.read_response()
-        finally:
-            await pool.release(connection)
+    async def result(self, call: Any) -> Any:
+        return await call
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def within(self, seconds: float, work: Coroutine[Any, Any, None]) -> None:
-        await asyncio.wait([keeper_of_loop().start(work)], timeout=seconds)
+    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
+        task = keeper_of_loop().start(work)
+        # asyncio would log an error that comes after the caller has left.
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        await asyncio.wait([task], timeout=seconds)
+        if task.cancel():
+            raise self.errors.TimeoutError(f"No reply within {seconds:.1f} seconds")
+        return task.result()
 
 
-class Lock(LockLogic, _RedisLock):
+class Lock(LockLogic, redis.asyncio.lock.Lock):
     """The lock for clients of asyncio. Arguments and methods are those of `redislock.Lock`; the methods are awaited.
 
     `on_lost` is called in the event loop, for example `asyncio.current_task().cancel`.
@@ -148,90 +149,60 @@ class Lock(LockLogic, _RedisLock):
     """
 
     _link_class = TaskLink
+    _run = staticmethod(lambda work: work)
 
     async def __aenter__(self) -> "Lock":
         if await self.acquire():
             return self
-        self._fail("Unable to acquire lock within the time specified")
+        self._link.fail("Unable to acquire lock within the time specified")
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc_value: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self._leave()
+        await self._leave(exc_value)
 
-    async def acquire(
+    def acquire(
         self,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
         *,
         sleep: float | None = None,
-    ) -> bool:
-        """Takes the lock, and returns whether that worked within `blocking_timeout` seconds.
+    ) -> Coroutine[Any, Any, bool]:
+        """Takes the lock, and returns whether that worked within `blocking_timeout` seconds."""
+        # The lease is the caller's, also if `wait_for` or `shield` runs the coroutine in another task.
+        return self._acquire(self.local.begin(), sleep, blocking, blocking_timeout, token)
 
-        >>> lock = client.lock("orders:42", timeout=10)
-        >>> await lock.acquire(blocking_timeout=2)
-        True
-        """
-        return await self._acquire(sleep, blocking, blocking_timeout, token)
+    # Mocks and decorators ask whether a method is to be awaited.
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(acquire)
+    else:
+        vars(acquire)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
 
     async def release(self) -> None:
-        """Gives the lock back. Raises `LockNotOwnedError` when it was lost before.
-
-        >>> lock = client.lock("orders:42", timeout=10)
-        >>> await lock.acquire()
-        True
-        >>> await lock.release()
-        """
+        """Gives the lock back. Raises `LockNotOwnedError` when it was lost before."""
         await self._release()
 
     async def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
-        """Adds seconds to what is left of the timeout, or puts them in its place.
-
-        >>> lock = client.lock("orders:42", timeout=10)
-        >>> await lock.acquire()
-        True
-        >>> await lock.extend(20)
-        True
-        """
-        return await self._extend(additional_time, replace_ttl)
+        """Adds seconds to what is left of the timeout, or puts them in its place."""
+        self._check_timeout("extend")
+        return cast("Literal[True]", await self.do_extend(additional_time, replace_ttl))
 
     async def reacquire(self) -> Literal[True]:
-        """Lets the timeout begin anew.
-
-        >>> lock = client.lock("orders:42", timeout=10)
-        >>> await lock.acquire()
-        True
-        >>> await lock.reacquire()
-        True
-        """
-        return await self._reacquire()
+        """Lets the timeout begin anew."""
+        self._check_timeout("reacquire")
+        return cast("Literal[True]", await self.do_reacquire())
 
     async def locked(self) -> bool:
-        """Whether anybody holds the lock.
-
-        >>> await client.lock("orders:42").locked()
-        False
-        """
+        """Whether anybody holds the lock."""
         return await self._locked()
 
     async def owned(self) -> bool:
-        """Whether the server says that this lock is held here.
-
-        >>> await client.lock("orders:42").owned()
-        False
-        """
+        """Whether the server says that this lock is held here."""
         return await self._owned()
 
     async def guarded(self, *command: Any) -> Any:
-        """Runs a command in the server if the lock is held at that instant, and returns its reply.
-
-        >>> lock = client.lock("orders:42", timeout=10)
-        >>> await lock.acquire()
-        True
-        >>> await lock.guarded("INCR", "orders")
-        1
-        """
+        """Runs a command in the server if the lock is held at that instant, and returns its reply."""
         return await self._guarded(command)
 
 

@@ -1,0 +1,60 @@
+"""The Lua scripts of redis-py's Lock, for programs that call or replace them, as Celery's redbeat does."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import redis.asyncio.lock
+import redis.lock
+
+# Those scripts take the lock for a string. This goes before them, and turns their commands on it into LOCK commands.
+_ADAPTER = """
+local function adapt(call)
+    return function(command, ...)
+        local key, time = ...
+        local name = key == KEYS[1] and command:lower()
+        if name == 'get' then
+            return type(redis.pcall('LOCK.FENCE', key, ARGV[1], 0)) == 'number' and ARGV[1]
+        elseif name == 'del' or name == 'unlink' then
+            return (call('LOCK.RELEASE', key, ARGV[1], 'ALL') and 1 or 0) + (time and call(name, select(2, ...)) or 0)
+        elseif name == 'pexpire' or name == 'expire' then
+            return call('LOCK.RENEW', key, ARGV[1], math.max(1, time * (name == 'expire' and 1000 or 1))) and 1 or 0
+        end
+        return call(command, ...)
+    end
+end
+local redis = setmetatable({call = adapt(redis.call), pcall = adapt(redis.pcall)}, {__index = redis})
+local server = redis
+"""
+
+
+def _adapted(client: Any, text: str | bytes) -> Any:
+    text = text if isinstance(text, str) else text.decode()
+    return client.register_script(_ADAPTER + text.removeprefix(_ADAPTER))
+
+
+class Script:
+    """One of `lua_release`, `lua_extend` and `lua_reacquire`."""
+
+    def __init__(self, name: str):
+        self._name = name
+        self._text = f"{name.upper()}_SCRIPT"
+        self._usual = [getattr(kind, self._text) for kind in (redis.lock.Lock, redis.asyncio.lock.Lock)]
+
+    def __get__(self, lock: Any, kind: type) -> Any:
+        return self if lock is None else _adapted(lock.redis, getattr(lock, self._text))
+
+    def __call__(self, keys: Sequence[Any], args: Sequence[Any], client: Any) -> Any:
+        return _adapted(client, self._usual[0])(keys, args)
+
+    def replacement(self, lock: Any, *args: Any) -> Callable[[], Any] | None:
+        """A call of what the program has put in this script's place. Without one, a plain command does the work."""
+        script = vars(lock).get(self._name) or getattr(type(lock), self._name)
+        if script is self and getattr(lock, self._text) in self._usual:
+            return None
+        script = getattr(lock, self._name)
+        if isinstance(getattr(script, "script", None), str | bytes):
+            script = _adapted(lock.redis, script.script)
+        return lambda: script(keys=[lock.name], args=list(args), client=lock.redis)
+
+
+RELEASE, EXTEND, REACQUIRE = Script("lua_release"), Script("lua_extend"), Script("lua_reacquire")
