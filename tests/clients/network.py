@@ -43,7 +43,7 @@ class Network:
         """The words of all LOCK requests so far."""
         self._note = note
         self._silent = False
-        self._traps: dict[str, tuple[str, asyncio.Future[Link]]] = {}
+        self.traps: dict[str, tuple[str, asyncio.Future[Link]]] = {}
 
     async def listen(self) -> int:
         # It listens until the run ends: the driver keeps its client, which must not reach another scenario's port.
@@ -52,8 +52,8 @@ class Network:
 
     def hold(self, direction: Literal["requests", "replies"], word: str) -> asyncio.Future[Link]:
         """Stops one direction of the next link that carries the word, from that request on."""
-        self._traps[word] = direction, asyncio.Future()
-        return self._traps[word][1]
+        self.traps[word] = direction, asyncio.Future()
+        return self.traps[word][1]
 
     def silence(self) -> None:
         """Stops all links, also new ones."""
@@ -111,10 +111,11 @@ class Network:
             words.append("TAKE")
         self.seen += words
         for word in words:
-            if word in self._traps:
-                direction, caught = self._traps.pop(word)
+            if word in self.traps:
+                direction, caught = self.traps.pop(word)
                 getattr(link, direction).clear()
-                caught.set_result(link)
+                if not caught.cancelled():
+                    caught.set_result(link)
             if self.errors.get(word):
                 # The server sends the error, so that it has its place among the other replies.
                 return ["EVAL", "return {err = ARGV[1]}", "0", f"{self.errors[word].pop(0)} not now"]

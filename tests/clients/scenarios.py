@@ -1,14 +1,16 @@
 """The scenarios, by the rules of docs/clients.md. They judge what the program and the server see."""
 
 import asyncio
+import random
 import re
 import signal
+import time
 from asyncio import sleep
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from server import ask, start
-from stage import BOUND, LONG, Stage, until
+from stage import BOUND, LONG, Order, Stage, until
 
 Play = Callable[..., Awaitable[None]]
 PASSING = ["LOADING", "BUSY", "READONLY", "MASTERDOWN", "NOREPLICAS", "MISCONF", "QUARANTINE", "TRYAGAIN", "CLUSTERDOWN"]
@@ -41,12 +43,13 @@ async def a_silent_wait_asks_again_and_keeps_its_place(s: Stage) -> None:
     (await caught).silence()
     [silent] = await s.waiters()
     later = asyncio.create_task(s.ask("LOCK.ACQUIRE", "later", 1, "WAIT", LONG))
-    others = (silent["client"], "later")
-    await until(s.waiters, lambda line: any(it["client"] not in others and it["owner"] not in others for it in line), 100)
-    assert [it["owner"] for it in await s.waiters()] == [silent["owner"], "later"], "the place is lost"
-    await s.rival_releases()
-    await s.holds_and_releases(lock)
-    await later
+    try:
+        await until(s.waiters, lambda line: line[0]["client"] != silent["client"], 60 + BOUND)
+        assert [it["owner"] for it in await s.waiters()] == [silent["owner"], "later"], "the place is lost"
+        await s.rival_releases()
+        await s.holds_and_releases(lock)
+    finally:
+        later.cancel()
 
 
 @rule(1)
@@ -74,14 +77,12 @@ async def a_wait_outlasts_timeouts_and_gets_the_full_lease(s: Stage, *options: s
 
 @rule(2)
 async def waiters_do_not_block_their_holder(s: Stage) -> None:
-    async def take_turn() -> None:
-        await s.order("release", await s.holding()).answers("ok")
-
-    lock = await s.holding()
-    turns = asyncio.gather(*(take_turn() for _ in range(10)))
+    locks = {await s.holding(), *(s.acquire() for _ in range(10))}
     await until(s.waiters, lambda line: len(line) == 10)
-    await s.order("release", lock).answers("ok")
-    await turns
+    while locks:
+        granted, locks = await asyncio.wait(locks, timeout=BOUND, return_when=asyncio.FIRST_COMPLETED)
+        assert len(granted) == 1, f"{len(granted)} hold the lock"
+        await s.order("release", *granted).answers("ok")
     await s.is_free()
 
 
@@ -284,6 +285,63 @@ async def holder_and_waiter_outlast_a_failover(s: Stage) -> None:
         assert not waiter.done(), "the wait has ended"
         await s.order("release", holder).answers("ok")
         await s.holds_and_releases(waiter)
+
+
+async def storm(s: Stage) -> None:
+    for _ in range(15):
+        s.network.hold("replies", random.choice(["TAKE", "WAIT", "LOCK.RENEW", "LOCK.RELEASE", "LOCK.GUARD"]))
+        await sleep(random.random())
+        random.choice([s.network.silence, s.network.resume])()
+        await sleep(random.random())
+        if random.random() < 0.5:
+            s.network.cut()
+        s.network.resume()
+    s.network.traps.clear()
+
+
+@rule(5)
+async def in_a_storm_no_two_hold_and_no_write_counts_twice(s: Stage) -> None:
+    held: dict[int, Order] = {}
+    writes: list[str] = []
+    checking = asyncio.Lock()
+
+    async def contend(*options: str) -> None:
+        while not weather.done() or len(writes) < 20:
+            began, lock = time.monotonic(), s.acquire(*options, ttl=2000, wait=1500)
+            if random.random() < 0.2:
+                asyncio.get_running_loop().call_later(random.random() / 10, s.order, "cancel", lock)
+            if (await lock.answers("granted", "refused", "cancelled", "error")).startswith("granted"):
+                fence = int(lock.result().split()[1])
+                # The end of a session reaches its holder and the server at the same time, so either may be first.
+                held.update({} if options else {fence: lock})
+                async with checking:
+                    for earlier in [it for it in held if it < fence]:
+                        await s.order("check", held[earlier]).answers("lost")
+                writes.append(await s.order("guard", lock, f"{s.key}:count").answers("ok", "lost", "error"))
+                await sleep(2.5 if random.random() < 0.1 else 0.05)
+                async with checking:
+                    held.pop(fence, None)
+                if await s.order("release", lock).answers("ok", "lost", "error") == "lost":
+                    assert options or time.monotonic() > began + 1.9, f"{lock.number} was not lost"
+            await sleep(0.1)
+
+    weather = asyncio.create_task(storm(s))
+    await asyncio.gather(contend(), contend(), contend(), contend("session"))
+    await s.is_free()
+    assert writes.count("ok") <= int(await ask(s.network.server, "GET", f"{s.key}:count") or 0) <= len(writes)
+
+
+@rule(7)
+async def cancelling_at_any_moment_leaves_nothing(s: Stage) -> None:
+    for _ in range(40):
+        await s.rival_takes()
+        lock = s.acquire()
+        asyncio.get_running_loop().call_later(random.uniform(0, 0.006), s.order, "cancel", lock)
+        await sleep(random.uniform(0, 0.006))
+        await s.rival_releases()
+        if await lock.answers("granted", "cancelled") != "cancelled":
+            await s.order("release", lock).answers("ok")
+    await s.is_free()
 
 
 @rule(7, "calm", "silent")

@@ -1,4 +1,4 @@
-/** The driver of the Node.js package. Its argument is the library: `ioredis` or `redis`. */
+/** The driver of the Node.js package. Its argument is the library, such as `ioredis` or `redis`. */
 import { createInterface } from "node:readline";
 import { LockLostError, LockNotGrantedError, Locks } from "redislock-client";
 

@@ -6,6 +6,8 @@ cmp -s {clients/node,"$folder"}/package-lock.json || rm -rf "$folder/node_module
 rm -rf "$folder"/{src,dist}
 cp -r clients/node/{*.json,.npmrc,src} tests/clients/drivers/node.mjs "$folder"
 cd "$folder"
-[[ -d node_modules ]] || npm ci --silent --no-audit --no-fund >&2
+[[ -d node_modules ]] || npm ci --ignore-scripts --silent --no-audit --no-fund >&2
 npm run --silent build >&2
-printf 'node-%s node %q %s\n' ioredis "$folder/node.mjs" ioredis redis "$folder/node.mjs" redis
+for library in ioredis redis ioredis-5 redis-5; do
+    printf 'node-%s node %q %s\n' "$library" "$folder/node.mjs" "$library"
+done

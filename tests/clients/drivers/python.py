@@ -1,4 +1,4 @@
-"""The driver of the Python package. Its argument is `blocking` or `asyncio`."""
+"""The driver of the Python package. Its argument is the library, such as `redis` or `valkey.asyncio`."""
 
 import asyncio
 import os
@@ -8,12 +8,13 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from importlib import import_module
 from typing import Any
 
-import redis.asyncio
 import redislock
 
-BLOCKING = sys.argv[1] == "blocking"
+LIBRARY, PACKAGE = import_module(sys.argv[1]), import_module(sys.argv[1].removesuffix(".asyncio"))
+BLOCKING = LIBRARY is PACKAGE
 clients: dict[str, Any] = {}
 locks: dict[str, Any] = {}
 notices: dict[str, Future[str]] = {}
@@ -51,15 +52,16 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
     match verb:
         case "connect":
-            # The library's default sends a request again so often that a dead network holds a call for a minute.
-            library: Any = redis if BLOCKING else redis.asyncio
-            retry = library.retry.Retry(redis.backoff.NoBackoff(), 1)
-            clients[subject] = library.Redis(host="127.0.0.1", port=int(subject), socket_timeout=5, retry=retry)
+            # redis-py's default sends a request again so often that a dead network holds a call for a minute.
+            retry = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1) if PACKAGE.__name__ == "redis" else None
+            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject), socket_timeout=5, retry=retry)
             await call(clients[subject].ping)
         case "acquire":
             return await acquire(number, subject, *words)
-        case "cancel" if not orders[subject].done():
-            signal.pthread_kill(MAIN, signal.SIGINT) if BLOCKING else orders[subject].cancel()
+        case "cancel" if not BLOCKING:
+            orders[subject].cancel()
+        case "cancel" if "cancellable" in orders[subject].get_name() and not orders[subject].done():
+            signal.pthread_kill(MAIN, signal.SIGINT)
         case "renew":
             await call(locks[subject].reacquire)
         case "release":
@@ -78,7 +80,7 @@ async def answer(number: str, *words: str) -> None:
         text = await obey(number, *words)
     except asyncio.CancelledError:
         text = "cancelled"
-    except redis.exceptions.LockNotOwnedError:
+    except PACKAGE.exceptions.LockNotOwnedError:
         text = "lost"
     except Exception as error:
         text = f"error {type(error).__name__}: {error}"
@@ -88,7 +90,7 @@ async def answer(number: str, *words: str) -> None:
 async def serve() -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(200))
     while words := (await asyncio.to_thread(sys.stdin.readline)).split():
-        orders[words[0]] = asyncio.create_task(answer(*words))
+        orders[words[0]] = asyncio.create_task(answer(*words), name=" ".join(words))
     os._exit(0)
 
 
