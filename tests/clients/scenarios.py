@@ -13,7 +13,17 @@ from server import ask, start
 from stage import BOUND, LONG, Order, Stage, until
 
 Play = Callable[..., Awaitable[None]]
-PASSING = ["LOADING", "BUSY", "READONLY", "MASTERDOWN", "NOREPLICAS", "MISCONF", "QUARANTINE", "TRYAGAIN", "CLUSTERDOWN"]
+PASSING = [
+    "LOADING",
+    "BUSY",
+    "READONLY",
+    "MASTERDOWN",
+    "NOREPLICAS",
+    "MISCONF",
+    "QUARANTINE",
+    "TRYAGAIN",
+    "CLUSTERDOWN",
+]
 
 
 class Scenario(NamedTuple):
