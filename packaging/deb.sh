@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # deb.sh: makes target/package/redislock_VERSION_ARCHITECTURE.deb of the release build, and prints its name.
+# DEBFULLNAME and DEBEMAIL name its maintainer.
 #
 # It calls Debian's own dpkg-deb: the package needs no scripts, no services and no users, so a tool that knows these
 # would be one more thing to install.
@@ -9,8 +10,11 @@ work=$(realpath -m "${CARGO_TARGET_DIR:-target}")/package
 stage=$work/redislock
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)-1
 architecture=$(dpkg --print-architecture)
-maintainer='The redislock authors <maintainers@redislock.example>'
-# Equal sources make equal packages.
+homepage=$(sed -n 's/^repository = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
+# The maintainer of a package is the person who builds it. Debian's own tools find that person in the same way.
+maintainer="${DEBFULLNAME:-$(id -un)} <${DEBEMAIL:-${EMAIL:-$(id -un)@$(cat /etc/mailname 2>/dev/null || uname -n)}}>"
+[[ ${DEBEMAIL:-} != *'<'* ]] || maintainer=$DEBEMAIL
+# Equal sources and maintainers make equal packages.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
 
@@ -56,6 +60,7 @@ Description: distributed locks as commands of Redis and Valkey
  the program redislock, which runs a command under a lock and shows who holds
  one. With alerts for Prometheus and a dashboard for Grafana.
 END
+[ -z "$homepage" ] || echo "Homepage: $homepage" >>"$stage/DEBIAN/control"
 (cd "$stage" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$stage/DEBIAN/md5sums"
 
 package=$work/redislock_${version}_$architecture.deb

@@ -6,8 +6,19 @@ cd "$(dirname "$0")/../.."
 as_root=()
 [ "$(id -u)" -eq 0 ] || as_root=(sudo)
 
-package=$(packaging/deb.sh)
+package=$(DEBFULLNAME='Package Test' DEBEMAIL=test@example.org packaging/deb.sh)
+trap 'rm -f "$package"' EXIT # nobody must publish a package with this maintainer
 echo "package: $(du -h "$package" | cut -f 1) in $package"
+
+expect() { # expect WHAT TEST...
+    test "${@:2}" || {
+        echo "package: FAILED: $1: ${*:2}" >&2
+        exit 1
+    }
+}
+expect "the maintainer" "$(dpkg-deb --field "$package" Maintainer)" = 'Package Test <test@example.org>'
+expect "the homepage" "$(dpkg-deb --field "$package" Homepage)" = "$(grep -m 1 '^repository =' Cargo.toml | cut -d '"' -f 2)"
+expect "the size of what cargo installs" "$(stat -c %s "${CARGO_TARGET_DIR:-target}/release/redislock")" -lt 10000000
 
 if ! "${as_root[@]}" unshare --mount mount -t tmpfs none /mnt 2>/dev/null; then
     echo "package: NOT TESTED: this machine does not allow mounts, as is usual in containers" >&2
