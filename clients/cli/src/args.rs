@@ -4,10 +4,14 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::exit::{self, NOT_GRANTED, USAGE};
+use crate::exit::{self, Failure, NOT_GRANTED, USAGE};
+use crate::name::Name;
+use crate::nodes;
 
 /// How long `exec` waits for one server, where nothing else is said.
 pub(crate) const EXEC_NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -16,21 +20,23 @@ pub(crate) const EXEC_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug, Parser)]
 #[command(name = "redislock", version, arg_required_else_help = true)]
 pub(crate) struct Args {
-    /// A server, as redis://, rediss://, unix://, redis-sentinel:// or redis-cluster:// URL; several times for a lock
-    /// on a majority of them
+    /// A server, as HOST, HOST:PORT, or as redis://, rediss://, unix://, redis-sentinel:// or redis-cluster:// URL; several
+    /// for a lock on a majority of them
     #[arg(
         short = 'u',
         long = "node",
         value_name = "URL",
-        env = "REDISLOCK_NODES",
-        value_delimiter = ',',
-        default_value = "redis://127.0.0.1:6379",
+        env = nodes::VARIABLE,
+        default_value = nodes::DEFAULT,
         hide_env_values = true,
         global = true
     )]
-    pub(crate) nodes: Vec<String>,
+    nodes: Vec<String>,
 
-    /// The longest that one server is waited for in one round [default: 500ms for exec, 1s for top, 5s
+    #[arg(skip)]
+    nodes_from_variable: bool,
+
+    /// The longest that one server is waited for in one round [default: 500ms for exec and acquire, 1s for top, 5s
     /// for the others]
     #[arg(long, value_name = "TIME", value_parser = duration, global = true)]
     pub(crate) node_timeout: Option<Duration>,
@@ -47,18 +53,30 @@ impl Args {
     /// Reads the command line. Otherwise it says what is wrong, or gives the help that was asked for, and the exit
     /// status.
     pub(crate) fn read() -> Result<Self, ExitCode> {
-        let matches = command().try_get_matches();
-        matches.and_then(|matches| Self::from_arg_matches(&matches)).map_err(|error| {
+        let args = command().try_get_matches().and_then(|matches| {
+            let nodes_from_variable = matches.value_source("nodes") == Some(ValueSource::EnvVariable);
+            Ok(Self { nodes_from_variable, ..Self::from_arg_matches(&matches)? })
+        });
+        args.map_err(|error| {
             // This fails when the program that reads the help has ended. Then nobody misses it.
             let _ = error.print();
             if error.use_stderr() { ExitCode::from(USAGE) } else { ExitCode::SUCCESS }
         })
     }
 
+    /// The URL of each node.
+    pub(crate) fn nodes(&self) -> Result<Vec<String>, Failure> {
+        nodes::urls(&self.nodes, self.nodes_from_variable)
+    }
+
+    pub(crate) fn exec(&self) -> Option<&Exec> {
+        if let Command::Exec(exec) = &self.command { Some(exec) } else { None }
+    }
+
     /// How long one server is waited for. A lease runs meanwhile in `exec`; a look is asked once, and has time.
     pub(crate) fn node_timeout(&self) -> Duration {
         self.node_timeout.unwrap_or(match self.command {
-            Command::Exec(_) => EXEC_NODE_TIMEOUT,
+            Command::Exec(_) | Command::Acquire(_) => EXEC_NODE_TIMEOUT,
             Command::Top(_) => Duration::from_secs(1),
             _ => Duration::from_secs(5),
         })
@@ -88,10 +106,31 @@ pub(crate) enum Command {
     /// Waits for the lock, runs the command, and renews the lock until the command has ended. The command finds
     /// REDISLOCK_KEY, REDISLOCK_OWNER and REDISLOCK_FENCE in its environment.
     Exec(Exec),
+    /// Take a lock for another process, and write its owner
+    ///
+    /// The lock stays held until `redislock release` or another client releases it, or until its ttl is over. Nothing
+    /// renews it, so choose a ttl that is longer than the work. With `--json` the fencing token is written, too.
+    Acquire(Request),
+    /// Release a lock that another process has taken
+    ///
+    /// Releases all holds of the owner. The exit status is 76 if the owner does not hold the lock: then its work may have
+    /// overlapped with that of another holder.
+    Release {
+        /// The key of the lock, also as `list` shows it
+        #[arg(value_name = "KEY", required_unless_present = "more_keys", value_parser = name())]
+        keys: Vec<Name>,
+        /// The same as KEY
+        #[arg(short = 'k', long = "key", value_name = "KEY", value_parser = name())]
+        more_keys: Vec<Name>,
+        /// The owner that holds the lock
+        #[arg(long, value_parser = name())]
+        owner: Name,
+    },
     /// Show who holds a lock, and how many wait for it
     Info {
-        /// The key of the lock
-        key: String,
+        /// The key of the lock, also as `list` shows it
+        #[arg(value_parser = name())]
+        key: Name,
     },
     /// List the keys of the locks that are held or waited for
     List {
@@ -99,13 +138,14 @@ pub(crate) enum Command {
         #[arg(default_value = "*")]
         pattern: String,
         /// Only what this owner holds or waits for
-        #[arg(long)]
-        owner: Option<String>,
+        #[arg(long, value_parser = name())]
+        owner: Option<Name>,
     },
     /// Show who waits for a lock, first come first
     Waiters {
-        /// The key of the lock
-        key: String,
+        /// The key of the lock, also as `list` shows it
+        #[arg(value_parser = name())]
+        key: Name,
     },
     /// Take a lock away from its holders
     ///
@@ -114,12 +154,12 @@ pub(crate) enum Command {
     /// With `--owner` and without a key, everything is taken away from this owner: all locks that it holds, and its
     /// places in line. redislock shows them and asks first.
     Break {
-        /// The key of the lock
-        #[arg(required_unless_present = "owner")]
-        key: Option<String>,
+        /// The key of the lock, also as `list` shows it
+        #[arg(required_unless_present = "owner", value_parser = name())]
+        key: Option<Name>,
         /// Only from this owner
-        #[arg(long)]
-        owner: Option<String>,
+        #[arg(long, value_parser = name())]
+        owner: Option<Name>,
         /// Only this grant of the owner, so that nobody is hit who got the lock in the meantime
         #[arg(long, requires_all = ["owner", "key"])]
         fence: Option<u64>,
@@ -156,12 +196,12 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Exec {
+pub(crate) struct Request {
     /// The key of the lock; several times for all of them at once
-    #[arg(short = 'k', long = "key", value_name = "KEY", required = true)]
+    #[arg(short = 'k', long = "key", value_name = "KEY", required = true, value_parser = key)]
     pub(crate) keys: Vec<String>,
 
-    /// How long the lock stays locked after redislock died or was stopped; until then it is renewed
+    /// How long the lock stays locked without a renewal; `exec` renews it while the command runs
     #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub(crate) ttl: Duration,
 
@@ -191,6 +231,12 @@ pub(crate) struct Exec {
     /// name to locks that one job takes one after the other: then the server sees a deadlock.
     #[arg(long)]
     pub(crate) owner: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Exec {
+    #[command(flatten)]
+    pub(crate) request: Request,
 
     /// Free the lock as soon as the connection to the server closes
     #[arg(long)]
@@ -204,12 +250,16 @@ pub(crate) struct Exec {
     #[arg(short, long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub(crate) grace: Duration,
 
-    /// Release the lock when the command ends, even if processes that it started still run
+    /// Hold the lock until all processes that the command started have ended, daemons too
+    #[arg(long, conflicts_with = "close")]
+    pub(crate) wait_for_all: bool,
+
+    /// Say nothing about processes that the command leaves running
     #[arg(short = 'o', long)]
     pub(crate) close: bool,
 
     /// The command and its arguments
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true, value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
@@ -224,7 +274,7 @@ pub(crate) struct Top {
     pub(crate) interval: Duration,
 }
 
-impl Exec {
+impl Request {
     pub(crate) fn wait(&self) -> Wait {
         if self.nonblock { Wait::UpTo(Duration::ZERO) } else { self.wait }
     }
@@ -236,10 +286,22 @@ pub(crate) enum Wait {
     Forever,
 }
 
+fn name() -> impl TypedValueParser<Value = Name> {
+    OsStringValueParser::new().try_map(Name::new)
+}
+
+/// An empty key mostly comes from a variable that is not set. All jobs with that fault would share one lock.
+fn key(text: &str) -> Result<String, &'static str> {
+    Name::new(text.into()).map(|_| text.to_owned())
+}
+
 /// A time such as `30s`, `1h 30m` or `250ms`. A bare number is refused, since nobody could tell its unit.
 fn duration(text: &str) -> Result<Duration, String> {
     if text == "0" {
         return Ok(Duration::ZERO);
+    }
+    if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("M may mean minutes or months: write `m` for minutes".to_owned());
     }
     humantime::parse_duration(text).map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The client library, as the rest of this program sees it. Nothing else here calls it.
+//! The client library, as the rest of this program sees it. Nothing else here calls it, but to read nodes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use redislock_client::{Error, Guard, Locker};
 pub(crate) use redislock_client::{HolderInfo, LockInfo, Owner, Server, Vote, WaiterInfo, redis};
 
-use crate::args::{Args, Command, Exec, Wait};
+use crate::args::{Args, Exec, Request, Wait};
 use crate::exit::{Failure, LOST, NOT_GRANTED, UNAVAILABLE, USAGE};
 
 /// What one server answered, with its address.
@@ -29,8 +29,8 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(args: &Args) -> Result<Self, Failure> {
         let node_timeout = args.node_timeout();
-        let mut builder = Locker::builder().nodes(&args.nodes);
-        if let Command::Exec(Exec { command, .. }) = &args.command
+        let mut builder = Locker::builder().nodes(args.nodes()?);
+        if let Some(Exec { command, .. }) = args.exec()
             && let Some(name) = command.first().and_then(|program| Path::new(program).file_name())
         {
             // People who look for the holder know the job, and not that redislock runs it.
@@ -40,33 +40,33 @@ impl Client {
         Ok(Self { locker: builder.build()? })
     }
 
-    /// Waits for the lock as long as `exec` says.
-    pub(crate) async fn acquire(&self, exec: &Exec) -> Result<Lock, Failure> {
-        let mut request = self.locker.lock_all(&exec.keys).ttl(exec.ttl);
-        if let Some(owner) = &exec.owner {
+    /// Waits for the lock as long as the user has said. `exec` has more options.
+    pub(crate) async fn acquire(&self, asked: &Request, exec: Option<&Exec>) -> Result<Lock, Failure> {
+        let mut request = self.locker.lock_all(&asked.keys).ttl(asked.ttl);
+        if let Some(owner) = &asked.owner {
             request = request.owner(&Owner::new(owner)?);
         }
-        if exec.shared {
+        if asked.shared {
             request = request.shared();
         }
-        if let Some(places) = exec.limit {
+        if let Some(places) = asked.limit {
             request = request.limit(places);
         }
-        if exec.session {
+        if exec.is_some_and(|exec| exec.session) {
             request = request.session();
         }
-        if let Some(longest) = exec.max_hold {
+        if let Some(longest) = exec.and_then(|exec| exec.max_hold) {
             request = request.max_hold(longest);
         }
-        let guard = match exec.wait() {
+        let guard = match asked.wait() {
             Wait::Forever => request.acquire().await,
             Wait::UpTo(limit) => request.acquire_within(limit).await,
         };
-        let keys: Vec<_> = exec.keys.iter().map(|key| key.as_bytes().escape_ascii().to_string()).collect();
+        let keys: Vec<_> = asked.keys.iter().map(|key| key.as_bytes().escape_ascii().to_string()).collect();
         match guard.map_err(Failure::from) {
             Ok(guard) => Ok(Lock { guard, keys }),
             Err(Failure { code: NOT_GRANTED, message }) => {
-                Err(Failure::new(exec.conflict_exit_code, format!("{}: {message}", keys.join(" "))))
+                Err(Failure::new(asked.conflict_exit_code, format!("{}: {message}", keys.join(" "))))
             }
             Err(failure) => Err(failure),
         }
@@ -74,15 +74,24 @@ impl Client {
 
     /// Which servers are out of reach, and why, if the others are no majority.
     pub(crate) async fn outage(&self, key: &str) -> Option<String> {
+        let silent = self.ping(key, UNAVAILABLE).await;
+        (silent.len() * 2 >= self.locker.nodes().count()).then(|| silent.join("; "))
+    }
+
+    /// Which of several nodes are configured wrongly, and why: a server that is named twice, or a wrong password.
+    pub(crate) async fn rejections(&self, key: &str) -> Vec<String> {
+        // With fewer nodes the request itself fails, and says why.
+        if self.locker.nodes().count() > 2 { self.ping(key, USAGE).await } else { Vec::new() }
+    }
+
+    /// The messages for the servers that fail with this status.
+    async fn ping(&self, key: &str, code: u8) -> Vec<String> {
         let servers = self.servers_of(key.as_bytes());
-        let ping = [redis::cmd("PING")];
-        let answers = join_all(servers.iter().map(|server| server.ask(&ping))).await;
-        let silent = servers.iter().zip(&answers).filter_map(|(server, answer)| match answer {
-            Err(vote @ Vote::Unreachable(_)) => Some(format!("{} {vote}", server.name())),
-            _ => None,
-        });
-        let silent: Vec<_> = silent.collect();
-        (silent.len() * 2 >= servers.len()).then(|| silent.join("; "))
+        let ping = async |server: &Server| {
+            Some(failure(server.name(), &server.ask(&[redis::cmd("PING")]).await.err()?))
+        };
+        let failures = join_all(servers.iter().map(ping)).await.into_iter().flatten();
+        failures.filter(|failure| failure.code == code).map(|failure| failure.message).collect()
     }
 
     /// Gives what is still to be released a last chance; a server that does not answer lets the lock end by its ttl.
@@ -102,8 +111,8 @@ impl Client {
 
     pub(crate) async fn break_lock(
         &self,
-        key: &str,
-        owner: Option<&str>,
+        key: &[u8],
+        owner: Option<&[u8]>,
         fence: Option<u64>,
     ) -> Result<Vec<PerNode<Broken>>, Failure> {
         let owner = owner.map(Owner::new).transpose()?;
@@ -147,6 +156,11 @@ impl Lock {
         self.guard.lost().await.to_string()
     }
 
+    /// Stops the renewals, and leaves the lock held.
+    pub(crate) fn hand_over(self) -> Result<(), Failure> {
+        self.guard.hand_over().map(drop).map_err(Failure::from)
+    }
+
     /// Gives it back. False when it was not held any more.
     pub(crate) async fn release(self) -> Result<bool, Failure> {
         match self.guard.release().await {
@@ -162,6 +176,23 @@ pub(crate) fn status(vote: &Vote) -> u8 {
     if matches!(vote, Vote::Rejected(_)) { USAGE } else { UNAVAILABLE }
 }
 
+pub(crate) fn failure(node: &str, vote: &Vote) -> Failure {
+    Failure::new(status(vote), with_advice(format!("{node}: {vote}")))
+}
+
+/// A server without the module only says that it does not know the command, or the type that SCAN asks for.
+fn with_advice(message: String) -> String {
+    if ["unknown command 'LOCK.", "unknown command `LOCK.", "unknown type name"]
+        .iter()
+        .any(|words| message.contains(words))
+    {
+        return format!(
+            "the server lacks the redislock module, and `redislock doctor` says how to load it: {message}"
+        );
+    }
+    message
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let code = match &error {
@@ -171,6 +202,6 @@ impl From<Error> for Failure {
             error if error.is_retryable() => NOT_GRANTED,
             _ => USAGE,
         };
-        Self::new(code, error.to_string())
+        Self::new(code, with_advice(error.to_string()))
     }
 }

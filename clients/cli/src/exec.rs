@@ -1,23 +1,21 @@
 //! `redislock exec`: a command runs while the lock is held.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
-use std::future::pending;
 use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
 use nix::sys::signal::{Signal, raise};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::args::{Args, Exec, Wait};
-use crate::client::{Client, Lock};
+use crate::args::Exec;
+use crate::client::Lock;
 use crate::exit::{End, Failure, LOST, NOT_FOUND, NOT_RUN};
 use crate::job::Job;
 use crate::news::{News, RunUntil, now};
-use crate::output::{note, report, warn};
+use crate::output::{note, report};
 use crate::signals::{Received, Signals};
 use crate::tree;
 
@@ -27,68 +25,11 @@ const WORDS_PER_TTL: u32 = 6;
 /// What the command left running gets so long to end before the user is told of it.
 const LEFT_RUNNING: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(args: &Args, exec: &Exec, signals: &Signals) -> Result<End, Failure> {
-    loop {
-        let client = Client::new(args)?;
-        let lock = tokio::select! {
-            lock = acquire(&client, exec, args.json) => lock,
-            received = signals.next() => {
-                client.close().await;
-                if !received.is_stop() {
-                    return Ok(End::Signal(received.signal));
-                }
-                // A stopped process can't use a lock. So its request has left the line, and waits anew when the process goes on.
-                let _ = raise(Signal::SIGSTOP);
-                continue;
-            }
-        };
-        let outcome = match lock {
-            Ok(lock) => hold(lock, exec, signals, args.json).await,
-            Err(failure) => Err(failure),
-        };
-        client.close().await;
-        return outcome;
-    }
-}
-
-async fn acquire(client: &Client, exec: &Exec, as_json: bool) -> Result<Lock, Failure> {
-    let waits = !matches!(exec.wait(), Wait::UpTo(Duration::ZERO));
-    tokio::select! {
-        biased;
-        lock = client.acquire(exec) => lock,
-        never = show_wait(client, exec, as_json), if waits => match never {},
-    }
-}
-
-/// Shows what is waited for: first for the servers, if they are out of reach, and then for the lock.
-async fn show_wait(client: &Client, exec: &Exec, as_json: bool) -> Infallible {
-    // Most locks are free. Then no server need be asked whether it is there.
-    sleep(Duration::from_millis(200)).await;
-    if let Some(why) = client.outage(&exec.keys[0]).await {
-        warn(as_json, &format!("the lock can't be asked for, trying again: {why}"));
-        while client.outage(&exec.keys[0]).await.is_some() {
-            sleep(Duration::from_secs(1)).await;
-        }
-    }
-    let _shown = spinner(&exec.keys.join(" "));
-    pending().await
-}
-
-/// What is shown on a terminal meanwhile; nothing elsewhere.
-fn spinner(name: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template("{spinner} waiting for {msg} ({elapsed})");
-    let spinner = ProgressBar::new_spinner().with_message(name.to_owned());
-    let spinner = match style {
-        Ok(style) => spinner.with_style(style),
-        Err(_) => spinner,
-    };
-    spinner.enable_steady_tick(Duration::from_millis(200));
-    spinner
-}
-
 /// Runs the command, and releases the lock when all is over.
-async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bool) -> Result<End, Failure> {
+pub(crate) async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bool) -> Result<End, Failure> {
     event(as_json, "granted", &lock, json!({}));
+    // A shell may leave children to this process, as for `2> >(logger)`. They are not those of the command.
+    let earlier: Vec<_> = tree::descendants().iter().map(|process| process.pid).collect();
     let job = Job::start(exec, &environment(&lock, exec), run_until(&lock, exec)).map_err(|error| {
         Failure::system("the command cannot be started, for which /proc is needed", error)
     })?;
@@ -101,6 +42,14 @@ async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bool) -> Resu
     if let Some(reason) = course.lost {
         event(as_json, "lost", &lock, json!({ "reason": reason }));
         return Err(lost(&reason));
+    }
+    if !exec.close {
+        left_running(
+            &lock,
+            &earlier,
+            "the command has ended, and these processes run on without the lock",
+            as_json,
+        );
     }
     release(lock, as_json).await?;
     Ok(course.ended.map_or(End::Signal(Signal::SIGKILL), End::from))
@@ -127,7 +76,8 @@ async fn follow(
     let began = now();
     loop {
         if course.lost.is_none() {
-            job.allow(run_until(lock, exec));
+            let is_done = course.ended.is_some() && !exec.wait_for_all;
+            job.allow(if is_done { RunUntil::LET_GO } else { run_until(lock, exec) });
         }
         tokio::select! {
             biased;
@@ -139,7 +89,9 @@ async fn follow(
                 Some(News::NotStarted(error)) => return Err(not_started(exec, error)),
                 Some(News::Ended(status)) => {
                     course.ended = Some(status);
-                    explain_at = Some(Instant::now() + LEFT_RUNNING);
+                    if exec.wait_for_all {
+                        explain_at = Some(Instant::now() + LEFT_RUNNING);
+                    }
                 }
                 Some(News::TimeOver) => {
                     course.lost.get_or_insert_with(|| why_over(exec, began));
@@ -147,10 +99,11 @@ async fn follow(
                 None => return Ok(course),
             },
             received = signals.next() => pass_on(received, job, course.ended.is_some()),
-            () = sleep(exec.ttl / WORDS_PER_TTL) => {}
+            () = sleep(exec.request.ttl / WORDS_PER_TTL) => {}
             () = sleep_until(explain_at.unwrap_or_else(Instant::now)), if explain_at.is_some() => {
                 explain_at = None;
-                explain(lock, job, as_json);
+                let what = "the lock is held until these processes have ended, or until Ctrl-C";
+                left_running(lock, &[job.supervisor()], what, as_json);
             }
         }
     }
@@ -170,7 +123,7 @@ fn pass_on(received: Received, job: &Job, has_ended: bool) {
 /// How long before the end of the lock the command is told to end, so that it has ended when others get the lock.
 /// Where the ttl is short for the grace, renewals need the time more.
 fn notice(exec: &Exec) -> Duration {
-    exec.grace.min(exec.ttl / WORDS_PER_TTL)
+    exec.grace.min(exec.request.ttl / WORDS_PER_TTL)
 }
 
 /// Until when the command may run without a further renewal.
@@ -187,18 +140,15 @@ fn why_over(exec: &Exec, began: Duration) -> String {
     reason.to_owned()
 }
 
-/// Says why this takes longer than the command.
-fn explain(lock: &Lock, job: &Job, as_json: bool) {
-    let left = tree::descendants().into_iter().filter(|process| process.pid != job.supervisor());
-    let left: Vec<_> = left.map(|process| format!("{} ({})", process.pid, process.name)).collect();
-    if as_json {
-        event(as_json, "left_running", lock, json!({ "processes": left }));
-    } else if !left.is_empty() {
-        let left = left.join(", ");
-        note(&format!("redislock: the lock is held until what the command left running has ended: {left}"));
-        note(
-            "redislock: Ctrl-C frees the lock and lets it run on; with --close only the command holds the lock",
-        );
+/// Names the processes that the command left running, if there are any.
+fn left_running(lock: &Lock, except: &[Pid], what: &str, as_json: bool) {
+    let left = tree::descendants().into_iter().filter(|process| !except.contains(&process.pid));
+    let left: Vec<_> =
+        left.map(|process| format!("{} ({})", process.pid, process.name.escape_debug())).collect();
+    match (left.is_empty(), as_json) {
+        (true, _) => {}
+        (false, true) => event(as_json, "left_running", lock, json!({ "processes": left })),
+        (false, false) => note(&format!("redislock: {what}: {}", left.join(", "))),
     }
 }
 
@@ -221,16 +171,25 @@ fn lost(reason: &str) -> Failure {
 
 fn environment<'a>(lock: &Lock, exec: &Exec) -> Vec<(&'a str, OsString)> {
     vec![
-        ("REDISLOCK_KEY", exec.keys.join(" ").into()),
+        ("REDISLOCK_KEY", exec.request.keys.join(" ").into()),
         ("REDISLOCK_OWNER", lock.owner().into()),
         ("REDISLOCK_FENCE", lock.fence().to_string().into()),
     ]
 }
 
 async fn release(lock: Lock, as_json: bool) -> Result<(), Failure> {
-    let released = event_line("released", &lock, json!({}));
-    match lock.release().await {
-        Ok(true) if as_json => note(&released),
+    let mut released = event_of("released", &lock, json!({}));
+    let outcome = lock.release().await;
+    if as_json {
+        // Scripts compare these words.
+        released["outcome"] = match &outcome {
+            Ok(true) => "Ok(Freed)".into(),
+            Ok(false) => "Ok(NotHeld)".into(),
+            Err(failure) => format!("Err({})", failure.message).into(),
+        };
+        note(&released.to_string());
+    }
+    match outcome {
         Ok(true) => {}
         // It ended between the last look and the release: the command may have overlapped with another holder's.
         Ok(false) => return Err(Failure::new(LOST, "the lock was lost before it was released")),
@@ -243,15 +202,15 @@ async fn release(lock: Lock, as_json: bool) -> Result<(), Failure> {
 
 fn event(as_json: bool, name: &str, lock: &Lock, more: Value) {
     if as_json {
-        note(&event_line(name, lock, more));
+        note(&event_of(name, lock, more).to_string());
     }
 }
 
-fn event_line(name: &str, lock: &Lock, more: Value) -> String {
+fn event_of(name: &str, lock: &Lock, more: Value) -> Value {
     let mut event =
         json!({ "event": name, "keys": lock.keys(), "owner": lock.owner(), "fence": lock.fence() });
     if let (Some(event), Value::Object(more)) = (event.as_object_mut(), more) {
         event.extend(more);
     }
-    event.to_string()
+    event
 }

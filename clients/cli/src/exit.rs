@@ -9,8 +9,6 @@ use nix::sys::signal::{SigSet, Signal, raise};
 
 /// `redislock doctor` has found something.
 pub(crate) const FOUND: u8 = 1;
-/// `redislock break` has found nothing to take away, as `pkill` has it.
-pub(crate) const NOTHING_TAKEN: u8 = 1;
 /// The request or the configuration is wrong (EX_USAGE).
 pub(crate) const USAGE: u8 = 64;
 /// No quorum could be reached (EX_UNAVAILABLE).
@@ -29,12 +27,15 @@ const SIGNALLED: u8 = 128;
 
 /// What each status means, for the help and the manual.
 pub(crate) const STATUSES: [(u8, &str); 8] = [
-    (FOUND, "`doctor` has found something that endangers locks, or `break` nothing to take away"),
+    (FOUND, "`doctor` has found something that endangers locks"),
     (USAGE, "the command line, the configuration or the request is wrong"),
     (UNAVAILABLE, "no server, or no majority of several, could be reached"),
     (SOFTWARE, "the operating system refused something that redislock needs"),
     (NOT_GRANTED, "the lock was not granted in time (--conflict-exit-code gives another status)"),
-    (LOST, "the lock was lost while the command ran, and the command was ended"),
+    (
+        LOST,
+        "the lock was lost while the command ran, and the command was ended; or `release` found it not held",
+    ),
     (NOT_RUN, "the command was found, but could not be run"),
     (NOT_FOUND, "the command was not found"),
 ];

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::args::{Args, Command};
 use crate::ask::{ALL, Answer, Peer, Peers, refusal, whose};
-use crate::client::{Broken, Client, HolderInfo, LockInfo, Owner, PerNode, Vote, WaiterInfo, status};
-use crate::exit::{End, Failure, NOTHING_TAKEN, UNAVAILABLE};
+use crate::client::{Broken, Client, HolderInfo, LockInfo, PerNode, Vote, WaiterInfo, failure, status};
+use crate::exit::{End, Failure, UNAVAILABLE};
 use crate::list;
 use crate::lock::{self, Lock};
 use crate::output::{report, write};
@@ -19,62 +19,55 @@ pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
     let as_json = args.json;
     match &args.command {
         Command::Info { key } => {
-            let locks = lock::look(&client, key.as_bytes(), None, 1).await;
+            let locks = lock::look(&client, &lock::key(&client, key).await, None, 1).await;
             let locks = answered(locks, |lock| Ok((lock.info?, lock.peers)));
             show(as_json, locks, info_json, info_text)
         }
         Command::List { pattern, owner } => {
             let names = |keys: &Vec<Vec<u8>>| keys.iter().map(|key| text(key)).collect::<Vec<_>>();
             let answers = match owner {
-                Some(owner) => owner::keys(&client, pattern, &Owner::new(owner)?, as_json).await,
+                Some(owner) => {
+                    owner::keys(&client, pattern, &owner::named(&client, owner, as_json).await?, as_json)
+                        .await
+                }
                 None => list::keys(&client, pattern, as_json).await,
             };
             show(as_json, answers, |keys| json!(names(keys)), |keys| names(keys).join("\n"))
         }
         Command::Waiters { key } => {
-            let locks = lock::look(&client, key.as_bytes(), None, ALL).await;
+            let locks = lock::look(&client, &lock::key(&client, key).await, None, ALL).await;
             let locks = answered(locks, |lock| Ok((lock.waiters?, lock.peers)));
             show(as_json, locks, waiters_json, waiters_text)
         }
         Command::Break { key: Some(key), owner, fence, .. } => {
+            let key = &lock::key(&client, key).await;
+            let owner = match owner {
+                Some(owner) => Some(lock::holder(&client, key, owner).await),
+                None => None,
+            };
             let answers = client.break_lock(key, owner.as_deref(), *fence).await?;
-            let any = has_any(&answers, |broken| broken.holders > 0);
             let as_text = |broken: &Broken| broken_text(key, owner.as_deref(), broken);
-            show(as_json, answers, |broken| json!(broken.holders), as_text).map(|end| taken(end, any))
+            show(as_json, answers, |broken| json!(broken.holders), as_text)
         }
-        Command::Break { key: None, owner, yes, .. } => {
-            let owner = Owner::new(owner.as_deref().unwrap_or_default())?;
+        Command::Break { key: None, owner: Some(owner), yes, .. } => {
+            let owner = owner::named(&client, owner, as_json).await?;
             let answers = owner::take_all(&client, &owner, *yes, as_json).await?;
             let as_value = |taken: &Taken| json!({ "revoked": taken.revoked, "withdrawn": taken.withdrawn });
             let as_text = |taken: &Taken| {
                 format!("{} locks revoked, {} requests withdrawn", taken.revoked, taken.withdrawn)
             };
-            let any = has_any(&answers, |taken| taken.revoked + taken.withdrawn > 0);
-            show(as_json, answers, as_value, as_text).map(|end| taken(end, any))
+            show(as_json, answers, as_value, as_text)
         }
-        Command::Exec(_)
-        | Command::Top(_)
-        | Command::Doctor { .. }
-        | Command::Completions { .. }
-        | Command::Man => Ok(End::Code(0)),
+        _ => Ok(End::Code(0)),
     }
 }
 
-fn has_any<T>(answers: &[PerNode<T>], is: impl Fn(&T) -> bool) -> bool {
-    answers.iter().any(|(_, answer)| answer.as_ref().is_ok_and(&is))
-}
-
-/// Scripts can tell whether something was taken away.
-fn taken(end: End, any: bool) -> End {
-    if end == End::Code(0) && !any { End::Code(NOTHING_TAKEN) } else { end }
-}
-
-fn broken_text(key: &str, owner: Option<&str>, Broken { holders, left }: &Broken) -> String {
-    let (key, s) = (text(key.as_bytes()), if *holders == 1 { "" } else { "s" });
+fn broken_text(key: &[u8], owner: Option<&[u8]>, Broken { holders, left }: &Broken) -> String {
+    let (key, s) = (text(key), if *holders == 1 { "" } else { "s" });
     match (holders, owner, left) {
         (0, None, _) => format!("Nobody holds {key}."),
         (0, Some(owner), _) => {
-            format!("{} does not hold {key}, or has another fence.", text(owner.as_bytes()))
+            format!("{} does not hold {key}, or has another fence.", text(owner))
         }
         (_, _, None) => format!("Taken away from {holders} holder{s}."),
         (_, _, Some(left)) => {
@@ -103,7 +96,7 @@ pub(crate) fn show<T>(
                 line(if several { node } else { "" })?;
                 line(&as_text(answer))?;
             }
-            Err(vote) => report(as_json, &Failure::new(status(vote), format!("{node}: {vote}"))),
+            Err(vote) => report(as_json, &failure(node, vote)),
         }
     }
     Ok(End::Code(code))

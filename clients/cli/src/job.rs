@@ -39,7 +39,6 @@ impl Job {
             grace: exec.grace,
             // The connection dies with redislock, and then the lock is free.
             last_grace: if exec.session { Duration::ZERO } else { exec.grace },
-            close: exec.close,
             command: exec.command.clone(),
         };
         // This program as it was when it started, even if its file was replaced or deleted since.

@@ -1,6 +1,7 @@
 //! The keys that are locked or waited for.
 
 use crate::ask::{self, ALL, Answer, Line, Walk, refusal};
+use crate::client::redis::{Value, cmd};
 use crate::client::{Client, PerNode, Server, Vote};
 use crate::glob;
 use crate::output::warn;
@@ -29,8 +30,13 @@ async fn keys_of(
     Ok(keys)
 }
 
-/// The keys at one server. Those that are only waited for are for administrators; without their rights, this says that
-/// they are missing.
+async fn has_module(server: &Server) -> Result<bool, Vote> {
+    let help: Answer<Value> = ask::one(server, cmd("LOCK.HELP")).await?;
+    Ok(!help.is_err_and(|why| why.starts_with("ERR unknown command")))
+}
+
+/// The keys at one server. Only LOCK.BUSY knows those that are waited for, but not held. Without it, this says that they
+/// are missing.
 pub(crate) async fn keys_at(server: &Server, pattern: &str, as_json: bool) -> Result<Vec<Vec<u8>>, Vote> {
     let mut walk = Walk::default();
     let mut keys = Vec::new();
@@ -46,9 +52,12 @@ pub(crate) async fn keys_at(server: &Server, pattern: &str, as_json: bool) -> Re
             let lines = lines.into_iter().filter(|line| server.db().is_none_or(|db| db == line.db));
             keys.extend(lines.map(|line| line.key).filter(|key| glob::fits(pattern.as_bytes(), key)));
         }
-        // A server without the module knows neither the command nor any lock.
-        Err(why) if !why.starts_with("NOPERM") => return Err(refusal(why)),
-        Err(why) => {
+        Err(mut why) => {
+            if why.starts_with("ERR unknown command") && has_module(server).await? {
+                why = "the module is old, and has no LOCK.BUSY".to_owned();
+            } else if !why.starts_with("NOPERM") {
+                return Err(refusal(why));
+            }
             let left_out = "keys that are waited for, but not held, are left out";
             warn(as_json, &format!("{}: {left_out}: {why}", server.name()));
         }

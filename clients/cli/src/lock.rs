@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use crate::ask::{self, Answer, Peers, read};
 use crate::client::redis::Value;
 use crate::client::{Client, LockInfo, PerNode, Server, Vote, WaiterInfo};
+use crate::name::Name;
 
 /// What one node tells of a lock.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +25,23 @@ pub(crate) async fn look(client: &Client, key: &[u8], db: Option<i64>, most: usi
         .into_iter()
         .map(|server| async move { (server.name().to_owned(), look_at(&server, key, db, most).await) });
     join_all(looks).await
+}
+
+/// The key that the user means.
+pub(crate) async fn key(client: &Client, name: &Name) -> Vec<u8> {
+    name.bytes(async |key| infos(client, key).await.next().is_some()).await
+}
+
+/// The holder of this key that the user means.
+pub(crate) async fn holder(client: &Client, key: &[u8], name: &Name) -> Vec<u8> {
+    name.bytes(async |owner| {
+        infos(client, key).await.flat_map(|info| info.holders).any(|holder| holder.owner == owner)
+    })
+    .await
+}
+
+async fn infos(client: &Client, key: &[u8]) -> impl Iterator<Item = LockInfo> {
+    look(client, key, None, 1).await.into_iter().filter_map(|(_, lock)| lock.ok()?.info.ok()?)
 }
 
 async fn look_at(server: &Server, key: &[u8], db: Option<i64>, most: usize) -> Result<Lock, Vote> {

@@ -7,24 +7,29 @@ mod doctor;
 mod exec;
 mod exit;
 mod glob;
+mod hand_over;
 mod inspect;
 mod job;
 mod list;
 mod lock;
 mod manual;
+mod name;
 mod news;
+mod nodes;
 mod output;
 mod owner;
 mod signals;
 mod supervisor;
 mod top;
 mod tree;
+mod wait;
 mod words;
 
 use std::process::ExitCode;
 
 use args::{Args, Command};
 use exit::{End, Failure};
+use signals::Signals;
 
 fn main() -> ExitCode {
     if let Some(code) = supervisor::main() {
@@ -47,26 +52,28 @@ fn main() -> ExitCode {
 
 fn run(args: &Args) -> Result<End, Failure> {
     match &args.command {
-        Command::Exec(exec) => {
-            // Before the runtime starts other threads.
-            let caught = signals::block()?;
-            block_on(async {
-                let signals = signals::Signals::new(&caught)?;
-                exec::run(args, exec, &signals).await
-            })
+        Command::Exec(exec) => with_signals(async |signals| {
+            let hold = async |lock| exec::hold(lock, exec, signals, args.json).await;
+            wait::with_lock(args, &exec.request, signals, hold).await
+        }),
+        Command::Acquire(request) => with_signals(async |signals| {
+            wait::with_lock(args, request, signals, async |lock| hand_over::leave_held(lock, args.json)).await
+        }),
+        Command::Release { keys, more_keys, owner } => {
+            block_on(hand_over::release(args, &[&keys[..], more_keys].concat(), owner))
         }
-        Command::Top(top) => {
-            let caught = signals::block()?;
-            block_on(async {
-                let signals = signals::Signals::new(&caught)?;
-                top::run(args, top, &signals).await
-            })
-        }
+        Command::Top(top) => with_signals(async |signals| top::run(args, top, signals).await),
         Command::Completions { shell } => output::write(&manual::completions(*shell)).map(|()| End::Code(0)),
         Command::Man => output::write(&manual::page()).map(|()| End::Code(0)),
         Command::Doctor { ttl } => block_on(doctor::run(args, *ttl)),
         _ => block_on(inspect::run(args)),
     }
+}
+
+fn with_signals(work: impl AsyncFnOnce(&Signals) -> Result<End, Failure>) -> Result<End, Failure> {
+    // Before the runtime starts other threads.
+    let caught = signals::block()?;
+    block_on(async { work(&Signals::new(&caught)?).await })
 }
 
 /// Runs it on one thread, and does not wait for a name that still is to be resolved.

@@ -17,10 +17,9 @@ const EXEC: [(&str, &str); 7] = [
     (
         "For how long the lock is held",
         "redislock renews the lock three times in each ttl, and releases it when the command has ended. Processes that \
-         the command left running hold the lock, too, as long as they keep the files open that they inherited. It is \
-         the same with flock(1), and redislock waits for them. A daemon that does not close these files holds the \
-         lock, too, and is ended when the lock is lost. With `--close` only the command itself counts: use it if the \
-         command starts daemons.",
+         the command left running, such as daemons, run on without the lock. redislock names them in one line, unless \
+         `--close` is given. With `--wait-for-all` it holds the lock until they have ended, too, and it ends them when \
+         the lock is lost.",
     ),
     (
         "When the lock is lost",
@@ -46,16 +45,17 @@ const EXEC: [(&str, &str); 7] = [
         "Signals",
         "SIGHUP, SIGINT, SIGQUIT and SIGTERM are passed on to the command and everything that descends from it, \
          SIGUSR1 and SIGUSR2 to the command alone. While redislock waits for the lock, the first four end the wait. When \
-         the command has ended and left processes running, they free the lock, and the processes run on. A \
+         `--wait-for-all` waits for what the command left running, they free the lock, and the processes run on. A \
          command that dies of a signal lets redislock die of the same signal, which shells report as 128 and its \
          number.",
     ),
     (
         "Events",
         "With `--json`, redislock writes a JSON object on a line of standard error for each event: `granted`, \
-         `left_running` when only processes that the command left running hold the lock, `released`, `lost` with its \
-         reason, `warning` with a message when no server can be reached yet, and `error` with a message and the exit \
-         status. All but the last two have the keys, the owner and the fencing token.",
+         `left_running` with the processes that the command left running, `released` with its outcome, `lost` with its \
+         reason, `warning` with a message about a server, and `error` with a message and the exit status. All but the \
+         last two have the keys, the owner and the fencing token. The outcome is `Ok(Freed)`, `Ok(NotHeld)` if the lock \
+         was lost before, or `Err(...)` if too few servers answered.",
     ),
     (
         "What cannot be promised",
@@ -102,8 +102,9 @@ const TOP: [(&str, &str); 5] = [
 const ENVIRONMENT: [(&str, &str); 5] = [
     (
         "REDISLOCK_NODES",
-        "The servers, as for `--node`, with commas between them. Better than the option for a URL with a password, \
-         since every user of the machine can read command lines.",
+        "The servers, as for `--node`, with commas, semicolons or spaces between them. An empty variable counts as not \
+         set. Better than the option for a URL with a password, since every user of the machine can read command lines. \
+         Percent-encode `#`, `,`, `/`, `?` and `%` in a password.",
     ),
     ("SSL_CERT_FILE", "The certificates to trust for rediss:// servers, instead of those of the system."),
     ("REDISLOCK_KEY", "Set for the command of `exec`: the key; several with spaces between them."),
@@ -114,7 +115,7 @@ const ENVIRONMENT: [(&str, &str); 5] = [
     ),
 ];
 
-const EXAMPLES: [(&str, &str); 8] = [
+const EXAMPLES: [(&str, &str); 9] = [
     (
         "Run a backup, unless another machine does already:",
         "redislock exec -n -k backup -- tar -cf /srv/backup.tar /srv/data",
@@ -134,6 +135,10 @@ const EXAMPLES: [(&str, &str); 8] = [
     (
         "See who holds a lock, and take it away from this one holder:",
         "redislock info deploy; redislock break deploy --owner OWNER --fence FENCE",
+    ),
+    (
+        "Take a lock, and release it in another process:",
+        "owner=$(redislock acquire -k import -t 1h) && redislock release import --owner \"$owner\"",
     ),
     ("Put the present state of all locks into a report:", "redislock top --once"),
     (

@@ -48,6 +48,8 @@ pub(crate) struct RunUntil(pub(crate) Duration);
 impl RunUntil {
     /// The lock is lost.
     pub(crate) const OVER: Self = Self(Duration::ZERO);
+    /// The command has ended, and what it left running needs no lock.
+    pub(crate) const LET_GO: Self = Self(Duration::from_nanos(1));
     pub(crate) const SIZE: usize = 8;
 
     pub(crate) fn to_bytes(self) -> [u8; Self::SIZE] {

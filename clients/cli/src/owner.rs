@@ -7,6 +7,7 @@ use crate::client::redis::{Cmd, cmd};
 use crate::client::{Client, LockInfo, Owner, PerNode, Server, Vote, WaiterInfo};
 use crate::exit::{Failure, USAGE};
 use crate::list::keys_at;
+use crate::name::Name;
 use crate::output::note;
 use crate::words::text;
 
@@ -17,6 +18,19 @@ struct Claim {
     /// Of its grant, where it holds the lock.
     fence: Option<u64>,
     waits: bool,
+}
+
+/// The owner that the user means.
+pub(crate) async fn named(client: &Client, name: &Name, as_json: bool) -> Result<Owner, Failure> {
+    let is_known = async |owner: &[u8]| match Owner::new(owner) {
+        Ok(owner) => has_any(&claims(client, "*", &owner, as_json).await),
+        Err(_) => false,
+    };
+    Ok(Owner::new(name.bytes(is_known).await)?)
+}
+
+fn has_any(found: &[PerNode<Vec<Claim>>]) -> bool {
+    found.iter().any(|(_, claims)| claims.as_ref().is_ok_and(|claims| !claims.is_empty()))
 }
 
 /// The keys of all that an owner holds or waits for.
@@ -86,8 +100,7 @@ pub(crate) async fn take_all(
     as_json: bool,
 ) -> Result<Vec<PerNode<Taken>>, Failure> {
     let found = claims(client, "*", owner, as_json).await;
-    let has_any = found.iter().any(|(_, claims)| claims.as_ref().is_ok_and(|claims| !claims.is_empty()));
-    if has_any && !yes && !confirm(&found, owner)? {
+    if has_any(&found) && !yes && !confirm(&found, owner)? {
         let nothing = |(node, claims): PerNode<_>| (node, claims.map(|_| Taken::default()));
         return Ok(found.into_iter().map(nothing).collect());
     }

@@ -1,8 +1,8 @@
-//! The process between `redislock exec` and its command. It lives as long as anything that the command started, and
-//! ends all of it when the lock is lost, even when redislock was killed or stopped and cannot do it any more.
+//! The process between `redislock exec` and its command. It ends the command and all that it started when the lock is
+//! lost, even when redislock was killed or stopped and cannot do it any more.
 
 use std::ffi::OsString;
-use std::io::{self, PipeReader, PipeWriter, Read, Write, pipe};
+use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -27,9 +27,6 @@ use crate::tree::{self, Change};
 /// process that cleans up.
 pub(crate) const NAME: &str = "lock-supervisor";
 
-/// Scripts use the descriptors below for files of their own, as in `exec 3>log`.
-const FIRST_FREE_DESCRIPTOR: RawFd = 10;
-
 /// What `redislock exec` wants, as arguments of this process.
 pub(crate) struct Orders {
     /// The descriptor over which both talk.
@@ -38,8 +35,6 @@ pub(crate) struct Orders {
     pub(crate) grace: Duration,
     /// As `grace`, when redislock has died.
     pub(crate) last_grace: Duration,
-    /// Only the command itself holds the lock, not what it leaves running.
-    pub(crate) close: bool,
     pub(crate) command: Vec<OsString>,
 }
 
@@ -48,8 +43,7 @@ impl Orders {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
         let run_until = self.run_until.0.as_nanos().to_string();
         let numbers = [self.line.to_string(), run_until, millis(self.grace), millis(self.last_grace)];
-        let keep = if self.close { "close" } else { "keep" };
-        let start = numbers.into_iter().chain([keep.to_owned()]).map(OsString::from);
+        let start = numbers.into_iter().map(OsString::from);
         start.chain(self.command.iter().cloned()).collect()
     }
 
@@ -61,7 +55,6 @@ impl Orders {
             run_until: RunUntil(Duration::from_nanos(number()?)),
             grace: Duration::from_millis(number()?),
             last_grace: Duration::from_millis(number()?),
-            close: arguments.next()? == "close",
             command: arguments.collect(),
         })
     }
@@ -100,9 +93,6 @@ struct Supervisor {
     /// `None` once it has ended.
     command: Option<Pid>,
     is_stopped: bool,
-    /// The end of a pipe whose other end the command has, and all that inherited it, as with the file of `flock`.
-    /// `None` once nobody has it any more.
-    heirs: Option<PipeReader>,
     progress: Progress,
 }
 
@@ -111,7 +101,7 @@ enum Progress {
     Held,
     /// All were asked to end, and are killed when the alarm goes off.
     Ending,
-    /// Nothing is left that could be ended.
+    /// Nothing is left to look after.
     Over,
 }
 
@@ -123,9 +113,8 @@ impl Supervisor {
         set_child_subreaper(true)?;
         let signals = signals::open(&SigSet::all())?;
         let alarm = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
-        let (heirs, heir) = if orders.close { None } else { Some(pipe()?) }.unzip();
         let redislock = getppid();
-        let command = spawn(&orders.command, redislock, heir)?;
+        let command = spawn(&orders.command, redislock)?;
         let mut supervisor = Self {
             redislock,
             line: Some(line.try_clone()?),
@@ -137,7 +126,6 @@ impl Supervisor {
             last_grace: orders.last_grace,
             command: Some(command),
             is_stopped: false,
-            heirs,
             progress: Progress::Held,
         };
         supervisor.heed();
@@ -145,12 +133,9 @@ impl Supervisor {
     }
 
     fn run(mut self) {
-        while !self.is_over() {
+        while self.progress != Progress::Over {
             self.wait();
-            if self.heirs.as_ref().is_some_and(|heirs| is_ready(heirs, PollFlags::empty())) {
-                self.heirs = None;
-            }
-            if self.line.as_ref().is_some_and(|line| is_ready(line, PollFlags::POLLIN)) {
+            if self.line.as_ref().is_some_and(is_readable) {
                 self.listen();
             }
             while let Some(received) = signals::read(&self.signals) {
@@ -158,19 +143,18 @@ impl Supervisor {
                     self.pass_on(received.signal);
                 }
             }
-            // Before children are looked after: that none is left is told only once, and counts when all is to end.
-            if now() >= self.alarm_at {
+            if self.progress != Progress::Over && now() >= self.alarm_at {
                 self.ring();
             }
             self.reap();
         }
     }
 
-    fn is_over(&self) -> bool {
-        match self.progress {
-            Progress::Held => self.command.is_none() && self.heirs.is_none(),
-            Progress::Ending => false,
-            Progress::Over => true,
+    /// Lets what the command left running run on. The end of the command is not enough for that: redislock may have
+    /// been killed together with it.
+    fn let_go(&mut self) {
+        if self.progress == Progress::Held {
+            self.progress = Progress::Over;
         }
     }
 
@@ -181,8 +165,6 @@ impl Supervisor {
             PollFd::new(self.alarm.as_fd(), PollFlags::POLLIN),
         ];
         all.extend(self.line.as_ref().map(|line| PollFd::new(line.as_fd(), PollFlags::POLLIN)));
-        // Nobody writes to this one: that it was closed is told without being asked for.
-        all.extend(self.heirs.as_ref().map(|heirs| PollFd::new(heirs.as_fd(), PollFlags::empty())));
         let _ = poll(&mut all, PollTimeout::NONE);
     }
 
@@ -193,6 +175,7 @@ impl Supervisor {
         let length = self.line.as_mut().and_then(|line| line.read(&mut words).ok()).unwrap_or(0);
         let last = words[..length].chunks_exact(RunUntil::SIZE).next_back();
         match last.and_then(|word| word.try_into().ok()) {
+            Some(word) if RunUntil::from_bytes(word) == RunUntil::LET_GO => self.let_go(),
             Some(word) => {
                 self.run_until = RunUntil::from_bytes(word).0;
                 self.heed();
@@ -261,9 +244,7 @@ impl Supervisor {
                 Change::Ended(..) | Change::Stopped(_) | Change::Continued(_) => {}
                 Change::NoneYet => return,
                 Change::NoChildren => {
-                    if self.progress == Progress::Ending {
-                        self.progress = Progress::Over;
-                    }
+                    self.progress = Progress::Over;
                     return;
                 }
             }
@@ -286,7 +267,7 @@ impl Supervisor {
             }
             (Signal::SIGUSR1 | Signal::SIGUSR2, None) => {}
             // Only a lost lock ends what the command left running: it may be a daemon that is to stay.
-            (Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM, None) => self.heirs = None,
+            (Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM, None) => self.let_go(),
             _ => {
                 tree::signal(signal);
                 if matches!(signal, Signal::SIGTERM | Signal::SIGHUP) {
@@ -304,21 +285,18 @@ impl Supervisor {
     }
 }
 
-fn is_ready(file: &impl AsFd, events: PollFlags) -> bool {
-    poll(&mut [PollFd::new(file.as_fd(), events)], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
+fn is_readable(line: &UnixStream) -> bool {
+    poll(&mut [PollFd::new(line.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
 }
 
 /// Starts the command in the process group of redislock: there it may use the terminal, and gets its keys.
-fn spawn(command: &[OsString], redislock: Pid, heir: Option<PipeWriter>) -> io::Result<Pid> {
+fn spawn(command: &[OsString], redislock: Pid) -> io::Result<Pid> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut starter = Command::new(program);
     starter.args(arguments).process_group(getpgid(Some(redislock))?.as_raw());
     let inherit = move || {
         SigSet::empty().thread_set_mask()?;
         set_pdeathsig(Signal::SIGKILL)?;
-        if let Some(heir) = &heir {
-            fcntl(heir, FcntlArg::F_DUPFD(FIRST_FREE_DESCRIPTOR))?;
-        }
         Ok(())
     };
     // SAFETY: these are plain system calls, which may be made between fork and exec.

@@ -5,8 +5,10 @@ use std::process::ExitStatus;
 use std::thread::sleep;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::libc::{self, WCONTINUED, WNOHANG, WUNTRACED};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{Pid, getpgid, getpgrp};
 
 /// A process that has not ended.
@@ -19,6 +21,11 @@ pub(crate) struct Process {
 
 /// All that descends from this process: its children, theirs, and so on.
 pub(crate) fn descendants() -> Vec<Process> {
+    // Without a child there is no need to read all of /proc.
+    let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    if waitid(Id::All, look) == Err(Errno::ECHILD) {
+        return Vec::new();
+    }
     let all = processes();
     let mut parents = vec![Pid::this()];
     let mut found = Vec::new();

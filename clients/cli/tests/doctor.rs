@@ -2,7 +2,8 @@
 
 mod support;
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use redislock_testkit::{
@@ -141,8 +142,8 @@ every_server! {
         found.mend("");
         is_well(&[&primary.url()]);
         assert_eq!(doctor(&[&replica.url()], &[]).rules(), ["role"]);
-        // It looks for a primary where none is.
-        assert!(cmd!(replica.connect(), "REPLICAOF", "127.0.0.1", 1).text().starts_with("OK"));
+        primary.kill9();
+        wait_until("the link is down", || replica.info("master_link_status") == "down");
         assert_eq!(doctor(&[&replica.url()], &[]).rules(), ["role", "link"]);
     }
 
@@ -182,6 +183,68 @@ fn all_members_of_a_cluster_are_looked_at() {
 }
 
 #[test]
+fn members_without_slots_and_without_the_module_are_found() {
+    let member = || good(Version::first()).cluster();
+    let cluster = Cluster::start_with(Version::first(), 1, |_| member());
+    let primary = cluster.node(0);
+    let [empty, replica] = [(); 2].map(|()| member().without_module().start());
+    let id = |server: &Server| cmd!(server.connect(), "CLUSTER", "MYID").text().to_owned();
+    let knows = |one: &Server, other| cmd!(one.connect(), "CLUSTER", "NODES").text().contains(&id(other));
+    for new in [&empty, &replica] {
+        cmd!(primary.connect(), "CLUSTER", "MEET", "127.0.0.1", new.port()).ok();
+        wait_until("they know each other", || knows(primary, new) && knows(new, primary));
+    }
+    // It can't read the data of its primary. With a wrong login it gets none, and stays alive.
+    cmd!(replica.connect(), "CONFIG", "SET", "masterauth", "wrong").ok();
+    cmd!(replica.connect(), "CLUSTER", "REPLICATE", id(primary)).ok();
+    let found = doctor(&[&format!("redis-cluster://127.0.0.1:{}", primary.port())], &[]);
+    assert_eq!((found.status, found.rules()), (1, vec!["module"; 2]), "{}", found.remarks);
+    for new in [&empty, &replica] {
+        let finding =
+            found.findings.iter().find(|finding| finding["node"] == new.url().trim_end_matches('/'));
+        assert!(finding.unwrap()["why"].as_str().unwrap().contains("can lose its locks"));
+    }
+}
+
+/// The URL of a proxy, through which the module has no LOCK.BUSY and the version 0.0.1.
+fn as_old_module(server: &Server) -> String {
+    let copy = |from: &TcpStream, to: &TcpStream| {
+        let (from, mut to) = (BufReader::new(from.try_clone().unwrap()), to.try_clone().unwrap());
+        std::thread::spawn(move || {
+            for line in from.split(b'\n').map_while(Result::ok) {
+                let mut line = text(&line).replace("LOCK.BUSY", "LOCK.NONE") + "\n";
+                if let Some((version, rest)) =
+                    line.strip_prefix("module:name=lock,ver=").and_then(|rest| rest.split_once(','))
+                {
+                    line = format!("module:name=lock,ver={:0width$},{rest}", 1, width = version.len());
+                }
+                let _ = to.set_nodelay(true).and_then(|()| to.write_all(line.as_bytes()));
+            }
+        });
+    };
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.addr());
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(target).unwrap();
+            copy(&client, &server);
+            copy(&server, &client);
+        }
+    });
+    url
+}
+
+#[test]
+fn an_old_module_is_named_and_its_locks_are_listed() {
+    let server = good(Version::first()).start();
+    assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 600_000).int() > 0);
+    let url = as_old_module(&server);
+    let (status, keys, told) = shell(&format!("redislock -u {url} list"), &server);
+    assert!(status == 0 && keys == "k\n" && told.contains("the module is old"), "{keys} {told}");
+    assert_eq!(doctor(&[&url], &["--node-timeout", "20s"]).rules(), ["version"]);
+}
+
+#[test]
 fn the_primary_is_found_through_sentinels() {
     let (primary, replica) =
         (good(Version::first()).config("timeout", 60).start(), good(Version::first()).start());
@@ -210,11 +273,13 @@ fn nodes_are_compared_and_those_out_of_reach_give_69() {
         (vec!["clock"], &"the clock is 60.0 s ahead".into())
     );
     clock.set(0);
-    let down = "redis://127.0.0.1:1";
+    let dead = server();
+    dead.kill9();
+    let down = &format!("redis://{}", dead.addr());
     let found = doctor(&[a, b, down], &[]);
     assert_eq!((found.status, found.findings.len()), (69, 0));
     assert!(found.remarks.contains(down), "{}", found.remarks);
-    assert_eq!(doctor(&["redis-sentinel://user:secret@127.0.0.1:1/main"], &[]).status, 69);
+    assert_eq!(doctor(&[&format!("redis-sentinel://user:secret@{}/main", dead.addr())], &[]).status, 69);
     assert_eq!(doctor(&["http://127.0.0.1"], &[]).status, 64);
 }
 

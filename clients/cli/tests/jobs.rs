@@ -2,6 +2,7 @@
 
 mod support;
 
+use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
@@ -16,6 +17,8 @@ const UNTIL_END: &str = "mkfifo end; echo $$ >command; until read line <end; do 
 /// Starts a child, and a grandchild that leaves the session and loses its parent.
 const FAMILY: &str = "echo $$ >command; sh -c 'setsid sh -c \"echo \\$\\$ >far; exec sleep 1000\" &'; \
                       sh -c 'echo $$ >near; sleep 1000; true'; true";
+
+const DAEMON: &str = "setsid sleep 1000 >/dev/null 2>&1 & echo $! >left; exit 3";
 
 /// `redislock exec` in a folder of its own.
 struct Job {
@@ -178,10 +181,10 @@ fn ctrl_c_frees_the_lock_and_spares_a_daemon_that_the_command_has_started() {
     let (dir, server) = (tempdir().unwrap(), server());
     let terminal = Terminal::new(&server, dir.path());
     let daemon = "nohup setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $! >daemon; exit 3";
-    terminal.enter(&format!("redislock exec --key k -- sh -c '{daemon}'"));
+    terminal.enter(&format!("redislock exec --key k --wait-for-all -- sh -c '{daemon}'"));
     let daemon = number_in(dir.path(), "daemon");
     terminal.wait_for("the lock is held until");
-    terminal.wait_for("--close");
+    terminal.wait_for("Ctrl-C");
     terminal.press("\x03");
     terminal.wait_for("ready> ");
     terminal.enter("echo status $?");
@@ -318,41 +321,36 @@ fn losing_the_lock_ends_all_that_the_command_started() {
 }
 
 #[test]
-fn what_the_command_leaves_running_holds_the_lock_as_with_flock() {
-    let mut job = Job::start(&["--ttl", "1s"], "sleep 1000 >/dev/null 2>&1 & echo $! >left; exit 3");
+fn what_the_command_leaves_running_holds_the_lock_with_wait_for_all() {
+    let mut job = Job::start(&["--wait-for-all"], DAEMON);
     let left = job.number_in("left");
-    std::thread::sleep(ms(2500));
-    assert!(is_locked(&job.server, "k") && !is_over(left) && !is_over(job.program.id()));
+    let told = BufReader::new(job.program.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    assert!(told.contains("the lock is held until") && told.contains(&format!("{left} (")), "{told}");
+    assert!(is_locked(&job.server, "k") && !is_over(job.program.id()));
     signal(left, "KILL");
     assert_eq!(end(&mut job.program), 3);
     assert!(!is_locked(&job.server, "k"));
-    let told = text(&job.program.wait_with_output().unwrap().stderr);
-    assert!(told.contains(&format!("{left} (sleep)")), "{told}");
 }
 
 #[test]
-fn a_daemon_and_what_is_left_with_close_hold_nothing() {
-    let daemon = "(for file in /proc/self/fd/*; do eval \"exec ${file##*/}>&-\"; done; exec sleep 1000) & \
-                  echo $! >left; exit 3";
-    let closing = "sleep 1000 >/dev/null 2>&1 & echo $! >left; exit 3";
-    for (options, script) in [(&[][..], daemon), (&["--close"], closing), (&["-o"], closing)] {
-        let mut job = Job::start(options, &format!("exec bash -c '{script}' 2>/dev/null"));
+fn a_daemon_runs_on_without_the_lock_and_is_named_in_one_line() {
+    for (options, lines) in [(&[][..], 1), (&["--json"], 1), (&["--close"], 0)] {
+        let mut job = Job::start(options, DAEMON);
         assert_eq!(end(&mut job.program), 3);
-        assert!(!is_locked(&job.server, "k"));
         let left = job.number_in("left");
-        assert!(!is_over(left));
+        assert!(!is_locked(&job.server, "k") && !is_over(left));
         signal(left, "KILL");
+        let told = text(&job.program.wait_with_output().unwrap().stderr);
+        assert_eq!(told.matches(&format!("{left} (")).count(), lines, "{told}");
     }
 }
 
 #[test]
-fn the_command_gets_one_more_open_file_and_none_with_close() {
-    let server = server();
-    let files = |options: &[&str]| {
-        let output = exec(&[&server], options, "ls /proc/self/fd | wc -l").output().unwrap();
-        text(&output.stdout).trim().parse::<u32>().unwrap()
-    };
-    assert_eq!(files(&[]), files(&["--close"]) + 1);
+fn children_of_the_calling_shell_are_not_named_as_left_running() {
+    let call = "sleep 1000 >/dev/null 2>&1 & echo $!; exec redislock exec --node-timeout 20s -k k true";
+    let (status, child, told) = shell(call, &server());
+    signal(child.trim().parse().unwrap(), "KILL");
+    assert_eq!((status, told.as_str()), (0, ""));
 }
 
 #[test]
@@ -368,7 +366,7 @@ fn signals_reach_the_children_of_the_command() {
 fn only_a_lost_lock_ends_what_the_command_left_running() {
     let script = "echo $$ >command; sleep 1000 >/dev/null 2>&1 & echo $! >left; exit 3";
     for name in ["HUP", "INT", "TERM"] {
-        let mut job = Job::start(&[], script);
+        let mut job = Job::start(&["--wait-for-all"], script);
         let (command, left) = (job.number_in("command"), job.number_in("left"));
         wait_until("the supervisor knows that the command has ended", || state(command).is_none());
         signal(job.program.id(), name);
@@ -376,7 +374,7 @@ fn only_a_lost_lock_ends_what_the_command_left_running() {
         assert!(!is_locked(&job.server, "k") && !is_over(left), "{name}");
         signal(left, "KILL");
     }
-    let mut job = Job::start(&["--ttl", "1s"], script);
+    let mut job = Job::start(&["--wait-for-all", "--ttl", "3s"], script);
     let (command, left) = (job.number_in("command"), job.number_in("left"));
     wait_until("the supervisor knows that the command has ended", || state(command).is_none());
     assert_eq!(cmd!(job.server.connect(), "LOCK.BREAK", "k").int(), 1);

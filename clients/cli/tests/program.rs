@@ -55,7 +55,7 @@ fn exec_says_how_long_it_waited_and_what_for() {
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
     let output = exec(&[&server], &["--wait", "300ms"], "true").output().unwrap();
     let stderr = text(&output.stderr);
-    assert!(stderr.contains("not granted within 3"), "{stderr}");
+    assert!(stderr.contains("not granted within "), "{stderr}");
     let output = exec(&[&server], &["--wait", "0s"], "true").output().unwrap();
     assert!(text(&output.stderr).contains("held by another owner"), "{output:?}");
 }
@@ -202,7 +202,7 @@ fn info_list_waiters_and_break_in_text_and_json() {
 }
 
 #[test]
-fn break_that_takes_nothing_away_says_so_and_gives_1() {
+fn break_that_takes_nothing_away_says_so_and_gives_0() {
     let server = server();
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "held", "A", 60_000).int() > 0);
     let calls: [(&[&str], &str); 4] = [
@@ -213,7 +213,7 @@ fn break_that_takes_nothing_away_says_so_and_gives_1() {
     ];
     for (arguments, told) in calls {
         let output = redislock(&[&server]).arg("break").args(arguments).output().unwrap();
-        assert_eq!(code(&output), 1, "{output:?}");
+        assert_eq!(code(&output), 0, "{output:?}");
         assert!(text(&output.stdout).contains(told), "{output:?}");
     }
 }
@@ -260,6 +260,7 @@ fn a_fault_has_one_status_with_all_commands() {
     for (url, arguments) in calls {
         let output = redislock(&[]).args(["--node", url]).args(arguments).output().unwrap();
         assert_eq!(code(&output), 64, "{arguments:?}: {output:?}");
+        assert_eq!(text(&output.stderr).contains("module"), url == bare.url(), "{arguments:?}: {output:?}");
     }
     bare.kill9();
     let output = redislock(&[&bare]).args(["info", "k"]).output().unwrap();
@@ -273,6 +274,10 @@ fn json_events_tell_of_the_grant_and_the_release() {
     let events: Vec<serde_json::Value> =
         text(&output.stderr).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!((&events[0]["event"], &events[1]["event"]), (&"granted".into(), &"released".into()));
+    assert_eq!(events[1]["outcome"], "Ok(Freed)");
+    let breaks = format!("{} -u {} break k", env!("CARGO_BIN_EXE_redislock"), server.url());
+    let output = exec(&[&server], &["--json", "--ttl", "1h"], &breaks).output().unwrap();
+    assert!(code(&output) == 76 && text(&output.stderr).contains(r#""outcome":"Ok(NotHeld)""#), "{output:?}");
     let output = exec(&[&server], &["--json", "--ttl", "100000h"], "true").output().unwrap();
     let error: serde_json::Value = serde_json::from_str(text(&output.stderr).trim()).unwrap();
     assert_eq!((&error["event"], &error["code"]), (&"error".into(), &64.into()));
@@ -331,4 +336,36 @@ fn nodes_are_reached_over_tls() {
     let advice = format!("redis-cli --tls -h localhost -p {port} CONFIG SET");
     assert!(text(&output.stdout).contains(&advice), "{output:?}");
     std::fs::remove_dir_all(dir).unwrap();
+}
+
+#[test]
+fn acquire_leaves_the_whole_lease_to_the_process_that_releases() {
+    let server = server();
+    succeeds("redislock acquire -k a --owner first -t 1h", &server);
+    assert_eq!(shell("redislock acquire -n -k a", &server).0, 75);
+    let call = "acquire -k a -k b -t 1h -w forever --json --node-timeout 20s";
+    let waiter = redislock(&[&server]).args(call.split(' ')).spawn().unwrap();
+    wait_until("it waits", || server.info("blocked_clients") == "1");
+    assert_eq!(shell("redislock release a --owner other", &server).0, 76);
+    succeeds("redislock release a --owner first", &server);
+    let grant: serde_json::Value =
+        serde_json::from_slice(&waiter.wait_with_output().unwrap().stdout).unwrap();
+    let info = cmd!(server.connect(), "LOCK.INFO", "b");
+    let holder = &info.field("holders").array()[0];
+    assert!(grant["fence"] == holder.field("fence").int() && holder.field("ttl").int() > 1_800_000);
+    assert_eq!(shell(&format!("redislock release a free b --owner {}", grant["owner"]), &server).0, 76);
+    assert!(!is_locked(&server, "a") && !is_locked(&server, "b"));
+    assert_eq!(shell("redislock acquire -k a >/dev/full", &server).0, 70);
+    assert!(!is_locked(&server, "a"), "nobody has heard the owner");
+}
+
+#[test]
+fn release_needs_a_quorum() {
+    let servers = servers(3);
+    let nodes = servers.iter().map(Server::url).collect::<Vec<_>>().join(",");
+    let run = |call: &str| shell(&format!("redislock -u {nodes} {call} -k k --owner A"), &servers[0]).0;
+    servers[2].kill9();
+    assert_eq!(["acquire", "release", "release", "acquire"].map(run), [0, 0, 76, 0]);
+    servers[1].kill9();
+    assert_eq!(run("release"), 69);
 }

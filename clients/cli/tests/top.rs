@@ -65,7 +65,7 @@ fn one_view_shows_what_there_is_when_nodes_are_gone_and_commands_are_refused() {
     let output = redislock(&[&servers[0], &servers[1]]).args(["top", "--once"]).output().unwrap();
     assert_eq!(code(&output), 0, "{output:?}");
     let view = text(&output.stdout);
-    for command in ["lock.busy", "lock.log", "client|list"] {
+    for command in ["lock.busy", "lock.log", "'client"] {
         let refusal = |line: &str| line.contains("NOPERM") && line.to_lowercase().contains(command);
         assert!(view.lines().any(refusal), "{command}: {view}");
     }

@@ -2,12 +2,10 @@
 
 mod support;
 
-use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
-use redislock_testkit::{Server, cmd};
+use redislock_testkit::cmd;
 use support::*;
-use tempfile::tempdir;
 
 #[test]
 fn a_wrong_command_line_gives_64_and_help_gives_0() {
@@ -169,26 +167,22 @@ fn the_tutorials_sell_a_lamp_under_a_lock() {
     }
 }
 
-/// The status of a call that stands in a document, and what it printed. The script that a document names ends with 3.
-fn shell(call: &str, server: &Server) -> (i32, String, String) {
-    let dir = tempdir().unwrap();
-    let script = dir.path().join("backup.sh");
-    std::fs::write(&script, "#!/bin/sh\necho done\nexit 3\n").unwrap();
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let program = std::path::Path::new(env!("CARGO_BIN_EXE_redislock")).parent().unwrap();
-    let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap());
-    let mut shell = Command::new("sh");
-    shell.args(["-c", call]).current_dir(&dir).env("PATH", path).env("REDISLOCK_NODES", server.url());
-    let output = shell.stdin(Stdio::null()).output().unwrap();
-    (code(&output), text(&output.stdout), text(&output.stderr))
-}
-
 /// The calls of the table in the README, with flock and with redislock.
 fn calls() -> Vec<(String, String)> {
     let readme = include_str!("../README.md");
     let rows = readme.lines().filter(|line| line.starts_with("| `flock "));
     let call = |cell: &str| cell.trim().trim_matches('`').to_owned();
     rows.map(|row| row.trim_matches('|').split_once('|').unwrap()).map(|(a, b)| (call(a), call(b))).collect()
+}
+
+#[test]
+fn the_readme_takes_a_lock_in_one_process_and_releases_it_in_another() {
+    let server = server();
+    let mut blocks =
+        include_str!("../README.md").split("```sh\n").filter_map(|rest| rest.split("```").next());
+    let block = blocks.find(|block| block.contains("redislock acquire")).unwrap();
+    assert_eq!(shell(block, &server), (0, String::new(), String::new()));
+    assert_eq!(server.info("lock_releases"), "1");
 }
 
 #[test]

@@ -52,9 +52,12 @@ fn versions(servers: &[Facts]) -> Vec<Finding> {
     let newest = servers.iter().filter_map(Facts::module).max().unwrap_or(0).max(own_version());
     let old = servers.iter().filter_map(|server| {
         let version = server.module().filter(|version| *version < newest)?;
-        let why = "What a newer program or server does, an older module may not know; a replica with an older one may not \
-                   read what its primary sends. Replace the file of the module and restart the server, replicas first.";
-        let problem = format!("the module is {}, and elsewhere {}", show(version), show(newest));
+        let why = format!(
+            "It lacks newer commands, and it may not read the locks that a newer module sends.{} Replace the file of the \
+             module and restart the server, replicas first.",
+            server.danger_to_slots()
+        );
+        let problem = format!("the module is old: it is {}, and there is {}", show(version), show(newest));
         Some(server.finding("version", problem, why, Vec::new()))
     });
     old.collect()

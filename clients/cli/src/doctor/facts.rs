@@ -17,6 +17,8 @@ pub(super) struct Facts {
     pub(super) settings: HashMap<String, String>,
     /// Its users, as ACL LIST shows them.
     pub(super) users: Vec<String>,
+    /// The members of its cluster, as CLUSTER NODES shows them.
+    pub(super) members: String,
     /// The ACL categories of commands that it has, such as `@write`.
     pub(super) categories: HashMap<String, Vec<String>>,
     pub(super) clock: Option<Clock>,
@@ -79,6 +81,15 @@ impl Facts {
     pub(super) fn module(&self) -> Option<u32> {
         let version = self.info("module:lock").split(',').find_map(|field| field.strip_prefix("ver="));
         version.and_then(|version| version.parse().ok())
+    }
+
+    /// A sentence on what a missing or old module means in a cluster; empty elsewhere.
+    pub(super) fn danger_to_slots(&self) -> &'static str {
+        if self.info("cluster_enabled") == "1" {
+            " A slot that moves to this server can lose its locks."
+        } else {
+            ""
+        }
     }
 
     pub(super) fn is_replica(&self) -> bool {

@@ -29,11 +29,12 @@ struct Use {
 }
 
 pub(crate) async fn run(args: &Args, ttl: Duration) -> Result<End, Failure> {
-    // It reads the addresses, and says what is wrong with them.
+    // It refuses wrong settings.
     Client::new(args)?;
-    let survey = survey::look(&args.nodes, args.node_timeout()).await;
+    let nodes = args.nodes()?;
+    let survey = survey::look(&nodes, args.node_timeout()).await;
     let usage = Use { ttl, node_timeout: args.node_timeout.unwrap_or(EXEC_NODE_TIMEOUT) };
-    let findings = examine(&survey.servers, args.nodes.len(), &usage);
+    let findings = examine(&survey.servers, nodes.len(), &usage);
     report::show(args.json, &survey, &findings)?;
     Ok(End::Code(match (survey.silent.is_empty(), findings.is_empty()) {
         (false, _) => UNAVAILABLE,

@@ -15,16 +15,16 @@ pub(super) struct Place {
     info: ConnectionInfo,
     /// Whether a `--node` names it.
     pub(super) is_node: bool,
-    /// Whether somebody said that it is a replica. It may have an address that is of no use here.
-    pub(super) is_replica: bool,
+    /// Whether it grants no locks now: a replica, or a member without slots. Its address may be for other servers only.
+    pub(super) is_spare: bool,
 }
 
 impl Place {
     /// Its address without a login, as everywhere in this program.
     pub(super) fn name(&self) -> String {
         match self.info.addr() {
-            ConnectionAddr::Tcp(host, port) => format!("redis://{host}:{port}"),
-            ConnectionAddr::TcpTls { host, port, .. } => format!("rediss://{host}:{port}"),
+            ConnectionAddr::Tcp(host, port) => format!("redis://{}:{port}", in_url(host)),
+            ConnectionAddr::TcpTls { host, port, .. } => format!("rediss://{}:{port}", in_url(host)),
             other => format!("unix://{other}"),
         }
     }
@@ -56,14 +56,14 @@ impl Place {
     }
 
     /// Another server that is reached in the same way.
-    fn beside(&self, host: String, port: u16, is_replica: bool) -> Self {
+    fn beside(&self, host: String, port: u16, is_spare: bool) -> Self {
         let address = match self.info.addr().clone() {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => {
                 ConnectionAddr::TcpTls { host, port, insecure, tls_params }
             }
             _ => ConnectionAddr::Tcp(host, port),
         };
-        Self { info: self.info.clone().set_addr(address), is_node: false, is_replica }
+        Self { info: self.info.clone().set_addr(address), is_node: false, is_spare }
     }
 
     /// The replicas that this server names in INFO.
@@ -76,18 +76,37 @@ impl Place {
         };
         lines.filter_map(replica).collect()
     }
+
+    /// The members of this server's cluster that have no slots. CLUSTER SLOTS leaves out new primaries, and replicas that
+    /// have no data yet.
+    pub(super) fn without_slots(&self, facts: &Facts) -> Vec<Self> {
+        let member = |line: &str| {
+            // The id, `host:port@...`, the flags, five more fields, and then the slots.
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let [_, address, flags, _, _, _, _, _] = fields[..] else { return None };
+            let (host, port) = address.split('@').next()?.rsplit_once(':')?;
+            let is_other = !flags.split(',').any(|flag| matches!(flag, "myself" | "noaddr" | "handshake"));
+            is_other.then_some(self.beside(host.to_owned(), port.parse().ok()?, true))
+        };
+        facts.members.lines().filter_map(member).collect()
+    }
+}
+
+/// A host as it stands in front of a port: an IPv6 address has brackets.
+pub(super) fn in_url(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
 /// The servers that a `--node` means: itself, the primary that Sentinels name, or all members of a cluster.
 pub(super) async fn servers(url: &str, limit: Duration) -> RedisResult<Vec<Place>> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     if !matches!(scheme, "redis-sentinel" | "redis-cluster") {
-        return Ok(vec![Place { info: url.into_connection_info()?, is_node: true, is_replica: false }]);
+        return Ok(vec![Place { info: url.into_connection_info()?, is_node: true, is_spare: false }]);
     }
     let (login, rest) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
     let at = |login: &str, host: &str| -> RedisResult<_> {
         let info = format!("redis://{login}{host}").into_connection_info()?;
-        Ok(Place { info, is_node: false, is_replica: false })
+        Ok(Place { info, is_node: false, is_spare: false })
     };
     let mut parts = rest.split('/');
     let (hosts, service) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Use;
 use super::facts::Facts;
 use super::finding::Finding;
+use super::places::in_url;
 
 /// A dead machine is noticed after about twice this time, in seconds.
 const LONGEST_KEEPALIVE: u64 = 60;
@@ -39,8 +40,9 @@ pub(super) fn module(server: &Facts) -> Option<Finding> {
             file => file,
         };
         let why = format!(
-            "It has no LOCK commands, and a replica without the module can't read what its primary sends. Add \
-             `loadmodule /path/to/libredislock.so` to {file}, and restart the server."
+            "It has no LOCK commands, and a replica without the module can't read what its primary sends.{} Add \
+             `loadmodule /path/to/libredislock.so` to {file}, and restart the server.",
+server.danger_to_slots()
         );
         server.finding("module", "the redislock module is not loaded", why, Vec::new())
     })
@@ -71,7 +73,7 @@ fn member(server: &Facts) -> Option<Finding> {
 }
 
 fn primary_of(server: &Facts) -> String {
-    format!("{}:{}", server.info("master_host"), server.info("master_port"))
+    format!("{}:{}", in_url(server.info("master_host")), server.info("master_port"))
 }
 
 fn link(server: &Facts) -> Option<Finding> {

@@ -1,6 +1,6 @@
 //! Asks all servers of a deployment what they say of themselves.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::access::{ADMINISTERS, FOR_OPERATORS, TAKES};
@@ -11,6 +11,7 @@ use crate::client::redis::{
     Cmd, FromRedisValue, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
     from_redis_value_ref,
 };
+use crate::nodes::without_login;
 
 /// How often a server is asked for the time. The quickest answer is the best for its clock, the one in the middle is the
 /// usual one.
@@ -39,7 +40,7 @@ pub(super) struct Survey {
     pub(super) untold: Vec<(String, String)>,
 }
 
-/// Looks at the servers behind these addresses, and at their replicas.
+/// Looks at the servers behind these addresses, at their replicas, and at members of their clusters that have no slots.
 pub(super) async fn look(urls: &[String], limit: Duration) -> Survey {
     let mut survey = Survey::default();
     let mut places = VecDeque::new();
@@ -49,6 +50,7 @@ pub(super) async fn look(urls: &[String], limit: Duration) -> Survey {
             Err(error) => survey.silent.push((without_login(url), words(&error))),
         }
     }
+    let mut names: HashSet<_> = places.iter().map(Place::name).collect();
     while let Some(place) = places.pop_front() {
         match ask(&place, limit).await {
             Ok((facts, untold)) => {
@@ -56,27 +58,20 @@ pub(super) async fn look(urls: &[String], limit: Duration) -> Survey {
                 let is_known =
                     !id.is_empty() && survey.servers.iter().any(|known| known.info("run_id") == id);
                 if place.is_node || !is_known {
-                    places.extend(place.replicas(&facts));
+                    let others = place.replicas(&facts).into_iter().chain(place.without_slots(&facts));
+                    places.extend(others.filter(|other| names.insert(other.name())));
                     survey.untold.extend(untold.into_iter().map(|what| (place.name(), what)));
                     survey.servers.push(facts);
                 }
             }
-            // Replicas may have an address that only their primary can use.
-            Err(error) if place.is_replica => {
-                let what = format!("this replica can't be reached from here: {}", words(&error));
+            Err(error) if place.is_spare => {
+                let what = format!("this server can't be reached from here: {}", words(&error));
                 survey.untold.push((place.name(), what));
             }
             Err(error) => survey.silent.push((place.name(), words(&error))),
         }
     }
     survey
-}
-
-fn without_login(url: &str) -> String {
-    match (url.find("://"), url.rfind('@')) {
-        (Some(scheme), Some(at)) => format!("{}{}", &url[..scheme + 3], &url[at + 1..]),
-        _ => url.to_owned(),
-    }
 }
 
 /// Some of the redis crate's messages have several lines.
@@ -108,13 +103,22 @@ async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)
     let settings =
         answers.flat_map(|answer| told::<HashMap<String, String>>("CONFIG GET", Some(answer), &mut untold));
     let info = Facts::read_info(&format!("{info}{cluster}"));
+    let settings = settings.chain(Facts::settings_of_module(&info)).collect();
+    let members = match info.get("cluster_enabled").map(String::as_str) {
+        Some("1") => {
+            let answer = send(&mut connection, &[cmd("CLUSTER").arg("NODES").take()]).await?.pop();
+            told("CLUSTER NODES", answer, &mut untold)
+        }
+        _ => String::new(),
+    };
     let facts = Facts {
         name: place.name(),
         options: place.options(),
         is_node: place.is_node,
-        settings: settings.chain(Facts::settings_of_module(&info)).collect(),
+        settings,
         info,
         users,
+        members,
         categories,
         clock,
         round_trip,

@@ -139,7 +139,10 @@ fn what_does_not_fit_between_servers_is_found() {
     let mut old = good("c");
     old.info.insert("module:lock".into(), "name=lock,ver=9999,api=1".into());
     let found = examine(&[good("a"), good("b"), old], 3, &USE);
-    assert_eq!((found.len(), found[0].problem.as_str()), (1, "the module is 0.99.99, and elsewhere 1.0.0"));
+    assert_eq!(
+        (found.len(), found[0].problem.as_str()),
+        (1, "the module is old: it is 0.99.99, and there is 1.0.0")
+    );
     assert_eq!(
         rules(&[good("a"), good("b"), with("run_id:c, lock.foreign-locks yes")]),
         ["foreign-locks"; 2]

@@ -49,6 +49,29 @@ pub fn redislock(servers: &[&Server]) -> Command {
     command
 }
 
+/// The status of a call in a shell, and what it wrote to standard output and to standard error. There is a script
+/// `backup.sh`, which ends with 3. `redislock` gives the servers of a busy machine time to answer.
+pub fn shell(call: &str, server: &Server) -> (i32, String, String) {
+    // The shell writes the script: a file that this process has open for writing can't be run.
+    let start = r#"printf '#!/bin/sh\necho done\nexit 3\n' >backup.sh; chmod +x backup.sh
+        redislock() { command redislock --node-timeout 20s "$@"; }"#;
+    let dir = tempfile::tempdir().unwrap();
+    let program = Path::new(env!("CARGO_BIN_EXE_redislock")).parent().unwrap();
+    let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap());
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("{start}\n{call}")]).current_dir(&dir).env("PATH", path);
+    let output = shell.env("REDISLOCK_NODES", server.url()).stdin(Stdio::null()).output().unwrap();
+    (code(&output), text(&output.stdout), text(&output.stderr))
+}
+
+/// The output of a call in a shell that must succeed without a remark.
+#[track_caller]
+pub fn succeeds(call: &str, server: &Server) -> String {
+    let (status, output, told) = shell(call, server);
+    assert_eq!((status, told.as_str()), (0, ""), "{call}");
+    output
+}
+
 /// `redislock exec` with a script for the shell.
 pub fn exec(servers: &[&Server], options: &[&str], script: &str) -> Command {
     let mut command = redislock(servers);

@@ -1,0 +1,59 @@
+//! `redislock acquire` and `release`: one process takes a lock, and another one releases it.
+
+use futures_util::future::join_all;
+use serde_json::json;
+
+use crate::args::Args;
+use crate::ask::{self, refusal};
+use crate::client::redis::cmd;
+use crate::client::{Client, Lock, Vote, failure};
+use crate::exit::{End, Failure, LOST};
+use crate::lock;
+use crate::name::Name;
+use crate::output::{report, write};
+use crate::words::text;
+
+/// Writes the owner, and leaves the lock held. If the owner can't be written, the lock is released.
+pub(crate) fn leave_held(lock: Lock, as_json: bool) -> Result<End, Failure> {
+    let grant = json!({ "keys": lock.keys(), "owner": lock.owner(), "fence": lock.fence() });
+    write(&format!("{}\n", if as_json { grant.to_string() } else { lock.owner() }))?;
+    lock.hand_over()?;
+    Ok(End::Code(0))
+}
+
+/// Releases each key, also when an earlier one fails.
+pub(crate) async fn release(args: &Args, keys: &[Name], owner: &Name) -> Result<End, Failure> {
+    let client = Client::new(args)?;
+    let mut code = 0;
+    for key in keys {
+        let key = lock::key(&client, key).await;
+        let owner = lock::holder(&client, &key, owner).await;
+        if let Err(failure) = release_key(&client, &key, &owner).await {
+            report(args.json, &failure);
+            code = code.max(failure.code);
+        }
+    }
+    Ok(End::Code(code))
+}
+
+async fn release_key(client: &Client, key: &[u8], owner: &[u8]) -> Result<(), Failure> {
+    let servers = client.servers_of(key);
+    let releases = servers.iter().map(async |server| {
+        ask::one(server, cmd("LOCK.RELEASE").arg(key).arg(owner).arg("ALL").take()).await?.map_err(refusal)
+    });
+    let answers: Vec<Result<Option<u64>, Vote>> = join_all(releases).await;
+    let quorum = servers.len() / 2 + 1;
+    let released = answers.iter().flatten().flatten().count();
+    if released >= quorum {
+        return Ok(());
+    }
+    let failures = servers
+        .iter()
+        .zip(&answers)
+        .filter_map(|(server, answer)| Some(failure(server.name(), answer.as_ref().err()?)));
+    let mut failures: Vec<_> = failures.collect();
+    if released + failures.len() >= quorum {
+        return Err(failures.remove(0));
+    }
+    Err(Failure::new(LOST, format!("{} does not hold {}", text(owner), text(key))))
+}

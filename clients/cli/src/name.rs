@@ -1,0 +1,66 @@
+//! A key or an owner on the command line: its own bytes, or the text that this program shows for it.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Name(Vec<u8>);
+
+impl Name {
+    pub(crate) fn new(typed: OsString) -> Result<Self, &'static str> {
+        if typed.is_empty() { Err("it is empty") } else { Ok(Self(typed.into_vec())) }
+    }
+
+    /// The bytes that the user means. A backslash may belong to the name, as in `jobs\nightly`. So escapes count only
+    /// if the servers don't know the name as it was typed.
+    pub(crate) async fn bytes(&self, is_known: impl AsyncFnOnce(&[u8]) -> bool) -> Vec<u8> {
+        match str::from_utf8(&self.0).ok().and_then(unescape) {
+            Some(bytes) if bytes != self.0 && !is_known(&self.0).await => bytes,
+            _ => self.0.clone(),
+        }
+    }
+}
+
+/// The reverse of [`crate::words::text`]. `None` if a backslash begins no escape.
+fn unescape(mut text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some((plain, escape)) = text.split_once('\\') {
+        bytes.extend(plain.bytes());
+        let (kind, digits);
+        (kind, text) = escape.split_at_checked(1)?;
+        match kind {
+            "0" => bytes.push(0),
+            "t" => bytes.push(b'\t'),
+            "n" => bytes.push(b'\n'),
+            "r" => bytes.push(b'\r'),
+            "\\" | "'" | "\"" => bytes.extend(kind.bytes()),
+            "x" => {
+                (digits, text) = text.split_at_checked(2)?;
+                bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            }
+            "u" => {
+                (digits, text) = text.strip_prefix('{')?.split_once('}')?;
+                bytes.extend(char::from_u32(u32::from_str_radix(digits, 16).ok()?)?.to_string().bytes());
+            }
+            _ => return None,
+        }
+    }
+    bytes.extend(text.bytes());
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::text;
+
+    #[test]
+    fn what_is_shown_is_read_back() {
+        for bytes in (0..=u16::MAX).map(u16::to_be_bytes) {
+            assert_eq!(unescape(&text(&bytes)).unwrap(), bytes);
+        }
+        for plain in [r"App\Jobs", r"a\", r"\x4", r"\xä", r"\ä", r"\u{d800}", r"\u{41"] {
+            assert_eq!(unescape(plain), None, "{plain}");
+        }
+    }
+}
