@@ -10,7 +10,7 @@ use crate::ffi::string::OwnedStr;
 use crate::ffi::{Callbacks, Ctx, OpenKey, Str, data_type, detached, events, shield};
 use crate::keyspace::departure::{self, Departure};
 use crate::keyspace::{keys, restore};
-use crate::server::{clock, quarantine, role, settings};
+use crate::server::{clock, import, quarantine, role, settings};
 use crate::transaction::{Transaction, catch_up, conclude, leave};
 use crate::waiting::clients::End;
 use crate::waiting::inbox::Message;
@@ -236,6 +236,7 @@ impl Callbacks for Module {
         if is_from_a_client()
             && state::borrow()
                 .is_some_and(|state| fence > state.engine.counter.ceiling(clock::now().0.wall_micros))
+            && !arrives_with_its_slot(key.as_ref())
         {
             return Err(DecodeError::Invalid("fence: it is more than a day ahead of this server's clock"));
         }
@@ -245,6 +246,13 @@ impl Callbacks for Module {
             restore::watch(key.as_key(), Some(lock.latest()));
         }
         Ok(lock)
+    }
+
+    fn too_new(&self, key: Option<KeyBuf>) {
+        if is_from_a_client() && arrives_with_its_slot(key.as_ref()) {
+            import::fail();
+            timers::drain_before_sleep();
+        }
     }
 
     fn save(&self, lock: &Lock) -> Vec<u8> {
@@ -292,6 +300,10 @@ fn is_from_a_client() -> bool {
     role::is_primary() && !is_loading()
 }
 
+fn arrives_with_its_slot(key: Option<&KeyBuf>) -> bool {
+    key.is_some_and(|key| import::is_elsewhere(key.as_key()))
+}
+
 fn is_loading() -> bool {
     detached::with(|ctx| ctx.flags().is_loading())
 }
@@ -321,7 +333,8 @@ fn taken(ctx: Ctx<'_>, mut departure: Departure, is_evicted: bool) {
         departure.is_moved = false;
         return conclude(Some(departure), Some(Means::Deletion));
     }
-    let (key, lock) = (Key { db: ctx.db(), name: departure.name().as_bytes() }.to_buf(), departure.lock);
+    let db = departure.db.unwrap_or_else(|| ctx.db());
+    let (key, lock) = (Key { db, name: departure.name().as_bytes() }.to_buf(), departure.lock);
     restore::taken(key.clone(), lock.clone(), is_evicted);
     if is_evicted || lock.latest().since(clock::now().0.at) > SAME_END {
         leave(Message::Restored { key, lock, is_evicted });
@@ -363,8 +376,10 @@ fn look_at_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     }
     let mut open = OpenKey::for_peeking(ctx, key);
     let has_ttl = open.native_end().is_some();
+    // Inside MULTI, Valkey 9.1 gives the context the database of the transaction, and not that of the event.
+    let db = open.db().unwrap_or_else(|| ctx.db());
     let Content::Lock(lock) = open.content() else { return };
-    let key = Key { db: ctx.db(), name: key.as_bytes() }.to_buf();
+    let key = Key { db, name: key.as_bytes() }.to_buf();
     if has_arrived {
         let ties = lock
             .iter()

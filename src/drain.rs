@@ -8,7 +8,7 @@ use crate::ffi::callbacks::Purpose;
 use crate::ffi::{Ctx, event_loop};
 use crate::keyspace::restore;
 use crate::server::writes::{self, Writes};
-use crate::server::{clock, quarantine};
+use crate::server::{clock, import, quarantine};
 use crate::state;
 use crate::transaction::{Transaction, catch_up};
 use crate::waiting::{timers, unconfirmed};
@@ -65,6 +65,7 @@ pub(crate) fn before_sleep(ctx: Ctx<'_>) {
 
 /// Does everything that is due, as far as the server lets us, and answers waiters.
 fn drain(ctx: Ctx<'_>) {
+    import::cancel_failed(ctx);
     catch_up();
     let now = clock::now().0;
     if must_write(now) {

@@ -34,7 +34,6 @@ mod waiting;
 
 use ffi::string::Argv;
 use ffi::{Ctx, config, data_type, events, info};
-use redis_module::raw;
 use server::{quarantine, settings};
 
 /// Rust's allocations are the server's, so that INFO MEMORY and `maxmemory` count them.
@@ -50,9 +49,6 @@ fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
     state::start(ctx)?;
     ffi::callbacks::set(&callbacks::Module);
     let took = |what: &str, took: bool| if took { Ok(()) } else { Err(format!("the server refuses {what}")) };
-    ctx.set_options(
-        raw::REDISMODULE_OPTIONS_HANDLE_IO_ERRORS | raw::REDISMODULE_OPTION_NO_IMPLICIT_SIGNAL_MODIFIED,
-    );
     took("the data type 'redislock'", data_type::register(ctx))?;
     commands::register(ctx)?;
     took("the settings", config::register(ctx, &settings::SETTINGS))?;

@@ -9,7 +9,7 @@ use crate::keyspace::departure::{self, Departure};
 use crate::keyspace::keys::Keys;
 use crate::keyspace::restore;
 use crate::reply::Error;
-use crate::server::{clock, quarantine, role, settings, writes};
+use crate::server::{clock, import, quarantine, role, settings, writes};
 use crate::state::{self, State};
 use crate::waiting::inbox::{self, Message};
 use crate::waiting::timers;
@@ -159,7 +159,10 @@ pub(crate) fn conclude(departure: Option<Departure>, means: Option<Means>) {
     };
     let key = Key { db, name }.to_buf();
     if let Some(means) = means.filter(|means| !departure.is_moved || *means != Means::Deletion) {
-        leave(Message::Departed(key.clone(), departure.lock, means));
+        // The server also removes the locks of a slot that has moved. It can't be asked about that while it removes a key.
+        let may_have_moved = role::is_cluster() && departure.lock.latest() > clock::now().0.at;
+        let departed = Message::Departed(key.clone(), departure.lock, means);
+        if may_have_moved { inbox::post(departed) } else { leave(departed) }
     }
     leave(Message::Note(Note::Key(key)));
 }
@@ -168,7 +171,12 @@ pub(crate) fn conclude(departure: Option<Departure>, means: Option<Means>) {
 /// and what happened while a command only looked.
 pub(crate) fn catch_up() {
     conclude(departure::unexplained(), Some(Means::Replacement));
-    inbox::take().into_iter().for_each(leave);
+    for message in inbox::take() {
+        // Nobody broke a lock that has moved with its slot.
+        if !matches!(&message, Message::Departed(key, ..) if import::is_elsewhere(key.as_key())) {
+            leave(message);
+        }
+    }
 }
 
 /// Takes in what a callback has learned, and calls for a drain if there is something to do. While a transaction runs,

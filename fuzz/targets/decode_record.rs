@@ -2,14 +2,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redislock_core::record::{decode_record, encode_record};
+use redislock_core::record::{VERSION, decode_record, encode_record};
 use redislock_core::{Applied, Change, Engine, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(record) = decode_record(bytes, Offset(0)) else { return };
     let mut again = Vec::new();
     encode_record(&mut again, &record, Offset(0));
-    assert_eq!(again, bytes, "a second encoding of the same record");
+    assert_eq!(decode_record(&again, Offset(0)), Ok(record));
+    assert!(bytes[0] < VERSION || again == bytes, "a second encoding of the same record");
     let mut engine = Engine::new(0);
     match (record.change, engine.apply(None, &record)) {
         (Change::Held(lease), Applied::Created(mut lock)) => {

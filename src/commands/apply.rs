@@ -1,10 +1,10 @@
-//! LOCK.APPLY: a record from this server's primary, or from the AOF. For nobody else.
+//! LOCK.APPLY: a record from this server's primary, from the AOF, or with a slot that arrives. For nobody else.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::ffi::key::Content;
 use crate::ffi::string::decimal;
 use crate::ffi::{Ctx, OpenKey, Str};
-use crate::keyspace::restore;
+use crate::keyspace::{keys, restore};
 use crate::server::{clock, quarantine};
 use crate::state;
 use redislock_core::record::{DecodeError, Record, decode_record};
@@ -29,7 +29,7 @@ impl Command for Apply {
             // The module itself asks whether the server would let a write pass. It did.
             return Ok(Reply::Null);
         }
-        if !is_replay(call.ctx) {
+        if !call.ctx.flags().is_replay() {
             return Err(Error::new("ERR LOCK.APPLY is internal: it is for replication and the AOF"));
         }
         // No record begins with a digit.
@@ -38,25 +38,27 @@ impl Command for Apply {
             return Ok(Reply::Int(1));
         }
         let offset = clock::now().1;
-        let record = decode_record(bytes.as_bytes(), offset).unwrap_or_else(|error| stop(call.ctx, &error));
+        let record = decode_record(bytes.as_bytes(), offset).map_err(|error| refuse(call.ctx, &error))?;
         apply(call.ctx, name, &record, offset)
     }
 }
 
-/// Whether a command comes from this server's primary or from the AOF.
-pub(super) fn is_replay(ctx: Ctx<'_>) -> bool {
+/// A record can't be read. The server ignores errors of commands that come from its AOF or from another server, and would
+/// grant that lock to somebody else. So a node that imports a slot ends the import, and any other server stops.
+fn refuse(ctx: Ctx<'_>, error: &DecodeError) -> Error {
+    let warn = |source: &str, end: &str| {
+        let text =
+            format!("{source} has locks that this build can't read: {error}. Load a newer module. {end}");
+        ctx.log(c"warning", &format!("redislock: {text}"));
+    };
     let flags = ctx.flags();
-    flags.is_replicated() || flags.is_loading()
-}
-
-/// Stops the server, since a lock can't be read that it must know of. It ignores errors of commands that come from its
-/// AOF or its primary, and would grant that lock to somebody else: at once, or after a promotion.
-fn stop(ctx: Ctx<'_>, error: &DecodeError) -> ! {
-    let source = if ctx.flags().is_loading() { "the AOF" } else { "the primary" };
-    let advice = "Load a newer module. The server stops.";
-    let text = format!("redislock: {source} has locks that this build can't read: {error}. {advice}");
-    ctx.log(c"warning", &text);
-    std::process::exit(1);
+    if flags.is_loading() || !flags.is_primary() {
+        warn(if flags.is_loading() { "the AOF" } else { "the primary" }, "The server stops.");
+        std::process::exit(1);
+    }
+    warn("a slot that arrives", "The slot stays where it is.");
+    ctx.disconnect(ctx.caller());
+    Error::new(format!("ERR a lock can't be read: {error}"))
 }
 
 /// Makes the key what the record says, and its native TTL what the lock says.
@@ -79,7 +81,7 @@ pub(super) fn apply(
     match applied {
         Applied::Created(lock) => key.put(lock),
         Applied::Changed => {}
-        Applied::Freed => key.remove(),
+        Applied::Freed => keys::delete(&mut key),
     }
     if let Content::Lock(lock) = key.content() {
         let end = offset.to_wall(lock.last_millisecond());

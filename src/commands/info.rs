@@ -3,7 +3,7 @@
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::ffi::key::Content;
 use crate::ffi::string::OwnedStr;
-use crate::ffi::{Ctx, OpenKey};
+use crate::ffi::{Ctx, OpenKey, detached};
 use crate::keyspace::restore;
 use crate::server::{clock, settings};
 use crate::state;
@@ -101,7 +101,7 @@ pub(super) fn look(
 
 /// The id of a connection while it is there, otherwise 0.
 pub(super) fn client_id(client: Option<Client>) -> Reply {
-    Reply::int(client.map(Client::id).filter(|id| Ctx::is_connected(*id)).unwrap_or(0))
+    Reply::int(client.map(Client::id).filter(|id| detached::with(|ctx| ctx.is_connected(*id))).unwrap_or(0))
 }
 
 /// A mode as replies name it.

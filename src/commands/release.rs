@@ -23,7 +23,7 @@ impl Command for Release {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (name, owner) = (args.key()?, args.owner()?);
-        if apply::is_replay(call.ctx) {
+        if call.ctx.flags().is_replay() {
             // The primary sends a LOCK.RELEASE on only if it ended the lease. A later build may have other options.
             let record = Record { counter: Fence::default(), owner, change: Change::Gone };
             return apply::apply(call.ctx, name, &record, clock::now().1);

@@ -27,7 +27,7 @@ pub(crate) use {optional, required};
 
 /// Whether this server has all required functions. This one came last, with Redis 6.2.2.
 pub(crate) fn is_complete() -> bool {
-    optional!(RedisModule_SetAbsExpire).is_some()
+    optional!(RedisModule_GetClientUserNameById).is_some()
 }
 
 pub(crate) fn is_ok(status: std::ffi::c_int) -> bool {

@@ -11,3 +11,9 @@ pub(crate) fn read(clock: libc::clockid_t) -> io::Result<(i64, i64)> {
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// Wall time in milliseconds since 1970, by which the server expires keys.
+pub(crate) fn wall_millis() -> u64 {
+    let (seconds, nanos) = read(libc::CLOCK_REALTIME).unwrap_or_default();
+    u64::try_from(seconds * 1_000 + nanos / 1_000_000).unwrap_or(0)
+}

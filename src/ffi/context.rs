@@ -8,7 +8,7 @@ use redislock_core::{Client, Contact, Db, User};
 use std::ffi::{CStr, CString, c_char, c_int, c_long};
 use std::hash::{DefaultHasher, Hasher};
 use std::marker::PhantomData;
-use std::ptr::null_mut;
+use std::ptr::NonNull;
 
 /// The context of the callback that runs now.
 #[derive(Clone, Copy)]
@@ -36,7 +36,10 @@ flags! {
     /// Whether this server is the primary.
     is_primary = REDISMODULE_CTX_FLAGS_MASTER;
     /// Whether a dump or the AOF is being loaded.
-    is_loading = REDISMODULE_CTX_FLAGS_LOADING;
+    is_loading = REDISMODULE_CTX_FLAGS_LOADING | REDISMODULE_CTX_FLAGS_ASYNC_LOADING;
+    /// Whether the command comes from this server's primary or from the AOF. While a replica loads beside its old keys
+    /// (`repl-diskless-load swapdb`), commands come from clients.
+    is_replay = REDISMODULE_CTX_FLAGS_REPLICATED | REDISMODULE_CTX_FLAGS_LOADING;
     /// Whether the command comes from this replica's primary.
     is_replicated = REDISMODULE_CTX_FLAGS_REPLICATED;
     /// Whether the caller can't be blocked: a transaction, a script, or another module.
@@ -71,13 +74,17 @@ impl<'a> Ctx<'a> {
 
     /// The id of the caller's connection; `None` if the caller is not a connected client.
     pub(crate) fn connection(self) -> Option<u64> {
-        Some(self.caller()).filter(|id| Self::is_connected(*id))
+        Some(self.caller()).filter(|id| self.is_connected(*id))
     }
 
-    /// Whether there is a connection with this id.
-    pub(crate) fn is_connected(id: u64) -> bool {
-        // SAFETY: without a struct to fill in, the call only checks whether the client exists.
-        is_ok(unsafe { required!(RedisModule_GetClientInfoById)(null_mut(), id) })
+    /// Whether there is a connection with this id. This asks for its user, because on Valkey 9.1 `GetClientInfoById`
+    /// also finds the client of a script or of a module's call.
+    pub(crate) fn is_connected(self, id: u64) -> bool {
+        // SAFETY: a living context. The string is freed once.
+        unsafe {
+            let user = NonNull::new(required!(RedisModule_GetClientUserNameById)(self.raw, id));
+            user.inspect(|user| required!(RedisModule_FreeString)(self.raw, user.as_ptr())).is_some()
+        }
     }
 
     /// The caller's ACL user: a hash of its name.
@@ -91,7 +98,7 @@ impl<'a> Ctx<'a> {
 
     /// Who is behind a connection; `None` when it has closed.
     pub(crate) fn contact(self, client: Client) -> Option<Contact> {
-        let id = client.id();
+        let id = Some(client.id()).filter(|id| self.is_connected(*id))?;
         // SAFETY: a living context. The server fills in the struct of this version, and its address ends with NUL.
         unsafe {
             let mut info: raw::RedisModuleClientInfo = std::mem::zeroed();
@@ -218,6 +225,8 @@ calls! {
     reply_status(text: &CStr) = RedisModule_ReplyWithSimpleString(text.as_ptr());
     reply_array(len: usize) = RedisModule_ReplyWithArray(c_long::try_from(len).unwrap_or(0));
     wrong_arity() = RedisModule_WrongArity();
+    /// Closes a connection. The server runs none of its further commands.
+    disconnect(id: u64) = RedisModule_DeauthenticateAndCloseClient(id);
     set_options(options: u32) = RedisModule_SetModuleOptions(options as c_int);
 }
 

@@ -4,10 +4,10 @@
 use super::api::{optional, required};
 use super::callbacks::{Remembered, callbacks};
 use super::context::Ctx;
-use super::events;
 use super::names::{REDISLOCK_APPLY, REDISLOCK_ENCODING, REDISLOCK_TYPE};
 use super::shield::shield;
 use super::string::Str;
+use super::{events, lookahead};
 use redis_module::raw;
 use redislock_core::{Db, KeyBuf, Lock, Mode};
 use std::ffi::{CString, c_char, c_int, c_void};
@@ -103,6 +103,7 @@ fn is_too_new(io: *mut raw::RedisModuleIO, encoding: c_int) -> bool {
 unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: c_int) -> *mut c_void {
     shield("rdb_load", null_mut(), || {
         if is_too_new(io, encoding) {
+            callbacks().too_new(key_of(io));
             return null_mut();
         }
         let Some(bytes) = load_bytes(io) else { return null_mut() };
@@ -270,7 +271,7 @@ unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, _whe
         if is_too_new(io, encoding) {
             return raw::REDISMODULE_ERR as c_int;
         }
-        match callbacks().load_remembered(load_remembered(io)) {
+        match callbacks().load_remembered(load_remembered(io, encoding)) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(error) => {
                 log_io(io, &format!("redislock: what the dump remembers can't be read: {error}"));
@@ -280,10 +281,15 @@ unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, _whe
     })
 }
 
-fn load_remembered(io: *mut raw::RedisModuleIO) -> Remembered {
+fn load_remembered(io: *mut raw::RedisModuleIO, encoding: c_int) -> Remembered {
     // SAFETY: a living io. From a broken one the server gives 0.
     let number = || unsafe { required!(RedisModule_LoadUnsigned)(io) };
-    let (fence, quarantine, count) = (number(), number(), number());
+    let fence = number();
+    // SAFETY: the server's io for this load.
+    if encoding == 1 && unsafe { lookahead::is_at_end(io) } == Some(true) {
+        return Remembered { fence, ..Remembered::default() };
+    }
+    let (quarantine, count) = (number(), number());
     let lost = (0..count).map_while(|_| {
         let db = Db(u32::try_from(number()).ok()?);
         Some((KeyBuf { db, name: load_bytes(io)?.into() }, load_bytes(io)?))

@@ -18,10 +18,17 @@ macro_rules! call {
     ($ctx:expr, $name:expr, $format:expr, $($arg:expr),*) => {{
         // SAFETY: a living context; the arguments are what the format says.
         let reply = unsafe {
-            required!(RedisModule_Call)($ctx.raw(), $name.as_ptr(), $format.as_ptr(), $($arg),*)
+            required!(RedisModule_Call)($ctx.raw(), $name.as_ptr(), known($format).as_ptr(), $($arg),*)
         };
         NonNull::new(reply).map(Answer)
     }};
+}
+
+/// Every format begins with `E`, which asks for a refusal as an error reply: without it, Valkey 9.1 can crash when it
+/// refuses a call. Redis 6.2 does not know the flag, and gives no reply for a refusal.
+fn known(format: &CStr) -> &CStr {
+    debug_assert!(format.to_bytes().starts_with(b"E"));
+    if can_run_as_caller() { format } else { &format[1..] }
 }
 
 impl Answer {
@@ -41,13 +48,23 @@ impl Answer {
         }
     }
 
-    /// Whether the caller has no right to the command. Redis 7.0 reports this with another error than for clients.
-    fn is_denied(&self) -> bool {
+    fn is_error(&self) -> bool {
         // SAFETY: a living reply.
         let kind = unsafe { required!(RedisModule_CallReplyType)(self.0.as_ptr()) };
         kind == raw::REDISMODULE_REPLY_ERROR as c_int
+    }
+
+    /// Whether the caller has no right to the command. Redis 7.0 reports this with another error than for clients.
+    fn is_denied(&self) -> bool {
+        self.is_error()
             && self.text(None).is_some_and(|error| error.starts_with("ERR acl verification failed"))
     }
+}
+
+/// The answer to a call that has just returned, or the server's reason to refuse it.
+fn accepted(answer: Option<Answer>) -> io::Result<Answer> {
+    let reason = io::Error::last_os_error();
+    answer.filter(|answer| !answer.is_error()).ok_or(reason)
 }
 
 impl Drop for Answer {
@@ -57,9 +74,10 @@ impl Drop for Answer {
     }
 }
 
-/// Whether this node of a cluster serves the key. If not, the server refuses to read it.
+/// Whether this node of a cluster serves the key. If not, the server refuses a command for it. An empty LOCK.APPLY
+/// touches no key, and `rename-command` can't take it away.
 pub(crate) fn serves(ctx: Ctx<'_>, key: Str<'_>) -> bool {
-    call!(ctx, c"EXISTS", c"s", key.raw()).is_some()
+    accepted(call!(ctx, REDISLOCK_APPLY, c"Esc", key.raw(), c"".as_ptr())).is_ok()
 }
 
 /// Sends an empty LOCK.APPLY with the checks for scripts. The server checks it like any write, and it changes nothing.
@@ -68,19 +86,24 @@ pub(crate) fn serves(ctx: Ctx<'_>, key: Str<'_>) -> bool {
 /// # Errors
 /// The server's reason not to accept a write now.
 pub(crate) fn probe_write(ctx: Ctx<'_>) -> io::Result<()> {
-    let answer = call!(ctx, REDISLOCK_APPLY, c"ccS", c"".as_ptr(), c"".as_ptr());
-    answer.map(drop).ok_or_else(io::Error::last_os_error)
+    accepted(call!(ctx, REDISLOCK_APPLY, c"EccS", c"".as_ptr(), c"".as_ptr())).map(drop)
+}
+
+/// Cancels the atomic slot migrations of a Redis node. Other servers refuse this, and need not do it.
+pub(crate) fn cancel_migrations(ctx: Ctx<'_>) {
+    call!(ctx, c"CLUSTER", c"Eccc", c"MIGRATION".as_ptr(), c"CANCEL".as_ptr(), c"ALL".as_ptr());
 }
 
 /// Whether the cluster that this node belongs to serves its slots.
 pub(crate) fn cluster_is_up(ctx: Ctx<'_>) -> bool {
-    let info = call!(ctx, c"CLUSTER", c"c", c"INFO".as_ptr()).and_then(|answer| answer.text(None));
+    let info =
+        accepted(call!(ctx, c"CLUSTER", c"Ec", c"INFO".as_ptr())).ok().and_then(|answer| answer.text(None));
     info.is_none_or(|info| info.contains("cluster_state:ok"))
 }
 
 /// A setting of the server from CONFIG GET; `None` if the server does not answer.
 pub(crate) fn server_setting(ctx: Ctx<'_>, name: &CStr) -> Option<String> {
-    call!(ctx, c"CONFIG", c"cc", c"GET".as_ptr(), name.as_ptr())?.text(Some(1))
+    accepted(call!(ctx, c"CONFIG", c"Ecc", c"GET".as_ptr(), name.as_ptr())).ok()?.text(Some(1))
 }
 
 /// Whether the server can run a command with the rights of the caller: from Redis 7.0 on. Such a server can also check
@@ -123,7 +146,7 @@ pub(crate) fn is_admin(args: Argv<'_>, first: usize) -> bool {
 /// # Errors
 /// The server gave no reply. The error is its reason.
 pub(crate) fn run_as_caller(ctx: Ctx<'_>, args: Argv<'_>, first: usize, as_script: bool) -> io::Result<()> {
-    let format = if as_script { c"!v0SMCE" } else { c"!v0MCE" };
+    let format = if as_script { c"E!v0SMC" } else { c"E!v0MC" };
     let name = args.get(first).and_then(|name| CString::new(name.as_bytes()).ok()).unwrap_or_default();
     let rest = args.raw_from(first + 1);
     let answer = call!(ctx, name, format, rest.as_ptr(), rest.len()).ok_or_else(io::Error::last_os_error)?;

@@ -1,11 +1,12 @@
 //! Open keys.
 
 use super::api::{optional, required};
+use super::clock::wall_millis;
 use super::context::Ctx;
 use super::data_type;
 use super::string::Str;
 use redis_module::raw;
-use redislock_core::Lock;
+use redislock_core::{Db, Lock};
 use std::marker::PhantomData;
 use std::ptr::{NonNull, null_mut};
 
@@ -71,6 +72,13 @@ impl<'a> OpenKey<'a> {
         }
     }
 
+    /// The database of a key that exists. Redis 6.2 does not tell it.
+    pub(crate) fn db(&self) -> Option<Db> {
+        // SAFETY: an open key, or null, for which the server gives -1.
+        let db = unsafe { optional!(RedisModule_GetDbIdFromModuleKey)?(self.raw) };
+        u32::try_from(db).ok().map(Db)
+    }
+
     /// Puts a lock at an empty key.
     pub(crate) fn put(&mut self, lock: Lock) {
         debug_assert!(matches!(self.content, Content::Empty), "a lock is put where nothing is");
@@ -102,15 +110,23 @@ impl<'a> OpenKey<'a> {
             return None;
         }
         // SAFETY: an open key.
-        let end = unsafe { optional!(RedisModule_GetAbsExpire)?(self.raw) };
-        u64::try_from(end).ok()
+        unsafe {
+            match optional!(RedisModule_GetAbsExpire) {
+                Some(end) => u64::try_from(end(self.raw)).ok(),
+                None => Some(wall_millis() + u64::try_from(required!(RedisModule_GetExpire)(self.raw)).ok()?),
+            }
+        }
     }
 
     /// Sets the native TTL: the key expires at this wall time, in milliseconds since 1970.
     pub(crate) fn expire_at(&mut self, wall: u64) {
-        let at = i64::try_from(wall).unwrap_or(i64::MAX);
+        let (set, time) = match optional!(RedisModule_SetAbsExpire) {
+            Some(set) => (set, wall),
+            // Redis before 6.2.8 adds its own time, which is a little later. That must not overflow.
+            None => (required!(RedisModule_SetExpire), wall.saturating_sub(wall_millis()).min(1 << 62)),
+        };
         // SAFETY: a key open for writing.
-        unsafe { required!(RedisModule_SetAbsExpire)(self.raw, at) };
+        unsafe { set(self.raw, i64::try_from(time).unwrap_or(i64::MAX)) };
     }
 
     /// Closes the key before the handle is dropped. After that the handle shows an empty key.

@@ -1,6 +1,6 @@
 //! The entry point of the module.
 
-use super::api;
+use super::api::{self, optional};
 use super::context::{Ctx, log_detached};
 use super::names::{REDISLOCK_MODULE, REDISLOCK_VERSION};
 use super::shield::shield;
@@ -61,6 +61,7 @@ pub(crate) unsafe fn run(
         }
         // SAFETY: the caller's promise.
         let (ctx, args) = unsafe { (Ctx::from_raw(ctx), Argv::from_raw(argv, argc)) };
+        ctx.set_options(options(ctx));
         match load(ctx, args) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(why) => {
@@ -69,4 +70,18 @@ pub(crate) unsafe fn run(
             }
         }
     })
+}
+
+/// Valkey moves slots atomically only if every module declares this. Redis may give the bit another meaning.
+const VALKEY_ATOMIC_SLOT_MIGRATION: u32 = 1 << 5;
+
+/// What the module tells the server that it can deal with.
+fn options(ctx: Ctx<'_>) -> u32 {
+    // SAFETY: takes nothing.
+    let known = optional!(RedisModule_GetModuleOptionsAll).map_or(0, |all| unsafe { all() }.cast_unsigned());
+    let is_valkey = ctx.server_info(c"server", &[c"valkey_version"]).pop().flatten().is_some();
+    raw::REDISMODULE_OPTIONS_HANDLE_IO_ERRORS
+        | raw::REDISMODULE_OPTION_NO_IMPLICIT_SIGNAL_MODIFIED
+        | raw::REDISMODULE_OPTIONS_HANDLE_REPL_ASYNC_LOAD
+        | if is_valkey { known & VALKEY_ATOMIC_SLOT_MIGRATION } else { 0 }
 }

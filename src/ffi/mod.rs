@@ -22,6 +22,7 @@ pub(crate) mod info;
 pub(crate) mod inner_call;
 pub(crate) mod key;
 pub(crate) mod load;
+mod lookahead;
 pub(crate) mod main_thread;
 pub(crate) mod shield;
 pub(crate) mod string;

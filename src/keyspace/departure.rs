@@ -45,7 +45,7 @@ pub(crate) fn note(db: Option<Db>, name: Str<'_>, lock: &Lock, is_alive: bool) -
 /// The lock that an event speaks of, if it left its key last.
 pub(crate) fn explained(ctx: Ctx<'_>, name: Str<'_>) -> Option<Departure> {
     let departure = LAST.borrow().take_if(|departure| departure.name.is(name))?;
-    Some(Departure { db: Some(ctx.db()), ..departure })
+    Some(Departure { db: departure.db.or_else(|| Some(ctx.db())), ..departure })
 }
 
 /// A lock is encoded for a dump.

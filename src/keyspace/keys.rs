@@ -28,6 +28,13 @@ pub(crate) fn is_deleting() -> bool {
     DELETES.load(Ordering::Relaxed)
 }
 
+/// Deletes a key, so that nobody takes its lock for a broken one.
+pub(crate) fn delete(key: &mut OpenKey<'_>) {
+    DELETES.store(true, Ordering::Relaxed);
+    key.remove();
+    DELETES.store(false, Ordering::Relaxed);
+}
+
 /// The last record. Its buffer is kept, so that none is allocated for each.
 static RECORD: MainThread<Vec<u8>> = MainThread::new(Vec::new());
 
@@ -106,9 +113,7 @@ impl<'a> Keys<'a> {
             self.select(self.open[index].db);
             let open = &mut self.open[index];
             if open.is_vacant {
-                DELETES.store(true, Ordering::Relaxed);
-                open.key.remove();
-                DELETES.store(false, Ordering::Relaxed);
+                delete(&mut open.key);
             }
             open.key.close();
             if open.is_changed {

@@ -3,6 +3,8 @@
 //! Leases run on it, so that a stepped wall clock neither ends nor stretches one. Wall time is made of it only at the
 //! border: in records, in dumps and in the native TTL.
 
+pub(crate) use crate::ffi::clock::wall_millis;
+
 use once_cell::sync::OnceCell;
 use redislock_core::{Millis, Now, Offset};
 use std::io;
@@ -48,11 +50,6 @@ fn difference(mut read: impl FnMut(libc::clockid_t) -> io::Result<i64>) -> io::R
         quickest = quickest.min((after - before, wall - after));
     }
     Ok(quickest.1)
-}
-
-/// Wall time in milliseconds since 1970, by which the server expires keys.
-pub(crate) fn wall_millis() -> u64 {
-    u64::try_from(micros(libc::CLOCK_REALTIME).unwrap_or(0) / 1_000).unwrap_or(0)
 }
 
 /// The moment, and what makes wall time of it.

@@ -10,6 +10,14 @@
 //! owner   = length:16 byte*
 //! mode    = 0 exclusive | n shared with limit n | 2^32 - 1 shared without limit
 //! ```
+//!
+//! Two releases wrote version 1. The second one wrote the layout above. The first one wrote every number in as few
+//! bytes as it needs (LEB128), and had this holder:
+//!
+//! ```text
+//! holder  = owner mode holds fence deadline since
+//! mode    = 0 exclusive | 1 shared without limit | n + 1 shared with limit n
+//! ```
 
 use crate::fence::Fence;
 use crate::lock::{Change, Holds, Lease, Limit, Lock, Mode};
@@ -22,7 +30,7 @@ use core::fmt;
 mod tests;
 
 /// The version of the encoding that this build writes, and the newest that it reads.
-pub const VERSION: u8 = 1;
+pub const VERSION: u8 = 2;
 
 /// A change of one holder, for replicas and the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,10 +87,13 @@ pub fn encode_lock(lock: &Lock, offset: Offset) -> Vec<u8> {
 /// Decodes a lock.
 ///
 /// # Errors
-/// [`DecodeError`], for all bytes that [`encode_lock`] never writes.
+/// [`DecodeError`], for all bytes that no release writes.
 pub fn decode_lock(bytes: &[u8], offset: Offset) -> Result<Lock, DecodeError> {
-    let mut cursor = Cursor::open(bytes)?;
-    let holders = u32::from_le_bytes(cursor.take()?);
+    decode(bytes, |cursor| read_lock(cursor, offset))
+}
+
+fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError> {
+    let holders = cursor.number::<4>()?;
     let mut lock: Option<Lock> = None;
     let mut last: &[u8] = &[];
     for _ in 0..holders {
@@ -132,9 +143,12 @@ pub fn encode_records(lock: &Lock, counter: Fence, offset: Offset) -> impl Itera
 /// Decodes a record.
 ///
 /// # Errors
-/// [`DecodeError`], for all bytes that [`encode_record`] never writes.
+/// [`DecodeError`], for all bytes that no release writes.
 pub fn decode_record(bytes: &[u8], offset: Offset) -> Result<Record<'_>, DecodeError> {
-    let mut cursor = Cursor::open(bytes)?;
+    decode(bytes, |cursor| read_record(cursor, offset))
+}
+
+fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, DecodeError> {
     let counter = cursor.fence("counter")?;
     let (owner, change) = match cursor.take()? {
         [0] => (cursor.owner()?, Change::Gone),
@@ -168,56 +182,114 @@ fn put_owner(out: &mut Vec<u8>, owner: &[u8]) {
     out.extend_from_slice(owner);
 }
 
-struct Cursor<'a>(&'a [u8]);
+/// Reads bytes in the layout of their version.
+///
+/// For version 1 the order matters. What the first release wrote does not fit the fixed layout: there its counter or its
+/// number of holders is too high. But a record of the second release can fit the variable layout by chance.
+fn decode<'a, T>(
+    bytes: &'a [u8],
+    read: impl Fn(Cursor<'a>) -> Result<T, DecodeError>,
+) -> Result<T, DecodeError> {
+    let (version, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
+    let read = |layout| read(Cursor { rest, layout });
+    match *version {
+        0 => Err(DecodeError::Invalid("version")),
+        1 => read(Layout::Fixed).or_else(|error| read(Layout::Variable).map_err(|_| error)),
+        2..=VERSION => read(Layout::Fixed),
+        newer => Err(DecodeError::Version(newer)),
+    }
+}
+
+/// How wide the numbers are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Fixed,
+    /// Only the first release wrote this.
+    Variable,
+}
+
+struct Cursor<'a> {
+    rest: &'a [u8],
+    layout: Layout,
+}
 
 impl<'a> Cursor<'a> {
-    fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        match bytes.split_first() {
-            None => Err(DecodeError::Truncated),
-            Some((0, _)) => Err(DecodeError::Invalid("version")),
-            Some((version, _)) if *version > VERSION => Err(DecodeError::Version(*version)),
-            Some((_, rest)) => Ok(Self(rest)),
-        }
-    }
-
     fn take<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(DecodeError::Truncated)?;
-        self.0 = rest;
+        let (bytes, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Truncated)?;
+        self.rest = rest;
         Ok(*bytes)
     }
 
+    /// A number that has `N` bytes in the fixed layout.
+    fn number<const N: usize>(&mut self) -> Result<u64, DecodeError> {
+        if self.layout == Layout::Fixed {
+            let mut bytes = [0; 8];
+            bytes[..N].copy_from_slice(&self.take::<N>()?);
+            return Ok(u64::from_le_bytes(bytes));
+        }
+        let mut number = 0;
+        // No field has more than 63 bits.
+        for shift in (0..63).step_by(7) {
+            let [byte] = self.take()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            match byte {
+                0 if shift > 0 => break,
+                ..0x80 => return Ok(number),
+                _ => {}
+            }
+        }
+        Err(DecodeError::Invalid("number"))
+    }
+
     fn owner(&mut self) -> Result<&'a [u8], DecodeError> {
-        let length = u16::from_le_bytes(self.take()?);
-        let (owner, rest) = self.0.split_at_checked(length.into()).ok_or(DecodeError::Truncated)?;
-        self.0 = rest;
+        let length = usize::try_from(self.number::<2>()?).unwrap_or(usize::MAX);
+        let (owner, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::Truncated)?;
+        self.rest = rest;
         Owner::is_valid(owner).then_some(owner).ok_or(DecodeError::Invalid("owner"))
     }
 
     fn fence(&mut self, field: &'static str) -> Result<Fence, DecodeError> {
-        Fence::new(u64::from_le_bytes(self.take()?)).ok_or(DecodeError::Invalid(field))
+        Fence::new(self.number::<8>()?).ok_or(DecodeError::Invalid(field))
     }
 
     /// A wall time. Servers store times as signed numbers.
     fn time(&mut self, offset: Offset, field: &'static str) -> Result<Millis, DecodeError> {
-        let wall = u64::from_le_bytes(self.take()?);
+        let wall = self.number::<8>()?;
         i64::try_from(wall).map_err(|_| DecodeError::Invalid(field))?;
         Ok(offset.to_steady(wall))
     }
 
+    fn holds(&mut self) -> Result<Holds, DecodeError> {
+        u32::try_from(self.number::<4>()?).ok().and_then(Holds::new).ok_or(DecodeError::Invalid("hold count"))
+    }
+
+    fn mode(&mut self) -> Result<Mode, DecodeError> {
+        let invalid = DecodeError::Invalid("limit");
+        let limit = match (u32::try_from(self.number::<4>()?).map_err(|_| invalid)?, self.layout) {
+            (0, _) => return Ok(Mode::Exclusive),
+            (u32::MAX, Layout::Fixed) | (1, Layout::Variable) => Some(Limit::NONE),
+            (number, Layout::Fixed) => Limit::new(number),
+            (number, Layout::Variable) => Limit::new(number - 1),
+        };
+        limit.map(Mode::Shared).ok_or(invalid)
+    }
+
     fn holder(&mut self, offset: Offset) -> Result<(&'a [u8], Lease), DecodeError> {
+        let front = match self.layout {
+            Layout::Variable => Some((self.owner()?, self.mode()?, self.holds()?)),
+            Layout::Fixed => None,
+        };
         let fence = self.fence("fence")?;
         let deadline = self.time(offset, "deadline")?;
         let since = self.time(offset, "start of the lease")?;
-        let holds = Holds::new(u32::from_le_bytes(self.take()?)).ok_or(DecodeError::Invalid("hold count"))?;
-        let mode = match u32::from_le_bytes(self.take()?) {
-            0 => Mode::Exclusive,
-            u32::MAX => Mode::Shared(Limit::NONE),
-            limit => Mode::Shared(Limit::new(limit).ok_or(DecodeError::Invalid("limit"))?),
+        let (holds, mode, owner) = match front {
+            Some((owner, mode, holds)) => (holds, mode, owner),
+            None => (self.holds()?, self.mode()?, self.owner()?),
         };
-        Ok((self.owner()?, Lease { mode, holds, fence, deadline, since, client: None }))
+        Ok((owner, Lease { mode, holds, fence, deadline, since, client: None }))
     }
 
     fn end(&self) -> Result<(), DecodeError> {
-        if self.0.is_empty() { Ok(()) } else { Err(DecodeError::Trailing) }
+        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing) }
     }
 }

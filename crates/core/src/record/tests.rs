@@ -82,15 +82,58 @@ fn mutated(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
     })
 }
 
+fn first_number(mut number: u64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+    bytes
+}
+
+/// An owner, or a holder, as the first release wrote it.
+fn first_holder(owner: &[u8], change: Change) -> Vec<u8> {
+    let mut bytes = [&first_number(owner.len() as u64), owner].concat();
+    if let Change::Held(Lease { mode, holds, fence, deadline, since, .. }) = change {
+        let mode = match mode {
+            Mode::Exclusive => 0,
+            Mode::Shared(limit) => u64::from(limit.get().unwrap_or(0)) + 1,
+        };
+        bytes.extend([mode, holds.get().into(), fence.get(), deadline.0, since.0].map(first_number).concat());
+    }
+    bytes
+}
+
+/// A lock as the first release, the second one and this build write it.
+fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 3] {
+    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Held(*lease)));
+    let today = encode_lock(lock, Offset(0));
+    [
+        [vec![1], first_number(lock.len() as u64), holders.collect()].concat(),
+        [&[1], &today[1..]].concat(),
+        today,
+    ]
+}
+
+fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 3] {
+    let head = [1, record.counter.get(), u64::from(record.change != Change::Gone)].map(first_number).concat();
+    let mut today = Vec::new();
+    encode_record(&mut today, record, Offset(0));
+    [[head, first_holder(record.owner, record.change)].concat(), [&[1], &today[1..]].concat(), today]
+}
+
+fn in_layout(bytes: &[u8], layout: Layout) -> Cursor<'_> {
+    Cursor { rest: &bytes[1..], layout }
+}
+
 fn accepted_is_canonical(bytes: &[u8]) {
     if let Ok(lock) = decode_lock(bytes, Offset(0)) {
-        assert_eq!(encode_lock(&lock, Offset(0)), bytes);
+        assert!(lock_in_all_formats(&lock).contains(&bytes.to_vec()));
         assert!(lock.len() == 1 || !lock.is_exclusive());
     }
     if let Ok(record) = decode_record(bytes, Offset(0)) {
-        let mut again = Vec::new();
-        encode_record(&mut again, &record, Offset(0));
-        assert_eq!(again, bytes);
+        assert!(record_in_all_formats(&record).contains(&bytes.to_vec()));
     }
 }
 
@@ -113,6 +156,33 @@ proptest! {
         let mut bytes = vec![1, 2, 3];
         encode_record(&mut bytes, &record, offset);
         prop_assert_eq!(decode_record(&bytes, offset), Ok(record));
+    }
+
+    #[test]
+    fn a_lock_of_each_release_is_read_and_fits_one_layout(lock in lock()) {
+        let formats = lock_in_all_formats(&lock);
+        for bytes in &formats {
+            prop_assert_eq!(&decode_lock(bytes, Offset(0)).unwrap(), &lock);
+        }
+        prop_assert!(read_lock(in_layout(&formats[0], Layout::Fixed), Offset(0)).is_err());
+        prop_assert!(read_lock(in_layout(&formats[1], Layout::Variable), Offset(0)).is_err());
+    }
+
+    /// The counter is 0 before the first grant, and from then on at least the time in microseconds.
+    #[test]
+    fn a_record_of_each_release_is_read_as_it_was_written(owner in owner(), lease in prop::option::of(lease()), counter in prop_oneof![Just(0), 1 << 50..=Fence::MAX.get()]) {
+        let change = lease.map_or(Change::Gone, Change::Held);
+        let record = Record { counter: Fence::new(counter).unwrap(), owner: &owner, change };
+        let formats = record_in_all_formats(&record);
+        for bytes in &formats {
+            prop_assert_eq!(decode_record(bytes, Offset(0)), Ok(record));
+        }
+        prop_assert!(read_record(in_layout(&formats[0], Layout::Fixed), Offset(0)).is_err());
+    }
+
+    #[test]
+    fn damaged_locks_of_the_first_release_are_refused_or_canonical(bytes in mutated(lock().prop_map(|lock| lock_in_all_formats(&lock)[0].clone()))) {
+        accepted_is_canonical(&bytes);
     }
 
     #[test]
@@ -160,14 +230,14 @@ fn holder(fence: u64, deadline: u64, since: u64, holds: u32, mode: u32, owner: &
 }
 
 fn lock_of(holders: &[Vec<u8>]) -> Vec<u8> {
-    [&[1, holders.len() as u8, 0, 0, 0], &holders.concat()[..]].concat()
+    [&[2, holders.len() as u8, 0, 0, 0], &holders.concat()[..]].concat()
 }
 
 #[test]
-fn the_encoding_of_version_1_stays_as_it_is() {
+fn the_encoding_of_version_2_stays_as_it_is() {
     let lock = Lock::new(Owner::checked(b"A"), lease_of(Mode::Exclusive));
     let bytes = [
-        [1, 1, 0, 0, 0].as_slice(),   // version, holders
+        [2, 1, 0, 0, 0].as_slice(),   // version, holders
         &[0x2c, 1, 0, 0, 0, 0, 0, 0], // fence
         &[8, 0, 0, 0, 0, 0, 0, 0],    // deadline
         &[6, 0, 0, 0, 0, 0, 0, 0],    // start
@@ -183,14 +253,14 @@ fn the_encoding_of_version_1_stays_as_it_is() {
     let mut bytes = Vec::new();
     let record = Record { counter: Fence::new(2).unwrap(), owner: b"A", change: Change::Gone };
     encode_record(&mut bytes, &record, Offset(0));
-    assert_eq!(bytes, [1, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
+    assert_eq!(bytes, [2, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
 }
 
 #[test]
 fn a_newer_version_is_named() {
-    let refused = decode_lock(&[2, 1, 1, b'A'], Offset(0)).unwrap_err();
-    assert_eq!(refused, DecodeError::Version(2));
-    assert_eq!(refused.to_string(), "encoding version 2 is newer than 1, the newest that this build reads");
+    let refused = decode_lock(&[3, 1, 1, b'A'], Offset(0)).unwrap_err();
+    assert_eq!(refused, DecodeError::Version(3));
+    assert_eq!(refused.to_string(), "encoding version 3 is newer than 2, the newest that this build reads");
     assert_eq!(decode_record(&[7], Offset(0)), Err(DecodeError::Version(7)));
 }
 
@@ -218,4 +288,14 @@ fn what_no_build_writes_is_refused() {
     let order = DecodeError::Invalid("owner: it is out of order");
     assert_eq!(two((b"B", 1), (b"A", 1)), order);
     assert_eq!(two((b"A", 1), (b"A", 1)), order);
+}
+
+/// The low bytes of the counter can look like the start of a record of the first release.
+#[test]
+fn a_record_that_fits_both_layouts_is_of_the_second_release() {
+    let counter = Fence::new(0x0006_6368_2009_0005).unwrap();
+    let record = Record { counter, owner: b"A", change: Change::Gone };
+    let [_, second, _] = record_in_all_formats(&record);
+    assert!(read_record(in_layout(&second, Layout::Variable), Offset(0)).is_ok());
+    assert_eq!(decode_record(&second, Offset(0)), Ok(record));
 }
