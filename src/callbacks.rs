@@ -11,7 +11,7 @@ use crate::ffi::{Callbacks, Ctx, OpenKey, Str, data_type, detached, events, shie
 use crate::keyspace::departure::{self, Departure};
 use crate::keyspace::{keys, restore};
 use crate::server::{clock, import, quarantine, role, settings};
-use crate::transaction::{Transaction, catch_up, conclude, leave};
+use crate::step::{Step, catch_up, conclude, leave};
 use crate::waiting::clients::End;
 use crate::waiting::inbox::Message;
 use crate::waiting::{timers, unconfirmed};
@@ -33,14 +33,18 @@ impl Callbacks for Module {
         drain::timer(ctx, purpose);
     }
 
+    /// The drain comes after all that can make work for it.
     fn tick(&self, ctx: Ctx<'_>) {
-        restore::tick();
-        departure::tick();
+        restore::end_delay();
+        departure::forget_encoded();
         catch_up();
         if role::is_cluster() {
             look_for_moved_slots();
         }
-        drain::tick(ctx);
+        drain::overdue(ctx);
+        if unconfirmed::count_quiet_tick() {
+            timers::drain_this_turn();
+        }
     }
 
     fn before_sleep(&self, ctx: Ctx<'_>) {
@@ -70,6 +74,7 @@ impl Callbacks for Module {
                 return;
             }
             b"rename_from" | b"move_from" => conclude(departure, None),
+            // RENAME or SET over a lock publishes no `del`. MIGRATE does.
             b"del" => conclude(departure, Some(Means::Deletion)),
             _ => conclude(departure, Some(Means::Replacement)),
         }
@@ -87,6 +92,7 @@ impl Callbacks for Module {
         drain::put_back(ctx);
     }
 
+    /// Write nothing here: on Redis 8 and Valkey the key is still there, and a new value calls this again, without end.
     fn unlinked(&self, db: Option<Db>, name: Str<'_>, lock: &Lock) {
         // Nobody waits at a replica, and after a load all lines are looked at.
         if keys::is_deleting() || !role::is_primary() || is_loading() {
@@ -117,6 +123,7 @@ impl Callbacks for Module {
 
     fn loaded(&self, ctx: Ctx<'_>, is_aof: bool) {
         quarantine::loaded(ctx, is_aof);
+        // A primary drops expired locks while it loads a dump, so some of these keys are gone.
         for key in restore::untimed() {
             let is_untimed = |open: &mut OpenKey<'_>| {
                 open.native_end().is_none() && matches!(open.content(), Content::Lock(_))
@@ -173,17 +180,19 @@ impl Callbacks for Module {
         leave(Message::Gone(client));
     }
 
+    /// On REPLICAOF the server disconnects blocked clients before this event, while its flags still say primary. Newer
+    /// Valkey in a cluster leaves them blocked.
     fn role_changed(&self, ctx: Ctx<'_>, is_primary: bool) {
         role::set_primary(is_primary);
         if is_primary {
             quarantine::begin(ctx, "a promotion");
-        } else if let Some(mut transaction) = Transaction::begin(ctx, &[]) {
+        } else if let Some(mut step) = Step::begin(ctx, &[]) {
             // The new primary has the locks that are away here, and does not send them again.
-            restore::tick();
-            transaction.put_back();
-            let now = transaction.now.at;
-            transaction.engine().abdicate(&Verdict::Unblocked, now);
-            transaction.end();
+            restore::end_delay();
+            step.put_back();
+            let now = step.now.at;
+            step.engine().abdicate(&Verdict::Unblocked, now);
+            step.end();
         }
         timers::drain_before_sleep();
     }
@@ -319,7 +328,8 @@ fn parts(durations: &Durations) -> Field {
 /// lease ends, in milliseconds. The lock then comes back until the end, but nothing went wrong.
 const SAME_END: u64 = 2;
 
-/// The server has expired or evicted a lock. If a lease in it runs, the lock comes back.
+/// The server has expired or evicted a lock. If a lease in it runs, the lock comes back. Grant nothing here: replicas
+/// would get the server's DEL of this key after the grant.
 ///
 /// Valkey also tells of an expiry when a command sets a time in the past. That was meant, and the key was alive until
 /// then.

@@ -10,7 +10,7 @@ use crate::keyspace::restore;
 use crate::server::writes::{self, Writes};
 use crate::server::{clock, import, quarantine};
 use crate::state;
-use crate::transaction::{Transaction, catch_up};
+use crate::step::{Step, catch_up};
 use crate::waiting::{timers, unconfirmed};
 use redislock_core::{Engine, Fault, Millis, Now, Verdict};
 
@@ -24,10 +24,10 @@ pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
     timers::done();
 }
 
-/// The server's own tick: does what timers have missed. They run on wall time, so a clock that is set back delays them.
-pub(crate) fn tick(ctx: Ctx<'_>) {
+/// Does what timers have missed. They run on wall time, so a clock that is set back delays them.
+pub(crate) fn overdue(ctx: Ctx<'_>) {
     let now = clock::now().0.at;
-    let was_early = timers::tick();
+    let was_early = timers::resume();
     let is_due = was_early
         || state::borrow().is_some_and(|state| {
             let is_over = state.engine.queue().next_due().is_some_and(|due| due <= now);
@@ -38,9 +38,6 @@ pub(crate) fn tick(ctx: Ctx<'_>) {
         unconfirmed::confirm();
         drain(ctx);
     }
-    if unconfirmed::tick() {
-        timers::drain_this_turn();
-    }
 }
 
 /// The server has just taken locks away. Where it can tell, they come back before its next command: that may begin a
@@ -48,10 +45,10 @@ pub(crate) fn tick(ctx: Ctx<'_>) {
 pub(crate) fn put_back(ctx: Ctx<'_>) {
     if restore::has_lost()
         && writes::ask(ctx).let_undo()
-        && let Some(mut transaction) = Transaction::begin(ctx, &[])
+        && let Some(mut step) = Step::begin(ctx, &[])
     {
-        transaction.put_back();
-        transaction.end();
+        step.put_back();
+        step.end();
     }
 }
 
@@ -85,13 +82,8 @@ fn drain(ctx: Ctx<'_>) {
 /// Ends the waits that are over, which writes nothing. Returns whether there is more to do.
 fn must_write(now: Now) -> bool {
     let Some(mut state) = state::borrow() else { return false };
-    let engine = &mut state.engine;
-    engine.end_waits(Millis(now.at.0.saturating_sub(1)));
-    // A wait that ends in the very millisecond in which the lock becomes free is granted.
-    if !engine.has_work(now.at) {
-        engine.end_waits(now.at);
-    }
-    has_work(engine, now.at)
+    state.engine.end_hopeless_waits(now.at);
+    has_work(&state.engine, now.at)
 }
 
 fn has_work(engine: &Engine, now: Millis) -> bool {
@@ -103,19 +95,20 @@ fn write(ctx: Ctx<'_>, now: Millis) {
         return;
     }
     let answer = writes::ask(ctx);
-    let Some(mut transaction) = Transaction::begin(ctx, &[]) else { return };
+    let Some(mut step) = Step::begin(ctx, &[]) else { return };
     if answer.let_undo() {
-        transaction.put_back();
+        step.put_back();
         quarantine::record(ctx);
     }
     match answer {
-        Writes::Taken => transaction.drain(),
+        Writes::Taken => step.end_leases_and_hand_on(),
         Writes::Refused | Writes::Paused => timers::hold_off(now),
-        Writes::Replica => transaction.engine().abdicate(&Verdict::Unblocked, now),
+        // A replica must not end a lease, though on Redis 6.2 its timers see expired keys.
+        Writes::Replica => step.engine().abdicate(&Verdict::Unblocked, now),
         Writes::ClusterDown => {
-            transaction.engine().dismiss_all(&Verdict::Fault(Fault::ClusterDown), now);
+            step.engine().dismiss_all(&Verdict::Fault(Fault::ClusterDown), now);
             timers::hold_off(now);
         }
     }
-    transaction.end();
+    step.end();
 }

@@ -9,7 +9,7 @@
 //! - `callbacks`: everything that the server tells the module
 //! - `commands`: one file for each command
 //! - `drain`: what happens without a command: leases and waits that end, locks that are handed on
-//! - `transaction`: one transaction of the core, with the server's keys and clients
+//! - `step`: transactions of the core, with the server's keys and clients
 //! - `state`: what is not in the keys themselves
 //! - `journal`: what the module writes to the server's log
 //! - `waiting`: blocked clients and timers
@@ -17,7 +17,6 @@
 //! - `reply`: replies and errors
 //! - `server`: clock, settings, role, and whether the server takes writes
 //! - `ffi`: the server's API, and all unsafe code
-//! - `planted`: faults that only tests of the tests build in
 
 mod callbacks;
 mod commands;
@@ -25,18 +24,17 @@ mod drain;
 mod ffi;
 mod journal;
 mod keyspace;
-mod planted;
 mod reply;
 mod server;
 mod state;
-mod transaction;
+mod step;
 mod waiting;
 
 use ffi::string::Argv;
 use ffi::{Ctx, config, data_type, events, info};
 use server::{quarantine, settings};
 
-/// Rust's allocations are the server's, so that INFO MEMORY and `maxmemory` count them.
+/// Rust's allocations are the server's, so that INFO MEMORY and `maxmemory` count them. Unit tests have no server.
 #[cfg(not(test))]
 #[global_allocator]
 static ALLOCATOR: redis_module::alloc::RedisAlloc = redis_module::alloc::RedisAlloc;

@@ -109,6 +109,7 @@ static SPEC: Spec = Spec {
     name: c"",
     usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET]",
     summary: c"",
+    since: c"",
     complexity: c"",
     flags: c"",
     categories: "",

@@ -11,6 +11,7 @@ impl Command for Acquire {
         name: c"LOCK.ACQUIRE",
         usage: "key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION]",
         summary: c"Takes a lock and returns its fencing token, or Null when others hold it or wait for it.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
         flags: c"write deny-oom",
         categories: "write",

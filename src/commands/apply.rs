@@ -17,6 +17,7 @@ impl Command for Apply {
         name: c"LOCK.APPLY",
         usage: "key record",
         summary: c"Internal: carries what became of a holder to replicas and into the AOF.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
         flags: c"write fast",
         categories: "write fast",

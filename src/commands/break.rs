@@ -9,6 +9,7 @@ impl Command for Break {
         name: c"LOCK.BREAK",
         usage: "key [owner [fence]]",
         summary: c"Revokes all holders of a lock, or one, or one grant of it; returns how many.",
+        since: c"0.1.0",
         complexity: c"O(N) with N holders",
         flags: c"write",
         categories: "write dangerous",

@@ -18,6 +18,7 @@ impl Command for Busy {
         name: c"LOCK.BUSY",
         usage: "[COUNT n]",
         summary: c"Shows the keys with the most waiting requests, the longest line first.",
+        since: c"0.2.0",
         complexity: c"O(N) with N keys that have waiting requests",
         flags: c"readonly admin",
         categories: "read admin dangerous",

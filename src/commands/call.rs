@@ -8,7 +8,7 @@ use crate::ffi::command::Handler;
 use crate::ffi::string::Argv;
 use crate::ffi::{Ctx, Str};
 use crate::reply;
-use crate::transaction::{Locks, transact};
+use crate::step::{Locks, transact};
 use redislock_core::{Client, Db, Fault, Key};
 use smallvec::SmallVec;
 

@@ -9,6 +9,7 @@ impl Command for Downgrade {
         name: c"LOCK.DOWNGRADE",
         usage: "key owner",
         summary: c"Makes an exclusive lock a shared one, without a gap; returns its fencing token, or Null.",
+        since: c"0.1.0",
         complexity: c"O(1) and O(log N) for each waiting reader that joins",
         flags: c"write fast",
         categories: "write fast",

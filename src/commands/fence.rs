@@ -10,6 +10,7 @@ impl Command for SetFence {
         usage: "key owner token",
         summary:
             c"Raises a holder's fencing token to at least this one; returns it, or Null when it is not held.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
         flags: c"write fast",
         categories: "write fast",

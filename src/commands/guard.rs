@@ -24,6 +24,7 @@ impl Command for Guard {
         name: c"LOCK.GUARD",
         usage: "key owner command [arg ...]",
         summary: c"Runs a command if, at this instant, the owner holds the lock; its reply is the reply.",
+        since: c"0.1.0",
         complexity: c"O(1) and that of the command",
         flags: c"write getkeys-api",
         categories: "write",

@@ -11,6 +11,7 @@ impl Command for Help {
         name: c"LOCK.HELP",
         usage: "",
         summary: c"Shows the commands of the module.",
+        since: c"0.1.0",
         complexity: c"O(1)",
         flags: c"fast",
         categories: "fast",

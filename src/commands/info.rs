@@ -17,6 +17,7 @@ impl Command for Info {
         usage: "key",
         summary:
             c"Shows the mode, the holders and the number of waiters of a lock; Null when there are none.",
+        since: c"0.1.0",
         complexity: c"O(N) with N holders",
         flags: c"readonly",
         categories: "read",

@@ -3,7 +3,7 @@
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::server::clock;
 use crate::state;
-use crate::transaction::catch_up;
+use crate::step::catch_up;
 use redislock_core::{Client, Entry, KeyBuf, Late, Means, Millis, Stuck, Trouble};
 
 pub(super) struct ShowLog;
@@ -16,6 +16,7 @@ impl Command for ShowLog {
         name: c"LOCK.LOG",
         usage: "[COUNT n | RESET]",
         summary: c"Shows what went wrong with locks lately, the newest first, or forgets it.",
+        since: c"0.2.0",
         complexity: c"O(N) with N entries",
         flags: c"readonly admin",
         categories: "read admin dangerous",

@@ -12,6 +12,7 @@ impl Command for MAcquire {
         usage: "numkeys key [key ...] owner ttl [WAIT timeout] [SESSION]",
         summary:
             c"Takes several locks at once, all or none, under one fencing token; Null when one can't be had.",
+        since: c"0.1.0",
         complexity: c"O(K) for K keys; O(K log N) with N waiting requests",
         flags: c"write deny-oom getkeys-api",
         categories: "write",

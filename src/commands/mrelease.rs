@@ -10,6 +10,7 @@ impl Command for MRelease {
         name: c"LOCK.MRELEASE",
         usage: "numkeys key [key ...] owner",
         summary: c"Gives a hold of each of several keys back; the holds left or Null for each.",
+        since: c"0.1.0",
         complexity: c"O(K) for K keys",
         flags: c"write fast getkeys-api",
         categories: "write fast",

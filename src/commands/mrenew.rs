@@ -10,6 +10,7 @@ impl Command for MRenew {
         usage: "numkeys key [key ...] owner ttl [SESSION]",
         summary:
             c"Lets the leases of several keys run exactly ttl from now; a fencing token or Null for each.",
+        since: c"0.1.0",
         complexity: c"O(K) for K keys",
         flags: c"write fast getkeys-api",
         categories: "write fast",

@@ -11,6 +11,7 @@ impl Command for Reenter {
         name: c"LOCK.REENTER",
         usage: "key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n]",
         summary: c"Takes a lock, or adds a hold to one's own; returns the hold count and the fencing token, or Null.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
         flags: c"write deny-oom",
         categories: "write",

@@ -2,9 +2,8 @@
 
 use super::apply;
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::planted::planted;
 use crate::server::clock;
-use crate::transaction::Transaction;
+use crate::step::Step;
 use redislock_core::record::Record;
 use redislock_core::{Change, Fence, Portion};
 
@@ -15,6 +14,7 @@ impl Command for Release {
         name: c"LOCK.RELEASE",
         usage: "key owner [HOLD n | ALL]",
         summary: c"Gives a hold back, or all of them; returns the holds left, or Null when it is not held.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
         flags: c"write fast",
         categories: "write fast",
@@ -35,15 +35,10 @@ impl Command for Release {
             None => Portion::One,
         };
         let names = [name];
-        let mut transaction = Transaction::of_command(call.ctx, &names)?;
-        transaction.keys.set_released(owner);
-        let answer = transaction.request(|locks| locks.release(call.key(name), owner, portion));
-        transaction.end();
-        let answer = answer?;
-        if answer.is_none() && planted("anybody releases") {
-            call.with_key(name, |locks, key| locks.revoke(key, None, None, None))?;
-            return Ok(Reply::number(Some(0)));
-        }
-        Ok(Reply::number(answer))
+        let mut step = Step::of_command(call.ctx, &names)?;
+        step.keys.set_released(owner);
+        let answer = step.request(|locks| locks.release(call.key(name), owner, portion));
+        step.end();
+        Ok(Reply::number(answer?))
     }
 }

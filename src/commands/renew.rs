@@ -1,8 +1,6 @@
 //! LOCK.RENEW: let a lease start anew.
 
-use super::acquire::Acquire;
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::planted::planted;
 
 pub(super) struct Renew;
 
@@ -11,6 +9,7 @@ impl Command for Renew {
         name: c"LOCK.RENEW",
         usage: "key owner ttl [SESSION]",
         summary: c"Lets a lease run exactly ttl from now and returns its fencing token, or Null when it is not held.",
+        since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
         flags: c"write fast",
         categories: "write fast",
@@ -21,9 +20,6 @@ impl Command for Renew {
         let (name, owner, ttl) = (args.key()?, args.owner()?, args.ttl()?);
         let client = call.session(args.options()?.session)?;
         let answer = call.with_key(name, |locks, key| locks.renew(key, owner, ttl, client))?;
-        if answer.is_none() && planted("a renewal revives") {
-            return Acquire::run(call, &mut Args::new(call.argv, &Acquire::SPEC));
-        }
         Ok(Reply::fence(answer))
     }
 }

@@ -13,6 +13,7 @@ impl Command for Waiters {
         name: c"LOCK.WAITERS",
         usage: "key [COUNT n]",
         summary: c"Shows the requests that wait for a lock, in order.",
+        since: c"0.1.0",
         complexity: c"O(N) with N waiting requests, or as many as COUNT says",
         flags: c"readonly",
         categories: "read",

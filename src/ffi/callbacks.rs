@@ -42,7 +42,7 @@ pub(crate) trait Callbacks: Sync {
     /// [`follow_up`](super::events::follow_up).
     fn after_event(&self, ctx: Ctx<'_>);
     /// A lock will be removed from its key: deleted, expired, evicted, overwritten, moved or renamed. The database is
-    /// known from Redis 7.0 on.
+    /// known from Redis 7.0 on. Not called for FLUSHDB, FLUSHALL, SWAPDB and DEBUG RELOAD.
     fn unlinked(&self, db: Option<Db>, name: Str<'_>, lock: &Lock);
     /// A database was emptied; `None` for all databases.
     fn flushed(&self, db: Option<Db>);

@@ -86,7 +86,7 @@ fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec) -> bool {
         version: &raw const INFO_VERSION,
         summary: spec.summary.as_ptr(),
         complexity: spec.complexity.as_ptr(),
-        since: c"0.1.0".as_ptr(),
+        since: spec.since.as_ptr(),
         history: null_mut(),
         tips: null(),
         arity: if is_minimum { -arity } else { arity },

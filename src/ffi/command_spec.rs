@@ -10,6 +10,8 @@ pub(crate) struct Spec {
     /// the names of numbers.
     pub(crate) usage: &'static str,
     pub(crate) summary: &'static CStr,
+    /// The first version in which every build has the command.
+    pub(crate) since: &'static CStr,
     pub(crate) complexity: &'static CStr,
     /// Flags that every supported server knows.
     pub(crate) flags: &'static CStr,

@@ -42,7 +42,8 @@ flags! {
     is_replay = REDISMODULE_CTX_FLAGS_REPLICATED | REDISMODULE_CTX_FLAGS_LOADING;
     /// Whether the command comes from this replica's primary.
     is_replicated = REDISMODULE_CTX_FLAGS_REPLICATED;
-    /// Whether the caller can't be blocked: a transaction, a script, or another module.
+    /// Whether the caller can't be blocked: a transaction, a script, or another module. Some servers crash or hang on
+    /// the attempt.
     denies_blocking = REDISMODULE_CTX_FLAGS_DENY_BLOCKING | REDISMODULE_CTX_FLAGS_LUA | REDISMODULE_CTX_FLAGS_MULTI;
     /// Whether the caller is a script or a function.
     is_script = REDISMODULE_CTX_FLAGS_LUA;

@@ -79,7 +79,8 @@ impl<'a> OpenKey<'a> {
         u32::try_from(db).ok().map(Db)
     }
 
-    /// Puts a lock at an empty key.
+    /// Puts a lock at an empty key. Change an existing lock in place: `SetValue` drops the TTL, and outside a command it
+    /// aborts some servers if the key has expired but is still there.
     pub(crate) fn put(&mut self, lock: Lock) {
         debug_assert!(matches!(self.content, Content::Empty), "a lock is put where nothing is");
         let value = data_type::value_of(lock);

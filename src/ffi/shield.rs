@@ -15,12 +15,7 @@ pub(crate) fn panics() -> u64 {
 /// The state can be used after a panic: the core decides before it changes anything, and borrows end when the stack
 /// unwinds.
 pub(crate) fn shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T) -> T {
-    let guarded = || {
-        #[cfg(feature = "inject-panics")]
-        inject(place);
-        callback()
-    };
-    catch_unwind(AssertUnwindSafe(guarded)).unwrap_or_else(|panic| {
+    catch_unwind(AssertUnwindSafe(callback)).unwrap_or_else(|panic| {
         PANICS.fetch_add(1, Ordering::Relaxed);
         let what = panic
             .downcast_ref::<&str>()
@@ -30,12 +25,4 @@ pub(crate) fn shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T)
         super::context::log_detached("warning", &format!("a bug in {place}, caught: {what}"));
         otherwise
     })
-}
-
-/// Panics at the place that the environment variable names, for tests.
-#[cfg(feature = "inject-panics")]
-fn inject(place: &str) {
-    static WANTED: once_cell::sync::OnceCell<Option<String>> = once_cell::sync::OnceCell::new();
-    let wanted = WANTED.get_or_init(|| std::env::var("REDISLOCK_PANIC").ok());
-    assert!(wanted.as_deref() != Some(place), "injected");
 }

@@ -65,7 +65,7 @@ pub(crate) fn unexplained() -> Option<Departure> {
     LAST.borrow().take()
 }
 
-/// The server's own tick.
-pub(crate) fn tick() {
+/// No MIGRATE is under way at a tick of the server.
+pub(crate) fn forget_encoded() {
     ENCODED.borrow().clear();
 }

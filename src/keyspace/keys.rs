@@ -8,7 +8,6 @@ use crate::ffi::key::Content;
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::string::OwnedStr;
 use crate::ffi::{Ctx, OpenKey, Str};
-use crate::planted::planted;
 use crate::server::{clock, role, settings};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -213,7 +212,7 @@ impl<'a> Keys<'a> {
     /// The receiver takes the counter from the fences of the holders. While a server hands over to another one, nothing may
     /// be sent. The other one and the AOF have the lock then.
     fn record_all(&self, name: Str<'_>, lock: &Lock) {
-        if planted("replicas are forgotten") || Ctx::must_not_replicate() {
+        if Ctx::must_not_replicate() {
             return;
         }
         for record in encode_records(lock, Fence::default(), self.offset) {

@@ -146,7 +146,8 @@ pub(crate) fn untimed() -> Vec<KeyBuf> {
     TAKEN.borrow().untimed.keys().cloned().collect()
 }
 
-pub(crate) fn tick() {
+/// The locks that had to wait for the next tick of the server may come back now.
+pub(crate) fn end_delay() {
     let taken = &mut *TAKEN.borrow();
     taken.tick += 1;
     taken.lost.append(&mut taken.later);

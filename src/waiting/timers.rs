@@ -160,8 +160,8 @@ pub(crate) fn done() {
     TIMERS.borrow().is_firing = false;
 }
 
-/// Whether timers can be set again that could not be since the last tick.
-pub(crate) fn tick() -> bool {
+/// Allows deadline timers again after one fired too early. Returns whether one did.
+pub(crate) fn resume() -> bool {
     std::mem::take(&mut TIMERS.borrow().is_early)
 }
 

@@ -66,8 +66,8 @@ pub(crate) fn confirm() {
     UNCONFIRMED.borrow().grants.clear();
 }
 
-/// The server's own tick. Returns whether [`end_watch`] should be called, from a timer.
-pub(crate) fn tick() -> bool {
+/// Returns whether [`end_watch`] should be called, from a timer.
+pub(crate) fn count_quiet_tick() -> bool {
     UNCONFIRMED.borrow().watch.as_mut().is_some_and(|watch| {
         watch.quiet_ticks += 1;
         watch.quiet_ticks >= QUIET_TICKS

@@ -71,7 +71,7 @@ fn new_seeds() {
     }
 }
 
-/// Faults that are built in on purpose: the judge finds each of them within two minutes.
+/// Faults that the patches in `planted/` build in: the judge finds each of them within two minutes.
 mod planted {
     use std::env;
     use std::process::Command;
@@ -80,42 +80,42 @@ mod planted {
     use crate::plan::Kind;
     use crate::run::find;
     use crate::world::{self, World};
-    use redislock_testkit::Builder;
+    use redislock_testkit::{Builder, module_path, variant};
 
     fn plant(planted: &'static str, world: World) {
         find(&World { planted: Some(planted), ..world }, SHORT);
     }
 
-    /// Plants a fault in the Rust client. That has it for as long as its process lasts, so the test, which has the name of its
-    /// fault, runs again in a process of its own.
+    /// A fault of the Rust client is in a copy of this program. The test has the name of its fault, and runs again there.
     fn plant_in_client(planted: &str) {
-        if env::var("REDISLOCK_PLANTED").is_ok_and(|fault| fault == planted) {
+        if env::current_exe().is_ok_and(|tester| tester.ends_with(planted)) {
             return find(&world::majority_without_a_common_clock(), SHORT);
         }
-        let tester = env::current_exe().expect("a test knows its own path");
-        let test = format!("planted::{}", planted.replace(' ', "_"));
-        let mut again = Command::new(tester);
-        again.args(["--exact", &test, "--nocapture"]).env("REDISLOCK_PLANTED", planted);
-        let outcome = again.output().expect("this program runs again");
+        let mut again = Command::new(variant(planted));
+        again.args(["--ignored", "--exact", &format!("planted::{planted}"), "--nocapture"]);
+        let outcome = again.env("REDISLOCK_MODULE", module_path()).output().expect("the copy runs");
         let said = String::from_utf8_lossy(&outcome.stdout);
         println!("{said}");
         assert!(said.contains("1 passed"), "{}", String::from_utf8_lossy(&outcome.stderr));
     }
 
     #[test]
+    #[ignore = "needs `make variants`"]
     fn a_renewal_revives_a_lease() {
-        plant("a renewal revives", world::one_server_that_lasts());
+        plant("a_renewal_revives", world::one_server_that_lasts());
     }
 
     #[test]
+    #[ignore = "needs `make variants`"]
     fn anybody_releases() {
-        plant("anybody releases", world::one_server_that_lasts());
+        plant("anybody_releases", world::one_server_that_lasts());
     }
 
     #[test]
+    #[ignore = "needs `make variants`"]
     fn replicas_are_forgotten_when_a_lock_is_put_back() {
         let kinds = &[Kind::Evict, Kind::Failover];
-        plant("replicas are forgotten", World { kinds, ..world::failover() });
+        plant("replicas_are_forgotten", World { kinds, ..world::failover() });
     }
 
     #[test]
@@ -126,12 +126,14 @@ mod planted {
     }
 
     #[test]
+    #[ignore = "needs `make variants`"]
     fn a_majority_of_the_reachable_is_enough() {
-        plant_in_client("a majority of the reachable is enough");
+        plant_in_client("a_majority_of_the_reachable_is_enough");
     }
 
     #[test]
+    #[ignore = "needs `make variants`"]
     fn tokens_are_not_written_back() {
-        plant_in_client("tokens are not written back");
+        plant_in_client("tokens_are_not_written_back");
     }
 }

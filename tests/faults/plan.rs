@@ -38,6 +38,8 @@ pub(crate) enum Kind {
     Failover,
     /// The slot of a key moves to another node.
     MoveSlot,
+    /// The same in one step, on servers that can do that.
+    MoveSlotAtomically,
 }
 
 impl Kind {

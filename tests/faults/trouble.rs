@@ -72,7 +72,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         }
         Kind::Promote | Kind::Sentinel => replace_primary(stage, fault),
         Kind::Failover => change_places(stage),
-        Kind::MoveSlot => move_slot(stage, fault),
+        Kind::MoveSlot | Kind::MoveSlotAtomically => move_slot(stage, fault),
     }
 }
 
@@ -181,5 +181,9 @@ fn move_slot(stage: &Stage, fault: &Fault) {
     let key = KEYS[fault.pick(1, KEYS.len())];
     let from = cluster.node_for_key(key);
     let to = (from + 1 + fault.pick(2, cluster.nodes().len() - 1)) % cluster.nodes().len();
-    cluster.migrate_slot(slot_of(key), from, to);
+    if fault.kind == Kind::MoveSlotAtomically && cluster.node(from).version().has_atomic_migration() {
+        cluster.migrate_atomically(slot_of(key), from, to);
+    } else {
+        cluster.migrate_slot(slot_of(key), from, to);
+    }
 }

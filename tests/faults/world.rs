@@ -1,9 +1,6 @@
 //! The worlds: which servers there are, what happens to them, and what they promise.
 
-use std::path::PathBuf;
-use std::sync::OnceLock;
-
-use redislock_testkit::{Builder, Clock, Cluster, Fsync, Server, Version, build_module_with, wait_in_sync};
+use redislock_testkit::{Builder, Clock, Cluster, Fsync, Server, Version, variant, wait_in_sync};
 
 use crate::judge::Promises;
 use crate::plan::Kind::{self, Clock as Step, *};
@@ -100,7 +97,7 @@ pub(crate) fn cluster() -> World {
         name: "cluster",
         shape: Shape::Cluster,
         settings: |builder| builder,
-        kinds: &[MoveSlot, Cut, Slow, HalfOpen],
+        kinds: &[MoveSlot, MoveSlotAtomically, Cut, Slow, HalfOpen],
         promises: Promises { one_counter: false, shows: false, ..ALL },
         planted: None,
     }
@@ -135,17 +132,11 @@ pub(crate) fn majority_without_a_common_clock() -> World {
     }
 }
 
-/// The module with planted faults, of which the environment names one.
-fn planted_module() -> PathBuf {
-    static MODULE: OnceLock<PathBuf> = OnceLock::new();
-    MODULE.get_or_init(|| build_module_with("planted-faults")).clone()
-}
-
 impl World {
     /// Starts its servers, and the clocks that they run on.
     pub(crate) fn start(&self, version: Version) -> (Servers, Vec<Clock>) {
         let settings = |builder| match self.planted {
-            Some(fault) => (self.settings)(builder).module(planted_module()).env("REDISLOCK_PLANTED", fault),
+            Some(fault) => (self.settings)(builder).module(variant(fault)),
             None => (self.settings)(builder),
         };
         let start = |clock: &Clock| settings(Server::builder(version)).clock(clock);

@@ -134,6 +134,8 @@ every_server! {
             for part in ["summary", "complexity", "since"] {
                 assert!(!doc.field(part).text().is_empty(), "{name}: {part}");
             }
+            let is_later = ["LOCK.BUSY", "LOCK.LOG"].contains(&&*name.to_uppercase());
+            assert_eq!(doc.field("since").text(), if is_later { "0.2.0" } else { "0.1.0" }, "{name}");
             assert_eq!(doc.field("module").text(), "lock");
         }
         let reply = docs(&mut client, "lock.reenter");

@@ -1,6 +1,6 @@
 //! Locks that are deleted, moved, renamed, overwritten or reloaded while others wait for them.
 
-use crate::support::{SOON, is_silent};
+use crate::support::{SOON, is_silent, say};
 use redislock_testkit::{
     Client, Server, cmd, eventually, every_server, holders, send, until_blocked, waiters,
 };
@@ -55,6 +55,36 @@ fn dump(client: &mut Client, key: &str) -> Vec<u8> {
 }
 
 every_server! {
+    /// Inside MULTI, Valkey 9.1 tells a module the database of the transaction for every event.
+    fn a_lock_that_moves_in_a_transaction_keeps_its_tie_and_its_end(version) {
+        let server = Server::start(version);
+        let (mut holder, mut mover) = (server.connect(), server.connect());
+        cmd!(holder, "LOCK.ACQUIRE", "tied", "A", 600_000, "SESSION").int();
+        cmd!(holder, "LOCK.ACQUIRE", "timed", "A", 600_000).int();
+        for line in ["MULTI", "MOVE tied 1", "PERSIST timed", "MOVE timed 1", "SELECT 1", "EXEC"] {
+            assert!(!say(&mut mover, line).is_error(), "{line}");
+        }
+        eventually(SOON, || cmd!(mover, "PTTL", "timed").int() > 0);
+        assert_eq!(holders(&mut mover, "tied"), ["A"]);
+        drop(holder);
+        eventually(SOON, || cmd!(mover, "EXISTS", "tied").int() == 0);
+    }
+
+    fn each_command_of_a_transaction_works_in_the_database_that_is_selected_then(version) {
+        let server = Server::start(version);
+        let (mut holder, mut other) = (server.connect(), server.connect());
+        let take = "LOCK.ACQUIRE k A 600000 SESSION";
+        for line in ["MULTI", take, "SELECT 1", take, "SELECT 2", "EXEC"] {
+            assert!(!say(&mut holder, line).is_error(), "{line}");
+        }
+        assert_eq!(server.info("lock_sessions"), "2");
+        drop(holder);
+        for db in [0, 1] {
+            cmd!(other, "SELECT", db).ok();
+            eventually(SOON, || cmd!(other, "EXISTS", "k").int() == 0);
+        }
+    }
+
     /// Every way to delete a key revokes the lock, and the first waiter has it at once.
     fn b98_a_deleted_lock_is_handed_on(version) {
         let server = Server::start(version);

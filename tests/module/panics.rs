@@ -1,20 +1,13 @@
 //! A panic in any callback is caught: it becomes an error or nothing, a line in the log, and the server lives on.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Client, Server, Version, build_module_with, cmd, eventually, every_server, send};
+use redislock_testkit::{Client, Server, Version, cmd, eventually, every_server, send, variant};
 
 const SOON: Duration = Duration::from_secs(10);
-
-/// The module, built so that a callback can be made to panic.
-fn module() -> &'static Path {
-    static MODULE: OnceLock<PathBuf> = OnceLock::new();
-    MODULE.get_or_init(|| build_module_with("inject-panics"))
-}
 
 /// Every callback, by the name that it has in the source: none can be forgotten.
 fn callbacks() -> Vec<String> {
@@ -123,9 +116,10 @@ fn use_everything(server: &Server, callback: &str) {
 }
 
 every_server! {
+    #[ignore = "needs `make variants`"]
     fn b99_a_panic_in_any_callback_is_caught(version) {
         for callback in callbacks() {
-            let builder = Server::builder(version).module(module()).env("REDISLOCK_PANIC", &callback).allow_bugs();
+            let builder = Server::builder(version).module(variant("panics")).env("REDISLOCK_PANIC", &callback).allow_bugs();
             let caught = format!("a bug in {callback}, caught: injected");
             // Settings are set once while the module is loaded, where the server knows them.
             if callback == "load" || (callback == "CONFIG SET" && version.has_config()) {

@@ -351,14 +351,14 @@ every_server! {
         cmd!(client, "CONFIG", "SET", "rdbcompression", "no").ok();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let payload = cmd!(client, "DUMP", "k").bytes().to_vec();
-        assert_eq!(payload[2..10], type_number(1), "the payload is as this test believes");
+        assert_eq!(payload[2..10], type_number(2), "the payload is as this test believes");
         // The same, forged without a change, is taken: the checksum of this test is right.
         cmd!(client, "RESTORE", "same", 0, forge(&payload, |_| {})).ok();
-        let type_too_new = forge(&payload, |bytes| bytes[2..10].copy_from_slice(&type_number(2)));
+        let type_too_new = forge(&payload, |bytes| bytes[2..10].copy_from_slice(&type_number(3)));
         let lock_too_new = forge(&payload, |bytes| {
             // After the number of the type come an opcode, the length of the string, and its first byte.
-            assert_eq!((bytes[10], bytes[12]), (5, 1));
-            bytes[12] = 2;
+            assert_eq!((bytes[10], bytes[12]), (5, 2));
+            bytes[12] = 3;
         });
         for forged in [type_too_new, lock_too_new] {
             let lines = server.log().lines().count();
@@ -429,7 +429,7 @@ every_server! {
             cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
             server.terminate();
             patch_file(&server.dir().join("dump.rdb"), |bytes| {
-                let mut found = places(bytes, &type_number(1));
+                let mut found = places(bytes, &type_number(2));
                 assert_eq!(found.len(), 2, "one for the counter, one for the lock");
                 match which {
                     "aux" => drop(found.pop()),
@@ -437,7 +437,7 @@ every_server! {
                     _ => {}
                 }
                 for at in found {
-                    bytes[at..at + 8].copy_from_slice(&type_number(2));
+                    bytes[at..at + 8].copy_from_slice(&type_number(3));
                 }
                 // No checksum.
                 let end = bytes.len();
@@ -457,8 +457,8 @@ every_server! {
             let command = b"LOCK.APPLY\r\n$1\r\nk\r\n$";
             let at = places(bytes, command)[0] + command.len();
             let record = at + bytes[at..].windows(2).position(|two| two == b"\r\n").unwrap() + 2;
-            assert_eq!(bytes[record], 1, "the version of the record");
-            bytes[record] = 2;
+            assert_eq!(bytes[record], 2, "the version of the record");
+            bytes[record] = 3;
         });
         let log = server.try_restart().expect_err("a record of a newer build is skipped");
         assert!(log.contains("newer"), "{log}");

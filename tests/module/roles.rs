@@ -63,6 +63,40 @@ fn number(server: &Server, field: &str) -> i64 {
 }
 
 every_server! {
+    /// With `repl-diskless-load swapdb` a replica keeps its old keys until it has all new ones.
+    fn a_replica_that_loads_beside_its_old_keys_has_the_old_locks_or_the_new(version) {
+        let primary = Server::builder(version).config("rdbcompression", "no").start();
+        let replica = Server::builder(version).config("repl-diskless-load", "swapdb").replica_of(&primary).start();
+        let (mut writer, mut reader) = (primary.connect(), replica.connect());
+        cmd!(writer, "LOCK.ACQUIRE", "k", "old", 600_000).int();
+        wait_in_sync(&primary, &replica);
+        // The replica misses more than the backlog holds, and then gets a dump that takes very long.
+        cmd!(reader, "CONFIG", "SET", "masterauth", "wrong").ok();
+        cmd!(reader, "CONFIG", "SET", "loading-process-events-interval-bytes", 1024).ok();
+        cmd!(reader, "CLIENT", "KILL", "TYPE", "master").int();
+        eventually(SOON, || primary.info("connected_slaves") == "0");
+        cmd!(writer, "CONFIG", "SET", "repl-backlog-size", 16_384).ok();
+        cmd!(writer, "CONFIG", "SET", "rdb-key-save-delay", 100_000).ok();
+        cmd!(writer, "LOCK.RELEASE", "k", "old").int();
+        let fence = cmd!(writer, "LOCK.ACQUIRE", "k", "new", 600_000).int();
+        (0..200).for_each(|n| cmd!(writer, "SET", n, "x".repeat(20_000)).ok());
+        cmd!(reader, "CONFIG", "SET", "masterauth", "").ok();
+        if version.is_redis_6() {
+            eventually(SOON, || replica.info("loading") == "1");
+        } else {
+            eventually(SOON, || replica.info("async_loading") == "1");
+            assert_eq!(holders(&mut reader, "k"), ["old"]);
+        }
+        // This load fails, and the next one is quick.
+        cmd!(writer, "CONFIG", "SET", "rdb-key-save-delay", 0).ok();
+        cmd!(writer, "CLIENT", "KILL", "TYPE", "replica").int();
+        wait_in_sync(&primary, &replica);
+        promote(&replica);
+        let mut next = waiter(&replica, "k", "next");
+        assert_eq!(cmd!(reader, "LOCK.RENEW", "k", "new", 1).int(), fence);
+        assert!(next.read().int() > fence);
+    }
+
     /// Waiters on a server that becomes a replica are told so at once, and nothing is granted from the stream.
     fn b83_replicaof_ends_all_waits(version) {
         let (one, two) = (Server::start(version), Server::start(version));

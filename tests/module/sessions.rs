@@ -15,6 +15,18 @@ fn is_tied(client: &mut Client, key: &str) -> bool {
 }
 
 every_server! {
+    /// Valkey 9 finds the client of a script or of a guarded command by its id, as if it were a connection.
+    fn a_script_or_a_guard_is_no_connection(version) {
+        let server = Server::start(version);
+        let mut client = server.connect();
+        let script = "redis.call('LOCK.ACQUIRE', 'g', 'A', 60000) return redis.call('LOCK.INFO', 'g')";
+        let info = cmd!(client, "EVAL", script, 0);
+        assert_eq!(info.field("holders").array()[0].field("client").int(), 0);
+        let reply = cmd!(client, "LOCK.GUARD", "g", "A", "LOCK.ACQUIRE", "s", "A", 60_000, "SESSION");
+        assert!(reply.error().contains(if version.has_guard() { "needs a connection" } else { "needs Redis 7.0" }));
+        assert_eq!(cmd!(client, "EXISTS", "s").int(), 0);
+    }
+
     /// A process that holds a lock is killed: whoever waits has it.
     fn the_lock_of_a_killed_process_is_handed_on(version) {
         let server = Server::start(version);

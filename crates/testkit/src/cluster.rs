@@ -34,7 +34,11 @@ impl Cluster {
     /// # Panics
     /// When that takes more than a minute.
     #[track_caller]
-    pub fn start_with(version: Version, count: usize, settings: impl Fn(Builder) -> Builder) -> Cluster {
+    pub fn start_with(
+        version: Version,
+        count: usize,
+        mut settings: impl FnMut(Builder) -> Builder,
+    ) -> Cluster {
         let nodes: Vec<_> =
             (0..count).map(|_| settings(Server::builder(version).cluster()).start()).collect();
         for (index, node) in nodes.iter().enumerate() {
@@ -87,15 +91,7 @@ impl Cluster {
     /// When none does.
     #[track_caller]
     pub fn node_for_slot(&self, slot: u16) -> usize {
-        let serves = |node: &Server| {
-            let slots = cmd!(node.connect(), "CLUSTER", "SLOTS");
-            slots.array().iter().any(|range| {
-                let range = range.array();
-                (range[0].int()..=range[1].int()).contains(&i64::from(slot))
-                    && range[2].array()[1].int() == i64::from(node.port())
-            })
-        };
-        match self.nodes.iter().position(serves) {
+        match self.nodes.iter().position(|node| knows_that_serves(node, node, slot)) {
             Some(index) => index,
             None => panic!("no node serves slot {slot}"),
         }
@@ -120,6 +116,41 @@ impl Cluster {
         let keys = self.migrate_keys(slot, from, to);
         self.finish_migration(slot, from, to);
         keys
+    }
+
+    /// Moves a slot with all its keys in one step, and waits until the old node has none of them.
+    ///
+    /// # Panics
+    /// When that takes more than a minute.
+    #[track_caller]
+    pub fn migrate_atomically(&self, slot: u16, from: usize, to: usize) {
+        self.begin_atomic_migration(slot, from, to);
+        self.wait_until_moved(slot, from, to);
+    }
+
+    /// Tells the nodes to move a slot in one step. Only for a version that [has that](Version::has_atomic_migration).
+    ///
+    /// # Panics
+    /// When a node refuses.
+    #[track_caller]
+    pub fn begin_atomic_migration(&self, slot: u16, from: usize, to: usize) {
+        let (mut source, mut target) = (self.nodes[from].connect(), self.nodes[to].connect());
+        let reply = match self.nodes[from].version().is_valkey() {
+            true => cmd!(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", self.id(to)),
+            false => cmd!(target, "CLUSTER", "MIGRATION", "IMPORT", slot, slot),
+        };
+        assert!(!reply.is_error(), "{reply:?}");
+    }
+
+    /// Waits until every node knows the new place of a slot, and the old node has none of its keys.
+    ///
+    /// # Panics
+    /// When that takes more than a minute.
+    #[track_caller]
+    pub fn wait_until_moved(&self, slot: u16, from: usize, to: usize) {
+        eventually(PATIENCE, || self.nodes.iter().all(|node| knows_that_serves(node, &self.nodes[to], slot)));
+        let mut source = self.nodes[from].connect();
+        eventually(PATIENCE, || cmd!(source, "CLUSTER", "COUNTKEYSINSLOT", slot).int() == 0);
     }
 
     /// The first step of moving a slot: its keys may be on either node now, and the source answers ASK for missing ones.
@@ -181,6 +212,15 @@ impl Cluster {
     pub fn connect_for(&self, key: impl AsRef<[u8]>) -> Client {
         self.nodes[self.node_for_key(key)].connect()
     }
+}
+
+fn knows_that_serves(asked: &Server, node: &Server, slot: u16) -> bool {
+    let slots = cmd!(asked.connect(), "CLUSTER", "SLOTS");
+    slots.array().iter().any(|range| {
+        let range = range.array();
+        (range[0].int()..=range[1].int()).contains(&i64::from(slot))
+            && range[2].array()[1].int() == i64::from(node.port())
+    })
 }
 
 static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);

@@ -44,7 +44,7 @@ pub use clock::Clock;
 pub use cluster::{Cluster, slot_of};
 pub use history::{HistoryChecker, HoldId, Mode};
 pub use lock::{Holder, LockInfo};
-pub use module::{build_module_with, module_path, newest_module};
+pub use module::{module_path, newest_module, variant};
 pub use process::heed_signals;
 pub use proxy::Proxy;
 pub use replication::{follow, promote, wait_in_sync};

@@ -39,9 +39,7 @@ pub fn newest_module() -> PathBuf {
     if std::env::var_os("REDISLOCK_MODULE").is_some() {
         return module_path();
     }
-    let target =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from);
-    let built = ["release", "debug"].map(|profile| target.join(profile).join("libredislock.so"));
+    let built = ["release", "debug"].map(|profile| target().join(profile).join("libredislock.so"));
     let newest = built.into_iter().filter_map(|path| Some((modified(&path)?, path))).max();
     newest.expect("build the module first: cargo build --release -p redislock").1
 }
@@ -64,37 +62,29 @@ fn build(profile_dir: &Path) {
         Some(name) => name,
     };
     let target = profile_dir.parent().expect("a profile lies in a target folder");
-    cargo_build(target, &["--profile", profile]);
-}
-
-fn cargo_build(target: &Path, args: &[&str]) {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
         .current_dir(workspace())
         .args(["build", "--quiet", "--package", "redislock", "--target-dir"])
         .arg(target)
-        .args(args)
+        .args(["--profile", profile])
         .status()
         .expect("cargo can be run");
     assert!(status.success(), "the module does not build");
 }
 
-/// A debug build of the module with a feature, made beside the other builds. Returns the shared object.
+/// A file that `scripts/variants.sh` has built: an earlier release, or today's source with a patch.
 ///
 /// # Panics
-/// When it doesn't build.
-pub fn build_module_with(feature: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let target = test.ancestors().nth(3).expect("a test lies in a target folder");
-    cargo_build(target, &["--features", feature]);
-    let (built, kept) = (target.join("debug/libredislock.so"), target.join(format!("debug/{feature}.so")));
-    // By another name at first: a server may have the last one loaded.
-    let fresh = target.join(format!("debug/{feature}.{}", std::process::id()));
-    std::fs::copy(&built, &fresh).unwrap_or_else(|error| panic!("{}: {error}", built.display()));
-    std::fs::rename(&fresh, &kept).expect("it stays in its folder");
-    // What is built without the feature takes its place again, which costs next to nothing.
-    cargo_build(target, &[]);
-    kept
+/// When it isn't there.
+pub fn variant(name: &str) -> PathBuf {
+    let path = target().join("variants").join(name);
+    assert!(path.exists(), "{} is missing: run `make variants`", path.display());
+    path
+}
+
+fn target() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
 }
 
 fn is_stale(module: &Path) -> bool {

@@ -52,8 +52,7 @@ impl Server {
         let prefix = format!("redislock-{}-", settings.version);
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().expect("a temporary folder");
         let server = Server { settings, port: Port::take(), dir: Some(dir), process: Mutex::new(None) };
-        let config = server.settings.file(server.port(), server.dir());
-        std::fs::write(server.config_file(), config).expect("the configuration can be written");
+        server.write_config();
         server.launch()?;
         Ok(server)
     }
@@ -292,6 +291,20 @@ impl Server {
             self.terminate();
         }
         self.launch()
+    }
+
+    /// Changes its settings for the next [`restart`](Server::restart).
+    ///
+    /// # Panics
+    /// When the configuration can't be written.
+    pub fn reconfigure(&mut self, change: impl FnOnce(Builder) -> Builder) {
+        self.settings = change(self.settings.clone());
+        self.write_config();
+    }
+
+    fn write_config(&self) {
+        let config = self.settings.file(self.port(), self.dir());
+        std::fs::write(self.config_file(), config).expect("the configuration can be written");
     }
 
     /// Stops its process where it is (SIGSTOP): its peers see a server that says nothing.

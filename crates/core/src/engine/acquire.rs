@@ -28,7 +28,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         ask: &Ask,
         wait: Option<Wait>,
     ) -> Result<Answer, Fault> {
-        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.open(*name)).collect();
+        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_on_and_open(*name)).collect();
         let judgement = self.judge(names, &keys, owner, ask)?;
         let quarantine = self.engine.quarantine.map_or(0, |until| until.since(self.now.at));
         if quarantine > 0 && !matches!(judgement, Judgement::Grant(Plan::Nest(_)) | Judgement::Refuse) {

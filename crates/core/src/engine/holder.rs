@@ -18,7 +18,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`].
     pub fn lease(&mut self, name: Key<'_>, owner: &[u8]) -> Result<Option<Lease>, Fault> {
-        let key = self.open(name);
+        let key = self.hand_on_and_open(name);
         self.lease_at(key, owner)
     }
 
@@ -34,7 +34,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         ttl: Ttl,
         client: Option<Client>,
     ) -> Result<Option<Fence>, Fault> {
-        let key = self.open(name);
+        let key = self.hand_on_and_open(name);
         let Some(old) = self.lease_at(key, owner)? else {
             self.late(name, owner, Late::Renewal);
             return Ok(None);
@@ -50,7 +50,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Hold`] when the named hold is neither the last one nor the one before.
     pub fn release(&mut self, name: Key<'_>, owner: &[u8], portion: Portion) -> Result<Option<u32>, Fault> {
-        let key = self.open(name);
+        let key = self.hand_on_and_open(name);
         let queue = &self.engine.queue;
         if portion == Portion::All
             && let Some(own) = queue.line_of(name).and_then(|line| queue.own(owner, line))
@@ -84,7 +84,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Ahead`] for a token above both the counter and what the clock allows.
     pub fn raise(&mut self, name: Key<'_>, owner: &[u8], token: Fence) -> Result<Option<Fence>, Fault> {
-        let key = self.open(name);
+        let key = self.hand_on_and_open(name);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
         let ceiling = self.engine.counter.ceiling(self.now.wall_micros);
         if token > ceiling {
@@ -103,7 +103,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`].
     pub fn downgrade(&mut self, name: Key<'_>, owner: &[u8]) -> Result<Option<Fence>, Fault> {
-        let key = self.open(name);
+        let key = self.hand_on_and_open(name);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
         self.share(key, owner, old, Limit::NONE);
         Ok(Some(old.fence))
@@ -131,8 +131,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         fence: Option<Fence>,
         by: Option<Client>,
     ) -> Result<usize, Fault> {
-        let key = self.open(name);
-        let Some(lock) = self.lock(key)? else { return Ok(0) };
+        let key = self.hand_on_and_open(name);
+        let Some(lock) = self.end_lapsed(key)? else { return Ok(0) };
         let is_meant = |lease: &Lease| fence.is_none_or(|fence| lease.fence == fence);
         let one = owner.and_then(|owner| Some((Owner::checked(owner), *lock.get(owner)?)));
         let all = owner.is_none().then(|| lock.iter().map(|(owner, lease)| (owner.clone(), *lease)));

@@ -122,7 +122,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Corrects the native TTL, here and on replicas, by writing the last lease once more.
     fn mirror(&mut self, name: Key<'_>) {
         let key = self.keys.open(name);
-        let Ok(Some(lock)) = self.lock(key) else { return };
+        let Ok(Some(lock)) = self.end_lapsed(key) else { return };
         let last = lock.iter().max_by_key(|(_, lease)| lease.deadline).map(|(owner, _)| owner.clone());
         if let Some(owner) = last
             && let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes())

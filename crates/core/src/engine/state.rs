@@ -145,8 +145,8 @@ impl Engine {
         !self.notes.is_empty() || self.queue.has_open(now)
     }
 
-    /// Ends every wait whose time is over. This writes nothing, so it is allowed at any time.
-    pub fn end_waits(&mut self, now: Millis) {
+    /// Ends every wait whose time is over.
+    pub(super) fn end_waits(&mut self, now: Millis) {
         while let Some(id) = self.queue.timed_out(now) {
             self.dismiss(id, Verdict::Refused, now);
         }

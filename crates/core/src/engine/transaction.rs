@@ -37,20 +37,32 @@ impl Engine {
     /// Begins a transaction: ends the waits that were over before `now`, and works off the notes. So a lease whose
     /// connection has closed can't be renewed.
     pub fn begin<'t, K: Keyspace>(&'t mut self, keys: &'t mut K, now: Now) -> Transaction<'t, K> {
-        if let Some(before) = now.at.0.checked_sub(1) {
-            self.end_waits(Millis(before));
-        }
+        self.end_earlier_waits(now.at);
         let mut transaction = Transaction { engine: self, keys, now, after: 0 };
         transaction.work_off_notes();
         transaction.after = transaction.engine.queue.last_number();
         transaction
     }
 
-    /// Does everything that is due at `now`. Call it only when this server may write.
-    ///
+    /// Ends the waits that are over, unless a hand-off in this millisecond may still grant them. This writes nothing, so
+    /// it is allowed at any time.
+    pub fn end_hopeless_waits(&mut self, now: Millis) {
+        self.end_earlier_waits(now);
+        if !self.has_work(now) {
+            self.end_waits(now);
+        }
+    }
+
     /// If a lock becomes free in the same millisecond in which a wait ends, the waiter gets the lock. If the wait ended
-    /// before, it does not, however late this call comes.
-    pub fn drain<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
+    /// before, it does not, however late the hand-off comes.
+    fn end_earlier_waits(&mut self, now: Millis) {
+        if let Some(before) = now.0.checked_sub(1) {
+            self.end_waits(Millis(before));
+        }
+    }
+
+    /// Does everything that is due at `now`. Call it only when this server may write.
+    pub fn hand_on_due<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
         let mut transaction = self.begin(keys, now);
         transaction.after = 0;
         transaction.hand_on();
@@ -75,7 +87,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Opens a key for a request. Waiters that can be granted there come first.
-    pub(super) fn open(&mut self, name: Key<'_>) -> KeyId {
+    pub(super) fn hand_on_and_open(&mut self, name: Key<'_>) -> KeyId {
         if let Some(line) = self.engine.queue.line_of(name)
             && self.engine.queue.is_open(line, self.now.at)
         {
@@ -85,8 +97,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.keys.open(name)
     }
 
-    /// The lock at a key, without leases that are over; `None` when nobody holds it.
-    pub(super) fn lock(&mut self, key: KeyId) -> Result<Option<&mut Lock>, Fault> {
+    /// Ends the leases at a key that are over, and returns the lock that is left; `None` when nobody holds it.
+    pub(super) fn end_lapsed(&mut self, key: KeyId) -> Result<Option<&mut Lock>, Fault> {
         while let Found::Lock(lock) = self.keys.find(key)
             && let Some((owner, lease)) = lock.lapsed(self.now.at)
         {
@@ -185,7 +197,7 @@ const FOREIGN_LOOK: u64 = 5;
 impl<K: Keyspace> Transaction<'_, K> {
     /// Judges a request at one key, without regard to its waiters.
     pub(super) fn judge_key(&mut self, key: KeyId, owner: &[u8], ask: &Ask) -> Result<Judgement, Fault> {
-        match self.lock(key) {
+        match self.end_lapsed(key) {
             Err(Fault::Foreign) => Ok(match judge(None, owner, ask)? {
                 Judgement::Grant(_) => Judgement::Wait,
                 refused => refused,
@@ -235,7 +247,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     /// The running lease of an owner at an open key, with the connection that it is still tied to.
     pub(super) fn lease_at(&mut self, key: KeyId, owner: &[u8]) -> Result<Option<Lease>, Fault> {
-        let lease = match self.lock(key) {
+        let lease = match self.end_lapsed(key) {
             Err(Fault::Foreign) => None,
             lock => lock?.and_then(|lock| lock.get(owner).copied()),
         };

@@ -120,11 +120,11 @@ fn ten_thousand_holders_end_one_by_one() {
     for _ in 0..100 {
         crowd.now.at = crowd.engine.queue().next_due().unwrap();
         let now = crowd.now;
-        let (_, told) = crowd.cost(|crowd| crowd.engine.drain(&mut crowd.memory, now));
+        let (_, told) = crowd.cost(|crowd| crowd.engine.hand_on_due(&mut crowd.memory, now));
         assert_eq!(told, 1);
     }
     crowd.now.at.0 += TTL;
-    crowd.engine.drain(&mut crowd.memory, crowd.now);
+    crowd.engine.hand_on_due(&mut crowd.memory, crowd.now);
     let effects = crowd.engine.take_decisions();
     assert!(matches!(effects[..], [Decision { verdict: Verdict::Granted(_), .. }]));
     assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);

@@ -194,7 +194,7 @@ impl Stage {
             }
             _ => self.happen(step),
         };
-        self.engine.drain(&mut self.memory, self.now);
+        self.engine.hand_on_due(&mut self.memory, self.now);
         self.engine.report_late();
         self.engine.queue.audit();
         self.engine.ties.audit();

@@ -39,7 +39,7 @@ impl Server {
         let end = Millis(self.now.at.0 + millis);
         while let Some(due) = self.engine.queue().next_due().filter(|due| *due <= end) {
             self.now.at = self.now.at.max(due);
-            self.engine.drain(&mut self.memory, self.now);
+            self.engine.hand_on_due(&mut self.memory, self.now);
         }
         self.now.at = end;
     }
@@ -98,7 +98,7 @@ proptest! {
             later.pass(5);
             later.engine.take_decisions();
             later.engine.queue.free_all(None);
-            later.engine.drain(&mut later.memory, later.now);
+            later.engine.hand_on_due(&mut later.memory, later.now);
             prop_assert_eq!(later.engine.take_decisions(), []);
         }
     }
@@ -164,12 +164,12 @@ fn a_lock_of_somebody_unknown_is_waited_for() {
     // Nothing tells when it is gone, so the line is looked at again and again.
     for _ in 0..3 {
         server.now.at = server.engine.queue().next_due().unwrap();
-        server.engine.drain(&mut server.memory, server.now);
+        server.engine.hand_on_due(&mut server.memory, server.now);
         assert_eq!(server.engine.take_decisions(), []);
     }
     server.memory.delete(key(0));
     server.now.at = server.engine.queue().next_due().unwrap();
-    server.engine.drain(&mut server.memory, server.now);
+    server.engine.hand_on_due(&mut server.memory, server.now);
     let decisions = server.engine.take_decisions();
     assert_eq!(decisions[0].waiter, waiter);
     assert!(matches!(decisions[0].verdict, Verdict::Granted(_)));

@@ -192,7 +192,7 @@ impl World {
         self.memory.far = None;
         self.model.catch_up();
         let now = self.now();
-        self.engine.drain(&mut self.memory, now);
+        self.engine.hand_on_due(&mut self.memory, now);
         self.model.wind_up();
         self.compare_answers();
         self.replicate();
@@ -409,7 +409,7 @@ impl World {
     fn raise(&mut self, owner: u8, at: u8, token: Token) {
         let now = self.now();
         let far = self.memory.far.take();
-        self.engine.drain(&mut self.memory, now);
+        self.engine.hand_on_due(&mut self.memory, now);
         self.memory.far = far;
         self.model.wind_up();
         self.reveal();
@@ -551,7 +551,7 @@ impl World {
     fn look_again(&self) {
         let (mut engine, mut memory) = (self.engine.clone(), self.memory.clone());
         engine.queue.free_all(None);
-        engine.drain(&mut memory, self.now());
+        engine.hand_on_due(&mut memory, self.now());
         assert_eq!(engine.take_decisions(), [], "somebody waits who could be answered");
         assert_eq!(memory.slots, self.memory.slots);
         assert_eq!(engine.queue().next_due(), self.engine.queue().next_due());

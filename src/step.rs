@@ -1,4 +1,4 @@
-//! A transaction of the core, as the server sees it: its keys, its clients, and what is published.
+//! One step of the module in the server: it opens keys for transactions of the core, and carries out what they decide.
 //!
 //! The end is explicit. First the keys are closed, then waiters are answered and timers are set. Events are published
 //! last, because a module that receives one may send LOCK commands and change keys.
@@ -19,7 +19,7 @@ use std::cell::RefMut;
 /// What a request asks: the core's transaction over the server's keys.
 pub(crate) type Locks<'t, 'a> = redislock_core::Transaction<'t, Keys<'a>>;
 
-pub(crate) struct Transaction<'a> {
+pub(crate) struct Step<'a> {
     ctx: Ctx<'a>,
     state: RefMut<'static, State>,
     pub(crate) keys: Keys<'a>,
@@ -32,14 +32,14 @@ pub(crate) fn transact<'a, T>(
     named: &'a [Str<'a>],
     request: impl FnOnce(&mut Locks<'_, 'a>) -> T,
 ) -> Result<T, Error> {
-    let mut transaction = Transaction::of_command(ctx, named)?;
-    let answer = transaction.request(request);
-    transaction.end();
+    let mut step = Step::of_command(ctx, named)?;
+    let answer = step.request(request);
+    step.end();
     Ok(answer)
 }
 
-impl<'a> Transaction<'a> {
-    /// Begins the transaction of a command that may write. `named` are its keys.
+impl<'a> Step<'a> {
+    /// Begins the step of a command that may write. `named` are its keys.
     ///
     /// The server lets no client write to a replica, unless it is told to. Locks can't be had there even then: the
     /// primary decides.
@@ -55,7 +55,7 @@ impl<'a> Transaction<'a> {
         Self::begin(ctx, named).ok_or(Error::BUSY)
     }
 
-    /// Begins a transaction; `None` while another one runs.
+    /// Begins a step; `None` while another one runs.
     pub(crate) fn begin(ctx: Ctx<'a>, named: &'a [Str<'a>]) -> Option<Self> {
         catch_up();
         let (now, offset) = clock::now();
@@ -88,11 +88,11 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    pub(crate) fn drain(&mut self) {
+    pub(crate) fn end_leases_and_hand_on(&mut self) {
         let ended = restore::ended(self.now.at);
         // What lies at such a key now may be of another type. Then there is nothing to end.
         self.request(|locks| ended.iter().for_each(|key| _ = locks.refresh(key.as_key())));
-        self.state.engine.drain(&mut self.keys, self.now);
+        self.state.engine.hand_on_due(&mut self.keys, self.now);
     }
 
     /// Blocks the caller, whose request waits. Returns whether that was possible; if not, the request is gone.
@@ -179,7 +179,7 @@ pub(crate) fn catch_up() {
     }
 }
 
-/// Takes in what a callback has learned, and calls for a drain if there is something to do. While a transaction runs,
+/// Takes in what a callback has learned, and calls for a drain if there is something to do. While a step runs,
 /// the message waits for its end.
 pub(crate) fn leave(message: Message) {
     let Some(mut state) = state::borrow() else { return inbox::post(message) };

@@ -1,0 +1,97 @@
+//! What each release stored opens, whole. `tests/stored/make.sh` makes a folder for each format. None is ever removed.
+
+use redislock_testkit::{Client, Fsync, Holder, Reply, Server, cmd, every_server, holders};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The ttl of the stored locks: a hundred years.
+const TTL: i64 = 3_153_600_000_000;
+
+fn releases() -> Vec<PathBuf> {
+    let entries =
+        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")).expect("the folder");
+    let folders: Vec<_> = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
+    assert!(folders.len() >= 3, "{folders:?}");
+    folders
+}
+
+/// A reply as redis-cli prints it into a file.
+fn lines(reply: &Reply) -> Vec<String> {
+    match reply {
+        Reply::Array(items) => items.iter().flat_map(lines).collect(),
+        Reply::Int(number) => vec![number.to_string()],
+        text => vec![text.text().to_owned()],
+    }
+}
+
+/// What of LOCK.INFO does not depend on the time or the connection. The sum of `ttl` and `held` is one of these facts.
+fn facts<'a>(mut lines: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let (mut facts, mut ttl) = (Vec::new(), 0);
+    while let Some(line) = lines.next() {
+        let mut number = || lines.next().and_then(|line| line.parse::<i64>().ok()).expect("a number");
+        match line {
+            "client" => drop(number()),
+            "ttl" => ttl = number(),
+            "held" => facts.push(format!("a lease of {}", ttl + number())),
+            _ => facts.push(line.to_owned()),
+        }
+    }
+    facts
+}
+
+/// Compares the locks with what LOCK.INFO said when they were stored.
+fn assert_as_stored(client: &mut Client, release: &Path, is_there: impl Fn(&str) -> bool) {
+    let info = fs::read_to_string(release.join("info.txt")).expect("info.txt");
+    let locks = info.split("== ").filter_map(|lock| lock.split_once('\n')).filter(|(key, _)| is_there(key));
+    let mut count = 0;
+    for (key, stored) in locks {
+        let now = lines(&cmd!(client, "LOCK.INFO", key));
+        assert_eq!(facts(now.iter().map(String::as_str)), facts(stored.lines()), "{key} of {release:?}");
+        count += 1;
+    }
+    assert!(count >= 6);
+    let highest = Holder::of(client, "fenced").fence;
+    assert!(client.info("lock_last_fence").and_then(|last| last.parse().ok()) >= Some(highest));
+}
+
+fn assert_whole(server: &Server, release: &Path) {
+    let mut client = server.connect();
+    assert_as_stored(&mut client, release, |_| true);
+    assert_eq!(Holder::of(&mut client, &b"bytes\x00\xff\n"[..]).owner, b"o\x00\xfe");
+    assert!((1..=TTL).contains(&cmd!(client, "PTTL", "plain").int()));
+    cmd!(client, "LOCK.INFO", "gone").nil();
+    cmd!(client, "LOCK.INFO", "short").nil();
+    cmd!(client, "SELECT", 3).ok();
+    assert_eq!(holders(&mut client, "plain"), ["db3"]);
+}
+
+every_server! {
+    fn the_dump_and_the_aof_of_each_release_open(version) {
+        for release in releases() {
+            for file in ["dump.rdb", "appendonly.aof"] {
+                let mut server = Server::start(version);
+                server.kill9();
+                fs::copy(release.join(file), server.dir().join(file)).expect("a stored file");
+                server.reconfigure(|builder| if file == "dump.rdb" { builder } else { builder.aof(Fsync::No) });
+                server.restart();
+                assert_whole(&server, &release);
+                cmd!(server.connect(), "DEBUG", "RELOAD").ok();
+                assert_whole(&server, &release);
+            }
+        }
+    }
+
+    fn the_payloads_of_each_release_are_restored(version) {
+        for release in releases() {
+            let server = Server::start(version);
+            let mut client = server.connect();
+            let dumps = fs::read_to_string(release.join("dumps.txt")).expect("dumps.txt");
+            for (key, payload) in dumps.lines().filter_map(|line| line.split_once(' ')) {
+                // In an inline command the server reads the escapes of redis-cli.
+                client.send_raw(format!("RESTORE {key} 0 {payload}\r\n").as_bytes());
+                client.read().ok();
+            }
+            assert_as_stored(&mut client, &release, |key| key != "several:b");
+        }
+    }
+}

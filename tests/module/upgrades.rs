@@ -1,0 +1,142 @@
+//! Upgrades from the real modules of earlier releases, by the steps of `docs/operating.md`.
+
+use crate::support::{SOON, say, waiter};
+use redislock_testkit::{
+    Builder, Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, every_server, holders,
+    module_path, variant, wait_in_sync,
+};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+/// The earlier releases that load on this server: neither does before Redis 6.2.8, and the first one not on 7.2. For those
+/// servers `stored.rs` shows that the files open.
+fn releases(version: Version) -> Vec<&'static str> {
+    let loads = |release: &&str| {
+        let Err(log) = earlier(version, release).try_start() else { return true };
+        assert!(version.is_redis_6() || (version.release(), *release) == ((7, 2), "6422243"), "{log}");
+        false
+    };
+    ["6422243", "9dd6133"].into_iter().filter(loads).collect()
+}
+
+fn earlier(version: Version, release: &str) -> Builder {
+    Server::builder(version).module(variant(release))
+}
+
+fn upgrade(server: &mut Server) {
+    server.reconfigure(|builder| builder.module(module_path()));
+    server.restart();
+}
+
+/// Takes locks of every kind, whose keys begin with a prefix.
+fn take_all_kinds(client: &mut Client, prefix: &str) {
+    for line in [
+        "LOCK.REENTER #nested A 600000",
+        "LOCK.REENTER #nested A 600000",
+        "LOCK.ACQUIRE #places A 600000 SHARED LIMIT 2",
+        "LOCK.ACQUIRE #places B 600000 SHARED LIMIT 2",
+        "LOCK.MACQUIRE 2 #kept #gone A 600000",
+        "LOCK.RELEASE #gone A",
+    ] {
+        let reply = say(client, &line.replace('#', prefix));
+        assert!(!reply.is_error() && !reply.is_nil(), "{line}: {reply:?}");
+    }
+}
+
+/// The owners, modes, holds and tokens of those locks.
+fn digests(server: &Server, prefixes: &[&str]) -> Vec<Reply> {
+    let line = "DEBUG DIGEST-VALUE #nested #places #kept #gone";
+    prefixes.iter().map(|prefix| say(&mut server.connect(), &line.replace('#', prefix))).collect()
+}
+
+/// Renews a lease at whichever server is the primary, until the channel closes. Returns how often.
+fn keep_renewing(ports: [u16; 2], fence: i64, stop: &Receiver<()>) -> usize {
+    let mut renewals = 0;
+    while stop.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout) {
+        for port in ports {
+            let reply = Client::try_connect(port)
+                .and_then(|mut client| client.try_cmd(&["LOCK.RENEW", "k", "A", "600000"]));
+            if let Some(reply) = reply.ok().filter(|reply| !reply.is_error()) {
+                assert_eq!(reply.int(), fence);
+                renewals += 1;
+            }
+        }
+    }
+    renewals
+}
+
+fn replicas_first(version: Version, release: &str, load: &str) {
+    let mut one = earlier(version, release).start();
+    let mut two = earlier(version, release).config("repl-diskless-load", load).replica_of(&one).start();
+    let fence = say(&mut one.connect(), "LOCK.ACQUIRE k A 600000").int();
+    let mut next = waiter(&one, "k", "B");
+    let (ports, (go_on, stop)) = ([one.port(), two.port()], mpsc::channel());
+    let renewer = thread::spawn(move || keep_renewing(ports, fence, &stop));
+    take_all_kinds(&mut one.connect(), "dumped:");
+
+    upgrade(&mut two);
+    wait_in_sync(&one, &two);
+    take_all_kinds(&mut one.connect(), "streamed:");
+    let before = digests(&one, &["dumped:", "streamed:"]);
+    wait_in_sync(&one, &two);
+
+    cmd!(one.connect(), "FAILOVER").ok();
+    eventually(SOON, || two.info("role") == "master");
+    assert!(next.try_read().is_ok_and(|reply| reply.is_error()), "the waiter is told to ask again");
+    let mut next = waiter(&two, "k", "B");
+    assert_eq!(digests(&two, &["dumped:", "streamed:"]), before);
+    take_all_kinds(&mut two.connect(), "later:");
+
+    one.reconfigure(|builder| builder.replica_of(&two));
+    upgrade(&mut one);
+    drop(go_on);
+    assert!(renewer.join().expect("no renewal finds the lock lost") > 0);
+    assert_eq!(say(&mut two.connect(), "LOCK.RELEASE k A").int(), 0);
+    assert!(next.read().int() > fence);
+    wait_in_sync(&two, &one);
+    let all = ["dumped:", "streamed:", "later:"];
+    assert_eq!(digests(&one, &all), digests(&two, &all));
+    assert_eq!(holders(&mut one.connect(), "k"), ["B"]);
+}
+
+every_server! {
+    #[ignore = "needs `make variants`"]
+    fn replicas_first_then_a_failover_then_the_old_primary(version) {
+        for release in releases(version) {
+            replicas_first(version, release, "disabled");
+            replicas_first(version, release, "swapdb");
+        }
+    }
+
+    /// The AOF begins with a dump of the earlier release, and goes on with records of both.
+    #[ignore = "needs `make variants`"]
+    fn one_server_is_upgraded_by_a_restart(version) {
+        for release in releases(version) {
+            let mut server = earlier(version, release).aof(Fsync::Always).start();
+            take_all_kinds(&mut server.connect(), "dumped:");
+            cmd!(server.connect(), "BGREWRITEAOF").text();
+            eventually(SOON, || server.info("aof_rewrite_in_progress") == "0");
+            take_all_kinds(&mut server.connect(), "appended:");
+            let before = digests(&server, &["dumped:", "appended:"]);
+            upgrade(&mut server);
+            let fence = say(&mut server.connect(), "LOCK.ACQUIRE k A 600000").int();
+            server.restart();
+            assert_eq!(digests(&server, &["dumped:", "appended:"]), before);
+            assert_eq!(Holder::of(&mut server.connect(), "k").fence, fence);
+        }
+    }
+
+    #[ignore = "needs `make variants`"]
+    fn an_earlier_release_refuses_new_files_and_says_why(version) {
+        for release in releases(version) {
+            for builder in [Server::builder(version).save(), Server::builder(version).aof(Fsync::Always)] {
+                let mut server = builder.start();
+                take_all_kinds(&mut server.connect(), "");
+                server.reconfigure(|builder| builder.module(variant(release)));
+                let log = server.try_restart().expect_err("it can't know this format");
+                assert!(log.contains("Load a newer module"), "{log}");
+            }
+        }
+    }
+}
