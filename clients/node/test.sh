@@ -4,23 +4,30 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
+export REDISLOCK_ROOT=$root
 export REDISLOCK_SERVERS_DIR=${REDISLOCK_SERVERS_DIR:-$root/target/servers}
 export REDISLOCK_MODULE=${REDISLOCK_MODULE:-$root/target/release/libredislock.so}
 
 fresh=$root/target/clients-node
 rm -rf "$fresh"
 mkdir -p "$fresh/installed"
-cp -r package.json package-lock.json .npmrc tsconfig.json README.md src test "$fresh"
+cp -r package.json package-lock.json .npmrc tsconfig.json biome.json README.md LICENSE-* src test "$fresh"
 cd "$fresh"
-npm ci --no-audit --no-fund
-npm run build
-npm pack --silent --pack-destination .
+export npm_config_prefer_offline=true
+# As in a fresh checkout: it installs the tools and builds by itself.
+npm pack --loglevel=error
+node_modules/.bin/biome ci --error-on-warnings
 
 # The client libraries are found one folder up, the package itself is the one that was packed.
 cd installed
 echo '{ "private": true, "type": "module" }' >package.json
 npm install --no-audit --no-fund ../redislock-client-*.tgz
 mv ../test .
-node test/readme.mjs node_modules/redislock-client/README.md
+node test/readme.mjs node_modules/redislock-client/README.md current
+node test/readme.mjs test/released.md released
 ../node_modules/.bin/tsc --project test
-node --test --test-force-exit --test-timeout=60000 --test-concurrency=4 test/dist/*"${1:-}"*.test.js
+servers=${REDISLOCK_SERVERS:-default}
+for server in ${servers//,/ }; do
+    REDISLOCK_SERVERS=$server node --test --test-reporter=spec --test-force-exit --test-timeout=300000 \
+        --test-concurrency=2 test/dist/*"${1:-}"*.test.js
+done

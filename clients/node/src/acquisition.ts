@@ -1,11 +1,10 @@
-import { randomUUID } from "node:crypto";
 import type { Arg } from "./clients.js";
-import { codeOf, LockNotGrantedError, mayPass, NoAnswerError } from "./errors.js";
+import { codeOf, LockLostError, LockNotGrantedError, mayPass, NoAnswerError } from "./errors.js";
 import { validity } from "./lease.js";
 import { ANSWER_TIME, type Line, type Link } from "./link.js";
 import type { Terms } from "./options.js";
-import { origin } from "./origin.js";
-import { backoff, later, now, within } from "./time.js";
+import { newOwner } from "./origin.js";
+import { backoff, later, now, unless, within } from "./time.js";
 
 /**
  * The lease of a grant that may never be heard, in milliseconds: it is renewed to its full length as soon as it was
@@ -25,9 +24,7 @@ export interface Grant {
 
 /** One request for a lock, from the first question until it is granted or given up. */
 export class Acquisition {
-  // An owner of its own, and always its first hold: so a request that is sent again is the same request.
-  readonly owner = `${origin()}/${randomUUID()}`;
-  readonly ttl: number;
+  readonly #began = now();
   readonly #end: number;
   readonly #interruptions: number;
   #waiting?: Promise<boolean>;
@@ -39,28 +36,58 @@ export class Acquisition {
     readonly link: Link,
     readonly key: Arg,
     readonly terms: Terms,
+    readonly owner = newOwner(),
   ) {
-    this.ttl = terms.ttl;
-    this.#end = now() + terms.wait;
+    terms.signal?.throwIfAborted();
+    this.#end = this.#began + terms.wait;
     this.#interruptions = link.interruptions();
   }
 
+  /** Tries at once, then waits in the server's line. */
   async grant(): Promise<Grant> {
-    let clean = true;
-    try {
-      for (let tries = 0; ; tries++) {
-        try {
-          return await this.#ask();
-        } catch (error) {
-          clean &&= error instanceof LockNotGrantedError;
-          this.#endure(error);
-        }
-        await this.#heard(backoff(tries));
+    const { ttl, session } = this.terms;
+    for (let tries = 0; ; tries++) {
+      try {
+        if (tries > 0) await this.#heard(backoff(tries - 1));
+        const asked = tries > 0 ? now() : this.#began;
+        const reply = await this.#heard(this.link.ask(this.key, this.#reenter(session ? UNHEARD_TTL : ttl)));
+        if (reply && !session) return this.#timely({ fence: Number((reply as unknown[])[1]), asked });
+        if (!reply && !(await this.#wait())) throw this.#refusal();
+        return this.#timely(await this.#confirm());
+      } catch (error) {
+        if (this.#mayRetry(error)) continue;
+        const isClean = tries === 0 && error instanceof LockNotGrantedError && !this.#mayComeLate();
+        if (!isClean) this.#withdraw().catch(() => {});
+        throw codeOf(error) && error === this.#trouble ? this.#refusal() : error;
       }
-    } catch (error) {
-      if (!clean || this.#mayComeLate()) void this.#withdraw().catch(() => {});
-      throw error;
     }
+  }
+
+  /** Goes on with what the owner holds already. After an error the owner keeps that, so the caller can try again. */
+  async takeOver(): Promise<Grant> {
+    for (let tries = 0; ; tries++) {
+      try {
+        const grant = await this.#confirm();
+        if (!grant) break;
+        return this.#timely(grant);
+      } catch (error) {
+        if (codeOf(error) === "WRONGTYPE") break;
+        if (!this.#mayRetry(error)) throw error;
+      }
+      await this.#heard(backoff(tries));
+    }
+    throw new LockLostError(`${this.key} is lost: the server says that ${this.owner} does not hold it`);
+  }
+
+  /** Waits for the release for a short time only. Rejects with `lost`, or if the server says that nothing was held. */
+  async release(lost?: LockLostError): Promise<void> {
+    try {
+      const wasHeld = await within(this.#giveBack(), ANSWER_TIME);
+      if (!wasHeld) throw new LockLostError(`${this.key} was lost before its release`);
+    } catch (error) {
+      if (!lost && !(error instanceof NoAnswerError)) throw error;
+    }
+    if (lost) throw lost;
   }
 
   /**
@@ -69,15 +96,18 @@ export class Acquisition {
    * A request that comes late would take the lock for nobody. So all is given back again after `pause`, then after
    * twice that, and so on, as long as that is sooner than the end of such a lease.
    */
-  async giveBack(pause = 1000): Promise<boolean> {
-    const { link, key, owner, ttl } = this;
-    const [end, interruptions] = [now() + ttl, link.interruptions()];
+  async #giveBack(pause = 1000): Promise<boolean> {
+    const { link, key, owner } = this;
+    const { ttl } = this.terms;
+    const end = now() + ttl;
+    const interruptions = link.interruptions();
     for (let tries = 0; ; tries++) {
       try {
         const left = await link.ask(key, ["LOCK.RELEASE", key, owner, "ALL"]);
-        if (this.#mayComeLate() && pause < ttl) later(pause, () => void this.giveBack(2 * pause).catch(() => {}));
+        if (this.#mayComeLate() && pause < ttl) later(pause, () => void this.#giveBack(2 * pause).catch(() => {}));
         return left !== null || link.interruptions() !== interruptions;
       } catch (error) {
+        if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
         if (!mayPass(error) || !link.driver.isOpen() || now() > end) throw error;
       }
       await backoff(tries);
@@ -89,12 +119,12 @@ export class Acquisition {
     return this.link.interruptions() !== this.#interruptions;
   }
 
-  /** Throws what asking again can't mend. */
-  #endure(error: unknown): void {
+  /** Whether asking again can mend the error, and time is left for that. */
+  #mayRetry(error: unknown): boolean {
     const isFinal = error instanceof LockNotGrantedError || this.terms.signal?.aborted || !mayPass(error);
-    if (isFinal || !this.link.driver.isOpen()) throw error;
+    if (isFinal || !this.link.driver.isOpen()) return false;
     if (codeOf(error)) this.#trouble = error;
-    if (now() >= this.#end) throw codeOf(error) ? this.#refusal() : error;
+    return now() < this.#end;
   }
 
   #refusal(): LockNotGrantedError {
@@ -102,29 +132,27 @@ export class Acquisition {
     return new LockNotGrantedError(text, { cause: this.#trouble });
   }
 
-  /** Tries at once, then waits in the server's line. */
-  async #ask(): Promise<Grant> {
-    const { link, key, ttl } = this;
-    const { session } = this.terms;
-    let asked = now();
-    const reply = await this.#heard(link.ask(key, this.#reenter(session ? UNHEARD_TTL : ttl)));
-    let fence: unknown = (reply as unknown[] | null)?.[1];
-    let line: Line | undefined;
-    if (!reply && !(await this.#wait())) throw this.#refusal();
-    if (!reply || session) {
-      asked = now();
-      line = session ? await this.#heard(link.steady(key)) : undefined;
-      const renewal = ["LOCK.RENEW", key, this.owner, `${ttl}`];
-      fence = await this.#heard(line ? line.ask([...renewal, "SESSION"]) : link.ask(key, renewal));
-    }
-    if (fence === null || now() >= asked + validity(ttl)) throw new NoAnswerError(`the grant of ${key} came too late`);
-    return { fence: Number(fence), asked, line };
+  /** Renews the lease to its full ttl, and ties it with `session`. Nothing if the owner does not hold the lock. */
+  async #confirm(): Promise<Grant | undefined> {
+    const { link, key, terms } = this;
+    const line = terms.session ? await this.#heard(link.steady(key)) : undefined;
+    const asked = now();
+    const renewal = ["LOCK.RENEW", key, this.owner, `${terms.ttl}`];
+    const fence = await this.#heard(line ? line.ask([...renewal, "SESSION"]) : link.ask(key, renewal));
+    return fence === null ? undefined : { fence: Number(fence), asked, line };
+  }
+
+  #timely(grant?: Grant): Grant {
+    if (grant && now() < grant.asked + validity(this.terms.ttl)) return grant;
+    throw new NoAnswerError(`the grant of ${this.key} came too late`);
   }
 
   #reenter(ttl: number): Arg[] {
     const { shared, limit } = this.terms;
-    const mode = limit !== undefined ? ["SHARED", "LIMIT", `${limit}`] : shared ? ["SHARED"] : [];
-    return ["LOCK.REENTER", this.key, this.owner, `${Math.min(ttl, this.ttl)}`, ...mode, "HOLD", "1"];
+    const request = ["LOCK.REENTER", this.key, this.owner, `${Math.min(ttl, this.terms.ttl)}`, "HOLD", "1"];
+    if (shared || limit) request.push("SHARED");
+    if (limit) request.push("LIMIT", `${limit}`);
+    return request;
   }
 
   /**
@@ -136,7 +164,7 @@ export class Acquisition {
     if (left <= 0) return false;
     this.#line = this.link.take(this.key);
     this.#waiting = this.#waitInLine(this.#line);
-    return within(this.#waiting, left > PATIENCE + ANSWER_TIME ? PATIENCE : Infinity, this.terms.signal);
+    return this.#heard(left > PATIENCE + ANSWER_TIME ? within(this.#waiting, PATIENCE) : this.#waiting);
   }
 
   /**
@@ -148,7 +176,7 @@ export class Acquisition {
     try {
       const left = Math.ceil(this.#end - now());
       if (left <= 0 || this.terms.signal?.aborted) return false;
-      const limit = left === Infinity ? "0" : `${left}`; // the server's 0 is without limit
+      const limit = left > Number.MAX_SAFE_INTEGER ? "0" : `${left}`; // the server's 0 is without limit
       const request = [...this.#reenter(UNHEARD_TTL), "WAIT", limit];
       return (await line.ask(request, Math.min(left, 10 * PATIENCE) + ANSWER_TIME)) !== null;
     } finally {
@@ -157,17 +185,17 @@ export class Acquisition {
   }
 
   #heard<T>(answer: Promise<T>): Promise<T> {
-    return this.terms.signal ? within(answer, Infinity, this.terms.signal) : answer;
+    return unless(this.terms.signal, answer);
   }
 
   /** Leaves neither a place in the line behind nor a grant that crossed with the end of the patience. */
   async #withdraw(): Promise<void> {
-    await this.giveBack();
+    await this.#giveBack();
     if (!this.#waiting) return;
     // The server has answered the wait by now, unless the request is still on its way.
     await within(this.#waiting, ANSWER_TIME).catch(
       async (error) => error instanceof NoAnswerError && (await this.#line)?.close(),
     );
-    await this.giveBack();
+    await this.#giveBack();
   }
 }

@@ -37,10 +37,12 @@ export interface Driver {
 }
 
 export function driverOf(client: Client): Driver {
-  if ("call" in client) return ioredis(client as unknown as IoRedis);
-  // Sentinels and pools of node-redis have neither.
-  if ("nodeClient" in client || "unref" in client) return nodeRedis(client as unknown as NodeRedis);
-  throw new TypeError("only Redis and Cluster of ioredis, createClient and createCluster of node-redis can lock");
+  if (typeof client?.duplicate === "function") {
+    if ("call" in client) return ioredis(client as unknown as IoRedis);
+    // Sentinels and pools of node-redis have neither.
+    if ("nodeClient" in client || "unref" in client) return nodeRedis(client as unknown as NodeRedis);
+  }
+  throw new TypeError("client must be one Redis or Cluster of ioredis, or createClient or createCluster of node-redis");
 }
 
 const ignore = (): void => {};
@@ -75,13 +77,12 @@ function ioredis(client: IoRedis): Driver {
     prefix: client.options.keyPrefix ?? "",
     isOpen: () => client.status !== "end",
     interruptions: () => interruptions,
-    async send(key, command) {
-      try {
-        return await (nodeOf(key) ?? client).call(...command);
-      } catch (error) {
-        if (!client.isCluster || !/^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN)$/.test(codeOf(error) ?? "")) throw error;
+    send(key, command) {
+      if (!client.isCluster) return client.call(...command);
+      return (nodeOf(key) ?? client).call(...command).catch((error) => {
+        if (!/^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN)$/.test(codeOf(error) ?? "")) throw error;
         return client.call(...command);
-      }
+      });
     },
     home: async (key) => nodeOf(key),
     database(home) {

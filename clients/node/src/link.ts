@@ -1,5 +1,6 @@
+import { isUint8Array } from "node:util/types";
 import { type Arg, type Client, type Connection, type Driver, driverOf } from "./clients.js";
-import { codeOf, mayPass, NoAnswerError } from "./errors.js";
+import { codeOf, explained, mayPass, NoAnswerError, wrongType } from "./errors.js";
 import { origin } from "./origin.js";
 import { later, within } from "./time.js";
 
@@ -7,17 +8,20 @@ import { later, within } from "./time.js";
 export const ANSWER_TIME = 5000;
 /** How long a connection is kept that nobody uses, in milliseconds. */
 const IDLE_TIME = 30_000;
+/** Proxies and servers close idle connections. So one that has leases sends a PING after so many milliseconds. */
+const PING_TIME = 1000;
 
 /** A connection of our own, which nothing else of the program uses. */
 export class Line {
   readonly ready: Promise<this>;
   /** What is called when the connection ends: the leases that end with it. */
-  readonly leases = new Set<() => void>();
+  readonly #leases = new Set<() => void>();
   isOpen = true;
   /** Whether it did not answer in time, or only as a replica. Then it is only kept for its leases. */
   isSilent = false;
   idle?: NodeJS.Timeout;
   #connection?: Connection;
+  #pings?: NodeJS.Timeout;
 
   constructor(
     driver: Driver,
@@ -33,7 +37,7 @@ export class Line {
       this.#connection = driver.connect(this.home, this.database, () => this.#closed());
       await within(this.#connection.ready, ANSWER_TIME);
       // It goes ahead of the first command, and nobody waits for the answer. Who may not do this has no name.
-      if (!this.#connection.isNamed) this.#connection.send(["CLIENT", "SETNAME", origin()]).catch(() => {});
+      if (!this.#connection.isNamed) this.#connection.send(["CLIENT", "SETNAME", origin]).catch(() => {});
       return this;
     } catch (error) {
       this.close();
@@ -49,18 +53,28 @@ export class Line {
       // The program's client may have gone to the new primary: it does so by the same name, or behind a proxy.
       this.isSilent ||= error instanceof NoAnswerError || codeOf(error) === "READONLY";
       this.#closeSilent();
-      throw error;
+      throw explained(error);
     }
+  }
+
+  /** Calls `lose` when the connection ends, and keeps the connection from being idle until then. */
+  tie(lose: () => void): void {
+    if (this.#leases.size === 0) {
+      this.#pings = setInterval(() => this.#connection!.send(["PING"]).catch(() => {}), PING_TIME).unref();
+    }
+    this.#leases.add(lose);
+    if (!this.isOpen) this.#closed();
   }
 
   /** Forgets a lease that is over. */
   untie(lose: () => void): void {
-    this.leases.delete(lose);
+    this.#leases.delete(lose);
+    if (this.#leases.size === 0) clearInterval(this.#pings);
     this.#closeSilent();
   }
 
   #closeSilent(): void {
-    if (this.isSilent && this.leases.size === 0) this.close();
+    if (this.isSilent && this.#leases.size === 0) this.close();
   }
 
   close(): void {
@@ -70,9 +84,10 @@ export class Line {
 
   #closed(): void {
     this.isOpen = false;
+    clearInterval(this.#pings);
     this.onClose(this);
-    for (const lose of this.leases) lose();
-    this.leases.clear();
+    for (const lose of this.#leases) lose();
+    this.#leases.clear();
   }
 }
 
@@ -87,7 +102,9 @@ export class Link {
 
   private constructor(client: Client) {
     this.driver = driverOf(client);
-    this.driver.onClose(() => this.#lines.forEach((line) => line.close()));
+    this.driver.onClose(() => {
+      for (const line of this.#lines) line.close();
+    });
   }
 
   /** One for each client, however many objects lock with it. */
@@ -101,6 +118,9 @@ export class Link {
   prefixed(key: Arg): Arg {
     const { prefix } = this.driver;
     if (typeof key === "string" && typeof prefix === "string") return prefix + key;
+    if (typeof key !== "string" && !isUint8Array(key)) {
+      throw wrongType("key", 'one string or Buffer, as in acquire("orders:42", { ttl: 5000 })', key);
+    }
     return Buffer.concat([prefix, key].map((part) => Buffer.from(part as string)));
   }
 
@@ -110,7 +130,7 @@ export class Link {
       return await within(this.driver.send(key, command), ANSWER_TIME);
     } catch (error) {
       if (!codeOf(error)) this.#failures++;
-      throw error;
+      throw explained(error);
     }
   }
 

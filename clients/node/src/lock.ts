@@ -1,40 +1,51 @@
 import type { Acquisition, Grant } from "./acquisition.js";
 import type { Arg } from "./clients.js";
-import { codeOf, LockLostError, NoAnswerError } from "./errors.js";
+import { codeOf, LockLostError, mayPass, wrongType } from "./errors.js";
 import { Lease } from "./lease.js";
-import { ANSWER_TIME } from "./link.js";
-import type { Terms } from "./options.js";
+import type { Line } from "./link.js";
 import { withPrefix } from "./prefix.js";
-import { later, now, within } from "./time.js";
+import { later, now } from "./time.js";
+
+function wordOf(arg: unknown): Arg {
+  if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
+  if (typeof arg === "number" || typeof arg === "bigint") return `${arg}`;
+  throw wrongType("each word of a guarded command", "a string, a Buffer or a number", arg);
+}
 
 /** A lock that is held, and renewed in the background. */
 export class Lock {
   /** The fencing token of this grant: higher than that of every earlier grant of the key. */
   readonly fence: number;
-  /**
-   * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
-   * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
-   * after the release.
-   */
-  readonly signal: AbortSignal;
   readonly #request: Acquisition;
-  readonly #grant: Grant;
+  /** The connection that the lease is tied to, with `session`. */
+  readonly #line?: Line;
   readonly #lease: Lease;
   readonly #disconnected = (): void => this.#lease.lose("its connection ended");
   /** The database that it is in, once a guarded write has asked for it. */
   #database?: number;
   #renewal?: NodeJS.Timeout;
+  #isHandingOver = false;
   #released?: Promise<void>;
 
   /** @internal */
-  constructor(request: Acquisition, grant: Grant, terms: Terms) {
-    [this.#request, this.#grant, this.fence] = [request, grant, grant.fence];
-    this.#lease = new Lease(String(request.key), request.ttl, grant.asked, terms.maxHold);
-    this.signal = this.#lease.signal;
-    grant.line?.leases.add(this.#disconnected);
-    if (grant.line?.isOpen === false) this.#disconnected();
+  constructor(request: Acquisition, { fence, asked, line }: Grant) {
+    const { ttl, maxHold, renew } = request.terms;
+    this.fence = fence;
+    this.#request = request;
+    this.#lease = new Lease(request.key, ttl, asked, maxHold);
+    this.#line = line;
+    line?.tie(this.#disconnected);
     // A third of the ttl after it was asked for, however long the answer took.
-    if (terms.renew) this.#renewAfter(grant.asked + request.ttl / 3 - now());
+    if (renew) this.#renewAfter(asked + ttl / 3 - now());
+  }
+
+  /**
+   * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
+   * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
+   * after the release.
+   */
+  get signal(): AbortSignal {
+    return this.#lease.signal;
   }
 
   /**
@@ -42,19 +53,25 @@ export class Lock {
    * Rejects with a {@link LockLostError} when the lock is lost, and with the client's error when nobody answered: the
    * lease then runs on to its old end, and asking again is right.
    */
-  async renew(): Promise<void> {
+  renew(): Promise<void>;
+  async renew(ttl?: unknown): Promise<void> {
+    if (typeof ttl === "number") throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
     this.#check();
-    const { link, key, owner, ttl } = this.#request;
+    const { link, key, owner, terms } = this.#request;
+    const renewal = ["LOCK.RENEW", key, owner, `${terms.ttl}`];
     const asked = now();
     try {
-      const fence = await link.ask(key, ["LOCK.RENEW", key, owner, `${ttl}`]);
+      // After a failover or the move of a slot, only the program's client knows where the lock is.
+      const follow = (error: unknown) =>
+        codeOf(error) && mayPass(error) ? link.ask(key, renewal) : Promise.reject(error);
+      const fence = await (this.#line?.ask(renewal).catch(follow) ?? link.ask(key, renewal));
       if (fence === null) this.#lease.lose("the server says that it is not held");
-      else this.#lease.extend(asked);
+      else if (!this.#lease.loseIfLapsed()) this.#lease.extend(asked);
     } catch (error) {
-      if (codeOf(error) !== "WRONGTYPE") throw error;
+      if (codeOf(error) !== "WRONGTYPE") throw this.#lease.loseIfLapsed() ?? error;
       this.#lease.lose("somebody wrote over it");
     }
-    this.signal.throwIfAborted();
+    this.#lease.throwIfLost();
   }
 
   /**
@@ -65,19 +82,35 @@ export class Lock {
    * ends before the reply, the client's error says so, and the command may have run.
    */
   async guarded(command: string, ...args: (Arg | number)[]): Promise<unknown> {
+    const words = [command, ...args].flat().map(wordOf);
     this.#check();
     const { link, key, owner } = this.#request;
     const line = await link.steady(key, this.#database);
     this.#database = line.database;
-    const words = [command, ...args.map((arg) => (typeof arg === "number" ? `${arg}` : arg))];
     const guarded = await withPrefix(link, key, words);
     try {
       return await line.ask(["LOCK.GUARD", key, owner, ...guarded]);
     } catch (error) {
       if (codeOf(error) === "NOTHELD") this.#lease.lose("the server says that it is not held");
-      this.signal.throwIfAborted();
+      this.#lease.throwIfLost();
       throw error;
     }
+  }
+
+  /**
+   * Leaves the lock to another process, and resolves with the owner for `takeOver` there. The lease is renewed once
+   * more, so the other process has one ttl to come. After that `release` does nothing here.
+   * Rejects as {@link renew} does, and then the lock is not handed over.
+   */
+  async handOver(): Promise<string> {
+    if (this.#line) throw new TypeError("a lock with session ends with this process, so it can't be handed over");
+    // This renewal must be the last one: a later one could shorten the lease that the other process relies on.
+    this.#isHandingOver = true;
+    await this.renew().finally(() => (this.#isHandingOver = false));
+    this.#check();
+    this.#end();
+    this.#released = Promise.resolve();
+    return this.#request.owner;
   }
 
   /**
@@ -86,7 +119,13 @@ export class Lock {
    * had been lost before. Calling it again changes nothing.
    */
   release(): Promise<void> {
-    return (this.#released ??= this.#release());
+    if (this.#released) return this.#released;
+    const lost = this.#lease.loseIfLapsed();
+    this.#end();
+    // A listener of the signal may have released it just now.
+    this.#released ??= this.#request.release(lost);
+    if (this.#line) this.#released = this.#released.finally(() => this.#line?.untie(this.#disconnected));
+    return this.#released;
   }
 
   /** The same as {@link release}, for `await using`. */
@@ -94,32 +133,24 @@ export class Lock {
     return this.release();
   }
 
-  async #release(): Promise<void> {
-    const lost: unknown = this.signal.reason;
+  #end(): void {
     this.#lease.end();
     clearTimeout(this.#renewal);
-    const answer = this.#request.giveBack().finally(() => this.#grant.line?.untie(this.#disconnected));
-    const wasHeld = await within(answer, ANSWER_TIME).catch((error) => {
-      if (error instanceof NoAnswerError) return true;
-      if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
-      throw lost ?? error;
-    });
-    if (lost) throw lost;
-    if (!wasHeld) throw new LockLostError(`${this.#request.key} was lost before its release`);
   }
 
   #renewAfter(ms: number): void {
     this.#renewal = later(ms, () => {
-      this.#renewAfter(this.#request.ttl / 3);
+      this.#renewAfter(this.#request.terms.ttl / 3);
+      if (this.#isHandingOver) return;
       this.renew().catch(() => {
         clearTimeout(this.#renewal);
-        if (!this.#lease.isOver) this.#renewAfter(this.#request.ttl / 10);
+        if (!this.#lease.isOver) this.#renewAfter(this.#request.terms.ttl / 10);
       });
     });
   }
 
   #check(): void {
-    if (this.#released) throw new LockLostError(`${this.#request.key} has been released`);
-    this.signal.throwIfAborted();
+    if (this.#released) throw new LockLostError(`${this.#request.key} has been released or handed over`);
+    this.#lease.throwIfLost();
   }
 }

@@ -1,18 +1,19 @@
 import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
+import { wrongType } from "./errors.js";
 import { Link } from "./link.js";
 import { Lock } from "./lock.js";
-import { type LockOptions, termsOf } from "./options.js";
+import { DEFAULTS, type LockOptions, type Terms, termsOf } from "./options.js";
 
 /** Locks in one Redis server, or in a cluster. */
 export class Locks {
   readonly #link: Link;
-  readonly #defaults: LockOptions;
+  readonly #defaults: Terms;
 
   /** `client` is what your program has already: of ioredis or node-redis, connected. `defaults` hold for every lock. */
   constructor(client: Client, defaults: LockOptions = {}) {
     this.#link = Link.of(client);
-    this.#defaults = defaults;
+    this.#defaults = termsOf(DEFAULTS, defaults);
   }
 
   /**
@@ -20,11 +21,19 @@ export class Locks {
    * Rejects with a {@link LockNotGrantedError} when the time is up, with the signal's reason when that aborts, and with
    * the client's error when the server can't be reached or refuses the request. After any of them nothing is held.
    */
-  async acquire(key: string | Buffer, options: LockOptions = {}): Promise<Lock> {
-    const terms = termsOf(this.#defaults, options);
-    terms.signal?.throwIfAborted();
-    const acquisition = new Acquisition(this.#link, this.#link.prefixed(key), terms);
-    return new Lock(acquisition, await acquisition.grant(), terms);
+  async acquire(key: string | Buffer, options?: LockOptions): Promise<Lock> {
+    const request = new Acquisition(this.#link, this.#link.prefixed(key), termsOf(this.#defaults, options));
+    return new Lock(request, await request.grant());
+  }
+
+  /**
+   * Goes on with a lock that another process has left by {@link Lock.handOver}, under the same fencing token. Rejects
+   * with a {@link LockLostError} when `owner` does not hold it. `wait` is how long to try while the server is away.
+   */
+  async takeOver(key: string | Buffer, owner: string, options?: LockOptions): Promise<Lock> {
+    if (typeof owner !== "string") throw wrongType("owner", "the string from await lock.handOver()", owner);
+    const request = new Acquisition(this.#link, this.#link.prefixed(key), termsOf(this.#defaults, options), owner);
+    return new Lock(request, await request.takeOver());
   }
 
   /**
@@ -33,6 +42,7 @@ export class Locks {
    * held it, too. Pass `lock.signal` on to whatever can be aborted.
    */
   async using<T>(key: string | Buffer, options: LockOptions, work: (lock: Lock) => Promise<T> | T): Promise<T> {
+    if (typeof work !== "function") throw wrongType("work", "a function, as in using(key, {}, work)", work);
     const lock = await this.acquire(key, options);
     let result: T;
     try {

@@ -1,4 +1,5 @@
 import { setMaxListeners } from "node:events";
+import { wrongType } from "./errors.js";
 
 /** How a lock is asked for. All times are whole milliseconds. */
 export interface LockOptions {
@@ -20,22 +21,57 @@ export interface LockOptions {
   maxHold?: number;
 }
 
-const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
-
 /** The options of a request, with their defaults. */
-export type Terms = LockOptions & typeof DEFAULTS;
+export type Terms = LockOptions & Required<Omit<LockOptions, "signal" | "limit">>;
 
-/** An option that is undefined is not given. */
-const given = (options: LockOptions): LockOptions =>
-  Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+export const DEFAULTS: Terms = {
+  ttl: 30_000,
+  wait: 10_000,
+  shared: false,
+  session: false,
+  renew: true,
+  maxHold: 864e5,
+};
 
-/** Later options hold before earlier ones. The server checks what is not checked here. */
-export function termsOf(...options: LockOptions[]): Terms {
-  const terms: Terms = Object.assign({}, DEFAULTS, ...options.map(given));
-  // `validity` leaves nothing of a shorter lease.
-  if (!(Number.isInteger(terms.ttl) && terms.ttl >= 3)) throw new RangeError("ttl must be whole milliseconds, from 3");
-  if (!(terms.wait >= 0)) throw new RangeError("wait must be milliseconds, from 0, or Infinity");
-  if (!(terms.maxHold > 0)) throw new RangeError("maxHold must be milliseconds, more than 0");
+/** The type of an option, what it must be in words, and its range. */
+export type Rule = [type: string, right: string, fits?: (value: number & AbortSignal) => boolean];
+
+const RULES: Record<keyof LockOptions, Rule> = {
+  // The drift allowance leaves nothing of a shorter lease.
+  ttl: ["number", "a whole number of milliseconds, from 3", (ms) => Number.isInteger(ms) && ms >= 3],
+  wait: ["number", "a number of milliseconds, from 0, or Infinity", (ms) => ms >= 0],
+  signal: ["object", "an AbortSignal", (signal) => signal === null || "aborted" in signal],
+  shared: ["boolean", "true or false"],
+  limit: ["number", "a whole number, from 1", (limit) => Number.isInteger(limit) && limit >= 1],
+  session: ["boolean", "true or false"],
+  renew: ["boolean", "true or false"],
+  maxHold: ["number", "a number of milliseconds, more than 0", (ms) => ms > 0],
+};
+
+/** Checks `options`, and puts them over `defaults`. An option that is undefined is not given. */
+export function checked<T extends object>(rules: Record<string, Rule>, defaults: T, options?: Partial<T>): T {
+  if (options === undefined) return defaults;
+  const names = (): string => Object.keys(rules).join(", ");
+  if (typeof options !== "object" || !options || Array.isArray(options) || "aborted" in options) {
+    throw wrongType("options", `an object with some of { ${names()} }`, options);
+  }
+  const all = { ...defaults };
+  for (const name of Object.keys(options) as (keyof T & string)[]) {
+    const value = options[name] as never;
+    if (value === undefined) continue;
+    if (!Object.hasOwn(rules, name)) throw new TypeError(`unknown option ${name}: the options are ${names()}`);
+    const [type, right, fits] = rules[name]!;
+    if (typeof value !== type || fits?.(value) === false) {
+      const error = wrongType(name, right, value);
+      throw type === "number" && typeof value === type ? new RangeError(error.message) : error;
+    }
+    all[name] = value;
+  }
+  return all;
+}
+
+export function termsOf(defaults: Terms, options?: LockOptions): Terms {
+  const terms = checked(RULES, defaults, options);
   // One signal may end many waits: that is no leak that Node.js should warn of.
   if (terms.signal) setMaxListeners(0, terms.signal);
   return terms;

@@ -1,3 +1,4 @@
+import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
 import { basename } from "node:path";
 
@@ -8,5 +9,7 @@ const LONGEST = 64;
 const readable = (name: string): string => name.slice(0, LONGEST).replace(/[^A-Za-z0-9._-]/g, "_") || "unknown";
 
 /** Who asks for locks, in words by which people find it again: host, process and program, `web-7/4121/backup.js`. */
-export const origin = (): string =>
-  `${readable(hostname())}/${process.pid}/${readable(basename(process.argv[1] ?? "node"))}`;
+export const origin = `${readable(hostname())}/${process.pid}/${readable(basename(process.argv[1] ?? "node"))}`;
+
+/** Each acquisition has an owner of its own: so a request that is sent again is the same request. */
+export const newOwner = (): string => `${origin}/${randomUUID()}`;

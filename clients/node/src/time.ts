@@ -1,23 +1,26 @@
 import { uptime } from "node:os";
+import { performance } from "node:perf_hooks";
+import timers from "node:timers";
 import { NoAnswerError } from "./errors.js";
 
 const LONGEST_TIMER = 2 ** 31 - 1;
 
 // Node's monotonic clock stands still while the machine sleeps, and the server's does not. The wall clock tells that
 // something happened. Somebody may just have set it, so the uptime has the say, which may count in whole seconds.
-const wall = (): number => Date.now() - performance.now();
 const boot = (): number => uptime() * 1000 - performance.now();
 const known = boot();
-let [seen, slept] = [wall(), 0];
+let [seen, slept] = [Date.now() - performance.now(), 0];
 
 /** Milliseconds on a clock that nobody can set, and that goes on while the process or the machine is stopped. */
 export function now(): number {
-  if (Math.abs(wall() - seen) > 500) {
-    seen = wall();
+  const steady = performance.now();
+  const wall = Date.now() - steady;
+  if (Math.abs(wall - seen) > 500) {
+    seen = wall;
     const more = boot() - known;
     if (more > 1000) slept = Math.max(slept, more + 1000);
   }
-  return performance.now() + slept;
+  return steady + slept;
 }
 
 /** A timer that does not keep the process alive. */
@@ -28,19 +31,39 @@ export const later = (ms: number, run: () => void): NodeJS.Timeout =>
 export const backoff = (tries: number): Promise<void> =>
   new Promise((resolve) => void later(Math.random() * Math.min(1000, 50 * 2 ** tries), resolve));
 
-/** The outcome of `work`, unless it takes longer than `ms`, or `signal` aborts. */
-export function within<T>(work: Promise<T>, ms: number, signal?: AbortSignal): Promise<T> {
+// Most answers come within a millisecond, and a timer for each would cost more than all the rest of a lock. So one
+// timer starts the timers of those that are still missing. A test's fake clock must not replace it: all depend on it.
+const { setTimeout: realTimeout } = timers;
+const unstarted: (() => void)[] = [];
+function startTimers(): void {
+  for (const start of unstarted.splice(0)) start();
+}
+
+/** The outcome of `work`, unless it takes longer than about `ms`. */
+export function within<T>(work: Promise<T>, ms: number): Promise<T> {
   return new Promise((resolve, reject) => {
-    const end = (): void => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", abort);
+    let isDone = false;
+    const start = (): void => {
+      if (isDone) return;
+      // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
+      const timer = setTimeout(() => setImmediate(reject, new NoAnswerError(`no answer within ${ms} ms`)), ms);
+      work.catch(() => {}).then(() => clearTimeout(timer));
     };
-    const abort = (): void => (end(), reject(signal?.reason));
-    // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
-    const silent = (): unknown => setImmediate(() => reject(new NoAnswerError(`no answer within ${Math.ceil(ms)} ms`)));
-    const timer = ms <= LONGEST_TIMER ? setTimeout(silent, ms) : undefined;
-    signal?.addEventListener("abort", abort);
-    work.then(resolve, reject).finally(end);
-    if (signal?.aborted) abort();
+    if (unstarted.push(start) === 1) realTimeout(startTimers, 10);
+    work.then((answer) => {
+      isDone = true;
+      resolve(answer);
+    }, reject);
+  });
+}
+
+/** The outcome of `work`, unless `signal` aborts. */
+export function unless<T>(signal: AbortSignal | undefined, work: Promise<T>): Promise<T> {
+  if (!signal) return work;
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal.reason);
+    signal.addEventListener("abort", abort);
+    work.then(resolve, reject).then(() => signal.removeEventListener("abort", abort));
+    if (signal.aborted) abort();
   });
 }

@@ -4,11 +4,11 @@ import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { LockNotGrantedError, Locks } from "redislock-client";
 import { all, ioredis, quiet } from "./libraries.js";
-import { newest, type Server, startCluster } from "./servers.js";
+import { hasGuard, type Server, startCluster } from "./servers.js";
 
 describe("in a cluster", () => {
   let nodes: Server[];
-  before(async () => void (nodes = await startCluster(newest)));
+  before(async () => void (nodes = await startCluster()));
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
   for (const library of all) {
@@ -21,7 +21,7 @@ describe("in a cluster", () => {
         const lock = await locks.acquire(k);
         const waiting = other.using(k, {}, ({ fence }) => fence);
         await assert.rejects(locks.acquire(k, { wait: 20 }), LockNotGrantedError);
-        if (name === "{c}") assert.equal(await lock.guarded("SET", "{c}:value", 1), "OK");
+        if (name === "{c}" && hasGuard) assert.equal(await lock.guarded("SET", "{c}:value", 1), "OK");
         await lock.release();
         assert.ok((await waiting) > lock.fence);
         await locks.using(k, { session: true }, () => {});
@@ -36,7 +36,7 @@ describe("in a cluster", () => {
       const opened = await library.openCluster(nodes[0]!.port);
       const locks = new Locks(opened.client);
       const k = `moving ${library.name}`;
-      const lock = await locks.acquire(k);
+      const lock = await locks.acquire(k, { session: true });
       const waiting = locks.using(k, {}, ({ fence }) => fence);
       const slot = String(await nodes[0]!.admin.call("CLUSTER", "KEYSLOT", k));
       const infos = await Promise.all(nodes.map((node) => node.info(k).catch(() => null)));
@@ -52,6 +52,7 @@ describe("in a cluster", () => {
       await from.admin.call("MIGRATE", "127.0.0.1", `${to.port}`, k, "0", "5000");
       for (const node of [to, from, ...nodes]) await node.admin.call("CLUSTER", "SETSLOT", slot, "NODE", target);
       await to.until(k, (info) => info?.waiters === 1);
+      await lock.renew();
       await lock.release();
       assert.ok((await waiting) > lock.fence);
       opened.close();
@@ -65,8 +66,10 @@ describe("in a cluster", () => {
     await second.connect();
     const lock = await new Locks(first).acquire("k");
     await assert.rejects(new Locks(second).acquire("k", { wait: 0 }), LockNotGrantedError);
-    await lock.guarded("MSET", "x", 1, "y", 2);
-    assert.deepEqual(await second.mGet(["x", "y"]), ["1", "2"]);
+    if (hasGuard) {
+      await lock.guarded("MSET", "x", 1, "y", 2);
+      assert.deepEqual(await second.mGet(["x", "y"]), ["1", "2"]);
+    }
     await lock.release();
     first.disconnect();
     second.destroy();

@@ -5,11 +5,11 @@ import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { type Client, Locks } from "redislock-client";
 import { all, quiet } from "./libraries.js";
-import { newest, type Server, start } from "./servers.js";
+import { type Server, start } from "./servers.js";
 
 describe("names", () => {
   let server: Server;
-  before(async () => void (server = await start(newest)));
+  before(async () => void (server = await start()));
   after(() => server.stop());
 
   /** The names of the connections that locks with `session` are tied to. */

@@ -1,10 +1,11 @@
-// Makes programs of the README's examples: one of all that use the package, and two of each change-over.
+// Makes programs of the examples of a page: one of all TypeScript, two of each change-over, one of each JavaScript.
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 
-const text = readFileSync(process.argv[2], "utf8").replaceAll('"redis://127.0.0.1:6379"', "process.env.REDIS_URL!");
+const [page, name] = process.argv.slice(2);
+const text = readFileSync(page, "utf8").replaceAll('"redis://127.0.0.1:6379"', "process.env.REDIS_URL!");
 const blocks = (language) =>
   [...text.matchAll(new RegExp(`^\`\`\`${language}\n([^]*?)^\`\`\``, "gm"))].map(([, code]) => code);
-const folder = new URL("examples/", import.meta.url);
+const folder = new URL(`examples/${name}/`, import.meta.url);
 mkdirSync(folder, { recursive: true });
 const write = (name, code) => writeFileSync(new URL(name, folder), code);
 
@@ -25,3 +26,4 @@ for (const [at, change] of blocks("diff").entries()) {
   write(`before-${at}.ts`, `// @ts-nocheck: its types are its own affair\n${side("+")}`);
   write(`after-${at}.ts`, side("-"));
 }
+for (const [at, code] of blocks("js").entries()) write(`plain-${at}.ts`, `// @ts-nocheck: JavaScript\n${code}`);

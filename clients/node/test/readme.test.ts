@@ -1,36 +1,57 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readdirSync } from "node:fs";
+import { readFileSync } from "node:fs";
+import { dirname } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { newest, type Server, start } from "./servers.js";
+import { hasGuard, program, type Server, start } from "./servers.js";
 
 describe("the README's examples", () => {
   const folder = fileURLToPath(new URL("examples/", import.meta.url));
   let server: Server;
-  before(async () => void (server = await start(newest)));
+  before(async () => void (server = await start()));
   after(() => server.stop());
 
   /** Runs a program to its end, which it must find by itself. */
   async function run(name: string): Promise<string> {
-    const env = { ...process.env, REDIS_URL: `redis://127.0.0.1:${server.port}` };
-    return (await promisify(execFile)(process.execPath, [folder + name], { env, timeout: 30_000 })).stdout;
+    await server.admin.flushall();
+    const env = {
+      REDIS_URL: `redis://127.0.0.1:${server.port}`,
+      PATH: `${dirname(program)}:${process.env.PATH}`,
+      REDISLOCK_MODULE: process.env.REDISLOCK_MODULE,
+    };
+    return (await promisify(execFile)(process.execPath, [folder + name], { env, timeout: 60_000 })).stdout;
   }
 
-  test("do what they say", async () => {
-    assert.match(await run("readme.js"), /^held under \d+\nonly here: \d+\na place, \d+\nmany[^]*until[^]*\n11\n$/);
-    assert.match(String(await server.admin.get("orders:42:state")), /sent under \d+/);
-    assert.equal(await server.info("orders:42"), null);
-  });
+  for (const page of ["current", "released"]) {
+    test(`${page}: they do what they say`, async () => {
+      const output = run(`${page}/readme.js`);
+      if (!hasGuard) return assert.rejects(output, /LOCK.GUARD needs/);
+      assert.match(await output, /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/);
+      assert.match(String(await server.admin.get("orders:42:state")), /sent under \d+/);
+      assert.deepEqual((await server.admin.keys("*")).sort(), ["orders:42:state", "stock:7:left"]);
+    });
 
-  test("work before and after the change-over", async () => {
-    const programs = readdirSync(folder).filter((name) => /^(before|after)/.test(name));
-    assert.equal(programs.length, 4);
-    for (const name of programs) {
-      await server.admin.flushall();
-      await run(name);
-      assert.deepEqual([await server.admin.get("orders"), await server.admin.dbsize()], ["1", 1], name);
-    }
+    test(`${page}: they work after the change-over, as they did before`, async () => {
+      const before = page === "current" ? ["before-0", "before-1"] : [];
+      for (const name of [...before, "after-0", "after-1"]) {
+        await run(`${page}/${name}.js`);
+        assert.deepEqual([await server.admin.get("orders"), await server.admin.dbsize()], ["1", 1], name);
+      }
+    });
+  }
+
+  test("a program's test starts its own server", async () => {
+    assert.match(await run("current/plain-0.js"), /pass 1\n/);
   });
+});
+
+test("the package stands by itself in a registry", () => {
+  const packed = (name: string): string => readFileSync(`node_modules/redislock-client/${name}`, "utf8");
+  const source = (name: string): string => readFileSync(`${process.env.REDISLOCK_ROOT}/${name}`, "utf8");
+  for (const name of ["LICENSE-MIT", "LICENSE-APACHE"]) assert.equal(packed(name), source(name));
+  assert.doesNotMatch(packed("README.md"), /\]\((?!https:|#)/, "a link that leads nowhere in a registry");
+  const address = /^repository = "(.*)"/m.exec(source("Cargo.toml"))?.[1];
+  assert.equal(JSON.parse(packed("package.json")).homepage, address);
 });

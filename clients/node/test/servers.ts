@@ -1,10 +1,8 @@
 /** Real servers on loopback, each with the module and an ordinary connection for looking at it. */
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 
@@ -12,8 +10,9 @@ const { REDISLOCK_SERVERS_DIR: folder, REDISLOCK_MODULE: module, REDISLOCK_SERVE
 if (!folder || !module)
   throw new Error("REDISLOCK_SERVERS_DIR and REDISLOCK_MODULE say where the servers and the module are");
 
-export const versions = only?.split(",") ?? ["redis-6.2", "redis-7.0", "redis-8.2", "valkey-8.1"];
-export const newest = versions.at(-1)!;
+export const program = `${folder}/${only?.split(",")[0] || "default"}/redis-server`;
+/** LOCK.GUARD needs version 7. */
+export const hasGuard = Number(/ v=(\d+)/.exec(execFileSync(program, ["--version"], { encoding: "utf8" }))![1]) >= 7;
 
 // The servers end with the tests, also when those are ended.
 process.once("SIGTERM", () => process.exit(1));
@@ -59,46 +58,36 @@ export async function eventually(test: () => Promise<boolean>, describe: () => u
   }
 }
 
-async function freePort(): Promise<number> {
-  const probe = createServer().listen(0, "127.0.0.1");
-  await once(probe, "listening");
-  const { port } = probe.address() as { port: number };
-  await new Promise((closed) => probe.close(closed));
-  return port;
-}
+export const start = (...moduleSettings: string[]): Promise<Server> =>
+  run('save ""', `loadmodule "${module}" ${moduleSettings.join(" ")}`);
 
-export async function start(version: string, ...settings: string[]): Promise<Server> {
-  const words = ["--save", "", ...settings, "--loadmodule", module!];
-  return run(version, words);
-}
-
-/** A sentinel that knows `primary`. */
-export async function startSentinel(primary: Server): Promise<Server> {
-  const file = join(mkdtempSync(join(tmpdir(), "sentinel-")), "sentinel.conf");
-  writeFileSync(file, `sentinel monitor primary 127.0.0.1 ${primary.port} 1\n`);
-  return run(newest, ["--sentinel"], file);
-}
-
-async function run(version: string, settings: string[], ...file: string[]): Promise<Server> {
-  const port = await freePort();
-  const words = [...file, "--port", `${port}`, "--bind", "127.0.0.1", ...settings];
-  const server = spawn(`${folder}/${version}/redis-server`, words, { stdio: "ignore" });
-  process.once("exit", () => server.kill("SIGKILL"));
-  const admin = new Redis(port, "127.0.0.1", { retryStrategy: () => 20 });
-  admin.on("error", () => {});
-  await admin.ping();
-  return new Server(port, server, admin);
+/** A server with these lines as its configuration. */
+export async function run(...lines: string[]): Promise<Server> {
+  // The bus of a cluster is 10,000 higher, and still below the ports that the system hands out.
+  const port = randomInt(10_000, 22_000);
+  const cwd = mkdtempSync("server-");
+  writeFileSync(`${cwd}/conf`, [`port ${port}`, "bind 127.0.0.1", ...lines].join("\n"));
+  const server = spawn(program, lines[0]?.startsWith("sentinel") ? ["conf", "--sentinel"] : ["conf"], { cwd });
+  process.setMaxListeners(0).once("exit", () => server.kill("SIGKILL"));
+  let log = "";
+  const isReady = await new Promise((resolve) => {
+    server.stderr.on("data", (text) => (log += text));
+    server.stdout.on("data", (text) => /Ready to accept|\+monitor/.test((log += text)) && resolve(true));
+    server.on("close", () => resolve(false));
+  });
+  if (isReady)
+    return new Server(
+      port,
+      server,
+      new Redis(port, "127.0.0.1").on("error", () => {}),
+    );
+  if (log.includes("Address already in use")) return run(...lines);
+  throw new Error(`the server did not start:\n${log}`);
 }
 
 /** Three primaries that share the slots. */
-export async function startCluster(version: string): Promise<Server[]> {
-  const config = (): string[] => [
-    "--cluster-enabled",
-    "yes",
-    "--cluster-config-file",
-    `nodes-${process.pid}-${Math.random()}.conf`,
-  ];
-  const nodes = await Promise.all([0, 1, 2].map(() => start(version, ...config())));
+export async function startCluster(): Promise<Server[]> {
+  const nodes = await Promise.all([0, 1, 2].map(() => run('save ""', "cluster-enabled yes", `loadmodule "${module}"`)));
   for (const [at, { admin }] of nodes.entries()) {
     await admin.call("CLUSTER", "SET-CONFIG-EPOCH", `${at + 1}`);
     const slots = Array.from({ length: 16384 }, (_, slot) => slot).filter(
@@ -108,7 +97,7 @@ export async function startCluster(version: string): Promise<Server[]> {
     for (const { port } of nodes.slice(0, at)) await admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
   }
   for (const { admin } of nodes) {
-    await eventually(async () => /cluster_state:ok[^]*known_nodes:3/.test(String(await admin.call("CLUSTER", "INFO"))));
+    await eventually(async () => /cluster_state:ok.*known_nodes:3/s.test(String(await admin.call("CLUSTER", "INFO"))));
   }
   return nodes;
 }

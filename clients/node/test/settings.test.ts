@@ -1,17 +1,19 @@
 /** Settings of a client that are right for other commands, and would be wrong for locks. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { promisify } from "node:util";
 import { Redis } from "ioredis";
 import { createClient, createSentinel } from "redis";
-import { type Client, Locks, LockNotGrantedError } from "redislock-client";
+import { type Client, LockNotGrantedError, Locks } from "redislock-client";
 import { current, ioredis, nodeRedis, quiet } from "./libraries.js";
-import { eventually, newest, type Server, start, startSentinel } from "./servers.js";
+import { eventually, hasGuard, run, type Server, start } from "./servers.js";
 
 describe("a client's settings", () => {
   let server: Server;
-  before(async () => void (server = await start(newest)));
+  before(async () => void (server = await start()));
   after(() => server.stop());
 
   /** Waits longer than the client's timeouts, while the lock is held under its full name. */
@@ -20,14 +22,22 @@ describe("a client's settings", () => {
     const first = await new Locks(opened.client).acquire(name);
     const waiting = new Locks(client).acquire(k);
     await server.until(name, (info) => info?.waiters === 1);
-    await new Promise((resolve) => setTimeout(resolve, 400));
+    const connection = async () =>
+      String(await server.admin.call("LOCK.WAITERS", name))
+        .split(",")
+        .at(-1);
+    const waitsOn = await connection();
+    await new Promise((resolve) => setTimeout(resolve, 2200));
+    assert.equal(await connection(), waitsOn);
     await first.release();
     const lock = await waiting;
     assert.equal((await server.info(name))!.holders[0]!.fence, lock.fence);
-    await lock.guarded("SET", `${k}:value`, "v");
-    assert.equal(await server.admin.get(`${name}:value`), "v");
-    await lock.guarded("DEL", `${k}:value`);
-    assert.equal(await server.admin.get(`${name}:value`), null);
+    if (hasGuard) {
+      await lock.guarded("SET", `${k}:value`, "v");
+      assert.equal(await server.admin.get(`${name}:value`), "v");
+      await lock.guarded("DEL", `${k}:value`);
+      assert.equal(await server.admin.get(`${name}:value`), null);
+    }
     await assert.rejects(lock.guarded("EVAL", "return 1", 0), /key prefix/);
     await lock.release();
     opened.close();
@@ -35,8 +45,8 @@ describe("a client's settings", () => {
 
   test("ioredis: timeouts, prefix, pipelining, numbers as text", async ({ name: k }) => {
     const client = new Redis(server.port, "127.0.0.1", {
-      commandTimeout: 200,
-      socketTimeout: 200,
+      commandTimeout: 2000,
+      socketTimeout: 2000,
       keyPrefix: "app:",
       enableAutoPipelining: true,
       stringNumbers: true,
@@ -50,8 +60,8 @@ describe("a client's settings", () => {
     const client = await quiet(
       createClient({
         url: `redis://127.0.0.1:${server.port}`,
-        socket: { socketTimeout: 300 },
-        commandOptions: { timeout: 200, rejectInFlight: true, typeMapping: { 36: Buffer, 58: String } },
+        socket: { socketTimeout: 2000 },
+        commandOptions: { timeout: 2000, rejectInFlight: true, typeMapping: { 36: Buffer, 58: String } },
         pingInterval: 100,
         keyPrefix: "app:",
       }),
@@ -79,7 +89,7 @@ describe("a client's settings", () => {
         await new Promise((resolve) => setTimeout(resolve, 50));
         await lock.release();
         const next = await waiting;
-        await next.guarded("SET", "value", 1);
+        if (hasGuard) await next.guarded("SET", "value", 1);
         await next.release();
         await new Locks(waiter).using(k, { session: true, wait: 0 }, () => {});
       }
@@ -113,38 +123,45 @@ describe("a client's settings", () => {
   }
 
   test("a server that makes no new holders now is asked again, until the time is up", async ({ name: k }) => {
-    const [first, second] = [await ioredis.open(server.port), await nodeRedis.open(server.port)];
-    const lock = await new Locks(first.client).acquire(k);
-    const waiting = new Locks(first.client).acquire(k);
-    await server.until(k, (info) => info?.waiters === 1);
-    await server.admin.config("SET", "lock.max-waiters", "1");
-    const full = await new Locks(second.client).acquire(k, { wait: 200 }).catch((error) => error);
+    const locks = new Locks(server.admin);
+    await server.admin.config("SET", "maxmemory", "1");
+    const waiting = locks.acquire(k, { wait: Infinity });
+    const full = await locks.acquire(k, { wait: 50 }).catch((error) => error);
+    await server.admin.config("SET", "maxmemory", "0");
     assert.ok(full instanceof LockNotGrantedError);
-    assert.match(String(full.cause), /QUEUEFULL/);
-    const later = new Locks(second.client).acquire(k);
-    await lock.release();
+    assert.match(String(full.cause), /OOM/);
     await (await waiting).release();
-    await (await later).release();
-    await server.admin.config("SET", "lock.max-waiters", "10000");
-    first.close();
-    second.close();
+  });
 
-    // A server in quarantine says so for a while, then it grants.
-    let answers = 0;
-    const call = async (): Promise<unknown> => {
-      if (answers++ < 2) throw new Error("QUARANTINE 300 milliseconds are left");
-      return [1, 7];
-    };
-    const quarantined = { call, options: {}, status: "ready", on: () => {}, duplicate: () => {} };
-    const refused = await new Locks(quarantined).acquire(k, { wait: 0 }).catch((error) => error);
-    assert.ok(refused instanceof LockNotGrantedError && /QUARANTINE/.test(String(refused.cause)));
-    assert.equal((await new Locks(quarantined).acquire(k, { renew: false })).fence, 7);
+  test("a session outlives the server's limit for idle connections, however rare its renewals are", async ({
+    name: k,
+  }) => {
+    const strict = await start();
+    const opened = await Promise.all(current.map((library) => library.open(strict.port)));
+    const options = { session: true, shared: true, ttl: 600_000 };
+    const held = await Promise.all(opened.map(({ client }) => new Locks(client).acquire(k, options)));
+    await strict.admin.config("SET", "timeout", "3");
+    await once(connect(strict.port, "127.0.0.1").resume(), "close");
+    for (const lock of held) await lock.renew();
+    for (const { close } of opened) close();
+    await strict.stop();
+  });
+
+  test("a session is renewed over its own connection", async ({ name: k }) => {
+    const client = new Redis(server.port, "127.0.0.1");
+    await new Locks(client).using(k, { session: true }, async (lock) => {
+      const blocked = client.blpop("queue", 0);
+      await lock.renew();
+      await server.admin.rpush("queue", 1);
+      await blocked;
+    });
+    client.disconnect();
   });
 
   test("a release that meets a long script is sent again after it", async ({ name: k }) => {
     const [opened, other] = [await ioredis.open(server.port), new Redis(server.port, "127.0.0.1")];
     const lock = await new Locks(opened.client).acquire(k);
-    await server.admin.config("SET", "busy-reply-threshold", "1");
+    await server.admin.config("SET", "lua-time-limit", "1");
     const script = assert.rejects(other.eval("while true do end", 0), /killed/i);
     await eventually(async () => /^BUSY/.test(await server.admin.ping().catch(({ message }) => message)));
     const released = assert.doesNotReject(lock.release());
@@ -152,13 +169,13 @@ describe("a client's settings", () => {
     await server.admin.script("KILL");
     await Promise.all([script, released]);
     assert.equal(await server.info(k), null);
-    await server.admin.config("SET", "busy-reply-threshold", "5000");
+    await server.admin.config("SET", "lua-time-limit", "5000");
     opened.close();
     other.disconnect();
   });
 
   test("ioredis behind sentinels", async ({ name: k }) => {
-    const sentinel = await startSentinel(server);
+    const sentinel = await run(`sentinel monitor primary 127.0.0.1 ${server.port} 1`);
     const options = { sentinels: [{ host: "127.0.0.1", port: sentinel.port }], name: "primary" };
     const client = new Redis(options);
     const lock = await new Locks(client).acquire(k);
@@ -185,15 +202,16 @@ describe("a client's settings", () => {
     const program = `
       const { Redis } = require("ioredis");
       const { Locks, LockNotGrantedError } = require("redislock-client");
+      const { default: Redlock } = require("redislock-client/redlock");
       const client = new Redis(${server.port}, "127.0.0.1");
       const locks = new Locks(client);
       locks.acquire("commonjs", { session: true }).then(async (lock) => {
         await locks.acquire("commonjs", { wait: 10 }).catch((error) => console.log(error instanceof LockNotGrantedError));
-        await client.quit();
+        await new Redlock([client]).quit();
       });`;
     const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=commonjs", "--eval", program]);
     assert.equal(stdout, "true\n");
-    assert.equal(await server.info("commonjs"), null);
+    await server.until("commonjs", (info) => info === null);
   });
 
   test("ten of each library never overlap", async ({ name: k }) => {

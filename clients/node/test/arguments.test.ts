@@ -1,0 +1,103 @@
+/** What JavaScript programs pass, which no compiler has checked; and what a user needs the rights for. */
+import assert from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
+import { Redis } from "ioredis";
+import { createClient } from "redis";
+import { LockNotGrantedError, Locks } from "redislock-client";
+import Redlock from "redislock-client/redlock";
+import { quiet } from "./libraries.js";
+import { hasGuard, type Server, start } from "./servers.js";
+
+type Mistake = [method: string, args: unknown[], error: RegExp];
+
+const WRONG_OPTIONS: [unknown, RegExp][] = [
+  [5000, /^TypeError: options must be an object .*ttl.*, not 5000/],
+  [null, /^TypeError: options/],
+  [new AbortController().signal, /^TypeError: options/],
+  [{ tll: 5000 }, /^TypeError: unknown option tll: the options are ttl, wait/],
+  [{ toString: 1 }, /^TypeError: unknown option/],
+  [{ wait: "5000" }, /^TypeError: wait must be a number .*, not '5000'/],
+  [{ wait: null }, /^TypeError: wait/],
+  [{ maxHold: "5000" }, /^TypeError: maxHold/],
+  [{ shared: "false" }, /^TypeError: shared must be true or false/],
+  [{ signal: new AbortController() }, /^TypeError: signal must be an AbortSignal/],
+  [{ ttl: 2 }, /^RangeError: ttl must be .* from 3/],
+  [{ ttl: 10.5 }, /^RangeError: ttl/],
+  [{ wait: NaN }, /^RangeError: wait/],
+  [{ limit: 0 }, /^RangeError: limit/],
+];
+
+describe("arguments", () => {
+  let server: Server;
+  before(async () => void (server = await start()));
+  after(() => server.stop());
+
+  async function refuses(object: object, mistakes: Mistake[]): Promise<void> {
+    await server.admin.config("RESETSTAT");
+    for (const [method, args, error] of mistakes)
+      await assert.rejects(Reflect.get(object, method).apply(object, args), error);
+    assert.doesNotMatch(await server.admin.info("commandstats"), /lock\./i);
+  }
+
+  test("of constructors", () => {
+    for (const [options, error] of WRONG_OPTIONS) assert.throws(() => new Locks(server.admin, options as never), error);
+    for (const client of [undefined, "localhost", Redis, [server.admin], Promise.resolve(server.admin)]) {
+      assert.throws(() => new Locks(client as never), /^TypeError: client must be/);
+    }
+    for (const clients of [undefined, server.admin, [], [server.admin, createClient()]]) {
+      assert.throws(() => new Redlock(clients as never), /^TypeError: write new Redlock\(\[client\]\)/);
+    }
+  });
+
+  test("of Locks", () =>
+    refuses(new Locks(server.admin), [
+      ["acquire", [["orders:42"], 5000], /^TypeError: key must be .*acquire\("orders:42", { ttl: 5000 }\)/],
+      ["acquire", [], /^TypeError: key/],
+      ["acquire", [42], /^TypeError: key/],
+      ["using", [["k"], 5000, () => {}], /^TypeError: key/],
+      ["using", ["k", () => {}], /^TypeError: work must be a function/],
+      ["takeOver", ["k"], /^TypeError: owner/],
+      ...WRONG_OPTIONS.map(([options, error]): Mistake => ["acquire", ["k", options], error]),
+    ]));
+
+  test("of a lock", () =>
+    new Locks(server.admin).using(Buffer.from([255]), { renew: false, ttl: undefined }, (lock) =>
+      refuses(lock, [
+        ["renew", [5000], /^TypeError: renew\(\) takes no ttl/],
+        ["guarded", ["SET", "k", undefined], /^TypeError: each word/],
+        ["guarded", ["SET", "k", { a: 1 }], /^TypeError: each word/],
+      ]),
+    ));
+
+  test("of Redlock", () =>
+    refuses(new Redlock([server.admin]), [
+      ["acquire", ["k", 5000], /^TypeError: resources/],
+      ["acquire", [["k", undefined], 5000], /^TypeError: key/],
+      ["acquire", [["k"]], /^TypeError: duration/],
+      ["acquire", [["k"], 5000, { retries: 1 }], /^TypeError: unknown option retries/],
+      ["using", [["k"], 5000], /^TypeError: the last argument/],
+    ]));
+
+  test("a user needs three commands, and more only for guarded writes", async () => {
+    const allow = (rules: string) => server.admin.call("ACL", "SETUSER", "app", ...rules.split(" "));
+    const url = `redis://app:secret@127.0.0.1:${server.port}`;
+    await allow("on >secret ~app:*");
+    const first = new Redis(url, { keyPrefix: "app:", enableReadyCheck: false });
+    const second = await quiet(createClient({ url, keyPrefix: "app:" })).connect();
+    for (const locks of [new Locks(first), new Locks(second)]) {
+      await allow("-@all +lock.reenter +lock.release");
+      await locks.using("k", {}, (lock) => assert.rejects(lock.handOver(), /NOPERM/));
+      await allow("+lock.renew");
+      const lock = await locks.takeOver("k", await (await locks.acquire("k")).handOver(), { session: true });
+      await assert.rejects(locks.acquire("k", { wait: 50 }), LockNotGrantedError);
+      for (const right of hasGuard ? ["+command|info", "+lock.guard", "+set"] : []) {
+        await assert.rejects(lock.guarded("SET", "value", 1), /NOPERM/);
+        await allow(right);
+      }
+      if (hasGuard) await lock.guarded("SET", "value", 1);
+      await lock.release();
+    }
+    first.disconnect();
+    second.destroy();
+  });
+});

@@ -1,0 +1,94 @@
+/** Programs for node-redlock. Each runs with the real one, too: only the import differs. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { eventually, type Server, start } from "./servers.js";
+
+for (const from of ["redlock", "redislock-client/redlock"]) {
+  const library: typeof import("redislock-client/redlock") = await import(from);
+  const { default: Redlock, ExecutionError, Lock, ResourceLockedError } = library;
+
+  describe(from, { concurrency: true }, () => {
+    let server: Server;
+    let redlock: InstanceType<typeof Redlock>;
+    before(async () => {
+      server = await start();
+      redlock = new Redlock([server.admin], { retryCount: 2, retryDelay: 10, retryJitter: 5, driftFactor: 0.01 });
+    });
+    after(() => server.stop());
+
+    test("acquire, extend and release", async () => {
+      for (const keys of [["one"], ["two", "one", 3 as never]]) {
+        const first = await redlock.acquire(keys, 60_000);
+        assert.deepEqual(first.resources, keys);
+        assert.ok(first.expiration > Date.now() && first.expiration < Date.now() + 60_000);
+        const second = await first.extend(600_000);
+        assert.deepEqual([first.expiration, second.value], [0, first.value]);
+        for (const key of keys) assert.ok((await server.admin.pttl(key)) > 60_000);
+        await assert.rejects(first.extend(1000), ExecutionError);
+        await second.release();
+        assert.equal(await server.admin.exists(keys), 0);
+        await assert.rejects(second.release(), ExecutionError);
+      }
+    });
+
+    test("a refusal is told, and leaves no key held", async () => {
+      await redlock.acquire(["taken"], 60_000);
+      const other = new Redlock([server.admin], { retryCount: 0 });
+      const told = once(other, "error");
+      await assert.rejects(other.acquire(["free", "taken"], 60_000), ExecutionError);
+      await assert.rejects(
+        other.using(["free", "taken"], 60_000, () => assert.fail()),
+        ExecutionError,
+      );
+      assert.ok((await told)[0] instanceof ResourceLockedError);
+      assert.equal(await server.admin.exists("free"), 0);
+    });
+
+    test("a lock from acquire lapses", async () => {
+      const lock = await redlock.acquire(["a", "b"], 2000);
+      await eventually(async () => (await server.admin.exists("a", "b")) === 0);
+      await assert.rejects(lock.extend(1000), ExecutionError);
+    });
+
+    test("another process builds the lock again, and releases it", async () => {
+      const { resources, value, expiration } = await redlock.acquire(["c", "d"], 60_000);
+      await new Lock(new Redlock([server.admin]), [...resources], value, [], expiration).release();
+      assert.equal(await server.admin.exists(resources), 0);
+    });
+
+    test("using extends the lock, and its signal tells of a loss", async () => {
+      let seen: unknown[] = [];
+      const work = redlock.using(["e", "f"], 3000, { automaticExtensionThreshold: 2000 }, async (signal) => {
+        await eventually(
+          async () => (await server.admin.pttl("f")) < (await sleep(20).then(() => server.admin.pttl("f"))),
+        );
+        const before = signal.aborted;
+        await Promise.all([once(signal, "abort"), server.admin.del("f")]);
+        seen = [before, signal.aborted, signal.error instanceof Error];
+      });
+      await assert.rejects(work, ExecutionError);
+      assert.deepEqual(seen, [false, true, true]);
+    });
+
+    test("using releases when the routine fails", async () => {
+      await assert.rejects(
+        redlock.using(["g"], 60_000, () => Promise.reject(new Error("its own"))),
+        /its own/,
+      );
+      assert.equal(await server.admin.exists("g"), 0);
+    });
+
+    test("transfers in both directions never overlap", async () => {
+      const transfer = (at: number) =>
+        redlock.using(at % 2 ? ["anna", "ben"] : ["ben", "anna"], 60_000, { retryCount: -1 }, async () => {
+          const count = Number(await server.admin.get("transfers"));
+          await server.admin.set("transfers", count + 1);
+          return count;
+        });
+      const all = [0, 1, 2, 3, 4, 5];
+      assert.deepEqual((await Promise.all(all.map(transfer))).sort(), all);
+    });
+  });
+}
