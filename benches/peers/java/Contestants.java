@@ -1,0 +1,208 @@
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import io.lettuce.core.RedisClient;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Queue;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+import org.redisson.Redisson;
+import org.redisson.api.RedissonClient;
+import org.redisson.config.Config;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.integration.redis.util.RedisLockRegistry;
+import org.springframework.integration.redis.util.RedisLockRegistry.RedisLockType;
+import redislock.Locks;
+
+/** The Java contestants of `make bench-peers`: WHAT NAME URL NUMBER. run.py describes the orders and the answers. */
+final class Contestants {
+    private static final String KEY = "contested";
+    /** Nobody may lose a lock during a measurement. All times here are those of locks.mjs, in milliseconds. */
+    private static final int LEASE = 600_000;
+    private static final int RETURN = 100;
+    private static final int WORK = RETURN + 2;
+    private static final int STEP = 2;
+    private static final BufferedReader ORDERS = new BufferedReader(new InputStreamReader(System.in));
+
+    private record Contender(Runnable lock, Runnable unlock) {}
+
+    public static void main(String[] args) throws Exception {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            System.exit(1);
+        });
+        int number = Integer.parseInt(args[3]);
+        var make = contestant(args[1], args[2], args[0].equals("take") ? number : LEASE);
+        warmUp(make, args[0].equals("line") ? Integer.getInteger("warmup", 2000) : 0);
+        switch (args[0]) {
+            case "alone" -> alone(make.apply(KEY));
+            case "take" -> take(make.apply(KEY));
+            case "line" -> new Line().measure(make, number);
+            default -> throw new IllegalArgumentException("unknown measurement " + args[0]);
+        }
+        System.exit(0);
+    }
+
+    private static Function<String, Contender> contestant(String name, String url, int ttl) {
+        return switch (name) {
+            case "redislock" -> ours(Locks.of(RedisClient.create(url)), ttl);
+            case "redislock-jedis" -> ours(Locks.of(redis.clients.jedis.RedisClient.create(url)), ttl);
+            case "RLock", "RFairLock" -> redisson(url, name.equals("RFairLock"), ttl);
+            case "spring-polling" -> spring(URI.create(url), RedisLockType.SPIN_LOCK, ttl);
+            case "spring-pubsub" -> spring(URI.create(url), RedisLockType.PUB_SUB_LOCK, ttl);
+            default -> throw new IllegalArgumentException("unknown contestant " + name);
+        };
+    }
+
+    private static Function<String, Contender> ours(Locks locks, int ttl) {
+        return key -> {
+            var lock = locks.getLock(key);
+            return new Contender(() -> lock.lock(ttl, MILLISECONDS), lock::unlock);
+        };
+    }
+
+    private static Function<String, Contender> redisson(String url, boolean fair, int ttl) {
+        var config = new Config();
+        config.useSingleServer().setAddress(url);
+        RedissonClient client = Redisson.create(config);
+        return key -> {
+            var lock = fair ? client.getFairLock(key) : client.getLock(key);
+            return new Contender(() -> lock.lock(ttl, MILLISECONDS), lock::unlock);
+        };
+    }
+
+    private static Function<String, Contender> spring(URI url, RedisLockType type, int ttl) {
+        var factory = new LettuceConnectionFactory(url.getHost(), url.getPort());
+        factory.start();
+        return key -> {
+            // The threads of one registry wait for a lock in the process. Each stands for a process here.
+            var registry = new RedisLockRegistry(factory, key, ttl);
+            registry.setRedisLockType(type);
+            var lock = registry.obtain(key);
+            return new Contender(lock::lock, lock::unlock);
+        };
+    }
+
+    /** Two threads compete for another key, so that the JVM compiles the code for a free lock and for a wait. */
+    private static void warmUp(Function<String, Contender> make, int ms) {
+        Runnable turns = () -> {
+            var contender = make.apply("warm-up-" + ProcessHandle.current().pid());
+            contender.lock.run(); // connects
+            contender.unlock.run();
+            for (long start = System.nanoTime(); micros(start) < ms * 1000.0; ) {
+                contender.lock.run();
+                contender.unlock.run();
+            }
+        };
+        var other = CompletableFuture.runAsync(turns);
+        turns.run();
+        other.join();
+    }
+
+    private record Order(double count, double micros) {
+        /** Prints the answer to the last order, and reads the next one. */
+        static Order after(List<?> answer) throws IOException {
+            System.out.println(answer);
+            String line = ORDERS.readLine();
+            if (line == null) System.exit(0);
+            String[] words = line.split(" ");
+            return new Order(Double.parseDouble(words[0]), Double.parseDouble(words[1]) * 1e6);
+        }
+    }
+
+    private static void alone(Contender contender) throws IOException {
+        var pairs = new ArrayList<Double>();
+        while (true) {
+            var order = Order.after(pairs);
+            pairs.clear();
+            for (long began = System.nanoTime(); pairs.size() < order.count && micros(began) < order.micros; ) {
+                long start = System.nanoTime();
+                contender.lock.run();
+                contender.unlock.run();
+                pairs.add(micros(start));
+            }
+        }
+    }
+
+    private static void take(Contender contender) throws IOException {
+        System.out.println("[]");
+        ORDERS.readLine();
+        contender.lock.run();
+        System.out.println("[]");
+        ORDERS.readLine();
+    }
+
+    /** Those who want one lock, and what was seen of them. */
+    private static final class Line {
+        private final AtomicInteger requests = new AtomicInteger();
+        private final Set<Integer> waiting = ConcurrentHashMap.newKeySet();
+        /** How long each hand-off took, and which part of the line was passed over. */
+        private final Queue<List<Double>> handOffs = new ConcurrentLinkedQueue<>();
+        private volatile CompletableFuture<Void> granted = new CompletableFuture<>();
+        private volatile CompletableFuture<Void> started = new CompletableFuture<>();
+        private volatile long released;
+
+        void measure(Function<String, Contender> make, int waiters) throws IOException {
+            for (int i = 0; i <= waiters; i++) {
+                var contender = make.apply(KEY);
+                new Thread(() -> {
+                    while (true) turn(contender);
+                }).start();
+                granted.join();
+                sleep(STEP);
+            }
+            handOffs.clear();
+            while (true) {
+                var order = Order.after(List.copyOf(handOffs));
+                handOffs.clear();
+                started.complete(null);
+                for (long start = System.nanoTime(); handOffs.size() < order.count; sleep(STEP)) {
+                    // A few must be seen, though that takes longer; but not for ever.
+                    if (micros(start) > order.micros * (handOffs.size() >= order.count / 8 ? 1 : 5)) break;
+                }
+                started = new CompletableFuture<>();
+            }
+        }
+
+        /** Asks, works, releases, and returns when somebody else has the lock. */
+        private void turn(Contender contender) {
+            int request = requests.incrementAndGet();
+            waiting.add(request);
+            contender.lock.run();
+            double took = micros(released);
+            double earlier = waiting.stream().filter(other -> other < request).count();
+            handOffs.add(List.of(took, earlier / waiting.size()));
+            waiting.remove(request);
+            granted.complete(null);
+            sleep(WORK);
+            started.join();
+            var next = new CompletableFuture<Void>();
+            granted = next;
+            released = System.nanoTime();
+            contender.unlock.run();
+            next.join();
+            sleep(ThreadLocalRandom.current().nextInt(RETURN));
+        }
+    }
+
+    private static double micros(long since) {
+        return (System.nanoTime() - since) / 1e3;
+    }
+
+    private static void sleep(long ms) {
+        try {
+            Thread.sleep(ms);
+        } catch (InterruptedException interrupt) {
+            throw new IllegalStateException(interrupt);
+        }
+    }
+}

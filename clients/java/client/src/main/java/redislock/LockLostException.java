@@ -1,0 +1,22 @@
+package redislock;
+
+import java.time.Instant;
+import org.jspecify.annotations.Nullable;
+
+/** The lock is no longer held, so somebody else may have held it during the work. The message says when and why. */
+public final class LockLostException extends IllegalMonitorStateException {
+    private static final long serialVersionUID = 1;
+
+    private final Instant when;
+
+    LockLostException(String key, Instant when, String why, @Nullable Throwable cause) {
+        super(key + " was lost at " + when + ": " + why);
+        this.when = when;
+        initCause(cause);
+    }
+
+    /** When the lease ended. If somebody took the lock away, it is the time at which the server told this holder. */
+    public Instant when() {
+        return when;
+    }
+}

@@ -1,0 +1,32 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <parent>
+    <groupId>redislock</groupId>
+    <artifactId>redislock-parent</artifactId>
+    <version>0.2.0</version>
+  </parent>
+  <artifactId>redislock-spring</artifactId>
+  <description>redislock for Spring Integration and ShedLock</description>
+  <properties>
+    <module.name>redislock.spring</module.name>
+  </properties>
+  <dependencies>
+    <dependency>
+      <groupId>redislock</groupId>
+      <artifactId>redislock-client</artifactId>
+      <version>${project.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.integration</groupId>
+      <artifactId>spring-integration-core</artifactId>
+      <version>${integration.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-core</artifactId>
+      <version>${shedlock.version}</version>
+      <scope>provided</scope>
+    </dependency>
+  </dependencies>
+</project>

@@ -1,0 +1,5 @@
+/** Beans that replace the Redis locks of Spring Integration and ShedLock. */
+@NullMarked
+package redislock.spring;
+
+import org.jspecify.annotations.NullMarked;

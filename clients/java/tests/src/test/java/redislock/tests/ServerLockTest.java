@@ -1,0 +1,128 @@
+package redislock.tests;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.assertSays;
+import static redislock.tests.Support.elsewhere;
+import static redislock.tests.Support.isFreeForOthers;
+import static redislock.tests.Support.start;
+
+import java.time.Instant;
+import org.junit.jupiter.api.Test;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.LockLostException;
+
+class ServerLockTest extends Fixture {
+    ServerLockTest() {
+        super(Library.LETTUCE);
+    }
+
+    @Test
+    void nestsAcrossObjectsWithOneHoldInTheServer() throws Exception {
+        lock.lock();
+        assertTrue(locks.getLock("k").tryLock());
+        assertEquals(2, lock.getHoldCount());
+        assertTrue(server.says("LOCK.INFO k", "holds, 1, fence, " + lock.fence()));
+        lock.unlock();
+        assertFalse(isFreeForOthers(lock));
+        assertFalse(elsewhere(() -> lock.tryLock(20, MILLISECONDS) || lock.tryLock(-1, SECONDS)));
+        assertTrue(elsewhere(() -> lock.isLocked() && lock.remainTimeToLive() > 0 && !lock.isHeldByCurrentThread()));
+        elsewhere(() -> assertThrowsExactly(IllegalMonitorStateException.class, lock::unlock));
+        lock.unlock();
+        assertFalse(lock.isLocked());
+        assertEquals(-2, lock.remainTimeToLive());
+    }
+
+    @Test
+    void b01_unlockOfALostLockSaysWhenAndWhy() throws Exception {
+        Instant before = Instant.now();
+        lock.lock(200, MILLISECONDS);
+        Lease next = locks.acquire("k");
+        Instant after = Instant.now();
+        Thread.sleep(50);
+        assertFalse(lock.isHeldByCurrentThread());
+        var lost = assertSays(LockLostException.class, "without a renewal", lock::unlock);
+        assertTrue(lost.when().isAfter(before) && lost.when().isBefore(after));
+        assertTrue(lost.getMessage().contains(lost.when().toString()));
+        next.close();
+    }
+
+    @Test
+    void aLostHoldDoesNotNestAndIsStillReported() {
+        lock.lock();
+        assertTrue(lock.forceUnlock());
+        assertFalse(lock.forceUnlock());
+        lock.lock();
+        assertTrue(server.has("k"));
+        lock.unlock();
+        assertFalse(server.has("k"));
+        assertSays(LockLostException.class, "forceUnlock", lock::unlock);
+    }
+
+    @Test
+    void lostHoldsThatNobodyUnlocksDoNotPileUp() {
+        for (int i = 0; i <= 1000; i++) {
+            locks.getLock("k" + i).lock();
+            locks.getLock("k" + i).forceUnlock();
+        }
+        assertThrowsExactly(IllegalMonitorStateException.class, locks.getLock("k0")::unlock);
+        assertThrows(LockLostException.class, locks.getLock("k1")::unlock);
+    }
+
+    @Test
+    void aNestedHoldMakesTheLeaseLongerButNeverShorter() throws Exception {
+        lock.lock(100, SECONDS);
+        lock.lock(1000, SECONDS);
+        lock.lock(1, SECONDS);
+        assertTrue(server.ttl("k") > 100_000 && lock.remainTimeToLive() > 100_000);
+        assertTrue(lock.tryLock(Long.MAX_VALUE, -1, SECONDS));
+        assertTrue(server.ttl("k") > 1_000_000);
+    }
+
+    @Test
+    void anInterruptEndsOnlyTheInterruptibleWait() throws Exception {
+        lock.lock();
+        var patient = start(() -> {
+            lock.lock();
+            lock.unlock();
+            return Thread.interrupted();
+        });
+        var other = start(() -> assertThrows(InterruptedException.class, lock::lockInterruptibly));
+        server.awaitWaiters("k", 2);
+        patient.thread().interrupt();
+        other.thread().interrupt();
+        other.result().get();
+        server.awaitWaiters("k", 1);
+        lock.unlock();
+        assertTrue(patient.result().get());
+        assertFalse(server.has("k"));
+    }
+
+    @Test
+    void aWriterBecomesAReaderButNotTheOtherWayRound() throws Exception {
+        var both = locks.getReadWriteLock("k");
+        both.writeLock().lock();
+        both.readLock().lock();
+        assertFalse(isFreeForOthers(both.readLock()));
+        both.writeLock().unlock();
+        assertTrue(isFreeForOthers(both.readLock()));
+        assertFalse(isFreeForOthers(both.writeLock()));
+        assertTrue(both.readLock().isLocked() && !both.writeLock().isLocked());
+        assertFalse(both.writeLock().tryLock());
+        assertSays(IllegalMonitorStateException.class, "read lock", both.writeLock()::lock);
+        both.readLock().unlock();
+        assertFalse(server.has("k"));
+    }
+
+    @Test
+    void tryLockDoesNotHideAServerThatGrantsNothing() {
+        server.call("CONFIG SET maxmemory 1");
+        assertEquals("OOM", assertThrows(LockException.class, lock::tryLock).code());
+    }
+}
