@@ -86,7 +86,9 @@ every_server! {
 
     /// Nothing is left to evict but locks: writes are refused as without them, and the server answers.
     fn a_full_server_answers_oom(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
+        // With a time limit for eviction, a slow machine takes writes for as long as a lock is left to evict.
+        let builder = Server::builder(version).config("maxmemory-eviction-tenacity", 100);
+        let server = builder.config("maxmemory-policy", "allkeys-random").start();
         let mut client = server.connect();
         let fences = take(&mut client, 200);
         // Nor do the locks come back sooner where somebody must look at them.
