@@ -1,27 +1,27 @@
 #!/usr/bin/env bash
-# run.sh SERVER PORT MODULE: starts a server with the module in the foreground. Its data goes to target/run/SERVER.
+# run.sh PORT MODULE [SERVER]: starts a server with the module in the foreground. Its data goes to target/run/PORT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+port=$1 module=$2 server=${3:-}
 
-binary="$PWD/${REDISLOCK_SERVERS_DIR:-target/servers}/$1/redis-server"
-case "${REDISLOCK_SERVERS_DIR:-}" in
-/*) binary="$REDISLOCK_SERVERS_DIR/$1/redis-server" ;;
-esac
-[ -x "$binary" ] || {
-    echo "run: no server called $1: there are redis-6.2, redis-7.0, redis-8.2 and valkey-8.1 (make servers)" >&2
+die() {
+    echo "run: $*" >&2
     exit 1
 }
-data="$PWD/target/run/$1"
+
+[[ $port =~ ^[0-9]+$ ]] || die "PORT is '$port', which is no number"
+case $server in
+# Debian's redis-check-rdb is the server itself, from a package that starts no service.
+'') server=$(command -v redis-server || command -v valkey-server || command -v redis-check-rdb) ;;
+*/*) ;;
+*) server=$(command -v "$server") || server=${REDISLOCK_SERVERS_DIR:-target/servers}/$(scripts/servers.sh "$3")/redis-server ;;
+esac
+[[ -f $server && -x $server ]] || die "$server is not a program"
+
+data=$PWD/target/run/$port
 mkdir -p "$data"
+# The example names the module by where it is installed.
+sed "s|^loadmodule [^ ]*|loadmodule \"$module\"|" redis.conf.example >"$data/redis.conf"
 
-# The example names the module by where it was installed; here it is the one just built.
-settings="$data/redis.conf"
-if [ -f redis.conf.example ]; then
-    sed "s|^\(loadmodule\) [^ ]*|\1 $3|" redis.conf.example >"$settings"
-else
-    : >"$settings"
-fi
-grep -q '^loadmodule ' "$settings" || echo "loadmodule $3" >>"$settings"
-
-echo "run: 'redis-cli -p $2' connects to this server, and Ctrl-C ends it"
-exec "$binary" "$settings" --port "$2" --dir "$data" --daemonize no
+echo "run: 'redis-cli -p $port' connects to this server, and Ctrl-C ends it"
+exec -a "${server/%-check-rdb/-server}" "$server" "$data/redis.conf" --port "$port" --dir "$data" --daemonize no

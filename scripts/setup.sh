@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes a machine ready to build and test: tools of the system, the Rust compiler's version, the servers.
-# Safe to run again: it asks for rights and for the network only where something is missing.
+# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, or for `all`
+# other tests. It asks for root and for the network only where something is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -9,34 +9,56 @@ die() {
     exit 1
 }
 
-# The command or file that tells whether a Debian package is needed, and the package.
-needed() {
-    command -v gcc >/dev/null || echo gcc
-    command -v make >/dev/null || echo make
-    command -v pkg-config >/dev/null || echo pkg-config
-    command -v clang >/dev/null || echo clang
-    ls /usr/lib/*/libclang*.so* /usr/lib/llvm-*/lib/libclang*.so* >/dev/null 2>&1 || [ -n "${LIBCLANG_PATH:-}" ] ||
+PATH=$PWD/target/node/bin:$PATH
+
+has() { command -v "$1" >/dev/null; }
+
+# Each of these prints the Debian packages that are missing for its purpose.
+for_build() {
+    has cc || echo gcc libc6-dev
+    has make || echo make
+    # bindgen needs the library and the headers of clang, and not the compiler.
+    [[ -n ${LIBCLANG_PATH:-} || -n $(shopt -s nullglob && echo /usr/lib*/{,*/,llvm*/lib*/}libclang{,-[0-9]*}.so*) ]] ||
         echo libclang-dev
-    # redis-tools is enough: its redis-check-rdb is the server itself, and no daemon gets started.
-    command -v redis-server >/dev/null || command -v redis-check-rdb >/dev/null || echo redis-tools
-    command -v redis-cli >/dev/null || echo redis-tools
-    command -v valgrind >/dev/null || echo valgrind
-    # For the Debian package. Other systems don't need it.
-    ! command -v dpkg >/dev/null || command -v dpkg-shlibdeps >/dev/null || echo dpkg-dev
-    python3 -m pip --version >/dev/null 2>&1 || echo python3-pip
-    python3 -c 'import ensurepip' >/dev/null 2>&1 || echo python3-venv
-    command -v node >/dev/null || echo nodejs
-    command -v npm >/dev/null || echo npm
-    command -v php >/dev/null || echo php-cli
-    php -m 2>/dev/null | grep -qx redis || echo php-redis
-    [ -f /usr/share/php/Predis/autoload.php ] || echo php-predis
-    [ -f /usr/share/php/Illuminate/Cache/autoload.php ] || echo php-illuminate-cache
 }
 
-install_debian() {
+for_server() {
+    # This package has the server, too, and starts no service.
+    has redis-server || has valkey-server || has redis-check-rdb || echo redis-tools
+}
+
+for_test() {
+    has redis-cli && has redis-benchmark || echo redis-tools
+    python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
+    # Debian's npm brings hundreds of packages.
+    has npm || has micromamba || echo npm
+}
+
+for_all() {
+    has git || echo git
+    has c++ || echo g++
+    has valgrind || echo valgrind
+    ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
+    has javac || echo default-jdk-headless
+    has mvn || echo maven
+    has php && php -r 'exit((int) !extension_loaded("redis"));' || echo php-cli php-redis
+    [[ -f /usr/share/php/Predis/autoload.php ]] || echo php-predis
+    [[ -f /usr/share/php/Illuminate/Cache/autoload.php ]] || echo php-illuminate-cache
+}
+
+check_rust() {
+    local wanted found
+    wanted=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' Cargo.toml)
+    has cargo || die "cargo is missing: get Rust $wanted or later with rustup (see 'Install' on the site of the Rust language)"
+    found=$(rustc --version | cut -d ' ' -f 2)
+    printf '%s\n' "$wanted" "${found%%-*}" | sort -VC || die "rustc $found is older than $wanted: run 'rustup update stable'"
+}
+
+install() { # PACKAGE...
+    has apt-get || die "install these first (names as on Debian): $*"
     local as_root=()
-    if [ "$(id -u)" -ne 0 ]; then
-        command -v sudo >/dev/null || die "these packages are missing and neither root nor sudo is at hand: $*"
+    if [[ $(id -u) != 0 ]]; then
+        has sudo || die "these packages are missing, and there is neither root nor sudo: $*"
         as_root=(sudo)
     fi
     echo "setup: installing $*"
@@ -44,32 +66,28 @@ install_debian() {
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
 }
 
-mapfile -t missing < <(needed | sort -u)
-if [ "${#missing[@]}" -gt 0 ]; then
-    if command -v apt-get >/dev/null; then
-        install_debian "${missing[@]}"
+get_linters() {
+    cargo fmt --version &>/dev/null && cargo clippy --version &>/dev/null && return
+    rustup component add rustfmt clippy || die "rustfmt and clippy are missing: conda-forge's package 'rust' has them"
+}
+
+# Debian 12 has an older Node.js than the package for it needs.
+get_node() {
+    has npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' && return
+    echo "setup: getting Node.js 22"
+    if has micromamba; then
+        micromamba create --quiet --yes --prefix "$PWD/target/node" --override-channels --channel conda-forge nodejs=22
     else
-        die "install these first (names as on Debian): ${missing[*]}"
+        npm install --loglevel=error --global --prefix target/node node@22
     fi
-fi
+}
 
-wanted=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' Cargo.toml | head -n 1)
-command -v cargo >/dev/null ||
-    die "cargo is missing: get Rust $wanted or later with rustup (see 'Install' on the site of the Rust language)"
-found=$(rustc --version | cut -d ' ' -f 2)
-[ "$(printf '%s\n%s\n' "$wanted" "${found%%-*}" | sort -V | head -n 1)" = "$wanted" ] ||
-    die "rustc $found is older than $wanted: run 'rustup update stable'"
-if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
-    command -v rustup >/dev/null || die "rustfmt and clippy are missing"
-    rustup component add rustfmt clippy
-fi
-
-# Debian 12 has an older Node.js than the package for it needs. The registry of packages has a newer one.
-node=target/node/node_modules/.bin/node
-if ! PATH="$(dirname "$node"):$PATH" node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
-    echo "setup: installing Node.js 22"
-    npm install --loglevel=error --no-save --prefix target/node node@22
-fi
-
-scripts/servers.sh
-echo "setup: ready"
+check_rust
+read -ra missing < <(for purpose; do "for_$purpose"; done | xargs)
+[[ ${#missing[@]} == 0 ]] || install "${missing[@]}"
+for purpose; do
+    case $purpose in
+    test) get_linters && get_node ;;
+    all) has go || die "Go is missing: clients/go/redislock/go.mod names the version" ;;
+    esac
+done

@@ -51,9 +51,6 @@ every_server! {
     fn locks_are_defragmented(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        if cmd!(client, "CONFIG", "SET", "activedefrag", "yes").is_error() {
-            return;
-        }
         for (name, value) in [("active-defrag-ignore-bytes", "1"), ("active-defrag-threshold-lower", "1"), ("active-defrag-cycle-min", "60")] {
             cmd!(client, "CONFIG", "SET", name, value).ok();
         }
@@ -62,7 +59,11 @@ every_server! {
         }
         let fences: Vec<i64> = (0..50_000).map(|_| client.read().int()).collect();
         for n in (0..50_000).filter(|n| n % 5 > 0) {
-            cmd!(client, "LOCK.RELEASE", format!("k{n}"), format!("A{n}")).int();
+            client.send(&["LOCK.RELEASE".to_owned(), format!("k{n}"), format!("A{n}")]);
+        }
+        (0..40_000).for_each(|_| assert_eq!(client.read().int(), 0));
+        if cmd!(client, "CONFIG", "SET", "activedefrag", "yes").is_error() {
+            return;
         }
         eventually(Duration::from_secs(30), || client.info("active_defrag_hits").is_some_and(|hits| hits != "0"));
         for n in (0..50_000).step_by(500) {

@@ -333,7 +333,8 @@ every_server! {
         eventually(SOON, || old.info("role") == "slave");
         assert_eq!(old.info("lock_waiters"), "0");
         assert_eq!(old.info("lock_panics"), "0");
-        assert_eq!(old.info("blocked_clients"), "0");
+        // Redis 6.2.6 keeps the pause of the failover for some seconds, and blocks its new primary.
+        eventually(SOON, || old.info("blocked_clients") == "0");
     }
 
     /// A primary of the cluster that dies: its replica takes over, with the locks.

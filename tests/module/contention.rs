@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::SOON;
+use crate::support::SOON;
 use redislock_testkit::{
     Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, every_server,
 };
@@ -104,7 +105,8 @@ fn contend(server: &Server, keys: u64, shares: bool, time: Duration) {
             let seed = u64::try_from(index).unwrap() * 7919 + keys;
             let mut contender = Contender { client, owner, seed, history: &history, grants: &grants };
             scope.spawn(move || {
-                while Instant::now() < end {
+                // A slow machine gets more time for its grants.
+                while Instant::now() < end || (contender.history.len() <= 50 && Instant::now() < end + SOON) {
                     contender.round(keys, shares);
                 }
             });

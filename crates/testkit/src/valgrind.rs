@@ -5,8 +5,9 @@ use std::fs;
 use crate::builder::Builder;
 use crate::server::Server;
 
-const COMMAND: [&str; 7] = [
+const COMMAND: [&str; 8] = [
     "valgrind",
+    "--soname-synonyms=somalloc=*jemalloc*",
     "--error-exitcode=99",
     "--exit-on-first-error=no",
     "--leak-check=full",
@@ -15,7 +16,7 @@ const COMMAND: [&str; 7] = [
     "--log-file=valgrind.%p.log",
 ];
 
-/// Starts a server under valgrind. Use a version that is built on the system's allocator.
+/// Starts a server under valgrind. Valgrind follows an allocator only in a library, as Debian's servers have it.
 ///
 /// # Panics
 /// When it doesn't start.
