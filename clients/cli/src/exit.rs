@@ -32,10 +32,7 @@ pub(crate) const STATUSES: [(u8, &str); 8] = [
     (UNAVAILABLE, "no server, or no majority of several, could be reached"),
     (SOFTWARE, "the operating system refused something that redislock needs"),
     (NOT_GRANTED, "the lock was not granted in time (--conflict-exit-code gives another status)"),
-    (
-        LOST,
-        "the lock was lost while the command ran, and the command was ended; or `release` found it not held",
-    ),
+    (LOST, "the lock was lost: `exec` has ended the command, or `release` found it not held"),
     (NOT_RUN, "the command was found, but could not be run"),
     (NOT_FOUND, "the command was not found"),
 ];
