@@ -89,7 +89,7 @@ assert(!$first->release());
 
 
 def test_shell(mixed_first, tmp_path, monkeypatch):
-    (recipe,) = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
+    recipe = "".join(re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL))
     monkeypatch.chdir(tmp_path)
     script = tmp_path / "make-report.sh"
     script.write_text("#!/bin/sh\nredis-cli -u $REDIS_URL LOCK.INFO nightly-report\n")
@@ -97,4 +97,4 @@ def test_shell(mixed_first, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(PROGRAM.parent), prepend=":")
     printed = output(start(["sh", "-ec", recipe.replace("6379", str(port_of(mixed_first)))], mixed_first))
     assert "exclusive" in printed
-    assert mixed_first.exists("nightly-report") == 0
+    assert mixed_first.exists("nightly-report", "export:7") == 0
