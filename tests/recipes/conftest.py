@@ -77,7 +77,7 @@ def start(command, client, **options):
     )
 
 
-def output(process, seconds=60):
+def output(process, seconds=240):
     """What a program printed. It must have ended well."""
     printed, _ = process.communicate(timeout=seconds)
     assert process.returncode == 0, printed

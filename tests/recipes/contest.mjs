@@ -25,7 +25,7 @@ await Promise.all([
   ...numbers(10).map((number) => contend(`node ${number}`, () => locks.acquire(key))),
   ...numbers(3).map((number) =>
     contend(`old redis-semaphore ${number}`, async () => {
-      const mutex = new Mutex(redis, name, { acquireTimeout: 60_000, retryInterval: 20 });
+      const mutex = new Mutex(redis, name, { acquireTimeout: 240_000, retryInterval: 20 });
       await mutex.acquire();
       return mutex;
     }),

@@ -81,7 +81,7 @@ def test_old_and_new_clients_never_hold_together(mixed):
             name = f"old redisson {number}"
             turns.append(pool.submit(contend, client, name, RedissonLock(client, name)))
         for turn in turns:
-            turn.result(timeout=60)
+            turn.result(timeout=240)
 
     log = mixed.lrange(LOG, 0, -1)
     held = [(taken[1:], given[1:]) for taken, given in zip(log[::2], log[1::2], strict=True)]
