@@ -242,6 +242,11 @@ def test_the_scripts_can_be_replaced(front, server, make, kind):
     assert 700_000 < server.admin.pttl("orders:42") <= 800_000
     front.leave(lock)
     assert server.admin.keys() == ["releases"]
+    front.enter(lock)
+    server.admin.set("orders:42", "the token of another lock")
+    for call in (lock.reacquire, lock.release):
+        with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+            front.do(call())
 
 
 @pytest.mark.parametrize("timeout", [1e-9, 0.001, 0.002])

@@ -81,7 +81,7 @@ class Keeper(abc.ABC):
         age = now() - lease.gave_up
         if age < STRAY:
             self.owe(lease, age)
-        else:
+        elif lease in self._owed:
             self.forget(lease)
 
     def lose(self, lease: Lease) -> None:
@@ -161,7 +161,7 @@ class Keeper(abc.ABC):
     async def keep_tie(self, held: "weakref.ref[Lease]", connection: Connection, pace: float) -> None:
         """Keeps the connection busy that a lease is tied to, and loses the lease when the connection ends.
 
-        Others only hang up. If they closed the connection, the client would open it again for the next read.
+        Others only hang up. If they closed the connection, the client would open it again for the next command.
         """
         try:
             with suppress(Exception):

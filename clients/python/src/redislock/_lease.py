@@ -5,6 +5,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -14,11 +15,8 @@ if TYPE_CHECKING:
 RENEWED = 30_000
 
 
-def now() -> float:
-    """Seconds on a clock that never steps, and on Linux goes on while the machine is suspended."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.monotonic()
+# Seconds on a clock that never steps, and on Linux goes on while the machine is suspended.
+now = partial(time.clock_gettime, time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic
 
 
 def sure_end(began: float, ttl: int) -> float:
@@ -77,4 +75,4 @@ class Lease:
 
     def upkeep(self) -> tuple[object, ...]:
         """The command that this lease needs: its renewal, or in the end its release."""
-        return ("LOCK.RELEASE", self.link.name, self.owner, "ALL") if self.released else self.renewal()
+        return ("LOCK.RELEASE", self.link.name, self.owner, b"ALL") if self.released else self.renewal()

@@ -5,6 +5,7 @@ import itertools
 import math
 import os
 import re
+import select
 import socket
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -54,8 +55,17 @@ def pool_arguments(kind: type) -> tuple[str, ...]:
     return ("LOCK",) if name is not None and name.default is Parameter.empty else ()
 
 
+def pack(command: Sequence[object], encoder: Any) -> bytes:
+    """A command as the server reads it. This is quicker than the client's own way."""
+    parts = [b"*%d\r\n" % len(command)]
+    for word in command:
+        data = word if type(word) is bytes else encoder.encode(word)
+        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+    return b"".join(parts)
+
+
 class Connection(abc.ABC):
-    """A connection without the client's timeouts and resends. It closes itself on every trouble but silence."""
+    """A connection without the client's timeouts and resends. Who meets any trouble but silence closes it."""
 
     def __init__(self, source: Any, errors: Any):
         self.silence = errors.TimeoutError
@@ -72,7 +82,7 @@ class Connection(abc.ABC):
         _open.add(self)
 
     @abc.abstractmethod
-    async def _send(self, *commands: Sequence[object]) -> None: ...
+    async def _send(self, data: bytes) -> None: ...
 
     @abc.abstractmethod
     async def _read(self, limit: float) -> Any: ...
@@ -82,17 +92,17 @@ class Connection(abc.ABC):
         if self._name is not None:
             commands = (("CLIENT", "SETNAME", self._name), *commands)
             self._name, self._awaits_name = None, True
-        await self._send(*commands)
+        await self._send(b"".join([pack(command, self.raw.encoder) for command in commands]))
 
     async def read(self, limit: float) -> Any:
         """The next reply. Raises the client's TimeoutError after `limit` seconds; the connection stays open then."""
-        end = now() + limit
         if self._awaits_name:
+            end = now() + limit
             # Who may not name connections has some without a name.
             with suppress(self._refusal):
-                await self._read(limit)
-            self._awaits_name = False
-        return await self._read(max(end - now(), 0.001))
+                await self._read(max(limit, 0.001))
+            self._awaits_name, limit = False, end - now()
+        return await self._read(max(limit, 0.001))
 
     async def reply(self, limit: float) -> Any:
         """As `read`, but returns an error of the server."""
@@ -117,9 +127,15 @@ class Connection(abc.ABC):
     def fileno(self) -> int:
         """The file descriptor of the socket, or -1."""
 
-    @abc.abstractmethod
     def is_open(self) -> bool:
-        """False if the other side has closed this idle connection."""
+        """False if the other side has closed this idle connection, which makes it readable."""
+        if (number := self.fileno()) < 0:
+            return False
+        if not hasattr(select, "poll"):
+            return not select.select([number], [], [], 0)[0]
+        poll = select.poll()
+        poll.register(number, select.POLLIN)
+        return not poll.poll(0)
 
     def hang_up(self) -> None:
         """Ends the connection from any thread. Who reads from it notices, and closes it."""
@@ -198,7 +214,7 @@ class Connections:
             await connection.send(*commands)
             # Connecting has limits of its own, and may take most of the time of a short lease.
             end = now() + limit
-            replies = [await connection.reply(max(end - now(), 0.001)) for _ in commands]
+            replies = [await connection.reply(end - now()) for _ in commands]
         except BaseException:
             await connection.close()
             # What the server closed, it closed for the others, too.
@@ -293,7 +309,11 @@ class Link(abc.ABC):
             return await self.once_on_ours(*command)
         connection = await self.result(pool.get_connection(*pool_arguments(pool.__class__)))
         try:
-            await self.result(connection.send_command(*command))
+            # A connection with a client-side cache has no encoder, and must see each command.
+            if encoder := getattr(connection, "encoder", None):
+                await self.result(connection.send_packed_command([pack(command, encoder)]))
+            else:
+                await self.result(connection.send_command(*command))
             return await self.result(connection.read_response())
         except self.errors.ResponseError as error:
             self._explain(error)

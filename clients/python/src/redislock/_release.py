@@ -44,6 +44,8 @@ async def _on_idle_connection(lease: Lease) -> bool | None:
             return None
         (reply,) = await connections.exchange([lease.upkeep()], min(link.patience, STALL / 2), connection)
     except Exception as error:
+        if not link.may_pass(error):
+            raise
         lease.unsure |= isinstance(error, link.trouble)
         return None
     return None if isinstance(reply, Exception) else reply is not None

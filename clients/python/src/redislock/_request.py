@@ -48,14 +48,16 @@ class Request:
         if wait is not None:
             # 0 means without limit, so a short wait is never rounded down to it.
             command += [*self._session, "WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
-        return command if self._chosen else [*command, "HOLD", 1]
+        return command if self._chosen else [*command, b"HOLD", b"1"]
 
     async def run(self, end: float, pause: float) -> bool:
         """Acquires the lock before `end`, or leaves nothing behind in the server."""
         try:
             granted = await self._tries(end, pause)
         except BaseException as error:
-            if self._unsure or self._heard or not isinstance(error, Exception):
+            # A signal handler can raise anything, at any moment.
+            interrupted = not isinstance(error, (self._link.errors.ResponseError, *self._link.trouble))
+            if self._unsure or self._heard or interrupted:
                 await self._withdraw()
             raise
         if self._unsure and not granted:
@@ -63,7 +65,7 @@ class Request:
         return granted
 
     async def _tries(self, end: float, pause: float) -> bool:
-        """A wait without limit ends at an error of the client's, as in redis-py: nobody would ever hear of it."""
+        """Tries until `end`. A wait without limit raises each error, as in redis-py, or nobody would ever see it."""
         while True:
             try:
                 if await self._at_once() or (now() < end and await self._in_line(end)):

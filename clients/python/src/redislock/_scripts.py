@@ -13,7 +13,9 @@ local function adapt(call)
         local key, time = ...
         local name = key == KEYS[1] and command:lower()
         if name == 'get' then
-            return type(redis.pcall('LOCK.FENCE', key, ARGV[1], 0)) == 'number' and ARGV[1]
+            local fence = redis.pcall('LOCK.FENCE', key, ARGV[1], 0)
+            if type(fence) == 'table' and not fence.err:find('^WRONGTYPE') then error(fence.err) end
+            return type(fence) == 'number' and ARGV[1]
         elseif name == 'del' or name == 'unlink' then
             return (call('LOCK.RELEASE', key, ARGV[1], 'ALL') and 1 or 0) + (time and call(name, select(2, ...)) or 0)
         elseif name == 'pexpire' or name == 'expire' then

@@ -5,17 +5,18 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from inspect import iscoroutinefunction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 import redis.lock
+from redis import Redis as BlockingClient
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import Connection, Link, after_fork
+from ._link import STALL, Connection, Link, after_fork
 from ._lock import LockLogic, MakesLocks
 from .asyncio import Lock as AsyncLock
 
@@ -47,13 +48,17 @@ def spawn(name: str, work: Callable[[], object]) -> threading.Thread:
 class ThreadConnection(Connection):
     """A connection that blocks."""
 
-    async def _send(self, *commands: Sequence[object]) -> None:
-        self.raw.send_packed_command(self.raw.pack_commands(commands))
+    async def _send(self, data: bytes) -> None:
+        self.raw.send_packed_command([data])
 
     async def _read(self, limit: float) -> Any:
-        if not self.raw.can_read(timeout=None if math.isinf(limit) else limit):
-            raise self.silence(f"No reply within {limit:.1f} seconds")
-        return self.raw.read_response()
+        socket = self.raw._sock
+        socket.settimeout(None if math.isinf(limit) else limit)
+        try:
+            return self.raw.read_response(disconnect_on_error=False)
+        finally:
+            if self.raw._sock is socket:
+                socket.settimeout(STALL)
 
     async def close(self) -> None:
         self.raw.disconnect()
@@ -61,12 +66,6 @@ class ThreadConnection(Connection):
     def fileno(self) -> int:
         socket = self.raw._sock
         return -1 if socket is None else socket.fileno()
-
-    def is_open(self) -> bool:
-        try:
-            return self.fileno() >= 0 and not self.raw.can_read(timeout=0)
-        except Exception:
-            return False
 
 
 class ThreadKeeper(Keeper):
@@ -191,7 +190,7 @@ class Lock(LockLogic, redis.lock.Lock):
 
         def __new__(cls, redis, *args, **options):
             """With a client of asyncio the lock is one of `redislock.asyncio`."""
-            if not iscoroutinefunction(redis.execute_command):
+            if isinstance(redis, BlockingClient) or not iscoroutinefunction(redis.execute_command):
                 return super().__new__(cls)
             if cls is not Lock:
                 raise TypeError("for a client of asyncio, derive from redislock.asyncio.Lock")

@@ -11,7 +11,7 @@ import asyncio
 import inspect
 import math
 import sys
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Literal, TypeVar, cast
@@ -20,7 +20,7 @@ import redis.asyncio.lock
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import Connection, Link
+from ._link import STALL, Connection, Link
 from ._lock import LockLogic, MakesLocks
 
 __all__ = ["Lock", "Redis"]
@@ -31,8 +31,10 @@ T = TypeVar("T")
 class TaskConnection(Connection):
     """A connection of an event loop."""
 
-    async def _send(self, *commands: Sequence[object]) -> None:
-        await self.raw.send_packed_command(self.raw.pack_commands(commands))
+    async def _send(self, data: bytes) -> None:
+        # A timeout costs a task, and a short write to an open connection never waits.
+        self.raw.socket_timeout = None if self.raw.is_connected and len(data) < 4096 else STALL
+        await self.raw.send_packed_command([data])
 
     async def _read(self, limit: float) -> Any:
         self.raw.socket_timeout = None if math.isinf(limit) else limit
@@ -44,9 +46,6 @@ class TaskConnection(Connection):
     def fileno(self) -> int:
         writer = self.raw._writer
         return -1 if writer is None or writer.is_closing() else writer.get_extra_info("socket").fileno()
-
-    def is_open(self) -> bool:
-        return self.fileno() >= 0 and not self.raw._reader.at_eof()
 
 
 class TaskKeeper(Keeper):
