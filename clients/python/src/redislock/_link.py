@@ -38,7 +38,9 @@ _KEEPALIVE = {
 _NOT_OURS = ("retry", "maint", "oss_", "orig_", "cache", "client_cache", "health_check")
 # The server can't serve now, and may do so soon. The client makes classes of some codes, and leaves others in the text.
 _PASSING_KINDS = ("OutOfMemoryError", "ReadOnlyError", "AskError", "TryAgainError", "ClusterError", "ClusterException")
-_PASSING_CODES = ("UNBLOCKED ", "REPLACED ", "BUSY ", "MASTERDOWN ", "NOREPLICAS ", "MISCONF ", "QUEUEFULL ")
+_PASSING_CODES = re.compile(
+    "(MOVED|ASK|TRYAGAIN|CLUSTERDOWN|UNBLOCKED|REPLACED|BUSY|MASTERDOWN|NOREPLICAS|MISCONF|QUEUEFULL) "
+)
 
 
 @cache
@@ -271,7 +273,7 @@ class Link(abc.ABC):
         if isinstance(error, self.trouble):
             return not isinstance(error, self.errors.AuthenticationError)
         kinds = (kind.__name__ for kind in type(error).__mro__)
-        return any(kind.endswith(_PASSING_KINDS) for kind in kinds) or str(error).startswith(_PASSING_CODES)
+        return any(kind.endswith(_PASSING_KINDS) for kind in kinds) or bool(_PASSING_CODES.match(str(error)))
 
     @abc.abstractmethod
     async def result(self, call: Any) -> Any:
