@@ -76,7 +76,7 @@ impl Locker {
     /// assert!(Locker::connect("").is_err(), "a locker needs a node");
     /// ```
     pub fn connect(urls: impl AsRef<str>) -> Result<Self, Error> {
-        Self::new(crate::Locker::builder().nodes(crate::address::node_urls(urls.as_ref())?))
+        crate::Locker::connect(urls).map(|locker| Self { shared: Arc::new(Shared { locker }) })
     }
 
     /// Makes a locker from settings.
@@ -213,7 +213,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        wait(self.shared.locker.core.nodes.common.thread.within(limit, self.guard.lost()))
+        wait(self.shared.locker.driver.within(limit, self.guard.lost()))
     }
 
     /// Renews the lease by hand; as [`crate::Guard::renew`].

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 /// A moment on this machine's clock that nobody can set. On Linux and Android it goes on counting while the machine is
 /// suspended: a laptop that slept past its lease knows at once that it holds the lock no more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(Duration);
 
 impl Moment {
+    pub(crate) const NEVER: Self = Self(Duration::MAX);
+
     #[cfg(all(any(target_os = "linux", target_os = "android"), not(redislock_steady_clock)))]
     pub(crate) fn now() -> Self {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);

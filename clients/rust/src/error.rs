@@ -118,6 +118,18 @@ pub enum LossReason {
     SessionEnded,
 }
 
+impl LossReason {
+    /// For metrics.
+    pub(crate) fn label(&self) -> &'static str {
+        match self {
+            Self::Lapsed => "lapsed",
+            Self::Taken { .. } => "taken",
+            Self::MaxHold => "max_hold",
+            Self::SessionEnded => "session_ended",
+        }
+    }
+}
+
 impl fmt::Display for LossReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

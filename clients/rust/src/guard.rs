@@ -3,18 +3,18 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use redis::{Cmd, Value, cmd};
+use redis::Value;
 
-use crate::clock::{Moment, millis};
-use crate::command::refusal;
+use crate::clock::millis;
+use crate::driver::Driver;
+use crate::engine::context::{Id, Outcome};
+use crate::engine::lock::{Input, Lock};
 use crate::error::{Error, LossReason};
-use crate::holding::Holding;
 use crate::owner::Owner;
-use crate::thread::Thread;
+use crate::terms::refusal;
 use crate::votes::{Vote, Votes};
 
 /// A held lock, or one hold of it.
@@ -32,14 +32,26 @@ use crate::votes::{Vote, Votes};
 /// background and never blocks. At the end of a program wait for that with [`Locker::close`](crate::Locker::close).
 #[must_use = "a guard that is dropped releases the lock"]
 pub struct Guard {
-    holding: Arc<Holding>,
+    driver: Driver,
+    lock: Id,
     /// Whether the hold was given back or handed over.
     is_spent: bool,
 }
 
 impl Guard {
-    pub(crate) fn new(holding: Arc<Holding>) -> Self {
-        Self { holding, is_spent: false }
+    /// Takes the hold that this call was granted.
+    pub(crate) fn claim(driver: Driver, lock: Id, call: Id) -> Self {
+        driver.act(|engine| engine.step(lock, Input::Claim(call)));
+        Self { driver, lock, is_spent: false }
+    }
+
+    async fn call(&self, input: impl FnOnce(Id) -> Input) -> Result<(), Error> {
+        let outcome = self.driver.call(|engine, call| {
+            engine.step(self.lock, input(call));
+            self.lock
+        });
+        let Outcome::Done(result) = outcome.await else { unreachable!("a holder's call has a verdict") };
+        result
     }
 
     /// The fencing token of the grant, below 2^53: higher than that of every earlier grant of this lock.
@@ -60,7 +72,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn fence(&self) -> u64 {
-        self.holding.state().fence
+        self.driver.look(self.lock, |lock, _| lock.fence)
     }
 
     /// The owner that holds the lock.
@@ -75,7 +87,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn owner(&self) -> Owner {
-        self.holding.state().terms.owner.clone()
+        self.driver.look(self.lock, |lock, _| lock.terms.owner.clone())
     }
 
     /// How long the lock may still be relied on, by this machine's clock: what is left of the lease, counted from
@@ -92,7 +104,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn validity(&self) -> Duration {
-        self.holding.state().lease.left(Moment::now())
+        self.driver.look(self.lock, Lock::validity)
     }
 
     /// Whether the lock must no longer be relied on. Asks the clock, not a server: it is right even where the watchdog
@@ -125,7 +137,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn loss(&self) -> Option<LossReason> {
-        self.holding.loss()
+        self.driver.look(self.lock, Lock::loss)
     }
 
     /// Ends when the lock is lost, with the reason; while the server's lease still has the drift allowance to run,
@@ -143,7 +155,12 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn lost(&self) -> LossReason {
-        self.thread().with_timers(self.holding.watch(Holding::loss)).await
+        loop {
+            match self.loss() {
+                Some(reason) => return reason,
+                None => drop(self.call(Input::Watch).await),
+            }
+        }
     }
 
     /// Runs work for as long as the lock is held: when it is lost, the work's future is dropped at its next await
@@ -164,9 +181,7 @@ impl Guard {
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Error> {
         let (mut lost, mut work) = (pin!(self.lost()), pin!(work));
         poll_fn(|context| {
-            if let Some(reason) = self.loss() {
-                return Poll::Ready(Err(Error::Lost(reason)));
-            }
+            self.check()?;
             if let Poll::Ready(reason) = lost.as_mut().poll(context) {
                 return Poll::Ready(Err(Error::Lost(reason)));
             }
@@ -190,7 +205,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn renew(&self) -> Result<Duration, Error> {
-        self.thread().with_timers(self.holding.renew(None)).await.map(|()| self.validity())
+        self.call(|call| Input::Renew(call, None)).await.map(|()| self.validity())
     }
 
     /// Renews the lease with another ttl, which the watchdog then keeps to. A shorter one shortens the lease.
@@ -211,7 +226,7 @@ impl Guard {
     /// ```
     pub async fn renew_for(&self, ttl: Duration) -> Result<Duration, Error> {
         let ttl = Duration::from_millis(millis(ttl));
-        self.thread().with_timers(self.holding.renew(Some(ttl))).await.map(|()| self.validity())
+        self.call(|call| Input::Renew(call, Some(ttl))).await.map(|()| self.validity())
     }
 
     /// Makes an exclusive lock a shared one, without a gap: readers that wait join. The fence stays. A shared lock
@@ -232,7 +247,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn downgrade(&self) -> Result<(), Error> {
-        self.thread().with_timers(self.holding.downgrade()).await
+        self.call(Input::Downgrade).await
     }
 
     /// Runs a command on the server if, at that instant, this owner still holds the lock, and answers with its reply: a
@@ -293,24 +308,29 @@ impl Guard {
         C: IntoIterator<Item = A>,
         A: AsRef<[u8]>,
     {
-        let commands: Vec<_> =
-            commands.into_iter().map(|command| self.guarded_command(command)).collect::<Result<_, _>>()?;
-        let nodes = &self.holding.nodes;
-        if let Some(reason) = self.loss() {
-            return Err(Error::Lost(reason));
-        }
+        let terms = self.driver.look(self.lock, |lock, _| lock.terms.clone());
+        let ([key], [node]) = (&terms.keys[..], &self.driver.addresses[..]) else {
+            let why = "a guarded command needs one node and one key: over several there is no instant in which all \
+                       could be checked";
+            return Err(Error::Configuration(why.into()));
+        };
+        let guarded = |command: C| {
+            let guard = terms.command("LOCK.GUARD", "");
+            command.into_iter().fold(guard, |mut guard, part| guard.arg(part.as_ref()).take())
+        };
+        let commands = commands.into_iter().map(guarded).collect();
+        self.check()?;
         let votes = |vote| {
-            let mut votes = Votes::new(nodes.names.clone());
+            let mut votes = Votes::new([node.name.clone()].into());
             votes.set(0, vote);
             votes
         };
-        let replies =
-            self.thread().with_timers(nodes.links[0].call(nodes.common.node_timeout, || commands)).await;
-        let replies = replies.map_err(|failure| Error::NoQuorum { votes: votes(failure.vote) })?;
+        let replies = self.driver.send(0, (commands, self.driver.route(0, key))).await;
+        let replies = replies.map_err(|why| Error::NoQuorum { votes: votes(why) })?;
         // The lock is lost with the first command that was not run for want of it.
         if let Some(ran) = replies.iter().position(was_not_held) {
             let reason = LossReason::Taken { votes: votes(Vote::Refused) };
-            self.holding.lose(reason.clone());
+            self.driver.act(|engine| engine.step(self.lock, Input::Lose(reason.clone())));
             return Err(if ran == 0 { Error::Lost(reason) } else { Error::LostMidway { ran, reason } });
         }
         let answer = |reply| match reply {
@@ -323,24 +343,8 @@ impl Guard {
         Ok(replies.into_iter().map(answer).collect())
     }
 
-    fn thread(&self) -> &Thread {
-        &self.holding.nodes.common.thread
-    }
-
-    fn guarded_command<A: AsRef<[u8]>>(&self, command: impl IntoIterator<Item = A>) -> Result<Cmd, Error> {
-        let state = self.holding.state();
-        let ([key], [_]) = (&state.terms.keys[..], &self.holding.nodes.links[..]) else {
-            return Err(Error::Configuration(
-                "a guarded command needs one node and one key: over several there is no instant in which all could \
-                 be checked"
-                    .into(),
-            ));
-        };
-        let mut guarded = cmd("LOCK.GUARD").arg(key).arg(state.terms.owner.as_bytes()).take();
-        for part in command {
-            guarded.arg(part.as_ref());
-        }
-        Ok(guarded)
+    fn check(&self) -> Result<(), Error> {
+        self.loss().map_or(Ok(()), |reason| Err(Error::Lost(reason)))
     }
 
     /// Gives the lock back, or one hold of it. The release is sent to every node, answered with the majority, and goes
@@ -348,7 +352,7 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] when the lock was no longer held: the work may have overlapped with another holder's, unless
-    /// fences were checked. A release whose answer was lost, and that had to be sent again, looks the same.
+    /// fences were checked. A release that had to be sent again can't tell that, and counts as done.
     /// [`Error::NoQuorum`] when too few nodes answered within the node timeout. The lock then ends by its ttl at the
     /// latest.
     ///
@@ -370,7 +374,7 @@ impl Guard {
     /// ```
     pub async fn release(mut self) -> Result<(), Error> {
         self.is_spent = true;
-        self.holding.clone().give_back().await.expect("each release has an outcome")
+        self.call(Input::Release).await
     }
 
     /// Stops renewing, without giving the lock back: another task, or another process, goes on holding it with
@@ -395,19 +399,20 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn hand_over(mut self) -> Result<Owner, Error> {
-        if let Some(reason) = self.loss() {
-            return Err(Error::Lost(reason));
-        }
-        if self.holding.state().terms.session {
-            return Err(Error::Configuration("the lock is tied to a connection, which stays here".into()));
-        }
-        if !self.holding.abandon() {
-            return Err(Error::Configuration(
-                "other holds of this owner stand, and only one can be handed over".into(),
-            ));
-        }
-        self.is_spent = true;
-        Ok(self.owner())
+        self.check()?;
+        let owner = self.owner();
+        let handed = self.driver.act(|engine| match engine.lock(self.lock) {
+            lock if lock.terms.session => Err("the lock is tied to a connection, which stays here"),
+            lock if !lock.has_one_hold() => {
+                Err("other holds of this owner stand, and only one can be handed over")
+            }
+            _ => {
+                engine.step(self.lock, Input::HandOver);
+                Ok(owner)
+            }
+        });
+        self.is_spent = handed.is_ok();
+        handed.map_err(|why| Error::Configuration(why.into()))
     }
 }
 
@@ -418,14 +423,14 @@ fn was_not_held(reply: &Value) -> bool {
 impl Drop for Guard {
     fn drop(&mut self) {
         if !self.is_spent {
-            drop(self.holding.clone().give_back());
+            self.driver.act(|engine| engine.step(self.lock, Input::Release(0)));
         }
     }
 }
 
 impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = self.holding.state().terms.name();
+        let key = self.driver.look(self.lock, |lock, _| lock.terms.name());
         f.debug_struct("Guard")
             .field("key", &key)
             .field("owner", &self.owner())

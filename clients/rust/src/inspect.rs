@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use redis::{Cmd, FromRedisValue, ParsingError, Value, cmd};
 
-use crate::command::refusal;
 use crate::error::Error;
 use crate::locker::Locker;
 use crate::owner::Owner;
@@ -81,7 +80,7 @@ impl Locker {
     /// ```
     pub async fn info(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Option<LockInfo>, Vote>)> {
         let command = cmd("LOCK.INFO").arg(key.as_ref()).take();
-        self.each(&command, |reply| match reply {
+        self.each(self.servers_of(key), &command, |reply| match reply {
             Value::Nil => Some(None),
             reply => lock_info(reply).map(Some),
         })
@@ -98,7 +97,7 @@ impl Locker {
     /// ```
     pub async fn waiters(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Vec<WaiterInfo>, Vote>)> {
         let command = cmd("LOCK.WAITERS").arg(key.as_ref()).take();
-        self.each(&command, |reply| match reply {
+        self.each(self.servers_of(key), &command, |reply| match reply {
             Value::Array(waiters) => waiters.iter().map(waiter_info).collect(),
             Value::Nil => Some(Vec::new()),
             _ => None,
@@ -151,25 +150,17 @@ impl Locker {
             return Err(Error::Configuration("a grant is named by its owner and its fence".into()));
         }
         let command = cmd("LOCK.BREAK").arg(key.as_ref()).arg(owner.map(Owner::as_bytes)).arg(fence).take();
-        Ok(self.each(&command, number).await)
+        Ok(self.each(self.servers_of(key), &command, number).await)
     }
 
     async fn each<T>(
         &self,
+        servers: Vec<Server>,
         command: &Cmd,
         read: impl Fn(&Value) -> Option<T>,
     ) -> Vec<(String, Result<T, Vote>)> {
-        let nodes = &self.core.nodes;
-        let calls = nodes.links.iter().map(|link| async {
-            let replies = link.call(nodes.common.node_timeout, || vec![command.clone()]).await;
-            let reply = replies.map_err(|failure| failure.vote)?.pop().unwrap_or(Value::Nil);
-            match &reply {
-                Value::ServerError(error) => Err(refusal(error)),
-                reply => read(reply).ok_or_else(|| unreadable(reply)),
-            }
-        });
-        let answers = nodes.common.thread.with_timers(join_all(calls)).await;
-        nodes.names.iter().cloned().zip(answers).collect()
+        let answers = join_all(servers.iter().map(|server| server.query(command.clone(), &read))).await;
+        self.nodes().map(str::to_owned).zip(answers).collect()
     }
 }
 
@@ -179,12 +170,9 @@ async fn keys(servers: Result<Vec<Server>, Vote>, pattern: &str) -> Result<Vec<V
         let mut cursor = b"0".to_vec();
         loop {
             let scan = ["MATCH", pattern, "COUNT", "1000", "TYPE", "redislock"];
-            let reply = server.ask(&[cmd("SCAN").arg(&cursor).arg(&scan).take()]).await?.remove(0);
-            if let Value::ServerError(error) = &reply {
-                return Err(refusal(error));
-            }
-            let (next, found): (Vec<u8>, Vec<Vec<u8>>) =
-                redis::from_redis_value_ref(&reply).map_err(|_| unreadable(&reply))?;
+            let scan = cmd("SCAN").arg(&cursor).arg(&scan).take();
+            let read = |reply: &Value| redis::from_redis_value_ref(reply).ok();
+            let (next, found): (Vec<u8>, Vec<Vec<u8>>) = server.query(scan, read).await?;
             keys.extend(found);
             if next == b"0" {
                 break;
@@ -197,22 +185,9 @@ async fn keys(servers: Result<Vec<Server>, Vote>, pattern: &str) -> Result<Vec<V
     Ok(keys)
 }
 
-fn unreadable(reply: &Value) -> Vote {
-    Vote::Unreachable(format!("an answer of unknown shape: {reply:?}"))
-}
-
 /// A field of a map, which is flat in RESP2.
 fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
-    let is_name = |value: &Value| match value {
-        Value::BulkString(bytes) => bytes == name.as_bytes(),
-        Value::SimpleString(text) => text == name,
-        _ => false,
-    };
-    match map {
-        Value::Map(pairs) => pairs.iter().find(|(key, _)| is_name(key)).map(|(_, value)| value),
-        Value::Array(items) => items.chunks_exact(2).find(|pair| is_name(&pair[0])).map(|pair| &pair[1]),
-        _ => None,
-    }
+    map.as_map_iter()?.find(|(key, _)| text(key).as_deref() == Some(name)).map(|(_, value)| value)
 }
 
 fn number(value: &Value) -> Option<u64> {

@@ -63,9 +63,16 @@
 //! # Waiting
 //!
 //! Requests wait inside the server, first come, first served, and are granted in the moment of the release or lapse;
-//! nothing polls. Over several nodes all clients take the nodes in one order, by host and port as written: whoever can't
-//! have a majority at once keeps what lies below the first node that refused, and waits in that node's line. So nobody
-//! waits in a circle, and a node that hangs costs the others a few node timeouts once.
+//! nothing polls. Over several nodes all clients take the nodes in one order, by the port and the id that each server
+//! reports. A client without a majority keeps what lies below the first node that refused, and waits in that node's
+//! line. So nobody waits in a circle, and a node that hangs costs the others a few node timeouts once.
+//!
+//! # Runtimes
+//!
+//! The futures run on any executor. A locker has one thread, which renews and releases while your threads are busy.
+//! Over plain TCP on Unix the caller writes its request itself, and its tokio runtime reads the reply. In all other
+//! cases, and with `panic = "abort"`, the reply passes the locker's thread. A tokio runtime without `enable_io` works,
+//! too, but tokio reports the missing driver once by a panic message. The locker catches that panic.
 //!
 //! # Features
 //!
@@ -82,35 +89,26 @@
 //! `redislock_waits_held_back_total`.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod acquisition;
 mod address;
-mod attempt;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 #[allow(unexpected_cfgs, reason = "`--cfg redislock_steady_clock` tests what other systems have")]
 mod clock;
-mod command;
-mod contention;
+mod driver;
+mod engine;
 mod error;
 mod guard;
-mod holding;
 mod inspect;
-mod lane;
-mod lease;
-mod link;
 mod locker;
-mod nodes;
+mod net;
 mod origin;
 mod owner;
-mod planted;
-mod releases;
 mod request;
 mod server;
 #[cfg(test)]
 mod simulation;
-mod thread;
+mod terms;
 mod votes;
-mod wire;
 
 pub use address::node_urls;
 pub use error::{Error, LossReason};

@@ -1,41 +1,43 @@
 //! The coordinator over one or several nodes.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::SentinelClient;
-use tokio::sync::{Semaphore, watch};
 
-use crate::address::Address;
+use crate::address::{Address, node_urls};
 use crate::clock::MAX_MILLIS;
+use crate::driver::Driver;
+use crate::engine::{Engine, context::Context};
 use crate::error::Error;
 use crate::guard::Guard;
-use crate::link::Common;
-use crate::nodes::Nodes;
-use crate::origin::readable;
-use crate::releases::Releases;
-use crate::request::{Core, LockRequest};
-use crate::thread::Thread;
+use crate::origin::{origin, readable};
+use crate::request::LockRequest;
+use crate::terms::Terms;
 
 /// Takes locks on one node, or on a majority of several.
 ///
 /// Clones are handles to the same locker and share its connections. Over several nodes every lock is taken on a
 /// majority **of the configured nodes**, so that it survives the loss of a minority; every process must be given the
-/// same list, with each node spelled alike.
+/// same nodes. Their spelling may differ, except for clusters and for users who may not send `INFO`.
 ///
 /// Nothing is connected until the first request, and nodes that are down then are found again by themselves. A locker
 /// has a thread of its own. So it may live in a `static`, its futures run on any runtime, and locks are renewed while
 /// all your threads are busy. Make one for the whole program, not one for each lock.
 #[derive(Clone)]
 pub struct Locker {
-    pub(crate) core: Arc<Core>,
+    pub(crate) driver: Driver,
+    default_ttl: Duration,
+    node_timeout: Duration,
 }
 
 impl Locker {
-    /// A locker over one node, or over several whose URLs are separated by spaces, with the settings that fit most.
+    /// A locker over one node, or over several as [`node_urls`] reads them, with the settings that fit most.
+    ///
+    /// If its first wait without limit reaches no server for two seconds, it says so on stderr, and waits on. A locker
+    /// from [`builder`](Self::builder) never writes there.
     ///
     /// # Errors
     /// [`Error::Configuration`] when a URL can't be read. No connection is made yet.
@@ -49,7 +51,9 @@ impl Locker {
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
     pub fn connect(urls: impl AsRef<str>) -> Result<Self, Error> {
-        Self::builder().nodes(crate::address::node_urls(urls.as_ref())?).build()
+        let locker = Self::builder().nodes(node_urls(urls.as_ref())?).build()?;
+        locker.driver.explains.store(true, Ordering::Relaxed);
+        Ok(locker)
     }
 
     /// Settings for a new locker.
@@ -115,7 +119,8 @@ impl Locker {
     /// ```
     pub fn lock_all<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> LockRequest {
         let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
-        LockRequest::new(self.core.clone(), keys)
+        let terms = Terms { keys, ttl: self.default_ttl, ..Terms::default() };
+        LockRequest { driver: self.driver.clone(), terms }
     }
 
     /// Waits until all releases that are under way are answered, no longer than the node timeout. Guards that are still
@@ -133,11 +138,10 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn close(self) {
-        let common = &self.core.nodes.common;
-        common.thread.within(common.node_timeout, common.releases.all_over()).await;
+        self.driver.within(self.node_timeout, self.driver.settled()).await;
     }
 
-    /// The addresses of the configured nodes, without logins, in the order in which all clients take them.
+    /// The addresses of the configured nodes, without logins, sorted by host and port.
     ///
     /// ```
     /// let locker = redislock_client::Locker::connect("redis://b redis://user:secret@a:7000")?;
@@ -145,13 +149,13 @@ impl Locker {
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
     pub fn nodes(&self) -> impl Iterator<Item = &str> {
-        self.core.nodes.names.iter().map(String::as_str)
+        self.driver.addresses.iter().map(|address| address.name.as_str())
     }
 }
 
 impl fmt::Debug for Locker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Locker").field("nodes", &self.core.nodes.names).finish_non_exhaustive()
+        f.debug_struct("Locker").field("nodes", &Vec::from_iter(self.nodes())).finish_non_exhaustive()
     }
 }
 
@@ -189,7 +193,7 @@ impl LockerBuilder {
     ///   each connection; the login is for the primary
     /// - `redis-cluster://[user:password@]host:port,host:port`: the cluster votes as one node
     ///
-    /// A URL that can't be read is an error of [`build`](Self::build).
+    /// [`node_urls`] lists the short spellings. A URL that can't be read is an error of [`build`](Self::build).
     ///
     /// ```
     /// use redislock_client::Locker;
@@ -352,18 +356,13 @@ impl LockerBuilder {
         }
         // Longer than any lease, and still far from where arithmetic ends.
         let longest = Duration::from_millis(MAX_MILLIS);
-        let common = Common {
-            program: self.program,
-            node_timeout: self.node_timeout.min(longest),
-            connect_timeout: self.connect_timeout.min(longest),
-            waits: Arc::new(Semaphore::new(self.max_waits.min(Semaphore::MAX_PERMITS))),
-            servers: Mutex::new(HashMap::new()),
-            nodes: nodes.len(),
-            releases: Releases::default(),
-            thread: Thread::start()
-                .map_err(|error| Error::Configuration(format!("no thread can be started: {error}")))?,
-            changed: watch::Sender::new(()),
-        };
-        Ok(Locker { core: Arc::new(Core::new(Nodes::new(nodes, common), self.default_ttl)) })
+        let (node_timeout, connect_timeout) =
+            (self.node_timeout.min(longest), self.connect_timeout.min(longest));
+        let names = nodes.iter().map(|node| node.name.clone()).collect();
+        let cx = Context::new(names, node_timeout, origin(self.program.as_deref()), rand::make_rng());
+        match Driver::start(Engine::new(cx, self.max_waits), nodes, connect_timeout) {
+            Ok(driver) => Ok(Locker { driver, default_ttl: self.default_ttl, node_timeout }),
+            Err(error) => wrong(&format!("no thread can be started: {error}")),
+        }
     }
 }

@@ -32,7 +32,13 @@ impl Owner {
     }
 
     pub(crate) fn random_at(origin: &str) -> Self {
-        Self(format!("{origin}/{:032x}", rand::random::<u128>()).into_bytes().into())
+        let digits = rand::random::<[u8; 32]>().map(|byte| b"0123456789abcdef"[usize::from(byte % 16)]);
+        Self([origin.as_bytes(), b"/", &digits].concat().into())
+    }
+
+    /// Stands in until an owner is generated.
+    pub(crate) fn nobody() -> Self {
+        Self(Arc::default())
     }
 
     /// An owner of your own making: any 1 to 512 bytes.

@@ -1,69 +1,17 @@
-//! What is asked for.
+//! A request for a lock, as users write it.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::time::timeout;
 use tracing::{Instrument, debug_span};
 
-use crate::acquisition::{Wait, Won};
-use crate::attempt::{Attempt, Replicas, Wish};
 use crate::clock::{MAX_MILLIS, Moment, millis};
-use crate::command::{Mode, Terms};
-use crate::contention::Contention;
+use crate::driver::Driver;
+use crate::engine::{Engine, context::Outcome, lease::validity};
 use crate::error::{Error, LossReason};
 use crate::guard::Guard;
-use crate::holding::Holding;
-use crate::lease::{Watchdog, validity};
-use crate::nodes::Nodes;
 use crate::owner::Owner;
-use crate::votes::Votes;
-
-/// The longest that a watchdog holds on where no other maximum is set: the longest lease that a server grants by
-/// default. A guard that was leaked, or whose task hangs, gives the lock up then.
-const MAX_HOLD: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// What all requests of a locker share.
-pub(crate) struct Core {
-    pub(crate) nodes: Arc<Nodes>,
-    pub(crate) ttl: Duration,
-    contention: Contention,
-    /// What given owners hold here.
-    given: Mutex<HashMap<Given, Weak<Holding>>>,
-}
-
-/// One key and the owner.
-type Given = (Vec<u8>, Owner);
-
-impl Core {
-    pub(crate) fn new(nodes: Arc<Nodes>, ttl: Duration) -> Self {
-        Self { nodes, ttl, contention: Contention::new(), given: Mutex::default() }
-    }
-
-    /// What this owner holds already of these keys.
-    fn standing(&self, terms: &Terms) -> Option<Arc<Holding>> {
-        let given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        terms.keys.iter().find_map(|key| {
-            let holding = given.get(&(key.clone(), terms.owner.clone()))?.upgrade()?;
-            holding.is_held().then_some(holding)
-        })
-    }
-
-    fn remember(&self, terms: &Terms, holding: &Arc<Holding>) {
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        for key in terms.keys.iter() {
-            if given.len() == given.capacity() {
-                given.retain(|_, holding| holding.strong_count() > 0);
-                // Otherwise all would be looked through again for each further lock.
-                let room = given.len() + 1;
-                given.reserve(room);
-            }
-            given.insert((key.clone(), terms.owner.clone()), Arc::downgrade(holding));
-        }
-    }
-}
+use crate::terms::{Mode, Terms, Wait};
 
 /// A request for a lock: how, for how long, and for whom. It does nothing until [`acquire`](Self::acquire) or one of its
 /// relatives is awaited, and can be used again.
@@ -73,32 +21,11 @@ impl Core {
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is told to acquire"]
 pub struct LockRequest {
-    core: Arc<Core>,
-    keys: Arc<[Vec<u8>]>,
-    mode: Mode,
-    session: bool,
-    ttl: Duration,
-    owner: Option<Owner>,
-    reentrant: bool,
-    watchdog: Watchdog,
-    replicas: Option<Replicas>,
+    pub(crate) driver: Driver,
+    pub(crate) terms: Terms,
 }
 
 impl LockRequest {
-    pub(crate) fn new(core: Arc<Core>, keys: Arc<[Vec<u8>]>) -> Self {
-        Self {
-            ttl: core.ttl,
-            core,
-            keys,
-            mode: Mode::Exclusive,
-            session: false,
-            owner: None,
-            reentrant: false,
-            watchdog: Watchdog { renews: true, max_hold: MAX_HOLD },
-            replicas: None,
-        }
-    }
-
     /// The length of the lease; the locker's default where not set. With the watchdog on this is not how long the lock
     /// can be held, but how long it stays locked after its holder died.
     ///
@@ -115,7 +42,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = ttl;
+        self.terms.ttl = ttl;
         self
     }
 
@@ -137,7 +64,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn owner(mut self, owner: &Owner) -> Self {
-        self.owner = Some(owner.clone());
+        (self.terms.owner, self.terms.own) = (owner.clone(), false);
         self
     }
 
@@ -166,7 +93,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn reentrant(mut self) -> Self {
-        self.reentrant = true;
+        self.terms.nth = Some(1);
         self
     }
 
@@ -183,7 +110,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn shared(mut self) -> Self {
-        self.mode = Mode::Shared;
+        self.terms.mode = Mode::Shared;
         self
     }
 
@@ -201,13 +128,14 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn limit(mut self, places: u32) -> Self {
-        self.mode = Mode::Limited(places);
+        self.terms.mode = Mode::Limited(places);
         self
     }
 
     /// Ties the lease to a connection of this locker as well: it ends the moment that connection closes, as when this
     /// process dies. The price is that a broken link loses the lock at once, too. It can't be combined with
-    /// [`acknowledged_by`](Self::acknowledged_by).
+    /// [`acknowledged_by`](Self::acknowledged_by), and no node may be a cluster: the end of a connection to one of its
+    /// servers would not be noticed.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -218,7 +146,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn session(mut self) -> Self {
-        self.session = true;
+        self.terms.session = true;
         self
     }
 
@@ -236,7 +164,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn without_watchdog(mut self) -> Self {
-        self.watchdog.renews = false;
+        self.terms.renews = false;
         self
     }
 
@@ -255,7 +183,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.watchdog.max_hold = longest;
+        self.terms.max_hold = longest;
         self
     }
 
@@ -275,7 +203,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn acknowledged_by(mut self, replicas: usize, within: Duration) -> Self {
-        self.replicas = Some(Replicas { count: replicas, within });
+        self.terms.replicas = Some((replicas, within));
         self
     }
 
@@ -315,6 +243,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub async fn acquire(&self) -> Result<Guard, Error> {
+        self.driver.explain_a_bad_start();
         self.acquire_with(Wait::Unlimited).await
     }
 
@@ -384,27 +313,24 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub async fn take_over(&self) -> Result<Guard, Error> {
-        if self.owner.is_none() {
+        if self.terms.own {
             return Err(Error::Configuration("a lock is taken over from an owner".into()));
         }
-        let terms = self.terms()?;
-        let wish = Wish { takes_over: true, ..self.wish(terms, Wait::Try) };
-        match self.core.nodes.common.thread.with_timers(self.guard(wish)).await {
+        match self.take(Terms { takes_over: true, ..self.checked(Wait::Try)? }, Moment::now()).await {
             Err(Error::Refused { votes }) => Err(Error::Lost(LossReason::Taken { votes })),
             outcome => outcome,
         }
     }
 
     async fn acquire_with(&self, wait: Wait) -> Result<Guard, Error> {
-        let terms = self.terms()?;
+        let terms = self.checked(wait)?;
         // A ttl within the drift allowance can never be valid, however fast the nodes are.
         if validity(terms.ttl, Duration::ZERO).is_none() {
             return Err(Error::TooSlow { ttl: terms.ttl, spent: Duration::ZERO });
         }
         let span = debug_span!("redislock.acquire", key = terms.name(), ttl = ?terms.ttl);
         let began = Moment::now();
-        let outcome =
-            self.core.nodes.common.thread.with_timers(self.take(terms, wait).instrument(span)).await;
+        let outcome = self.take(terms, began).instrument(span).await;
         let label = outcome_label(&outcome);
         metrics::counter!("redislock_acquisitions_total", "outcome" => label).increment(1);
         let spent = Moment::now().since(began).as_secs_f64();
@@ -412,161 +338,66 @@ impl LockRequest {
         outcome
     }
 
-    async fn take(&self, terms: Terms, wait: Wait) -> Result<Guard, Error> {
-        let began = Moment::now();
+    async fn take(&self, terms: Terms, began: Moment) -> Result<Guard, Error> {
         loop {
-            let wait = wait.less(Moment::now().since(began));
-            let Some(holding) = self.owner.as_ref().and_then(|_| self.core.standing(&terms)) else {
-                return self.guard(self.wish(terms, wait)).await;
+            let (mut lock, mut call, mut rest) = (0, 0, terms.clone());
+            if let Wait::UpTo(limit) = &mut rest.wait {
+                *limit = limit.saturating_sub(Moment::now().since(began));
+            }
+            let start = |engine: &mut Engine, id| {
+                (lock, call) = (engine.acquire(id, rest), id);
+                lock
             };
-            let (held, fence) = {
-                let state = holding.state();
-                (state.terms.keys.clone(), state.fence)
-            };
-            // No node is asked. Were its answer lost, the request would release what it may have been granted, and with
-            // that what the owner holds.
-            if !self.reentrant || held != terms.keys {
-                return Err(Error::Held { fence });
-            }
-            if let Some(guard) = self.reenter(&holding, terms.clone(), wait).await? {
-                return Ok(guard);
+            let Outcome::Done(granted) = self.driver.call(start).await else { continue };
+            let guard = granted.map(|()| Guard::claim(self.driver.clone(), lock, call))?;
+            match self.driver.look(lock, |lock, now| (lock.loss(now), lock.terms.ttl)) {
+                // This future was not polled for a whole lease.
+                (Some(LossReason::Lapsed), _) if terms.wait != Wait::Try => {}
+                (Some(LossReason::Lapsed), ttl) => {
+                    return Err(Error::TooSlow { ttl, spent: Moment::now().since(began) });
+                }
+                // Of nested holds the longer ttl counts.
+                (_, ttl) if ttl < terms.ttl => return guard.renew_for(terms.ttl).await.map(|_| guard),
+                _ => return Ok(guard),
             }
         }
     }
 
-    fn terms(&self) -> Result<Terms, Error> {
-        let wrong = |what: &str| Err(Error::Configuration(what.into()));
-        let several_nodes = self.core.nodes.links.len() > 1;
-        match self.mode {
-            Mode::Limited(0) => return wrong("a limit must be at least 1"),
-            Mode::Limited(_) if several_nodes => {
-                return wrong(
-                    "a limit needs a locker over one node: over several, each of too many holders finds a majority",
-                );
-            }
-            _ => {}
-        }
-        match self.keys.len() {
-            0 => return wrong("a request names at least one key"),
-            1 => {}
-            _ if several_nodes => {
-                return wrong(
-                    "several keys at once need a locker over one node, which takes all or none of them",
-                );
-            }
-            _ if self.reentrant || self.mode != Mode::Exclusive => {
-                return wrong("several keys at once are taken exclusively and are not reentrant");
-            }
-            _ => {}
-        }
-        if self.ttl.is_zero() || self.ttl > Duration::from_millis(MAX_MILLIS) {
-            return wrong(&format!(
-                "ttl must be between 1 and {MAX_MILLIS} milliseconds, not {:?}",
-                self.ttl
-            ));
-        }
-        if self.reentrant && self.owner.is_none() {
-            return wrong("a reentrant request needs an owner");
-        }
-        // Replicas are waited for over a connection that is used only for that. The lease would end with it.
-        if self.session && self.replicas.is_some() {
-            return wrong("a lock that is tied to a session can't wait to be acknowledged by replicas");
-        }
-        Ok(Terms {
-            keys: self.keys.clone(),
-            owner: self.owner.clone().unwrap_or_else(|| Owner::random_at(&self.core.nodes.common.origin())),
-            mode: self.mode,
-            ttl: Duration::from_millis(millis(self.ttl)),
-            session: self.session,
-            nth: self.reentrant.then_some(1),
-            upgrades: false,
-        })
-    }
-
-    fn wish(&self, terms: Terms, wait: Wait) -> Wish {
-        Wish {
-            contended: self.core.contention.is_likely(&terms.keys, Moment::now()),
-            terms,
-            wait,
-            own: self.owner.is_none(),
-            takes_over: false,
-            fence: None,
-            replicas: self.replicas,
-        }
-    }
-
-    async fn attempt(&self, wish: Wish) -> Result<(Won, Terms), Error> {
-        let terms = wish.terms.clone();
-        let mut attempt = Attempt::start(self.core.nodes.clone(), wish);
-        let outcome = attempt.run().await;
-        if attempt.met_others {
-            self.core.contention.met(&terms.keys, Moment::now());
-        }
-        outcome.map(|(won, owner)| (won, Terms { owner, ..terms }))
-    }
-
-    async fn guard(&self, wish: Wish) -> Result<Guard, Error> {
-        let (won, terms) = self.attempt(wish).await?;
-        let own = self.owner.is_none();
-        let holding = Holding::new(self.core.nodes.clone(), terms.clone(), won, own, self.watchdog);
-        if !own {
-            self.core.remember(&terms, &holding);
-        }
-        Ok(Guard::new(holding))
-    }
-
-    /// Adds a hold to those that the owner has here. `None` where those changed while it waited: then it is to be asked
-    /// for anew.
-    async fn reenter(
-        &self,
-        holding: &Arc<Holding>,
-        terms: Terms,
-        wait: Wait,
-    ) -> Result<Option<Guard>, Error> {
-        let limit = match wait {
-            Wait::Try => self.core.nodes.common.node_timeout,
-            Wait::UpTo(limit) => limit,
-            Wait::Unlimited => Duration::MAX,
+    fn checked(&self, wait: Wait) -> Result<Terms, Error> {
+        let (Terms { keys, mode, ttl, session, nth, .. }, nodes) = (&self.terms, &self.driver.addresses);
+        let wrong = if *mode == Mode::Limited(0) {
+            "a limit must be at least 1"
+        } else if matches!(mode, Mode::Limited(_)) && nodes.len() > 1 {
+            "a limit needs a locker over one node: over several, each of too many holders finds a majority"
+        } else if keys.is_empty() {
+            "a request names at least one key"
+        } else if keys.len() > 1 && nodes.len() > 1 {
+            "several keys at once need a locker over one node, which takes all or none of them"
+        } else if keys.len() > 1 && (nth.is_some() || *mode != Mode::Exclusive) {
+            "several keys at once are taken exclusively and are not reentrant"
+        } else if ttl.is_zero() || *ttl > Duration::from_millis(MAX_MILLIS) {
+            &format!("ttl must be between 1 and {MAX_MILLIS} milliseconds, not {ttl:?}")
+        } else if nth.is_some() && self.terms.own {
+            "a reentrant request needs an owner"
+        } else if *session && self.terms.replicas.is_some() {
+            // Replicas are waited for over a connection that is used only for that. The lease would end with it.
+            "a lock that is tied to a session can't wait to be acknowledged by replicas"
+        } else if *session && nodes.iter().any(|node| node.is_cluster()) {
+            "a lock in a cluster can't be tied to a session: its end would not be noticed; use a short ttl"
+        } else {
+            return Ok(Terms { ttl: Duration::from_millis(millis(*ttl)), wait, ..self.terms.clone() });
         };
-        let Ok(mut holds) = timeout(limit, holding.holds.lock()).await else {
-            return Err(Error::TimedOut { waited: limit, votes: Votes::new(self.core.nodes.names.clone()) });
-        };
-        if !holding.is_held() {
-            return Ok(None);
-        }
-        let (outer, watchdog, fence) = {
-            let state = holding.state();
-            (state.terms.clone(), state.lease.watchdog, state.fence)
-        };
-        if (watchdog, outer.session) != (self.watchdog, self.session) {
-            return Err(Error::Configuration(
-                "nested holds share one lease: its watchdog, maximum hold and session are those of the first"
-                    .into(),
-            ));
-        }
-        let ttl = terms.ttl;
-        let upgrades = outer.mode != Mode::Exclusive && terms.mode == Mode::Exclusive;
-        let terms = Terms { nth: Some(*holds + 1), ttl: outer.ttl, upgrades, ..terms };
-        let wish = Wish { fence: (!upgrades).then_some(fence), ..self.wish(terms.clone(), wait) };
-        let won = tokio::select! {
-            outcome = self.attempt(wish) => outcome?.0,
-            () = holding.has_changed() => return Ok(None),
-        };
-        *holds += 1;
-        drop(holds);
-        holding.reentered(&terms, &won);
-        let guard = Guard::new(holding.clone());
-        if ttl > outer.ttl {
-            holding.renew(Some(ttl)).await?;
-        }
-        Ok(Some(guard))
+        Err(Error::Configuration(wrong.into()))
     }
 }
 
 impl fmt::Debug for LockRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys: Vec<_> = self.keys.iter().map(|key| key.escape_ascii().to_string()).collect();
-        f.debug_struct("LockRequest").field("keys", &keys).field("ttl", &self.ttl).finish_non_exhaustive()
+        let keys: Vec<_> = self.terms.keys.iter().map(|key| key.escape_ascii().to_string()).collect();
+        f.debug_struct("LockRequest")
+            .field("keys", &keys)
+            .field("ttl", &self.terms.ttl)
+            .finish_non_exhaustive()
     }
 }
 

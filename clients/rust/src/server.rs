@@ -1,24 +1,23 @@
 //! Servers one by one, for questions that are about a server and not about a lock.
 
 use std::fmt;
-use std::sync::Arc;
 
 use futures_util::future::join_all;
-use redis::Cmd;
-use redis::Value;
-use redis::cluster_routing::{Route, SlotAddr};
-use tokio::time::timeout;
+use redis::cluster_routing::{Route, Slot, SlotAddr};
+use redis::{Cmd, Value, cmd, from_redis_value_ref};
 
-use crate::link::Link;
+use crate::address::host_and_port;
+use crate::driver::Driver;
 use crate::locker::Locker;
+use crate::terms::refusal;
 use crate::votes::Vote;
-use crate::wire::failure;
 
 /// One server: a node of its own, or the primary of one shard of a cluster.
 #[derive(Clone)]
 pub struct Server {
     name: String,
-    link: Arc<Link>,
+    driver: Driver,
+    node: usize,
     /// The way to it, in a cluster.
     shard: Option<Route>,
 }
@@ -43,7 +42,7 @@ impl Server {
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
     pub fn db(&self) -> Option<i64> {
-        self.link.address.db
+        self.driver.addresses[self.node].db
     }
 
     /// Sends commands in one piece, and gives an answer for each; errors of the server are among them. Waits no longer
@@ -69,17 +68,37 @@ impl Server {
     /// # Ok(()) });
     /// ```
     pub async fn ask(&self, commands: &[Cmd]) -> Result<Vec<Value>, Vote> {
-        let common = &self.link.common;
-        let limit = common.node_timeout;
-        let Some(shard) = self.shard else {
-            let answers = common.thread.with_timers(self.link.call(limit, || commands.to_vec())).await;
-            return answers.map_err(|failure| failure.vote);
-        };
-        let exchange = async {
-            let (_, mut wire) = self.link.wire().await?;
-            wire.ask_shard(shard, commands).await.map_err(failure)
-        };
-        common.thread.within(limit, exchange).await.unwrap_or_else(|| Err(Vote::silent(limit)))
+        self.driver.send(self.node, (commands.to_vec(), self.shard)).await
+    }
+
+    /// Sends one command, and reads its reply.
+    pub(crate) async fn query<T>(&self, command: Cmd, read: impl Fn(&Value) -> Option<T>) -> Result<T, Vote> {
+        match &self.ask(&[command]).await?[0] {
+            Value::ServerError(error) => Err(refusal(error)),
+            reply => {
+                read(reply).ok_or_else(|| Vote::Unreachable(format!("an answer of unknown shape: {reply:?}")))
+            }
+        }
+    }
+
+    /// The primaries of a cluster; any other node is its own only server.
+    async fn shards(self) -> Result<Vec<Self>, Vote> {
+        if self.shard.is_none() {
+            return Ok(vec![self]);
+        }
+        let (any, slots) = (Self { shard: None, ..self }, cmd("CLUSTER").arg("SLOTS").take());
+        let ranges: Vec<Vec<Value>> = any.query(slots, |reply| from_redis_value_ref(reply).ok()).await?;
+        let mut shards: Vec<Self> = Vec::new();
+        for (name, slot) in ranges.iter().filter_map(|range| primary(range)) {
+            if shards.iter().all(|known| known.name != name) {
+                shards.push(Self {
+                    name,
+                    shard: Some(Route::with_slot(slot, SlotAddr::Master)),
+                    ..any.clone()
+                });
+            }
+        }
+        Ok(shards)
     }
 }
 
@@ -107,9 +126,8 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn servers(&self) -> Vec<(String, Result<Vec<Server>, Vote>)> {
-        let (links, thread) = (&self.core.nodes.links, &self.core.nodes.common.thread);
-        let servers = thread.with_timers(join_all(links.iter().map(servers))).await;
-        links.iter().map(|link| link.address.name.clone()).zip(servers).collect()
+        let servers = join_all(self.servers_of("").into_iter().map(Server::shards)).await;
+        self.nodes().map(str::to_owned).zip(servers).collect()
     }
 
     /// The server that decides on a lock, at every node; in a cluster it is the primary of the key's slot.
@@ -120,25 +138,18 @@ impl Locker {
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
     pub fn servers_of(&self, key: impl AsRef<[u8]>) -> Vec<Server> {
-        let server = |link: &Arc<Link>| Server {
-            name: link.address.name.clone(),
-            link: link.clone(),
-            shard: link.address.is_cluster().then(|| Route::with_key(key.as_ref(), SlotAddr::Master)),
+        let server = |(node, name): (usize, &str)| {
+            let shard = self.driver.route(node, key.as_ref());
+            Server { name: name.to_owned(), driver: self.driver.clone(), node, shard }
         };
-        self.core.nodes.links.iter().map(server).collect()
+        self.nodes().enumerate().map(server).collect()
     }
 }
 
-async fn servers(link: &Arc<Link>) -> Result<Vec<Server>, Vote> {
-    let server = |name, shard| Server { name, link: link.clone(), shard };
-    if !link.address.is_cluster() {
-        return Ok(vec![server(link.address.name.clone(), None)]);
-    }
-    let limit = link.common.node_timeout;
-    let shards = async {
-        let (_, mut wire) = link.wire().await?;
-        wire.shards().await.map_err(failure)
-    };
-    let shards = timeout(limit, shards).await.map_err(|_| Vote::silent(limit))??;
-    Ok(shards.into_iter().map(|(name, route)| server(name, Some(route))).collect())
+/// A range has its first slot, its last slot, and its servers, the primary first: each a host, a port and more.
+fn primary(range: &[Value]) -> Option<(String, Slot)> {
+    let [first, _, Value::Array(primary), ..] = range else { return None };
+    let host: String = from_redis_value_ref(primary.first()?).ok()?;
+    let port: u16 = from_redis_value_ref(primary.get(1)?).ok()?;
+    Some((host_and_port(&host, port), Slot::new(from_redis_value_ref(first).ok()?)?))
 }

@@ -1,5 +1,5 @@
-//! The coordinator in a simulated world: nodes that crash, restart, freeze and run on clocks of their own, clients
-//! that are paused, links that delay, drop and reorder. Every history comes from a seed, and the same seed gives the
+//! The engine in a simulated world: nodes that crash, restart, freeze and run on clocks of their own, clients
+//! that are paused, connections that delay, break and deliver late. Every history comes from a seed, and the same seed gives the
 //! same history.
 //!
 //! Two things must hold in every one: no two clients hold a valid guard at the same moment, and a guard that is
@@ -33,16 +33,17 @@ fn run(nodes: usize, faults: Faults, seed: u64) -> History {
 }
 
 fn check(nodes: usize, faults: Faults, count: u64) {
-    let (mut wins, mut lost) = (0, 0);
+    let (mut wins, mut lost, mut nested) = (0, 0, 0);
     for seed in seeds(count) {
         let history = run(nodes, faults, seed);
         assert_eq!(history.violations, Vec::<String>::new(), "{nodes} nodes, seed {seed}");
         assert!(history.starved.is_empty(), "{nodes} nodes, seed {seed}: starved {:?}", history.starved);
         wins += history.wins;
         lost += history.lost;
+        nested += history.nested;
     }
-    println!("{nodes} nodes: {wins} grants, {lost} losses");
-    assert!(wins > 0);
+    println!("{nodes} nodes: {wins} grants, {lost} losses, {nested} nested holds");
+    assert!(wins > 0 && (nested > 0 || seeds(count).count() == 1));
 }
 
 #[test]

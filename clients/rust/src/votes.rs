@@ -4,8 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::planted::planted;
-
 /// One node's answer in a round. Never one bool: a node that refuses and a node that can't be reached call for
 /// different things.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,11 +99,7 @@ impl Votes {
 
     /// How many votes win: half of the nodes, rounded down, and one.
     pub(crate) fn quorum(&self) -> usize {
-        let left_out = match planted("a majority of the reachable is enough") {
-            true => self.count(|vote| matches!(vote, Vote::Unreachable(_))),
-            false => 0,
-        };
-        (self.votes.len() - left_out) / 2 + 1
+        self.votes.len() / 2 + 1
     }
 
     pub(crate) fn count(&self, is: impl Fn(&Vote) -> bool) -> usize {

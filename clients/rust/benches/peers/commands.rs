@@ -93,6 +93,7 @@ impl Owner {
             "BLPOP" => &["RPUSH", LIST, "free"],
             "LOCK" | "LOCK SESSION" => &["LOCK.RELEASE", KEY, &self.name],
             "SET DEL" => &["DEL", KEY],
+            "SET DELEX" => &["DELEX", KEY, "IFEQ", &self.name],
             "publish" => return run(&mut self.shared, GIVE_HASH, &[&self.name]).await,
             _ => return run(&mut self.shared, COMPARE_AND_DELETE, &[&self.name]).await,
         };

@@ -3,24 +3,32 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use redis::Value;
+
+use crate::engine::context::{Id, Question};
+use crate::terms::Ask;
+
 /// Nanoseconds.
 pub(super) type Nanos = u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sender {
     pub(super) client: usize,
-    pub(super) epoch: u64,
+    pub(super) connection: Id,
     pub(super) serial: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Command {
-    Take { ttl: Duration, propose: Option<u64> },
-    Queue { ttl: Duration, wait: Option<Duration> },
-    Renew { ttl: Duration, propose: Option<u64> },
-    Raise { to: u64 },
-    Ping,
-    Release,
+pub(super) struct Command {
+    pub(super) ask: Ask,
+    pub(super) ttl: Duration,
+    pub(super) nth: Option<u32>,
+}
+
+impl From<&Question> for Command {
+    fn from(question: &Question) -> Self {
+        Self { ask: question.ask, ttl: question.terms.ttl, nth: question.terms.nth }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +36,19 @@ pub(super) enum Reply {
     Fence(u64),
     Null,
     Held(u64),
-    Pong,
-    Quarantine,
-    Replaced,
+    Error(&'static str),
+}
+
+impl Reply {
+    pub(super) fn values(self) -> Vec<Value> {
+        let error = |text: &str| redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
+        vec![match self {
+            Self::Fence(fence) => Value::Int(fence as i64),
+            Self::Null => Value::Nil,
+            Self::Held(fence) => error(&format!("HELD {fence} by this owner")),
+            Self::Error(text) => error(text),
+        }]
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +56,7 @@ struct Holder {
     owner: u64,
     deadline: Nanos,
     fence: u64,
+    holds: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,10 +110,9 @@ impl Node {
         (local as f64 / self.rate) as Nanos + 1000
     }
 
-    /// Dies. Returns the requests whose connections break with it.
-    pub(super) fn crash(&mut self) -> Vec<Sender> {
+    pub(super) fn crash(&mut self) {
         self.up = false;
-        self.queue.drain(..).map(|waiter| waiter.sender).collect()
+        self.queue.clear();
     }
 
     /// Restarts with all that was acknowledged, or with nothing: then in quarantine for so long, or at once.
@@ -116,7 +134,7 @@ impl Node {
 
     fn grant(&mut self, now: Nanos, owner: u64, ttl: Duration) -> u64 {
         let fence = self.next_fence(now);
-        self.holder = Some(Holder { owner, deadline: self.clock(now) + nanos(ttl), fence });
+        self.holder = Some(Holder { owner, deadline: self.clock(now) + nanos(ttl), fence, holds: 1 });
         fence
     }
 
@@ -125,15 +143,16 @@ impl Node {
         self.queue.iter().any(|waiter| waiter.sender.client == client)
     }
 
-    /// The client's connections have closed: it waits no more.
-    pub(super) fn disconnect(&mut self, client: usize) {
-        self.queue.retain(|waiter| waiter.sender.client != client);
+    /// These connections have closed: their requests wait no more.
+    pub(super) fn disconnect(&mut self, is_closed: impl Fn(Sender) -> bool) {
+        self.queue.retain(|waiter| !is_closed(waiter.sender));
     }
 
     /// Ends what has ended, and hands on. Returns the answers to waiters, and when to look again.
     pub(super) fn settle(&mut self, now: Nanos) -> (Vec<(Sender, Reply)>, Option<Nanos>) {
         let clock = self.clock(now);
-        let mut replies: Vec<_> = self.replaced.drain(..).map(|sender| (sender, Reply::Replaced)).collect();
+        let mut replies: Vec<_> =
+            self.replaced.drain(..).map(|sender| (sender, Reply::Error("REPLACED"))).collect();
         replies.extend(self.withdrawn.drain(..).map(|sender| (sender, Reply::Null)));
         if self.holder.is_some_and(|holder| holder.deadline <= clock) {
             self.holder = None;
@@ -160,50 +179,49 @@ impl Node {
 
     /// Runs one command of `owner`; `None` where the answer comes later, or never.
     pub(super) fn run(&mut self, now: Nanos, owner: u64, sender: Sender, command: Command) -> Option<Reply> {
-        let mine = self.holder.filter(|holder| holder.owner == owner);
-        match command {
-            Command::Ping => Some(Reply::Pong),
-            Command::Take { ttl, propose } => match (mine, self.holder) {
-                (Some(holder), _) => Some(Reply::Held(holder.fence)),
-                (None, Some(_)) => Some(Reply::Null),
-                (None, None) if self.clock(now) < self.quarantine_until => Some(Reply::Quarantine),
-                (None, None) => {
-                    self.grant(now, owner, ttl);
-                    Some(self.raise(owner, propose.unwrap_or(0)))
-                }
-            },
-            Command::Queue { ttl, wait } => match (mine, self.holder) {
-                (Some(holder), _) => Some(Reply::Held(holder.fence)),
-                _ if self.clock(now) < self.quarantine_until => Some(Reply::Quarantine),
-                (None, None) => Some(Reply::Fence(self.grant(now, owner, ttl))),
-                (None, Some(_)) => {
-                    let ends = wait.map(|wait| self.clock(now) + nanos(wait));
-                    let older = self.queue.iter().filter(|waiter| waiter.owner == owner);
-                    self.replaced.extend(older.map(|waiter| waiter.sender));
-                    self.queue.retain(|waiter| waiter.owner != owner);
-                    self.queue.push_back(Waiter { owner, ttl, ends, sender });
-                    None
-                }
-            },
-            Command::Renew { ttl, propose } => {
-                if mine.is_none() {
-                    return Some(Reply::Null);
-                }
-                let deadline = self.clock(now) + nanos(ttl);
-                self.holder = self.holder.map(|holder| Holder { deadline, ..holder });
-                Some(self.raise(owner, propose.unwrap_or(0)))
+        let ttl =
+            if let Ask::Queue { ttl, .. } | Ask::Renew { ttl } = command.ask { ttl } else { command.ttl };
+        let (clock, nth) = (self.clock(now), command.nth.unwrap_or(1));
+        let (deadline, is_free) = (clock + nanos(ttl), self.holder.is_none());
+        let takes = matches!(command.ask, Ask::Take { .. } | Ask::Queue { .. });
+        match (command.ask, self.holder.as_mut().filter(|holder| holder.owner == owner)) {
+            (Ask::Ping, _) => return Some(Reply::Fence(0)),
+            (Ask::Release, _) if nth == 1 => return Some(self.release_all(owner)),
+            (Ask::Renew { .. } | Ask::Confirm { .. }, Some(mine)) => mine.deadline = deadline,
+            (Ask::Raise { .. }, _) => {}
+            (_, Some(mine)) if command.nth.is_none() => return Some(Reply::Held(mine.fence)),
+            (_, Some(mine)) if !(nth - 1..=nth).contains(&mine.holds) => {
+                return Some(Reply::Error("ERR HOLD does not fit"));
             }
-            Command::Raise { to } => Some(self.raise(owner, to)),
-            Command::Release => {
-                let waits = self.queue.iter().filter(|waiter| waiter.owner == owner);
-                self.withdrawn.extend(waits.map(|waiter| waiter.sender));
-                self.queue.retain(|waiter| waiter.owner != owner);
-                if mine.is_some() {
-                    self.holder = None;
+            (Ask::Release, Some(mine)) => mine.holds = nth - 1,
+            (_, Some(mine)) => (mine.holds, mine.deadline) = (nth, deadline.max(mine.deadline)),
+            _ if !takes || nth > 1 => {}
+            _ if clock < self.quarantine_until => return Some(Reply::Error("QUARANTINE")),
+            _ if is_free => _ = self.grant(now, owner, ttl),
+            (Ask::Queue { millis, .. }, _) => {
+                let waiter =
+                    Waiter { owner, ttl, ends: (millis > 0).then(|| clock + millis * 1_000_000), sender };
+                match self.queue.iter_mut().find(|older| older.owner == owner) {
+                    Some(older) => self.replaced.push(std::mem::replace(older, waiter).sender),
+                    None => self.queue.push_back(waiter),
                 }
-                Some(Reply::Null)
+                return None;
             }
+            _ => {}
         }
+        let to = match command.ask {
+            Ask::Take { propose } | Ask::Confirm { propose } => propose.unwrap_or(0),
+            Ask::Raise { to } => to,
+            _ => 0,
+        };
+        Some(self.raise(owner, to))
+    }
+
+    fn release_all(&mut self, owner: u64) -> Reply {
+        let waits = self.queue.iter().filter(|waiter| waiter.owner == owner);
+        self.withdrawn.extend(waits.map(|waiter| waiter.sender));
+        self.queue.retain(|waiter| waiter.owner != owner);
+        self.holder.take_if(|holder| holder.owner == owner).map_or(Reply::Null, |_| Reply::Fence(0))
     }
 
     fn raise(&mut self, owner: u64, to: u64) -> Reply {

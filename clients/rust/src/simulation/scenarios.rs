@@ -12,7 +12,8 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Clients that spell the list of nodes differently.
+/// Clients that spell the list of nodes differently, with and without the right to ask who a server is.
+const THREE_SPELLINGS: &str = "three spellings";
 const TWO_ORDERS: &str = "two orders";
 
 struct Bounds {
@@ -32,7 +33,11 @@ fn check(
     let mut last = History::default();
     for seed in seeds(1) {
         let world = World::new(nodes, clients, HABIT, Faults::NONE, seed);
-        let world = if what == TWO_ORDERS { world.with_two_orders() } else { world };
+        let world = match what {
+            TWO_ORDERS => world.with_two_orders(),
+            THREE_SPELLINGS => world.with_three_spellings(),
+            _ => world,
+        };
         let world = troubles.iter().fold(world, |world, (at, trouble)| world.with(ms(*at), *trouble));
         let history = world.run(ms(5000));
         let (gap, wait) = (history.longest_gap, history.longest_wait);
@@ -104,4 +109,35 @@ fn clients_that_take_the_nodes_in_two_orders_go_on() {
             check(TWO_ORDERS, (nodes, clients), &[], Bounds { gap: 400, turns: 40.0 });
         }
     }
+}
+
+#[test]
+fn three_spellings_of_the_nodes_cost_nothing() {
+    for nodes in [3, 5] {
+        for clients in [3, 20] {
+            check(THREE_SPELLINGS, (nodes, clients), &[], Bounds { gap: 100, turns: 4.0 });
+        }
+    }
+}
+
+#[test]
+fn a_waiter_whose_connection_is_forgotten_asks_again() {
+    let world = World::new(1, 3, Habit::Steady { hold: ms(500) }, Faults::NONE, 0);
+    let history = world.with(ms(250), Trouble::ForgetWaits).run(ms(40_000));
+    assert!(history.starved.is_empty() && history.violations.is_empty(), "{history:?}");
+    assert!(history.longest_wait > ms(60_000), "the fault has hit somebody: {history:?}");
+}
+
+/// Why all requests of a lock share one queue: a grant that comes after its release belongs to nobody, and the others
+/// wait until it lapses.
+#[test]
+fn releases_that_overtake_their_requests_are_caught() {
+    let gap = |overtakes: bool, seed| {
+        let world = World::new(5, 4, HABIT, Faults::NONE, seed);
+        let world = if overtakes { world.with(ms(0), Trouble::Overtaking) } else { world };
+        let hang = |world: World, at| world.with(ms(at), Trouble::Hang { node: 0, length: ms(80) });
+        (100..2000).step_by(200).fold(world, hang).run(ms(1000)).longest_gap
+    };
+    assert!((0..3).all(|seed| gap(false, seed) <= ms(400)));
+    assert!((0..3).any(|seed| gap(true, seed) > ms(400)));
 }

@@ -5,43 +5,24 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rand::TryRng;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 
-use super::client::{command, vote};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
-use crate::acquisition::{Acquisition, Action, At, Now, Plan, Wait, Won};
 use crate::clock::Moment;
-use crate::command::Ask;
-use crate::lease::validity;
-use crate::votes;
+use crate::engine::acquisition::{Acquisition, At, Step};
+use crate::engine::context::{Answer, Context};
+use crate::engine::lease::validity;
+use crate::owner::Owner;
+use crate::terms::{Ask, Terms, Wait};
+use crate::votes::{self, Vote};
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_millis(100);
 const TTL: Duration = Duration::from_millis(1000);
-
-/// Numbers that differ between the clients, and are the same for all worlds.
-#[derive(Clone, Debug)]
-struct Steps(u64);
-
-impl TryRng for Steps {
-    type Error = std::convert::Infallible;
-
-    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
-        self.try_next_u64().map(|number| (number >> 32) as u32)
-    }
-
-    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
-        self.0 += 2;
-        Ok(self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
-        bytes.fill(7);
-        Ok(())
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -56,8 +37,8 @@ enum Fault {
 
 #[derive(Clone, Debug)]
 enum Phase {
-    Acquiring(Box<Acquisition<Steps>>),
-    Holding { won: Won, until: Moment },
+    Acquiring(Box<(Acquisition, Context)>),
+    Holding { at: Vec<At>, until: Moment },
     Done,
 }
 
@@ -90,40 +71,34 @@ fn index(client: usize, node: usize, waits: bool) -> usize {
 
 impl World {
     fn new(fault: Fault, contended: bool) -> Self {
-        let idle = Client { phase: Phase::Done, owner: 0, timed: Vec::new() };
+        let idle = |owner| Client { phase: Phase::Done, owner, timed: Vec::new() };
         let mut this = Self {
             now: 0,
             nodes: vec![Node::new(1.0, 1_000_000); NODES],
-            clients: vec![idle.clone(), idle],
+            clients: vec![idle(1), idle(2)],
             connections: vec![Connection::default(); 2 * NODES * 2],
             fault,
             hanging: None,
             highest: 0,
         };
         for client in 0..2 {
-            let plan = Plan {
-                names: votes::names(NODES),
-                ttl: TTL,
-                wait: Wait::Unlimited,
-                node_timeout: TIMEOUT,
-                own: true,
-                takes_over: false,
-                contended,
-                confirm: false,
-                suspect: vec![false; NODES],
-            };
-            let mut actions = Vec::new();
-            let rng = Steps(client as u64);
-            let machine = Acquisition::start(plan, rng, this.time(), &mut actions);
-            this.clients[client].phase = Phase::Acquiring(Box::new(machine));
-            this.clients[client].owner = client as u64 + 1;
-            this.carry_out(client, actions);
+            let terms = Arc::new(Terms { ttl: TTL, wait: Wait::Unlimited, ..Terms::default() });
+            let mut cx = Context::new(
+                votes::names(NODES),
+                TIMEOUT,
+                String::new(),
+                SmallRng::seed_from_u64(client as u64),
+            );
+            cx.wall = 1_000_000;
+            let machine = Acquisition::start(terms, if contended { &[0, 1, 2] } else { &[] }, &mut cx);
+            this.clients[client].phase = Phase::Acquiring(Box::new((machine, cx)));
+            this.carry_out(client);
         }
         this
     }
 
-    fn time(&self) -> Now {
-        Now { moment: Moment::at(Duration::from_nanos(self.now)), propose: Some(self.now / 1000 + 1_050_000) }
+    fn time(&self) -> Moment {
+        Moment::at(Duration::from_nanos(self.now))
     }
 
     fn is_done(&self) -> bool {
@@ -131,61 +106,58 @@ impl World {
     }
 
     fn violation(&self) -> Option<String> {
-        let now = self.time().moment;
+        let now = self.time();
         let holds = |client: &&Client| matches!(client.phase, Phase::Holding { until, .. } if now < until);
         (self.clients.iter().filter(holds).count() > 1).then(|| format!("two holders: {self:#?}"))
     }
 
     fn send(&mut self, client: usize, node: usize, serial: u64, command: Command) {
-        let sender = Sender { client, epoch: 0, serial };
+        let sender = Sender { client, connection: 0, serial };
         // What undoes a wait comes behind it.
-        let waits = |(_, _, other): &(u64, Sender, Command)| matches!(other, Command::Queue { .. });
+        let waits = |(_, _, other): &(u64, Sender, Command)| matches!(other.ask, Ask::Queue { .. });
         let lane = &self.connections[index(client, node, true)];
         let is_queued = lane.iter().any(waits) || self.nodes[node].is_waiting(client);
         let apart =
-            matches!(command, Command::Queue { .. }) || (is_queued && matches!(command, Command::Release));
+            matches!(command.ask, Ask::Queue { .. }) || (is_queued && matches!(command.ask, Ask::Release));
         let owner = self.clients[client].owner;
         self.connections[index(client, node, apart)].push_back((owner, sender, command));
     }
 
-    fn carry_out(&mut self, client: usize, actions: Vec<Action>) {
-        for action in actions {
-            match action {
-                Action::NewOwner => self.clients[client].owner += 10,
-                Action::Send { node, serial, ask } => {
-                    if !matches!(ask, Ask::Queue { .. }) {
-                        let limit = self.now + nanos(TIMEOUT);
-                        self.clients[client].timed.push((limit, node, serial));
-                    }
-                    self.send(client, node, serial, command(ask, TTL));
-                }
+    fn carry_out(&mut self, client: usize) {
+        let Phase::Acquiring(both) = &mut self.clients[client].phase else { return };
+        for question in std::mem::take(&mut both.1.questions) {
+            if !matches!(question.ask, Ask::Queue { .. }) {
+                self.clients[client].timed.push((self.now + nanos(TIMEOUT), question.node, question.serial));
             }
+            self.send(client, question.node, question.serial, Command::from(&question));
         }
     }
 
     fn answer(&mut self, client: usize, node: usize, serial: u64, reply: Option<Reply>) {
         self.clients[client].timed.retain(|(_, _, other)| *other != serial);
-        self.step(client, |machine, now, actions| {
-            machine.answer(now, node, serial, vote(reply), true, actions)
-        });
+        let vote =
+            reply.map_or(Vote::silent(TIMEOUT), |reply| Terms::default().vote(Ask::Other, reply.values()));
+        self.step(client, |machine, cx| machine.answer(Answer { node, serial, vote, sent: 1 }, cx));
     }
 
-    fn step(
-        &mut self,
-        client: usize,
-        step: impl FnOnce(&mut Acquisition<Steps>, Now, &mut Vec<Action>) -> crate::acquisition::Step,
-    ) {
+    fn step(&mut self, client: usize, step: impl FnOnce(&mut Acquisition, &mut Context) -> Step) {
         let now = self.time();
-        let Phase::Acquiring(machine) = &mut self.clients[client].phase else { return };
-        let mut actions = Vec::new();
-        let outcome = step(machine, now, &mut actions);
-        self.carry_out(client, actions);
+        let Phase::Acquiring(both) = &mut self.clients[client].phase else { return };
+        let (machine, cx) = &mut **both;
+        (cx.now, cx.wall) = (now, self.now / 1000 + 1_000_000);
+        let outcome = step(machine, cx);
+        // What is random, or has no effect here, would make equal worlds look different.
+        let owner = std::mem::replace(&mut Arc::make_mut(&mut machine.terms).owner, Owner::nobody());
+        (machine.met_others, cx.now, cx.wall) = Default::default();
+        let at = machine.at.clone();
+        self.carry_out(client);
+        self.clients[client].owner += if owner == Owner::nobody() { 0 } else { 10 };
         if let Some(outcome) = outcome {
             let won = outcome.expect("it waits without limit");
             assert!(won.fence > self.highest, "a fence that does not rise: {self:#?}");
             self.highest = won.fence;
             let until = won.started.after(validity(TTL, Duration::ZERO).expect("it is long enough"));
-            self.clients[client].phase = Phase::Holding { won, until };
+            self.clients[client].phase = Phase::Holding { at, until };
         }
     }
 
@@ -255,12 +227,12 @@ impl World {
     }
 
     fn give_back(&mut self, client: usize) {
-        let Phase::Holding { won, .. } = std::mem::replace(&mut self.clients[client].phase, Phase::Done)
+        let Phase::Holding { at, .. } = std::mem::replace(&mut self.clients[client].phase, Phase::Done)
         else {
             return;
         };
-        for node in (0..NODES).rev().filter(|node| won.nodes[*node] != At::Nothing) {
-            self.send(client, node, 0, Command::Release);
+        for node in (0..NODES).rev().filter(|node| at[*node] != At::Nothing) {
+            self.send(client, node, 0, Command { ask: Ask::Release, ttl: TTL, nth: None });
         }
     }
 
@@ -269,7 +241,7 @@ impl World {
         self.fault = Fault::None;
         self.clients[client].phase = Phase::Done;
         for node in 0..NODES {
-            self.nodes[node].disconnect(client);
+            self.nodes[node].disconnect(|sender| sender.client == client);
             self.connections[index(client, node, true)] = Connection::default();
         }
     }
@@ -280,7 +252,7 @@ impl World {
         for client in &self.clients {
             due.extend(client.timed.iter().map(|(limit, ..)| *limit));
             let moment = match &client.phase {
-                Phase::Acquiring(machine) => machine.wake_at(),
+                Phase::Acquiring(both) => Some(both.0.wake_at()).filter(|at| *at != Moment::NEVER),
                 Phase::Holding { until, .. } => Some(*until),
                 Phase::Done => None,
             };
@@ -296,9 +268,8 @@ impl World {
             for (_, node, serial) in late {
                 self.answer(client, node, serial, None);
             }
-            self.step(client, |machine, now, actions| machine.woken(now, actions));
-            if matches!(self.clients[client].phase, Phase::Holding { until, .. } if until <= self.time().moment)
-            {
+            self.step(client, Acquisition::woken);
+            if matches!(self.clients[client].phase, Phase::Holding { until, .. } if until <= self.time()) {
                 self.clients[client].phase = Phase::Done;
             }
         }

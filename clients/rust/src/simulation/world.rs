@@ -1,15 +1,19 @@
 //! Time, links and faults of the simulated world, and what is checked in it.
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::client::{Client, Habit, Milestone, Outgoing};
+use super::client::{Client, Habit};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
-use crate::votes;
+use crate::engine::Engine;
+use crate::engine::context::Id;
+use crate::engine::links::{Io, Key};
+use crate::owner::Owner;
+use crate::terms::Ask;
+use crate::votes::Vote;
 
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
 const QUARANTINE: Duration = Duration::from_millis(3100);
@@ -47,6 +51,10 @@ pub(super) enum Trouble {
     Die { node: usize },
     /// Nothing comes through between the two, for good.
     Cut { client: usize, node: usize },
+    /// The connections that wait at this moment say nothing any more, as behind a proxy that forgot them.
+    ForgetWaits,
+    /// From now on a release passes what is under way, as it could over a second connection.
+    Overtaking,
 }
 
 /// What came of a run.
@@ -60,61 +68,73 @@ pub(super) struct History {
     pub(super) turns: Vec<u64>,
     pub(super) wins: u64,
     pub(super) lost: u64,
+    pub(super) nested: u64,
     pub(super) violations: Vec<String>,
     /// Clients that never won after all faults were over.
     pub(super) starved: Vec<usize>,
 }
 
+/// A client, and the number of one of its connections.
+type End = (usize, Id);
+
+/// What travels to a server.
+enum Up {
+    Hello,
+    Request(Key, u64, Command),
+    Bye,
+}
+
+/// What travels to a client.
+enum Down {
+    Hello,
+    Reply(Key, Reply),
+    Bye,
+}
+
+/// One connection, shared or a lane. It keeps its own order, and none with others.
+#[derive(Default)]
+struct Pipe {
+    server: usize,
+    up: VecDeque<Up>,
+    down: VecDeque<Down>,
+    /// The request that waits in line. The server reads nothing else from this connection meanwhile.
+    blocked: Option<Key>,
+    stalled_until: Nanos,
+    is_broken: bool,
+}
+
 enum Event {
-    Request(Outgoing),
-    Reply {
-        node: usize,
-        sender: Sender,
-        reply: Option<Reply>,
-    },
-    /// The client has waited long enough.
-    Timeout {
-        node: usize,
-        sender: Sender,
-    },
-    Wake {
-        client: usize,
-        token: u64,
-    },
-    Settle {
-        node: usize,
-        token: u64,
-    },
+    Up(End),
+    Down(End),
+    Wake(usize),
+    Settle(usize),
     Fault,
     Trouble(Trouble),
     Restart(usize),
-    Heal,
 }
 
 pub(super) struct World {
-    rng: StdRng,
+    rng: SmallRng,
     faults: Faults,
     now: Nanos,
     sequence: u64,
-    agenda: BinaryHeap<Reverse<(Nanos, u64)>>,
-    events: HashMap<u64, Event>,
+    agenda: BTreeMap<(Nanos, u64), Event>,
     nodes: Vec<Node>,
     clients: Vec<Client>,
+    pipes: BTreeMap<End, Pipe>,
+    owners: HashMap<Owner, u64>,
     cut: HashSet<(usize, usize)>,
-    /// When the last message arrived on a link: a connection keeps order.
-    arrivals: HashMap<(usize, usize), Nanos>,
-    /// When the last request to wait arrived. What undoes it comes over the same connection.
-    waits: HashMap<(usize, usize), Nanos>,
+    tells_identities: bool,
+    overtakes: bool,
     /// Who may hold a valid guard.
     holders: Vec<usize>,
     /// Since when somebody has wanted the lock and nobody had it.
     idle_since: Option<Nanos>,
-    /// Requests that have had their one answer.
-    answered: HashSet<(usize, usize, u64, u64)>,
-    /// The wake-up that counts, of each client and of each node; earlier ones were replaced.
-    wake_tokens: HashMap<usize, u64>,
-    settle_tokens: HashMap<usize, u64>,
+    /// The entry in the agenda that wakes each client, and each node.
+    wakes: Vec<(Nanos, u64)>,
+    settles: Vec<(Nanos, u64)>,
     highest: u64,
+    last_winner: usize,
     healed: bool,
     served: HashSet<usize>,
     history: History,
@@ -122,35 +142,35 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(nodes: usize, clients: usize, habit: Habit, faults: Faults, seed: u64) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let rate = |rng: &mut StdRng| if faults.skew { rng.random_range(0.996..1.004) } else { 1.0 };
-        let wall = |rng: &mut StdRng| EPOCH + if faults.skew { rng.random_range(0..2_000_000) } else { 0 };
-        let (names, clients_count) = (votes::names(nodes), clients);
-        let nodes = (0..nodes).map(|_| Node::new(rate(&mut rng), wall(&mut rng))).collect();
-        let clients = (0..clients)
-            .map(|id| Client::new(id, names.clone(), rate(&mut rng), wall(&mut rng), rng.random(), habit))
-            .collect::<Vec<_>>();
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let clock = |rng: &mut SmallRng| match faults.skew {
+            true => (rng.random_range(0.996..1.004), EPOCH + rng.random_range(0..2_000_000)),
+            false => (1.0, EPOCH),
+        };
         Self {
+            nodes: (0..nodes).map(|_| clock(&mut rng)).map(|(rate, wall)| Node::new(rate, wall)).collect(),
+            clients: (0..clients)
+                .map(|id| Client::new(id, nodes, clock(&mut rng), rng.random(), habit))
+                .collect(),
             rng,
             faults,
             now: 0,
             sequence: 0,
-            agenda: BinaryHeap::new(),
-            events: HashMap::new(),
-            nodes,
-            clients,
+            agenda: BTreeMap::new(),
+            pipes: BTreeMap::new(),
+            owners: HashMap::new(),
             cut: HashSet::new(),
-            arrivals: HashMap::new(),
-            waits: HashMap::new(),
+            tells_identities: true,
+            overtakes: false,
             holders: Vec::new(),
             idle_since: None,
-            answered: HashSet::new(),
-            wake_tokens: HashMap::new(),
-            settle_tokens: HashMap::new(),
+            wakes: vec![(0, 0); clients],
+            settles: vec![(0, 0); nodes],
             highest: 0,
+            last_winner: 0,
             healed: false,
             served: HashSet::new(),
-            history: History { turns: vec![0; clients_count], ..History::default() },
+            history: History { turns: vec![0; clients], ..History::default() },
         }
     }
 
@@ -160,198 +180,238 @@ impl World {
         self
     }
 
-    /// Has every other client take the nodes the other way round. The reverse of that is itself.
+    /// Has every other client list the nodes the other way round, while the servers do not say who they are.
     pub(super) fn with_two_orders(mut self) -> Self {
-        self.clients.iter_mut().step_by(2).for_each(|client| client.order.reverse());
+        self.clients.iter_mut().step_by(2).for_each(|client| client.servers.reverse());
+        Self { tells_identities: false, ..self }
+    }
+
+    pub(super) fn with_three_spellings(mut self) -> Self {
+        self.clients.iter_mut().enumerate().for_each(|(id, client)| client.servers.rotate_left(id % 3));
         self
     }
 
     /// Runs for so long with faults, and for as long again without; scenarios keep theirs.
     pub(super) fn run(mut self, length: Duration) -> History {
-        for client in 0..self.clients.len() {
-            self.at(0, Event::Wake { client, token: 0 });
-        }
+        (0..self.clients.len()).for_each(|client| _ = self.at(0, Event::Wake(client)));
         self.at(0, Event::Fault);
-        self.at(nanos(length), Event::Heal);
-        while let Some(Reverse((time, sequence))) = self.agenda.pop() {
-            if time > 2 * nanos(length) {
-                break;
-            }
-            self.now = self.now.max(time);
-            let event = self.events.remove(&sequence).expect("on the agenda once");
-            self.handle(event);
-            self.check_holders();
+        self.run_for(length);
+        self.healed = true;
+        self.cut.retain(|_| !self.faults.network);
+        let has_whims = matches!(self.clients[0].habit, Habit::Any);
+        for client in self.clients.iter_mut().filter(|_| has_whims) {
+            client.habit = Habit::Steady { hold: Duration::from_millis(50) };
         }
-        let served = &self.served;
-        self.history.starved = (0..self.clients.len()).filter(|client| !served.contains(client)).collect();
+        self.run_for(length);
+        self.history.starved =
+            (0..self.clients.len()).filter(|client| !self.served.contains(client)).collect();
+        self.history.lost = self.clients.iter().map(|client| client.lost).sum();
+        self.history.nested = self.clients.iter().map(|client| client.nested).sum();
+        if has_whims {
+            self.clients.iter_mut().for_each(|client| client.habit = Habit::Retired);
+            self.run_for(length);
+            let leaks = self.clients.iter().enumerate().filter(|(_, client)| !client.engine.is_empty());
+            self.history.violations.extend(leaks.map(|(id, _)| format!("client {id} has leftovers")));
+        }
         self.history
     }
 
-    fn at(&mut self, time: Nanos, event: Event) {
+    fn run_for(&mut self, length: Duration) {
+        let end = self.now + nanos(length);
+        while let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= end) {
+            let event;
+            ((self.now, _), event) = next.remove_entry();
+            self.handle(event);
+            self.check_holders();
+        }
+    }
+
+    fn at(&mut self, time: Nanos, event: Event) -> (Nanos, u64) {
         self.sequence += 1;
-        self.agenda.push(Reverse((time.max(self.now), self.sequence)));
-        self.events.insert(self.sequence, event);
+        self.agenda.insert((time.max(self.now), self.sequence), event);
+        (time.max(self.now), self.sequence)
+    }
+
+    fn soon(&mut self, event: Event) {
+        let time = self.now + self.delay();
+        self.at(time, event);
+    }
+
+    /// Until when a fault holds this event up.
+    fn held_until(&self, event: &Event) -> Nanos {
+        let way = |end: &End| match &self.pipes[end] {
+            pipe if self.cut.contains(&(end.0, pipe.server)) => self.now + RETRANSMISSION,
+            _ => 0,
+        };
+        match event {
+            Event::Up(end) => way(end)
+                .max(self.pipes[end].stalled_until)
+                .max(self.nodes[self.pipes[end].server].frozen_until),
+            Event::Down(end) => way(end).max(self.clients[end.0].paused_until),
+            Event::Wake(client) => self.clients[*client].paused_until,
+            Event::Settle(node) => self.nodes[*node].frozen_until,
+            _ => 0,
+        }
     }
 
     fn handle(&mut self, event: Event) {
+        let until = self.held_until(&event);
         match event {
-            Event::Request(request) => self.request_arrives(request),
-            Event::Reply { node, sender, reply } => self.reply_arrives(node, sender, reply),
-            Event::Timeout { node, sender } => {
-                if !self.answered.contains(&(sender.client, node, sender.epoch, sender.serial)) {
-                    self.clients[sender.client].noticed(node, false);
-                }
-                self.answered(node, sender, None);
-            }
-            Event::Wake { client, token } => self.wake(client, token),
-            Event::Settle { node, token } => {
-                if self.settle_tokens.get(&node) == Some(&token) {
-                    self.settle(node);
-                }
-            }
+            _ if until > self.now => _ = self.at(until, event),
+            Event::Up(end) => self.reaches_server(end),
+            Event::Down(end) => self.reaches_client(end),
+            Event::Wake(client) => self.step(client, Engine::woken),
+            Event::Settle(node) => self.settle(node),
             Event::Fault => self.fault(),
             Event::Trouble(Trouble::Hang { node, length }) => {
-                self.nodes[node].frozen_until = self.now + nanos(length);
+                self.nodes[node].frozen_until = self.now + nanos(length)
             }
             Event::Trouble(Trouble::Die { node }) => self.nodes[node].frozen_until = Nanos::MAX,
             Event::Trouble(Trouble::Cut { client, node }) => _ = self.cut.insert((client, node)),
+            Event::Trouble(Trouble::ForgetWaits) => {
+                self.pipes.values_mut().for_each(|pipe| pipe.is_broken |= pipe.blocked.is_some())
+            }
+            Event::Trouble(Trouble::Overtaking) => self.overtakes = true,
             Event::Restart(node) => {
                 let keeps = !self.faults.forget && self.rng.random();
                 let quarantine = (!self.faults.forget).then_some(QUARANTINE);
                 self.nodes[node].restart(self.now, keeps, quarantine);
             }
-            Event::Heal => {
-                if self.faults.network {
-                    self.cut.clear();
-                }
-                self.healed = true;
-                for client in &mut self.clients {
-                    if matches!(client.habit, Habit::Any) {
-                        client.habit = Habit::Steady { hold: Duration::from_millis(50) };
-                    }
-                }
-            }
         }
     }
 
-    fn wake(&mut self, client: usize, token: u64) {
-        if self.wake_tokens.get(&client).is_some_and(|current| *current != token) {
+    fn pipe(&mut self, end: End) -> &mut Pipe {
+        self.pipes.entry(end).or_default()
+    }
+
+    fn send_up(&mut self, end: End, message: Up) {
+        let overtakes =
+            self.overtakes && matches!(message, Up::Request(_, _, Command { ask: Ask::Release, .. }));
+        match self.pipe(end) {
+            pipe if pipe.is_broken => return,
+            pipe if overtakes => pipe.up.push_front(message),
+            pipe => pipe.up.push_back(message),
+        }
+        self.soon(Event::Up(end));
+    }
+
+    fn send_down(&mut self, end: End, message: Down) {
+        if !self.pipe(end).is_broken {
+            self.pipe(end).down.push_back(message);
+            self.soon(Event::Down(end));
+        }
+    }
+
+    /// Ends a connection. Requests that are under way get lost, or arrive up to 3 s later. Those of given owners always
+    /// get lost: nothing protects such an owner from its own late release.
+    fn sever(&mut self, end: End, is_late: bool) {
+        if self.pipe(end).is_broken {
             return;
         }
-        if self.clients[client].paused_until > self.now {
-            return self.at(self.clients[client].paused_until, Event::Wake { client, token });
+        if is_late && self.clients[end.0].terms.own {
+            self.pipe(end).stalled_until = self.now + self.rng.random_range(0..3_000_000_000);
+        } else {
+            self.pipe(end).up.clear();
         }
-        let mut out = Vec::new();
-        let milestone = self.clients[client].wake(self.now, &mut out);
-        self.after_step(client, milestone, out);
+        self.pipe(end).down.clear();
+        self.send_up(end, Up::Bye);
+        self.send_down(end, Down::Bye);
+        self.pipe(end).is_broken = true;
     }
 
-    fn request_arrives(&mut self, request: Outgoing) {
-        let (node, sender) = (request.node, request.sender);
-        if self.cut.contains(&(sender.client, node)) {
-            return self.at(self.now + RETRANSMISSION, Event::Request(request));
+    fn reaches_server(&mut self, end: End) {
+        let (server, sender) =
+            (self.pipe(end).server, Sender { client: end.0, connection: end.1, serial: 0 });
+        if !self.nodes[server].up {
+            self.pipe(end).up.clear();
+            return self.sever(end, false);
         }
-        if !self.nodes[node].up {
-            return self.answer_later(node, sender, None);
+        self.settle(server);
+        let pipe = self.pipe(end);
+        if pipe.blocked.is_some() {
+            if matches!(pipe.up.back(), Some(Up::Bye)) {
+                pipe.up.clear();
+                self.nodes[server].disconnect(|other| other == sender);
+            }
+            return;
         }
-        if self.nodes[node].frozen_until > self.now {
-            return self.at(self.nodes[node].frozen_until, Event::Request(request));
+        match pipe.up.pop_front() {
+            Some(Up::Hello) => self.send_down(end, Down::Hello),
+            Some(Up::Request(key, owner, command)) => {
+                match self.nodes[server].run(self.now, owner, sender, command) {
+                    Some(reply) => self.send_down(end, Down::Reply(key, reply)),
+                    None => self.pipe(end).blocked = Some(key),
+                }
+            }
+            Some(Up::Bye) | None => {}
         }
-        self.settle(node);
-        let reply = self.nodes[node].run(self.now, request.owner, sender, request.command);
-        if let Some(reply) = reply {
-            self.answer_later(node, sender, Some(reply));
-        }
-        self.settle(node);
+        self.settle(server);
     }
 
     fn settle(&mut self, node: usize) {
-        if !self.nodes[node].up {
-            return;
+        let (replies, next) = self.nodes[node].settle(self.now);
+        for (Sender { client, connection, .. }, reply) in replies {
+            let end = (client, connection);
+            let key = self.pipe(end).blocked.take().expect("it waits");
+            self.send_down(end, Down::Reply(key, reply));
+            (0..self.pipe(end).up.len()).for_each(|_| self.soon(Event::Up(end)));
         }
-        let next = if self.nodes[node].frozen_until > self.now {
-            Some(self.nodes[node].frozen_until)
-        } else {
-            let (replies, next) = self.nodes[node].settle(self.now);
-            for (sender, reply) in replies {
-                self.answer_later(node, sender, Some(reply));
-            }
-            next
-        };
+        self.agenda.remove(&self.settles[node]);
         if let Some(next) = next {
-            let token = self.sequence + 1;
-            self.settle_tokens.insert(node, token);
-            self.at(next, Event::Settle { node, token });
+            self.settles[node] = self.at(next, Event::Settle(node));
         }
     }
 
-    fn answer_later(&mut self, node: usize, sender: Sender, reply: Option<Reply>) {
-        let time = self.now + self.delay();
-        self.at(time, Event::Reply { node, sender, reply });
+    fn reaches_client(&mut self, end @ (client, id): End) {
+        let (server, message) = (self.pipe(end).server, self.pipe(end).down.pop_front());
+        let node =
+            self.clients[client].servers.iter().position(|other| *other == server).expect("it is listed");
+        let identity = self.tells_identities.then(|| (6379, server.to_string()));
+        self.step(client, |engine| match message {
+            Some(Down::Hello) => engine.opened(id, node, identity),
+            Some(Down::Reply(key, reply)) => engine.links.replied(id, key, reply.values(), &mut engine.cx),
+            Some(Down::Bye) => engine.links.close(id, &Vote::Unreachable("cut".into()), &mut engine.cx),
+            None => {}
+        });
     }
 
-    fn reply_arrives(&mut self, node: usize, sender: Sender, reply: Option<Reply>) {
-        if self.cut.contains(&(sender.client, node)) {
-            self.at(self.now + RETRANSMISSION, Event::Reply { node, sender, reply });
-        } else {
-            self.clients[sender.client].noticed(node, true);
-            self.answered(node, sender, reply);
+    /// Does what the real driver does.
+    fn step(&mut self, client: usize, input: impl FnOnce(&mut Engine)) {
+        if let Some(fence) = self.clients[client].step(self.now, input) {
+            self.won(client, fence);
         }
-    }
-
-    fn answered(&mut self, node: usize, sender: Sender, reply: Option<Reply>) {
-        let id = sender.client;
-        if self.clients[id].paused_until > self.now {
-            return self.at(self.clients[id].paused_until, Event::Reply { node, sender, reply });
-        }
-        if sender.serial == 0 || !self.answered.insert((id, node, sender.epoch, sender.serial)) {
-            return;
-        }
-        let mut out = Vec::new();
-        let milestone = self.clients[id].reply(self.now, node, sender, reply, &mut out);
-        self.after_step(id, milestone, out);
-    }
-
-    fn after_step(&mut self, id: usize, milestone: Option<Milestone>, out: Vec<Outgoing>) {
-        for request in out {
-            self.transmit(id, request);
-        }
-        match milestone {
-            Some(Milestone::Won(fence)) => self.won(id, fence),
-            Some(Milestone::Lost) => self.history.lost += 1,
-            Some(Milestone::Failed(_) | Milestone::Released) | None => {}
-        }
-        if let Some(time) = self.clients[id].wake_at(self.now) {
-            let token = self.sequence + 1;
-            self.wake_tokens.insert(id, token);
-            self.at(time, Event::Wake { client: id, token });
-        }
-    }
-
-    fn transmit(&mut self, id: usize, request: Outgoing) {
-        let (node, sender) = (request.node, request.sender);
-        if request.timed {
-            let timeout = self.now + nanos(self.clients[id].node_timeout);
-            self.at(timeout, Event::Timeout { node, sender });
-        }
-        let stale = self.faults.network && !self.healed && self.rng.random_ratio(1, 100);
-        let mut arrival = self.now + self.delay();
-        if stale {
-            // Left over in a connection that broke: it arrives late, and out of order.
-            arrival += nanos(Duration::from_millis(self.rng.random_range(0..3000)));
-        } else {
-            let last = self.arrivals.entry((id, node)).or_default();
-            arrival = arrival.max(*last + 1);
-            *last = arrival;
-        }
-        match request.command {
-            Command::Queue { .. } => _ = self.waits.insert((id, node), arrival),
-            Command::Release => {
-                arrival = arrival.max(self.waits.get(&(id, node)).map_or(0, |wait| wait + 1));
+        for (id, io) in std::mem::take(&mut self.clients[client].engine.links.io) {
+            let end = (client, id);
+            match io {
+                Io::Open { node, after, .. } => {
+                    self.pipe(end).server = self.clients[client].servers[node];
+                    self.pipe(end).stalled_until = self.now + nanos(after);
+                    self.send_up(end, Up::Hello);
+                }
+                Io::Write(key, request) => {
+                    let next = self.owners.len() as u64;
+                    let owner = *self.owners.entry(request.question.terms.owner.clone()).or_insert(next);
+                    self.send_up(end, Up::Request(key, owner, Command::from(&request.question)));
+                }
+                Io::Close => self.sever(end, self.faults.network && !self.healed),
             }
-            _ => {}
         }
-        self.at(arrival, Event::Request(request));
+        self.agenda.remove(&self.wakes[client]);
+        self.wakes[client] = self.at(self.clients[client].wake_at(self.now), Event::Wake(client));
+        // A connection that breaks right after a request does the most harm.
+        if self.faults.network && !self.healed && self.rng.random_ratio(1, 50) {
+            let node = self.rng.random_range(0..self.nodes.len());
+            for end in self.ends_at(node).into_iter().filter(|end| end.0 == client) {
+                let (breaks, is_late) = self.rng.random();
+                if breaks {
+                    self.sever(end, is_late);
+                }
+            }
+        }
+    }
+
+    fn ends_at(&self, node: usize) -> Vec<End> {
+        self.pipes.iter().filter(|(_, pipe)| pipe.server == node).map(|(end, _)| *end).collect()
     }
 
     fn delay(&mut self) -> Nanos {
@@ -373,9 +433,8 @@ impl World {
             }
             1 if self.faults.network => self.cut.clear(),
             2 if self.faults.crashes && self.nodes[node].up => {
-                for sender in self.nodes[node].crash() {
-                    self.answer_later(node, sender, None);
-                }
+                self.nodes[node].crash();
+                self.ends_at(node).into_iter().for_each(|end| self.sever(end, false));
                 self.at(self.now + length, Event::Restart(node));
             }
             3 if self.faults.pauses => self.clients[client].paused_until = self.now + length,
@@ -389,13 +448,17 @@ impl World {
     fn won(&mut self, id: usize, fence: u64) {
         self.history.wins += 1;
         self.history.turns[id] += 1;
+        self.holders.retain(|other| *other != id);
         self.holders.push(id);
         let waited = Duration::from_nanos(self.now - self.clients[id].waits_since);
         self.history.longest_wait = self.history.longest_wait.max(waited);
         if self.healed {
             self.served.insert(id);
         }
-        if fence <= self.highest {
+        // A given owner may find the lease that it gave up for lost. Nobody has had the lock in between.
+        let is_same = fence == self.highest && !self.clients[id].terms.own && self.last_winner == id;
+        self.last_winner = id;
+        if fence <= self.highest && !is_same {
             let violation = format!("at {}: fence {fence} after {}", self.now, self.highest);
             self.history.violations.push(violation);
         }

@@ -1,13 +1,24 @@
-//! The module's commands as they go over the wire, and the votes that come back.
+//! What is asked for, the module's commands for it, and the votes that come back.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Cmd, ServerError, Value, cmd};
+use redis::{Cmd, ServerError, Value, cluster_routing::Route, cmd};
 
 use crate::clock::millis;
 use crate::owner::Owner;
 use crate::votes::Vote;
+
+/// Commands that are sent in one piece, and their shard in a cluster.
+pub(crate) type Commands = (Vec<Cmd>, Option<Route>);
+
+/// How long a request may wait for the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Try,
+    UpTo(Duration),
+    Unlimited,
+}
 
 /// How holders of one lock stand to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +34,11 @@ pub(crate) enum Ask {
     /// Take the lock, without waiting. With a proposal the holder's fence is raised to it in the same breath.
     Take { propose: Option<u64> },
     /// Wait in line for the lock: for so many milliseconds, or (0) without limit.
-    Queue { millis: u64 },
-    /// Restart the lease of what this owner holds, and raise its fence.
-    Renew { propose: Option<u64> },
+    Queue { ttl: Duration, millis: u64 },
+    /// As `Take`, where the owner holds the lock already.
+    Confirm { propose: Option<u64> },
+    /// Restart the lease.
+    Renew { ttl: Duration },
     /// Raise the fence of what this owner holds.
     Raise { to: u64 },
     /// Make an exclusive hold a shared one.
@@ -34,6 +47,15 @@ pub(crate) enum Ask {
     Release,
     /// Say that you are there.
     Ping,
+    /// Commands of the caller's own.
+    Other,
+}
+
+impl Ask {
+    /// Such a request may be sent twice, and is sent until it is answered.
+    pub(crate) fn gives_back(self) -> bool {
+        matches!(self, Self::Release | Self::Downgrade)
+    }
 }
 
 /// What is locked, how, and for whom.
@@ -41,6 +63,16 @@ pub(crate) enum Ask {
 pub(crate) struct Terms {
     pub(crate) keys: Arc<[Vec<u8>]>,
     pub(crate) owner: Owner,
+    /// Whether the owner is generated for this acquisition. Then all that it holds comes from here.
+    pub(crate) own: bool,
+    /// Whether the owner holds the lock already, in another task or process.
+    pub(crate) takes_over: bool,
+    pub(crate) wait: Wait,
+    /// Whether the watchdog renews the lease.
+    pub(crate) renews: bool,
+    pub(crate) max_hold: Duration,
+    /// How many replicas must have a grant, and how long they are waited for.
+    pub(crate) replicas: Option<(usize, Duration)>,
     pub(crate) mode: Mode,
     pub(crate) ttl: Duration,
     /// Whether the lease ends with the connection that it was taken over.
@@ -49,6 +81,30 @@ pub(crate) struct Terms {
     pub(crate) nth: Option<u32>,
     /// Whether this hold makes a shared lock an exclusive one.
     pub(crate) upgrades: bool,
+    /// The fence of the hold that this one is nested in.
+    pub(crate) fence: Option<u64>,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            keys: Arc::default(),
+            owner: Owner::nobody(),
+            own: true,
+            takes_over: false,
+            wait: Wait::Try,
+            renews: true,
+            // A guard that was leaked, or whose task hangs, gives the lock up after a server's longest default lease.
+            max_hold: Duration::from_secs(24 * 60 * 60),
+            replicas: None,
+            mode: Mode::Exclusive,
+            ttl: Duration::ZERO,
+            session: false,
+            nth: None,
+            upgrades: false,
+            fence: None,
+        }
+    }
 }
 
 impl Terms {
@@ -58,55 +114,60 @@ impl Terms {
         keys.join(" ")
     }
 
-    pub(crate) fn commands(&self, ask: Ask) -> Vec<Cmd> {
-        let raise = |to: u64| self.command("LOCK.FENCE", "").arg(to).take();
-        let (mut command, propose) = match ask {
-            Ask::Take { propose } => (self.take(None), propose),
-            Ask::Queue { millis } => (self.take(Some(millis)), None),
-            Ask::Renew { propose } => (self.renew(self.ttl), propose),
-            Ask::Raise { to } => return vec![raise(to)],
-            Ask::Downgrade => (self.command("LOCK.DOWNGRADE", ""), None),
-            Ask::Release => return self.release(),
-            Ask::Ping => (cmd("PING"), None),
-        };
-        if self.session && matches!(ask, Ask::Renew { .. }) {
-            command.arg("SESSION");
-        }
-        [command].into_iter().chain(propose.map(raise)).collect()
+    /// The replicas that this request has to wait for.
+    pub(crate) fn replicas_for(&self, ask: Ask) -> Option<(usize, Duration)> {
+        self.replicas.filter(|_| matches!(ask, Ask::Take { .. } | Ask::Confirm { .. }))
     }
 
-    fn command(&self, single: &str, several: &str) -> Cmd {
-        let mut command = match &self.keys[..] {
-            [key] => cmd(single).arg(key).take(),
-            keys => cmd(several).arg(keys.len()).arg(keys).take(),
+    pub(crate) fn commands(&self, ask: Ask) -> Vec<Cmd> {
+        let raise = |to: u64| self.command("LOCK.FENCE", "").arg(to).take();
+        let (command, propose) = match ask {
+            Ask::Take { propose } => (self.take(self.ttl, None), propose),
+            Ask::Queue { ttl, millis } => (self.take(ttl, Some(millis)), None),
+            Ask::Confirm { propose } => (self.renew(self.ttl), propose),
+            Ask::Renew { ttl } => (self.renew(ttl), None),
+            Ask::Raise { to } => (raise(to), None),
+            Ask::Downgrade => (self.command("LOCK.DOWNGRADE", ""), None),
+            Ask::Release => return self.release(),
+            Ask::Ping | Ask::Other => (cmd("PING"), None),
+        };
+        let wait = |(count, within)| cmd("WAIT").arg(count).arg(millis(within)).take();
+        [command].into_iter().chain(propose.map(raise)).chain(self.replicas_for(ask).map(wait)).collect()
+    }
+
+    /// The vote of a node. A grant counts only if enough replicas have it.
+    pub(crate) fn vote(&self, ask: Ask, mut replies: Vec<Value>) -> Vote {
+        let Some((wanted, within)) = self.replicas_for(ask) else { return vote(&replies) };
+        let count = replies.pop().and_then(|count| redis::from_redis_value(count).ok()).unwrap_or(0);
+        match vote(&replies) {
+            Vote::Granted(_) if count < wanted => {
+                Vote::Unreachable(format!("acknowledged by {count} of {wanted} replicas within {within:?}"))
+            }
+            vote => vote,
+        }
+    }
+
+    pub(crate) fn command(&self, single: &str, several: &str) -> Cmd {
+        let mut command = Cmd::with_capacity(8, 192);
+        match &self.keys[..] {
+            [key] => command.arg(single).arg(key),
+            keys => command.arg(several).arg(keys.len()).arg(keys),
         };
         command.arg(self.owner.as_bytes()).take()
     }
 
-    fn take(&self, wait: Option<u64>) -> Cmd {
+    fn take(&self, ttl: Duration, wait: Option<u64>) -> Cmd {
         let single = if self.nth.is_some() { "LOCK.REENTER" } else { "LOCK.ACQUIRE" };
+        let limit = if let Mode::Limited(limit) = self.mode { Some(("LIMIT", limit)) } else { None };
         let mut command = self.command(single, "LOCK.MACQUIRE");
-        command.arg(millis(self.ttl));
-        match self.mode {
-            Mode::Exclusive => {}
-            Mode::Shared => _ = command.arg("SHARED"),
-            Mode::Limited(limit) => _ = command.arg("SHARED").arg("LIMIT").arg(limit),
-        }
-        if let Some(millis) = wait {
-            command.arg("WAIT").arg(millis);
-        }
-        if self.session {
-            command.arg("SESSION");
-        }
-        if let Some(nth) = self.nth {
-            command.arg("HOLD").arg(nth);
-        }
-        command
+        command.arg(millis(ttl)).arg((self.mode != Mode::Exclusive).then_some("SHARED")).arg(limit);
+        command.arg(wait.map(|millis| ("WAIT", millis))).arg(self.session.then_some("SESSION"));
+        command.arg(self.nth.map(|nth| ("HOLD", nth))).take()
     }
 
-    /// Restarts the lease. Whether it is tied to a connection stays as it is.
-    pub(crate) fn renew(&self, ttl: Duration) -> Cmd {
-        self.command("LOCK.RENEW", "LOCK.MRENEW").arg(millis(ttl)).take()
+    fn renew(&self, ttl: Duration) -> Cmd {
+        let session = self.session.then_some("SESSION");
+        self.command("LOCK.RENEW", "LOCK.MRENEW").arg(millis(ttl)).arg(session).take()
     }
 
     fn release(&self) -> Vec<Cmd> {
@@ -123,7 +184,7 @@ impl Terms {
 }
 
 /// What a node answered.
-pub(crate) fn vote(replies: &[Value]) -> Vote {
+fn vote(replies: &[Value]) -> Vote {
     let Some((first, raised)) = replies.split_first() else { return Vote::Refused };
     match (read(first), raised) {
         // What the fence was raised to; an answer of another kind leaves it as it was granted.
@@ -188,7 +249,7 @@ mod tests {
             ttl: Duration::from_secs(1),
             session,
             nth,
-            upgrades: false,
+            ..Terms::default()
         }
     }
 
@@ -213,19 +274,23 @@ mod tests {
         let plain = terms(&["k"], Mode::Exclusive, false, None);
         check(&plain, Ask::Take { propose: None }, "LOCK.ACQUIRE k A 1000");
         check(&plain, Ask::Take { propose: Some(7) }, "LOCK.ACQUIRE k A 1000; LOCK.FENCE k A 7");
-        check(&plain, Ask::Queue { millis: 0 }, "LOCK.ACQUIRE k A 1000 WAIT 0");
-        check(&plain, Ask::Renew { propose: Some(7) }, "LOCK.RENEW k A 1000; LOCK.FENCE k A 7");
+        check(&plain, Ask::Queue { ttl: plain.ttl, millis: 0 }, "LOCK.ACQUIRE k A 1000 WAIT 0");
+        check(&plain, Ask::Confirm { propose: Some(7) }, "LOCK.RENEW k A 1000; LOCK.FENCE k A 7");
         check(&plain, Ask::Release, "LOCK.RELEASE k A ALL");
         let limited = terms(&["k"], Mode::Limited(3), true, None);
-        check(&limited, Ask::Queue { millis: 5 }, "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5 SESSION");
-        check(&limited, Ask::Renew { propose: None }, "LOCK.RENEW k A 1000 SESSION");
+        check(
+            &limited,
+            Ask::Queue { ttl: plain.ttl, millis: 5 },
+            "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5 SESSION",
+        );
+        check(&limited, Ask::Confirm { propose: None }, "LOCK.RENEW k A 1000 SESSION");
         let mut nested = terms(&["k"], Mode::Exclusive, false, Some(2));
         check(&nested, Ask::Take { propose: None }, "LOCK.REENTER k A 1000 HOLD 2");
         check(&nested, Ask::Release, "LOCK.RELEASE k A HOLD 2");
         nested.upgrades = true;
         check(&nested, Ask::Release, "LOCK.RELEASE k A HOLD 2; LOCK.DOWNGRADE k A");
         let several = terms(&["x", "y"], Mode::Exclusive, false, None);
-        check(&several, Ask::Queue { millis: 7 }, "LOCK.MACQUIRE 2 x y A 1000 WAIT 7");
+        check(&several, Ask::Queue { ttl: plain.ttl, millis: 7 }, "LOCK.MACQUIRE 2 x y A 1000 WAIT 7");
         check(&several, Ask::Release, "LOCK.MRELEASE 2 x y A");
     }
 

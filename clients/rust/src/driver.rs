@@ -1,0 +1,298 @@
+//! Runs the engine on real connections and a real clock.
+//!
+//! The engine is behind a mutex. Whoever has an input for it takes the step, and writes what follows to the
+//! connections: a caller, a listener of a connection, or the locker's thread. That thread makes the connections and has
+//! the only timer. So locks are renewed and released while the callers' runtimes are busy, stand still or have ended.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::mem::{replace, take};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+use std::time::{Duration, UNIX_EPOCH};
+
+use redis::Value;
+use redis::cluster_routing::{Route, SlotAddr};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Notify, oneshot};
+use tokio::task::{JoinHandle, coop::unconstrained};
+use tokio::time::{sleep, timeout};
+
+use crate::address::Address;
+use crate::clock::Moment;
+use crate::engine::Engine;
+use crate::engine::context::{Id, Outcome, Question};
+use crate::engine::links::{Io, Request};
+use crate::engine::lock::{Input, Lock};
+use crate::net::{self, Dial, Wire};
+use crate::terms::Commands;
+use crate::votes::Vote;
+
+/// A handle to the engine. When the last one is dropped, the thread finishes the releases, and ends.
+#[derive(Clone)]
+pub(crate) struct Driver {
+    core: Arc<Core>,
+    _end: Arc<oneshot::Sender<()>>,
+}
+
+pub(crate) struct Core {
+    pub(crate) addresses: Vec<Address>,
+    /// Whether the next wait without limit says on stderr that it reaches no server.
+    pub(crate) explains: AtomicBool,
+    connect_timeout: Duration,
+    thread: Handle,
+    /// Tells the thread that it has to wake up sooner.
+    sooner: Notify,
+    state: Mutex<State>,
+}
+
+struct State {
+    engine: Engine,
+    /// Each connection's task on the thread, and its wire once it is open.
+    tasks: BTreeMap<Id, JoinHandle<()>>,
+    wires: BTreeMap<Id, Box<dyn Wire>>,
+    waiting: BTreeMap<Id, Waker>,
+    outcomes: BTreeMap<Id, Outcome>,
+    sleeps_until: Moment,
+}
+
+/// A call that is under way. Dropping it withdraws it.
+struct Call<'a> {
+    core: &'a Arc<Core>,
+    id: Id,
+    lock: Id,
+}
+
+impl Driver {
+    pub(crate) fn start(
+        engine: Engine,
+        addresses: Vec<Address>,
+        connect_timeout: Duration,
+    ) -> std::io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (tasks, wires, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
+        let state = Mutex::new(State { engine, tasks, wires, waiting, outcomes, sleeps_until });
+        let thread = runtime.handle().clone();
+        let core = Arc::new(Core { addresses, explains, connect_timeout, thread, sooner, state });
+        let ((end, ended), there) = (oneshot::channel(), core.clone());
+        std::thread::Builder::new().name("redislock".into()).spawn(move || {
+            runtime.spawn(there.clone().keep_time());
+            let _ = runtime.block_on(ended);
+            runtime.block_on(there.settled());
+            there.state().wires.clear();
+        })?;
+        Ok(Self { core, _end: Arc::new(end) })
+    }
+}
+
+impl std::ops::Deref for Driver {
+    type Target = Arc<Core>;
+
+    fn deref(&self) -> &Arc<Core> {
+        &self.core
+    }
+}
+
+impl Core {
+    /// The clock is read under the mutex, so that no later step has an earlier time, and revives a lease.
+    pub(crate) fn look<T>(&self, lock: Id, look: impl FnOnce(&Lock, Moment) -> T) -> T {
+        look(self.state().engine.lock(lock), Moment::now())
+    }
+
+    /// Gives the engine an input whose outcome nobody waits for.
+    pub(crate) fn act<T>(self: &Arc<Self>, input: impl FnOnce(&mut Engine) -> T) -> T {
+        self.step(false, |state| input(&mut state.engine))
+    }
+
+    /// Gives the engine an input, and waits for the outcome. `start` gets the number of the call, and returns that of
+    /// its lock. The engine goes on whether or not this future is polled again.
+    pub(crate) async fn call(self: &Arc<Self>, start: impl FnOnce(&mut Engine, Id) -> Id) -> Outcome {
+        let (mut start, mut call) = (Some(start), Call { core: self, id: 0, lock: 0 });
+        poll_fn(|context| {
+            let waker = context.waker().clone();
+            if let Some(start) = start.take() {
+                self.step(true, |state| {
+                    call.id = state.engine.cx.next_id();
+                    state.waiting.insert(call.id, waker);
+                    call.lock = start(&mut state.engine, call.id);
+                });
+                return Poll::Pending;
+            }
+            let mut state = self.state();
+            let Some(outcome) = state.outcomes.remove(&call.id) else {
+                let _old_waker = state.waiting.insert(call.id, waker);
+                drop(state);
+                return Poll::Pending;
+            };
+            call.id = 0;
+            Poll::Ready(outcome)
+        })
+        .await
+    }
+
+    /// Sends a caller's own commands to a node, and waits for the replies no longer than the node timeout.
+    pub(crate) async fn send(self: &Arc<Self>, node: usize, commands: Commands) -> Result<Vec<Value>, Vote> {
+        // The server would not answer, and every later reply would be taken for another request's.
+        if commands.0.iter().any(|command| command.args_iter().len() == 0) {
+            return Err(Vote::Rejected("a command is empty".into()));
+        } else if commands.0.is_empty() {
+            return Ok(Vec::new());
+        }
+        match self.call(|engine, call| engine.send(call, node, commands)).await {
+            Outcome::Replies(replies) => replies,
+            _ => unreachable!("commands get replies"),
+        }
+    }
+
+    /// Waits until no release is under way.
+    pub(crate) async fn settled(self: &Arc<Self>) {
+        self.call(Engine::close).await;
+    }
+
+    /// The timer is the thread's, so the caller needs no runtime.
+    pub(crate) async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        let limited = {
+            let _there = self.thread.enter();
+            timeout(limit, work)
+        };
+        unconstrained(limited).await.ok()
+    }
+
+    /// The way to a key's shard, if the node is a cluster.
+    pub(crate) fn route(&self, node: usize, key: &[u8]) -> Option<Route> {
+        self.addresses[node].is_cluster().then(|| Route::with_key(key, SlotAddr::Master))
+    }
+
+    /// Says on stderr, once, why requests wait, if the first ones reach no majority. A newcomer has no logging set up.
+    pub(crate) fn explain_a_bad_start(self: &Arc<Self>) {
+        let Some(core) = self.explains.swap(false, Ordering::Relaxed).then(|| self.clone()) else { return };
+        self.thread.spawn(async move {
+            sleep(Duration::from_secs(2)).await;
+            if let Some(votes) = core.act(|engine| engine.outage()) {
+                eprintln!("redislock: the lock waits for a server. Does one run? {votes}");
+            }
+        });
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn step<T>(self: &Arc<Self>, is_awaited: bool, input: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state();
+        state.engine.cx.now = Moment::now();
+        if self.addresses.len() > 1 {
+            state.engine.cx.wall = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64);
+        }
+        let result = input(&mut state);
+        state.engine.settle();
+        self.carry_out(&mut state, is_awaited);
+        let mut wakers = Vec::new();
+        let State { engine, waiting, outcomes, sleeps_until, .. } = &mut *state;
+        for (call, outcome) in engine.cx.outcomes.drain(..) {
+            wakers.extend(waiting.remove(&call).inspect(|_| _ = outcomes.insert(call, outcome)));
+        }
+        if replace(sleeps_until, engine.wake_at().min(*sleeps_until)) > *sleeps_until {
+            self.sooner.notify_one();
+        }
+        // Waking or dropping a waker may run a caller's code, which may use the locker.
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    fn carry_out(self: &Arc<Self>, state: &mut State, is_awaited: bool) {
+        let mut written = Vec::new();
+        for (id, io) in take(&mut state.engine.links.io) {
+            match (io, state.wires.get_mut(&id)) {
+                (Io::Open { node, is_shared, after }, _) => {
+                    state
+                        .tasks
+                        .insert(id, self.thread.spawn(self.clone().connect(id, node, is_shared, after)));
+                }
+                (Io::Write(key, request), Some(wire)) => {
+                    let limit = if request.outlives_limit() { Duration::MAX } else { request.question.limit };
+                    wire.send(key, self.commands(request), limit);
+                    written.push(id);
+                }
+                _ => {
+                    state.wires.remove(&id);
+                    state.tasks.remove(&id).inspect(|task| task.abort());
+                }
+            }
+        }
+        for id in written {
+            // A lane's reply takes long, so the thread listens for it.
+            let is_awaited = is_awaited && state.engine.links.shared().any(|shared| shared == id);
+            state.wires.entry(id).and_modify(|wire| wire.flush(is_awaited));
+        }
+    }
+
+    fn commands(&self, Request { question, commands, .. }: Request) -> Commands {
+        let Question { node, terms, ask, .. } = question;
+        let route = terms.keys.first().and_then(|key| self.route(node, key));
+        commands.map_or_else(|| (terms.commands(ask), route), Arc::unwrap_or_clone)
+    }
+
+    async fn connect(self: Arc<Self>, id: Id, node: usize, is_shared: bool, after: Duration) {
+        if !after.is_zero() {
+            sleep(after).await;
+        }
+        let (core, limit, name) = (self.clone(), self.connect_timeout, self.state().engine.cx.origin.clone());
+        let bell = Arc::new(move || core.step(false, |state| state.receive(id)));
+        let dial = Dial { limit, name, identifies: is_shared && self.addresses.len() > 1, bell };
+        let why = match timeout(limit, Box::pin(net::open(&self.addresses[node].place, dial))).await {
+            Ok(Ok((wire, work, identity))) => {
+                self.step(false, |state| {
+                    // The engine may have closed it in the meantime.
+                    if state.tasks.contains_key(&id) {
+                        state.wires.insert(id, wire);
+                        state.engine.opened(id, node, identity);
+                    }
+                });
+                return work.await;
+            }
+            Ok(Err(error)) => net::failure(error),
+            Err(_) => Vote::Unreachable(format!("no connection within {limit:?}")),
+        };
+        self.act(|engine| engine.links.close(id, &why, &mut engine.cx));
+    }
+
+    async fn keep_time(self: Arc<Self>) {
+        loop {
+            let pause = self.step(false, |state| {
+                // A reply that has come is not late, even if this process was too busy to read it.
+                state.engine.links.shared().collect::<Vec<_>>().into_iter().for_each(|id| state.receive(id));
+                state.engine.woken();
+                state.sleeps_until = state.engine.wake_at();
+                state.sleeps_until.since(state.engine.cx.now)
+            });
+            let _ = timeout(pause, self.sooner.notified()).await;
+        }
+    }
+}
+
+impl State {
+    fn receive(&mut self, id: Id) {
+        let (Some(wire), Engine { links, cx, .. }) = (self.wires.get_mut(&id), &mut self.engine) else {
+            return;
+        };
+        if let Err(error) = wire.receive(&mut |key, replies| links.replied(id, key, replies, cx)) {
+            links.close(id, &net::failure(error), cx);
+        }
+        self.engine.settle();
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        if self.id != 0 {
+            let _waker = self.core.step(false, |state| {
+                state.outcomes.remove(&self.id);
+                state.engine.step(self.lock, Input::Withdraw(self.id));
+                state.waiting.remove(&self.id)
+            });
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! What the machines of locks know of the world, and where they leave what is to be done.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use redis::Value;
+
+use crate::clock::Moment;
+use crate::error::Error;
+use crate::terms::{Ask, Terms};
+use crate::votes::{Vote, Votes};
+
+/// The number of a lock, a call, a request or a connection. Zero is the number of nothing.
+pub(crate) type Id = u64;
+
+/// How a call ends.
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Done(Result<(), Error>),
+    /// The owner's holds have changed while a nested request waited. It has to be made again.
+    Again,
+    Replies(Result<Vec<Value>, Vote>),
+}
+
+/// What a lock asks of one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Question {
+    pub(crate) node: usize,
+    pub(crate) serial: Id,
+    pub(crate) terms: Arc<Terms>,
+    pub(crate) ask: Ask,
+    /// The answer comes within this time, unless the request waits in line.
+    pub(crate) limit: Duration,
+}
+
+/// What came of a question.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    pub(crate) node: usize,
+    pub(crate) serial: Id,
+    pub(crate) vote: Vote,
+    /// How often the request was written to a connection. Each copy may have reached the node, or may yet.
+    pub(crate) sent: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Context {
+    pub(crate) now: Moment,
+    /// Microseconds since 1970. Only proposals of fencing tokens use it.
+    pub(crate) wall: u64,
+    pub(crate) names: Arc<[String]>,
+    /// The nodes in the order in which all clients take them.
+    pub(crate) order: Vec<usize>,
+    pub(crate) node_timeout: Duration,
+    /// How generated owners begin.
+    pub(crate) origin: String,
+    pub(crate) questions: Vec<Question>,
+    pub(crate) outcomes: Vec<(Id, Outcome)>,
+    rng: SmallRng,
+    last_id: Id,
+}
+
+impl Context {
+    pub(crate) fn new(names: Arc<[String]>, node_timeout: Duration, origin: String, rng: SmallRng) -> Self {
+        let (now, order) = (Moment::default(), (0..names.len()).collect());
+        let (questions, outcomes) = (Vec::new(), Vec::new());
+        Self { now, wall: 0, names, order, node_timeout, origin, questions, outcomes, rng, last_id: 0 }
+    }
+
+    pub(crate) fn next_id(&mut self) -> Id {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// The longest that a node is waited for on behalf of a lease. It must be small beside the ttl.
+    pub(crate) fn limit(&self, ttl: Duration) -> Duration {
+        self.node_timeout.min(ttl / 4)
+    }
+
+    /// A random pause, so that clients that met do not meet again.
+    pub(crate) fn up_to(&mut self, longest: Duration) -> Duration {
+        longest.mul_f64(self.rng.random())
+    }
+
+    /// The nodes that come before this one.
+    pub(crate) fn below(&self, node: usize) -> &[usize] {
+        self.order.split(|other| *other == node).next().unwrap_or_default()
+    }
+
+    pub(crate) fn no_votes(&self) -> Votes {
+        Votes::new(self.names.clone())
+    }
+
+    /// Returns the serial that the answer will have.
+    pub(crate) fn ask(&mut self, node: usize, terms: &Arc<Terms>, ask: Ask) -> Id {
+        let limit = if ask.gives_back() { self.node_timeout } else { self.limit(terms.ttl) };
+        let serial = self.next_id();
+        self.questions.push(Question { node, serial, terms: terms.clone(), ask, limit });
+        serial
+    }
+
+    pub(crate) fn done(&mut self, call: Id, result: Result<(), Error>) {
+        self.outcomes.push((call, Outcome::Done(result)));
+    }
+}

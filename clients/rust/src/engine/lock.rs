@@ -1,0 +1,418 @@
+//! The whole life of one owner's lock: request, grant, nested holds, renewals, nodes won back, and release.
+//!
+//! [`Lock::step`] is the only function that changes a lock.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{debug, warn};
+
+use super::acquisition::{Acquisition, At, Step, Won};
+use super::context::{Answer, Context, Id, Outcome};
+use super::lease::Lease;
+use crate::clock::Moment;
+use crate::error::{Error, LossReason};
+use crate::terms::{Ask, Mode, Terms, Wait};
+use crate::votes::{Vote, Votes};
+
+/// What can happen to a lock. Each `Id` names a call, which gets one [`Outcome`].
+pub(crate) enum Input {
+    /// Asks for a hold, the first or a nested one. [`Acquisition::start`] explains the list of nodes.
+    Acquire(Id, Arc<Terms>, Vec<usize>),
+    /// The caller has taken the hold that it was granted. Only then is it renewed: nobody may ever come for it.
+    Claim(Id),
+    /// The caller is gone. A hold that it has not claimed is released.
+    Withdraw(Id),
+    Renew(Id, Option<Duration>),
+    Downgrade(Id),
+    /// Gives one hold back.
+    Release(Id),
+    /// The call ends when the lock is lost.
+    Watch(Id),
+    Lose(LossReason),
+    /// Stops renewing, without a release.
+    HandOver,
+    Answer(Ask, Answer),
+    /// The shared connection to this node has ended.
+    Disconnected(usize),
+    Time,
+}
+
+/// A holder's question to all nodes.
+struct Round {
+    ask: Ask,
+    /// Who waits for the verdict; `None` once there is one.
+    call: Option<Id>,
+    started: Moment,
+    awaited: Vec<Id>,
+    votes: Votes,
+}
+
+/// What is known of the lock at one node.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    may_hold: bool,
+    /// Whether the node has granted or renewed it over the present connection.
+    is_tied: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Lock {
+    pub(crate) terms: Arc<Terms>,
+    pub(crate) fence: u64,
+    /// Whether an acquisition found that others want the lock, too.
+    pub(crate) met_others: bool,
+    holds: u32,
+    since: Moment,
+    lease: Lease,
+    lost: Option<LossReason>,
+    places: Vec<Place>,
+    /// Holds have numbers, so only one is asked for at a time.
+    asking: Option<(Id, Acquisition)>,
+    /// Nested requests that wait for their turn: since when, and until when.
+    next: Vec<(Id, Moment, Moment)>,
+    unclaimed: Vec<Id>,
+    /// Renewals run one at a time, since each may have another ttl.
+    renewals: VecDeque<(Id, Option<Duration>)>,
+    rounds: Vec<Round>,
+    watchers: Vec<Id>,
+}
+
+impl Lock {
+    pub(crate) fn step(&mut self, input: Input, cx: &mut Context) {
+        // First of all, so that no late answer revives a lease that a guard may have seen end.
+        if let Some(reason) = self.lease.lapse(cx.now) {
+            self.lose(reason, cx);
+        }
+        match input {
+            Input::Acquire(call, terms, _) if self.is_in_use() => self.nest(call, &terms, cx),
+            Input::Acquire(call, terms, lines) => {
+                (self.terms, self.places) = (terms.clone(), vec![Place::default(); cx.names.len()]);
+                self.asking = Some((call, Acquisition::start(terms, &lines, cx)));
+            }
+            Input::Claim(call) => self.unclaimed.retain(|other| *other != call),
+            Input::Withdraw(call) => self.withdraw(call, cx),
+            Input::Renew(call, ttl) => self.renewals.push_back((call, ttl)),
+            Input::Downgrade(call) => self.downgrade(call, cx),
+            Input::Release(call) => self.release(call, cx),
+            Input::Watch(call) => self.watchers.push(call),
+            Input::Lose(reason) => self.lose(reason, cx),
+            Input::HandOver => self.drop_hold(cx),
+            Input::Answer(ask, answer) => self.answered(ask, answer, cx),
+            Input::Disconnected(node) => self.places[node].is_tied = false,
+            Input::Time => self.advance(Acquisition::woken, cx),
+        }
+        if self.terms.session && self.places.iter().filter(|at| at.is_tied).count() <= self.places.len() / 2 {
+            self.lose(LossReason::SessionEnded, cx);
+        }
+        self.renew_if_due(cx);
+        self.tell_those_who_wait(cx);
+    }
+
+    /// When the lock needs [`Input::Time`].
+    pub(crate) fn wake_at(&self) -> Moment {
+        let asking = self.asking.iter().map(|(_, acquisition)| acquisition.wake_at());
+        let lapse = self.is_held().then_some(self.lease.valid_until);
+        asking.chain(lapse).chain(self.next.iter().map(|next| next.2)).fold(self.renew_at(), Moment::min)
+    }
+
+    /// Why the lock is lost, if it is. The clock decides, whether or not a step has noticed it.
+    pub(crate) fn loss(&self, now: Moment) -> Option<LossReason> {
+        self.lost.clone().or_else(|| self.lease.lapse(now))
+    }
+
+    pub(crate) fn validity(&self, now: Moment) -> Duration {
+        if self.is_held() { self.lease.valid_until.since(now) } else { Duration::ZERO }
+    }
+
+    /// Whether the lock is held, or its first hold is being asked for.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.is_held() || self.asking.is_some()
+    }
+
+    pub(crate) fn has_one_hold(&self) -> bool {
+        self.holds == 1 && self.asking.is_none()
+    }
+
+    /// Whether no guard and no call needs it any more.
+    pub(crate) fn is_over(&self) -> bool {
+        self.holds == 0 && self.asking.is_none() && self.rounds.iter().all(|round| round.call.is_none())
+    }
+
+    /// As of the last step.
+    pub(crate) fn is_held(&self) -> bool {
+        self.holds > 0 && self.lost.is_none()
+    }
+
+    /// The ttl of the renewal that has no verdict yet.
+    fn renewing(&self) -> Option<Duration> {
+        let mut open = self.rounds.iter().filter(|round| round.call.is_some());
+        open.find_map(|round| if let Ask::Renew { ttl } = round.ask { Some(ttl) } else { None })
+    }
+
+    /// When the watchdog renews.
+    fn renew_at(&self) -> Moment {
+        let is_watched = self.terms.renews && self.is_held() && self.holds as usize > self.unclaimed.len();
+        if is_watched && self.renewing().is_none() { self.lease.renew_at } else { Moment::NEVER }
+    }
+
+    /// A nested request sends the ttl, too. So it must not run beside a renewal that changes the ttl.
+    fn can_nest(&self) -> bool {
+        self.asking.is_none() && self.renewing().is_none_or(|ttl| ttl == self.terms.ttl)
+    }
+
+    fn nest(&mut self, call: Id, inner: &Terms, cx: &mut Context) {
+        let outer = &self.terms;
+        if self.holds > 0 && (inner.nth.is_none() || inner.keys != outer.keys) {
+            // No node is asked. If its answer were lost, the request would release what the owner holds.
+            return cx.done(call, Err(Error::Held { fence: self.fence }));
+        }
+        if !self.can_nest() {
+            let limit = match inner.wait {
+                Wait::Try => cx.node_timeout,
+                Wait::UpTo(limit) => limit,
+                Wait::Unlimited => Duration::MAX,
+            };
+            return self.next.push((call, cx.now, cx.now.after(limit)));
+        }
+        if (inner.renews, inner.max_hold, inner.session) != (outer.renews, outer.max_hold, outer.session) {
+            let why =
+                "nested holds share one lease: its watchdog, maximum hold and session are those of the first";
+            return cx.done(call, Err(Error::Configuration(why.into())));
+        }
+        let upgrades = outer.mode != Mode::Exclusive && inner.mode == Mode::Exclusive;
+        let fence = (!upgrades).then_some(self.fence);
+        let terms = Terms { nth: Some(self.holds + 1), ttl: outer.ttl, upgrades, fence, ..inner.clone() };
+        self.asking = Some((call, Acquisition::start(Arc::new(terms), &[], cx)));
+    }
+
+    /// Lets the acquisition take a step.
+    fn advance(&mut self, step: impl FnOnce(&mut Acquisition, &mut Context) -> Step, cx: &mut Context) {
+        let Some((_, acquisition)) = &mut self.asking else { return };
+        let step = step(acquisition, cx);
+        self.met_others = step.is_some() && acquisition.met_others;
+        if self.holds == 0 {
+            // It may have a new owner.
+            self.terms = acquisition.terms.clone();
+        }
+        match step {
+            Some(Ok(won)) => self.granted(&won, cx),
+            Some(Err(error)) => self.stop_asking(Outcome::Done(Err(error)), cx),
+            None => {}
+        }
+    }
+
+    fn stop_asking(&mut self, outcome: Outcome, cx: &mut Context) {
+        let Some((call, mut acquisition)) = self.asking.take() else { return };
+        acquisition.cancel(cx);
+        cx.outcomes.push((call, outcome));
+    }
+
+    fn granted(&mut self, won: &Won, cx: &mut Context) {
+        let Some((call, Acquisition { terms, at, .. })) = self.asking.take() else { return };
+        for (place, at) in self.places.iter_mut().zip(at) {
+            place.may_hold |= at != At::Nothing;
+            place.is_tied &= self.holds > 0 || at == At::Held;
+        }
+        if self.holds == 0 {
+            metrics::gauge!("redislock_held").increment(1);
+            (self.fence, self.since) = (won.fence, cx.now);
+            self.lease.at_most = won.started.after(terms.max_hold);
+        } else if terms.upgrades {
+            (self.fence, Arc::make_mut(&mut self.terms).mode) = (won.fence, Mode::Exclusive);
+        }
+        self.holds += 1;
+        self.lease.prolong(terms.ttl, won.started);
+        self.unclaimed.push(call);
+        cx.done(call, Ok(()));
+    }
+
+    fn withdraw(&mut self, call: Id, cx: &mut Context) {
+        self.watchers.retain(|other| *other != call);
+        self.next.retain(|next| next.0 != call);
+        if self.asking.as_ref().is_some_and(|(asker, _)| *asker == call) {
+            self.stop_asking(Outcome::Again, cx);
+        } else if self.unclaimed.extract_if(.., |other| *other == call).count() > 0 {
+            // A lock that was not taken over after all stays with its owner.
+            if self.terms.takes_over && self.holds == 1 { self.drop_hold(cx) } else { self.release(0, cx) }
+        }
+    }
+
+    fn renew_if_due(&mut self, cx: &mut Context) {
+        if !self.is_held() || self.renewing().is_some() {
+            return;
+        }
+        let watchdog = (self.renew_at() <= cx.now).then_some((0, None));
+        let Some((call, ttl)) = self.renewals.pop_front().or(watchdog) else { return };
+        let ttl = ttl.unwrap_or(self.terms.ttl);
+        if ttl != self.terms.ttl {
+            self.stop_asking(Outcome::Again, cx);
+        }
+        self.lease.cut(ttl, cx.now);
+        self.begin_round(call, self.terms.clone(), Ask::Renew { ttl }, cx);
+    }
+
+    fn tell_those_who_wait(&mut self, cx: &mut Context) {
+        if let Some(reason) = &self.lost {
+            let calls = self.watchers.drain(..).chain(self.renewals.drain(..).map(|(call, _)| call));
+            calls.for_each(|call| cx.done(call, Err(Error::Lost(reason.clone()))));
+        }
+        let (can_nest, now) = (self.can_nest(), cx.now);
+        for (call, since, until) in self.next.extract_if(.., |next| can_nest || next.2 <= now) {
+            let late = Error::TimedOut { waited: until.since(since), votes: cx.no_votes() };
+            cx.outcomes.push((call, if can_nest { Outcome::Again } else { Outcome::Done(Err(late)) }));
+        }
+    }
+
+    fn downgrade(&mut self, call: Id, cx: &mut Context) {
+        if let Some(reason) = &self.lost {
+            return cx.done(call, Err(Error::Lost(reason.clone())));
+        }
+        if self.terms.keys.len() > 1 {
+            let why = "several keys at once are held exclusively";
+            return cx.done(call, Err(Error::Configuration(why.into())));
+        }
+        // A nested request that is under way counts on the old mode.
+        self.stop_asking(Outcome::Again, cx);
+        Arc::make_mut(&mut self.terms).mode = Mode::Shared;
+        self.begin_round(call, self.terms.clone(), Ask::Downgrade, cx);
+    }
+
+    fn release(&mut self, call: Id, cx: &mut Context) {
+        self.stop_asking(Outcome::Again, cx);
+        let terms = self.hold(self.holds);
+        self.drop_hold(cx);
+        if self.lost.is_some() && !terms.own {
+            // A given owner may hold the lock again by now, and a release would end that.
+            return self.decide(call, Ask::Release, cx.now, Ok(()), cx);
+        }
+        self.begin_round(call, terms, Ask::Release, cx);
+    }
+
+    /// The terms of the hold with this number.
+    fn hold(&self, nth: u32) -> Arc<Terms> {
+        if nth > 1 { Arc::new(Terms { nth: Some(nth), ..(*self.terms).clone() }) } else { self.terms.clone() }
+    }
+
+    fn drop_hold(&mut self, cx: &Context) {
+        self.holds -= 1;
+        if self.holds == 0 && self.lost.is_none() {
+            self.report_end(cx);
+        }
+    }
+
+    fn lose(&mut self, reason: LossReason, cx: &mut Context) {
+        if !self.is_held() {
+            return;
+        }
+        metrics::counter!("redislock_lost_total", "reason" => reason.label()).increment(1);
+        warn!(key = self.terms.name(), owner = %self.terms.owner, fence = self.fence, %reason, "lock lost");
+        self.report_end(cx);
+        self.lost = Some(reason);
+        if self.asking.is_some() || (!self.unclaimed.is_empty() && !self.terms.takes_over) {
+            self.stop_asking(Outcome::Again, cx);
+            // The rest of the lease would stand in the way of the request that is made again.
+            (0..self.places.len()).for_each(|node| _ = cx.ask(node, &self.terms, Ask::Release));
+        }
+    }
+
+    fn report_end(&self, cx: &Context) {
+        debug!(key = self.terms.name(), owner = %self.terms.owner, "lock no longer held");
+        metrics::gauge!("redislock_held").decrement(1);
+        metrics::histogram!("redislock_held_seconds").record(cx.now.since(self.since));
+    }
+
+    fn begin_round(&mut self, call: Id, terms: Arc<Terms>, ask: Ask, cx: &mut Context) {
+        // The first node comes last: its line hands the lock on, and by then the others should be free.
+        let nodes = cx.order.clone().into_iter().rev();
+        let nodes = nodes.filter(|node| self.places[*node].may_hold || !ask.gives_back());
+        let awaited = nodes.map(|node| cx.ask(node, &terms, ask)).collect();
+        self.rounds.push(Round { ask, call: Some(call), started: cx.now, awaited, votes: cx.no_votes() });
+    }
+
+    fn answered(&mut self, ask: Ask, answer: Answer, cx: &mut Context) {
+        let place = &mut self.places[answer.node];
+        match (ask, &answer.vote) {
+            (Ask::Take { .. } | Ask::Confirm { .. }, Vote::Granted(_)) => place.is_tied = true,
+            (Ask::Renew { .. }, Vote::Granted(_)) => *place = Place { may_hold: true, is_tied: true },
+            _ => {}
+        }
+        let Some(index) = self.rounds.iter().position(|round| round.awaited.contains(&answer.serial)) else {
+            return self.advance(|acquisition, cx| acquisition.answer(answer, cx), cx);
+        };
+        let mut round = self.rounds.swap_remove(index);
+        round.awaited.retain(|serial| *serial != answer.serial);
+        let vote = match answer.vote {
+            // The first copy of the release has probably arrived.
+            Vote::Refused if ask == Ask::Release && answer.sent > 1 => Vote::Granted(0),
+            // Another value has replaced the lock.
+            Vote::Rejected(why) if why.starts_with("WRONGTYPE") => Vote::Refused,
+            vote => vote,
+        };
+        round.votes.set(answer.node, vote);
+        let is_decided = round.votes.are_won() || round.votes.are_blocked_by(|vote| vote.fence().is_none());
+        if let Some(call) = round.call.take_if(|_| is_decided || round.awaited.is_empty()) {
+            self.decide(call, ask, round.started, verdict(&round.votes), cx);
+        }
+        if !round.awaited.is_empty() {
+            self.rounds.push(round);
+        } else if !ask.gives_back() && round.votes.are_won() && self.is_held() && self.can_nest() {
+            self.win_back(&round.votes, cx);
+        }
+    }
+
+    fn decide(&mut self, call: Id, ask: Ask, started: Moment, verdict: Result<(), Error>, cx: &mut Context) {
+        let verdict = self.lost.clone().map_or(verdict, |reason| Err(Error::Lost(reason)));
+        match (ask, &verdict) {
+            (_, Err(Error::Lost(reason))) => self.lose(reason.clone(), cx),
+            (Ask::Renew { ttl }, Ok(())) => {
+                Arc::make_mut(&mut self.terms).ttl = ttl;
+                self.lease.prolong(ttl, started);
+            }
+            (Ask::Renew { .. }, Err(error)) => {
+                debug!(%error, "not renewed");
+                self.lease.renew_at = self.lease.renew_at.min(cx.now.after(cx.up_to(self.terms.ttl / 20)));
+            }
+            _ => {}
+        }
+        count(ask, &verdict);
+        cx.done(call, verdict);
+    }
+
+    /// A node that holds nothing while a majority has renewed has restarted without its memory, or was out of reach.
+    /// It is asked for the lock again, and told the fence. Otherwise the lock would end with the next such nodes.
+    fn win_back(&mut self, votes: &Votes, cx: &mut Context) {
+        for node in (0..self.places.len()).filter(|node| votes.get(*node) == Some(&Vote::Refused)) {
+            self.places[node] = Place { may_hold: true, is_tied: false };
+            for nth in 1..=self.holds {
+                // No vote is counted here, so it need not wait for replicas.
+                let terms = Arc::new(Terms { replicas: None, ..(*self.hold(nth)).clone() });
+                cx.ask(node, &terms, Ask::Take { propose: Some(self.fence) });
+            }
+        }
+    }
+}
+
+/// What the answers to a holder come to.
+fn verdict(votes: &Votes) -> Result<(), Error> {
+    if votes.are_won() {
+        Ok(())
+    } else if votes.are_blocked_by(|vote| *vote == Vote::Refused) {
+        Err(Error::Lost(LossReason::Taken { votes: votes.clone() }))
+    } else if votes.are_blocked_by(|vote| matches!(vote, Vote::Rejected(_))) {
+        Err(Error::Rejected { votes: votes.clone() })
+    } else {
+        Err(Error::NoQuorum { votes: votes.clone() })
+    }
+}
+
+fn count(ask: Ask, verdict: &Result<(), Error>) {
+    let (figure, success) = match ask {
+        Ask::Renew { .. } => ("redislock_renewals_total", "renewed"),
+        Ask::Release => ("redislock_releases_total", "released"),
+        _ => return,
+    };
+    let failure = if matches!(verdict, Err(Error::Lost(_))) { "lost" } else { "failed" };
+    metrics::counter!(figure, "outcome" => if verdict.is_ok() { success } else { failure }).increment(1);
+}
