@@ -115,7 +115,7 @@ impl Guard {
     /// # let locker = redislock_client::Locker::connect(&url)?;
     /// use std::time::Duration;
     ///
-    /// let ttl = Duration::from_millis(30);
+    /// let ttl = Duration::from_secs(1);
     /// let guard = locker.lock("k").ttl(ttl).without_watchdog().acquire().await?;
     /// assert!(!guard.is_lost());
     /// std::thread::sleep(ttl);
@@ -261,6 +261,7 @@ impl Guard {
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
     /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # if !redislock_testkit::Version::first().has_guard() { return Ok(()) }
     /// let guard = locker.lock("stock:7:lock").acquire().await?;
     /// let left = guard.guarded(["DECR", "stock:7"]).await?;
     /// assert_eq!(left, redislock_client::redis::Value::Int(-1));
@@ -290,6 +291,7 @@ impl Guard {
     /// # let locker = redislock_client::Locker::connect(&url)?;
     /// use redislock_client::{Error, redis::Value};
     ///
+    /// # if !redislock_testkit::Version::first().has_guard() { return Ok(()) }
     /// let guard = locker.lock("stock:7:lock").acquire().await?;
     /// let writes = [vec!["DECRBY", "stock:7", "2"], vec!["RPUSH", "orders:7", "alice"]];
     /// let replies = guard.guarded_all(&writes).await?;

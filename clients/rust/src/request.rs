@@ -158,8 +158,8 @@ impl LockRequest {
     /// use std::time::Duration;
     /// use redislock_client::LossReason;
     ///
-    /// let ttl = Duration::from_millis(50);
-    /// let guard = locker.lock("k").ttl(ttl).without_watchdog().try_acquire().await?;
+    /// let ttl = Duration::from_millis(500);
+    /// let guard = locker.lock("k").ttl(ttl).without_watchdog().acquire().await?;
     /// assert_eq!(guard.lost().await, LossReason::Lapsed);
     /// # Ok(()) });
     /// ```
@@ -177,7 +177,7 @@ impl LockRequest {
     /// use std::time::Duration;
     /// use redislock_client::LossReason;
     ///
-    /// let request = locker.lock("k").ttl(Duration::from_millis(300));
+    /// let request = locker.lock("k").ttl(Duration::from_secs(10));
     /// let guard = request.max_hold(Duration::from_millis(500)).try_acquire().await?;
     /// assert_eq!(guard.lost().await, LossReason::MaxHold);
     /// # Ok(()) });

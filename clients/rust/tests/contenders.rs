@@ -123,6 +123,17 @@ impl Drop for Contenders {
     }
 }
 
+/// TCP leaves no holes in a stream. So a connection that has lost bytes ends before it carries any more: its client
+/// would take each reply for that to an earlier request.
+fn mend(proxy: &Proxy) {
+    proxy.refuse(true);
+    proxy.cut();
+    proxy.drop_requests(false);
+    proxy.drop_replies(false);
+    proxy.cut();
+    proxy.refuse(false);
+}
+
 /// Puts one node or one client in trouble, for a while. Answers whether it was a client.
 fn trouble(
     rng: &mut StdRng,
@@ -156,14 +167,12 @@ fn trouble(
         3 => {
             ways().for_each(|proxy| proxy.drop_requests(true));
             std::thread::sleep(length);
-            ways().for_each(|proxy| proxy.drop_requests(false));
-            ways().for_each(Proxy::cut);
+            ways().for_each(mend);
         }
         4 => {
             ways().for_each(|proxy| proxy.drop_replies(true));
             std::thread::sleep(length);
-            ways().for_each(|proxy| proxy.drop_replies(false));
-            ways().for_each(Proxy::cut);
+            ways().for_each(mend);
         }
         5 => {
             ways().for_each(|proxy| proxy.delay(ms(length.as_millis() as u64 / 50)));

@@ -347,8 +347,8 @@ async fn b109_the_end_of_the_session_ends_its_locks_and_no_others() {
     free.renew().await.unwrap();
     let mut admin = server.connect();
     let clients = cmd!(admin, "CLIENT", "LIST").text().to_lowercase();
-    let last_renewed = |line: &&str| line.contains("cmd=lock.renew");
-    let session = clients.lines().find(last_renewed).expect("the session's connection");
+    let is_named = |line: &&str| !line.contains(" name= ");
+    let session = clients.lines().find(is_named).expect("the session's connection");
     let id = session.split(' ').next().and_then(|id| id.strip_prefix("id=")).expect("its id").to_owned();
     assert_eq!(cmd!(admin, "CLIENT", "KILL", "ID", id).int(), 1);
     let reason = tokio::time::timeout(ms(1000), tied.lost()).await.expect("told at once");
@@ -491,6 +491,9 @@ async fn b50_renewals_of_many_guards_are_grouped() {
 
 #[tokio::test]
 async fn b52_a_guarded_write_is_refused_once_the_lock_is_gone() {
+    if !Version::first().has_guard() {
+        return;
+    }
     let server = server();
     let locker = locker([&server]);
     let guard = locker.lock("k").ttl(ms(10_000)).acquire().await.unwrap();
@@ -508,6 +511,9 @@ async fn b52_a_guarded_write_is_refused_once_the_lock_is_gone() {
 
 #[tokio::test]
 async fn a_guarded_write_that_the_server_cannot_make_at_present_can_be_tried_again() {
+    if !Version::first().has_guard() {
+        return;
+    }
     let server = server();
     let guard = locker([&server]).lock("k").acquire().await.unwrap();
     let mut admin = server.connect();
@@ -521,6 +527,9 @@ async fn a_guarded_write_that_the_server_cannot_make_at_present_can_be_tried_aga
 
 #[tokio::test]
 async fn b52_guarded_commands_in_one_piece_run_while_the_lock_is_held_and_not_after() {
+    if !Version::first().has_guard() {
+        return;
+    }
     let server = server();
     let locker = locker([&server]);
     let guard = locker.lock("k").ttl(ms(10_000)).acquire().await.unwrap();

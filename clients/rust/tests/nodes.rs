@@ -2,16 +2,16 @@
 
 mod support;
 
+use std::collections::HashMap;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use redislock_client::redis::cluster::ClusterClientBuilder;
 use redislock_client::{Error, Guard, Locker};
-use redislock_testkit::{Cluster, Server, Version};
+use redislock_testkit::{Cluster, Proxy, Server, Version, cmd};
 use support::*;
 
 async fn works_over(url: &str) -> Guard {
-    let locker = Locker::builder().node(url).build().unwrap();
+    let locker = Locker::builder().node(url).node_timeout(PATIENT).build().unwrap();
     let guard = locker.lock("k").ttl(ms(5000)).acquire_within(ms(3000)).await.unwrap();
     assert!(matches!(locker.lock("k").try_acquire().await, Err(Error::Refused { .. })), "{url}");
     assert!(guard.renew().await.is_ok(), "{url}");
@@ -47,7 +47,7 @@ async fn a_cluster_votes_as_one_node() {
     let seeds: Vec<_> = cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
     let url = format!("redis-cluster://{}", seeds.join(","));
     drop(works_over(&url).await);
-    let locker = Locker::builder().node(&url).build().unwrap();
+    let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
     let together = locker.lock_all(["{t}a", "{t}b"]).acquire().await.unwrap();
     if cfg!(target_os = "linux") {
         assert!(cluster.nodes().iter().any(|node| kept_alive(node.port()) > 0), "firewalls forget the quiet");
@@ -55,10 +55,50 @@ async fn a_cluster_votes_as_one_node() {
     together.release().await.unwrap();
     let apart = locker.lock_all(["a", "b"]).try_acquire().await;
     assert!(matches!(&apart, Err(Error::Rejected { .. })), "{apart:?}");
+    let tied = locker.lock("k").session().acquire().await;
+    assert!(matches!(&tied, Err(Error::Configuration(why)) if why.contains("cluster")), "{tied:?}");
+    replicas_are_awaited_at_the_shard_of_the_key(&cluster, &locker).await;
+    if Version::first().has_guard() {
+        a_guarded_command_runs_once_when_its_connection_breaks(&cluster, &locker).await;
+    }
     for key in 0..20 {
         let guard = locker.lock(format!("k{key}")).acquire().await.unwrap();
         guard.release().await.unwrap();
     }
+}
+
+async fn replicas_are_awaited_at_the_shard_of_the_key(cluster: &Cluster, locker: &Locker) {
+    for key in ["a", "b", "c"] {
+        let shard = cluster.node(cluster.node_for_key(key));
+        let before = calls(shard, "wait");
+        locker.lock(key).acknowledged_by(0, MS).with(async |_| ()).await.unwrap();
+        assert!(calls(shard, "wait") > before, "{key}");
+    }
+}
+
+async fn a_guarded_command_runs_once_when_its_connection_breaks(cluster: &Cluster, locker: &Locker) {
+    let (mut admin, large) = (cluster.connect_for("g"), "x".repeat(1_000_000));
+    admin.cmd(&["RPUSH", "{g}list", &large, "second"]);
+    // The server runs the command, and closes the connection because of the large reply.
+    cmd!(admin, "CONFIG", "SET", "client-output-buffer-limit", "normal 100kb 0 0").ok();
+    let guard = locker.lock("g").acquire().await.unwrap();
+    let outcome = guard.guarded(["LPOP", "{g}list"]).await;
+    assert!(matches!(outcome, Err(Error::NoQuorum { .. })), "{outcome:?}");
+    guard.release().await.unwrap();
+    assert_eq!(cmd!(admin, "LLEN", "{g}list").int(), 1);
+}
+
+/// The proxy stands for a name in DNS: new connections go to the new primary, and old ones stay.
+#[tokio::test]
+async fn b83_a_demoted_primary_is_left() {
+    let (old, new) = (server(), server());
+    let name = Proxy::new(old.addr());
+    let locker = locker_behind(std::slice::from_ref(&name));
+    locker.with("k", async |_| ()).await.unwrap();
+    name.retarget(new.addr());
+    cmd!(old.connect(), "REPLICAOF", "127.0.0.1", i64::from(new.port())).ok();
+    let _guard = locker.lock("k").acquire_within(ms(20_000)).await.unwrap();
+    assert!(is_locked(&new, "k"));
 }
 
 /// A private authority, a certificate for the server and one for the client.
@@ -180,12 +220,17 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     redislock_testkit::wait_in_sync(&primary, &replica);
     let sentinel = Sentinel::start(&primary);
     let url = format!("redis-sentinel://127.0.0.1:{}/main", sentinel.port);
-    let locker = Locker::builder().node(&url).build().unwrap();
+    let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
     let guard = locker.lock("k").ttl(ms(20_000)).acquire_within(ms(10_000)).await.unwrap();
     // The replica has the grant before the primary dies.
     eventually(ms(3000), "replicated", || is_locked(&replica, "k")).await;
-    // It takes the Sentinel a while to learn of the replica.
-    tokio::time::sleep(Duration::from_secs(11)).await;
+    block_until("the Sentinel knows the replica", || {
+        let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port)).unwrap();
+        let ask = redislock_client::redis::cmd("SENTINEL").arg("REPLICAS").arg("main").take();
+        let replicas: Vec<HashMap<String, String>> =
+            ask.query(&mut client.get_connection().unwrap()).unwrap();
+        replicas.iter().any(|replica| replica["master-link-status"] == "ok")
+    });
     primary.kill9();
     // The Sentinel cuts the connections of the server that it promotes.
     let role = || replica.try_connect().and_then(|mut client| client.try_cmd(&["ROLE"]));

@@ -86,7 +86,8 @@ async fn b64_one_bad_node_is_one_vote_against_and_a_majority_of_them_an_error() 
         cmd!(server.connect(), "CONFIG", "SET", "lock.max-ttl", "1000").ok();
         "ttl must be"
     };
-    for spoil in [string_under_the_key, no_rights, lower_ttl] {
+    let lower_ttl = Version::first().has_config().then_some(lower_ttl);
+    for spoil in [string_under_the_key, no_rights].into_iter().chain(lower_ttl) {
         for bad in 0..3 {
             let servers = servers(3);
             let locker = locker(&servers);
@@ -194,17 +195,6 @@ fn a_locker_serves_runtimes_that_come_and_go() {
     assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
 }
 
-/// Looks again and again, on no runtime.
-fn without_runtime<T>(work: impl Future<Output = T>) -> T {
-    let mut work = std::pin::pin!(work);
-    loop {
-        match work.as_mut().now_or_never() {
-            Some(outcome) => return outcome,
-            None => std::thread::sleep(MS),
-        }
-    }
-}
-
 #[test]
 fn no_runtime_is_needed() {
     let server = server();
@@ -212,7 +202,7 @@ fn no_runtime_is_needed() {
     without_runtime(async {
         let guard = locker.lock("k").acquire().await.unwrap();
         assert!(locker.lock("k").acquire_within(ms(20)).await.is_err());
-        guard.guarded(["SET", "data", "1"]).await.unwrap();
+        assert_eq!(guard.guarded(["SET", "data", "1"]).await.is_ok(), server.version().has_guard());
         guard.renew().await.unwrap();
         guard.downgrade().await.unwrap();
         assert_eq!(guard.run(async { 42 }).await, Ok(42));
@@ -321,6 +311,7 @@ async fn b73_a_node_that_restarted_empty_is_won_back() {
     }
     assert!(!guard.is_lost());
     guard.release().await.unwrap();
+    locker.close().await;
     assert!(servers.iter().all(|server| !is_locked(server, "k")));
 }
 
@@ -397,4 +388,28 @@ async fn the_blocking_front_may_be_used_and_dropped_in_async_code() {
     drop(guard);
     assert!(began.elapsed() < timeout, "it waits for an answer, and not for the node timeout");
     assert!(!is_locked(&server, "k"), "released before the last handle was gone");
+}
+
+#[tokio::test]
+async fn two_first_holds_at_once_are_two_holds() {
+    let server = server();
+    let request = locker([&server]).lock("k").owner(&Owner::random()).reentrant();
+    let (one, two) = tokio::join!(request.acquire(), request.acquire());
+    one.unwrap().release().await.unwrap();
+    assert!(is_locked(&server, "k"));
+    two.unwrap().release().await.unwrap();
+    assert!(!is_locked(&server, "k"));
+}
+
+#[tokio::test]
+async fn large_and_empty_commands_leave_the_replies_in_order() {
+    use redislock_client::redis::{self, Value};
+
+    let server = server();
+    let locker = builder([&server]).node_timeout(ms(60_000)).build().unwrap();
+    let (node, large) = (locker.servers_of("k").remove(0), b"\r\n:1\r\n".repeat(2_000_000));
+    assert!(matches!(node.ask(&[redis::Cmd::new()]).await, Err(Vote::Rejected(_))));
+    let echo = [redis::cmd("ECHO").arg(&large).take(), redis::cmd("INCR").arg("n").take()];
+    let (replies, work) = tokio::join!(node.ask(&echo), locker.with("k", async |guard| guard.fence()));
+    assert!(replies == Ok(vec![Value::BulkString(large), Value::Int(1)]) && work.unwrap() > 1);
 }

@@ -375,3 +375,36 @@ async fn an_upgrade_whose_shared_lease_lapses_gets_a_lock_of_its_own() {
     writer.release().await.unwrap();
     assert!(!is_locked(&server, "k"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_sessions_that_are_granted_at_once_keep_their_leases() {
+    let server = server();
+    let locker = locker([&server]);
+    let writer = locker.lock("k").acquire().await.unwrap();
+    let readers = [(); 60].map(|()| {
+        let request = locker.lock("k").shared().session();
+        tokio::spawn(async move { request.acquire().await.unwrap() })
+    });
+    until_waiting(&server, "k", 60);
+    let asked = calls(&server, "lock.acquire");
+    writer.release().await.unwrap();
+    let readers = futures_util::future::join_all(readers).await;
+    block_until("spare connections close", || server.info("connected_clients").parse::<u32>().unwrap() <= 18);
+    assert_eq!(calls(&server, "lock.acquire"), asked, "nobody had to ask again");
+    for reader in readers {
+        reader.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_spell_the_nodes_differently_wait_in_one_line() {
+    let servers = servers(3);
+    servers.iter().for_each(|server| _ = cmd!(server.connect(), "LOCK.ACQUIRE", "k", "X", 600_000).int());
+    let spellings = [(); 3].map(|()| proxies(&servers));
+    for (turn, proxies) in spellings.iter().enumerate() {
+        (0..3).for_each(|node| proxies[node].retarget(servers[(node + turn) % 3].addr()));
+        let request = locker_behind(proxies).lock("k");
+        tokio::spawn(async move { request.acquire().await });
+    }
+    until_waiting(&servers[0], "k", 3);
+}

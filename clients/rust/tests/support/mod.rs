@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use redislock_client::{Locker, LockerBuilder};
 use redislock_testkit::{Builder, Proxy, Server, Version, cmd, newest_module};
 
@@ -91,6 +92,26 @@ pub async fn eventually(within: Duration, what: &str, holds: impl Fn() -> bool) 
     while !holds() {
         assert!(std::time::Instant::now() < end, "not within {within:?}: {what}");
         tokio::time::sleep(ms(5)).await;
+    }
+}
+
+/// Looks again and again, on no runtime.
+pub fn without_runtime<T>(work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        match work.as_mut().now_or_never() {
+            Some(outcome) => return outcome,
+            None => std::thread::sleep(MS),
+        }
+    }
+}
+
+/// Waits until it holds, and lets nothing else run on this thread meanwhile.
+pub fn block_until(what: &str, holds: impl Fn() -> bool) {
+    let end = std::time::Instant::now() + ms(30_000);
+    while !holds() {
+        assert!(std::time::Instant::now() < end, "never: {what}");
+        std::thread::sleep(ms(10));
     }
 }
 
