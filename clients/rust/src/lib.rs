@@ -121,3 +121,7 @@ pub use redis;
 pub use request::LockRequest;
 pub use server::Server;
 pub use votes::{Vote, Votes};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

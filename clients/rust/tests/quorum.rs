@@ -54,7 +54,7 @@ async fn b61_a_lifetime_within_the_drift_is_never_held() {
 async fn b62_validity_is_counted_from_the_attempt_that_won() {
     let servers = servers(3);
     let locker = locker(&servers);
-    let blocking = locker.lock("k").ttl(ms(700)).without_watchdog().try_acquire().await.unwrap();
+    let blocking = locker.lock("k").ttl(ms(700)).without_watchdog().acquire().await.unwrap();
     let guard = locker.lock("k").ttl(ms(1000)).without_watchdog().acquire_within(ms(3000)).await.unwrap();
     assert!(blocking.is_lost());
     let validity = guard.validity();

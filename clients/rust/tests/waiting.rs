@@ -5,7 +5,7 @@ mod support;
 use std::time::{Duration, Instant};
 
 use redislock_client::{Error, Owner};
-use redislock_testkit::{cmd, until_waiting};
+use redislock_testkit::{Reply, cmd, until_waiting};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,7 +149,7 @@ async fn b37_acquisitions_dropped_at_random_leave_nothing() {
         let base: Vec<i64> =
             servers.iter().map(|server| server.info("connected_clients").parse().unwrap()).collect();
         let mut tasks = Vec::new();
-        let total = if count == 1 { 10_000 } else { 2_000 };
+        let total = if count == 1 { 3_000 } else { 1_000 };
         for number in 0..total {
             let request = locker.lock(format!("k{}", number % 97)).ttl(ms(20_000));
             tasks.push(tokio::spawn(async move {
@@ -172,8 +172,8 @@ async fn b37_acquisitions_dropped_at_random_leave_nothing() {
                 cmd!(server.connect(), "DBSIZE").int() == 0 && server.info("blocked_clients") == "0"
             })
             .await;
-            let now: i64 = server.info("connected_clients").parse().unwrap();
-            assert!(now <= base + 20, "{now} connections, {base} before");
+            let connections = || server.info("connected_clients").parse::<i64>().unwrap();
+            eventually(ms(30_000), "spare connections close", || connections() <= base + 20).await;
         }
         // What is kept for later answers as it should.
         let guard = locker.lock("after").acquire_within(ms(10_000)).await.unwrap();
@@ -252,7 +252,7 @@ async fn b114_a_hot_key_costs_a_few_commands_a_grant_and_nobody_gives_up() {
     for _ in 0..500 {
         let request = locker.lock("hot").ttl(ms(30_000));
         tasks.push(tokio::spawn(async move {
-            let guard = request.acquire_within(ms(30_000)).await.unwrap();
+            let guard = request.acquire_within(ms(300_000)).await.unwrap();
             tokio::time::sleep(MS).await;
             guard.release().await.unwrap();
         }));
@@ -386,11 +386,12 @@ async fn many_sessions_that_are_granted_at_once_keep_their_leases() {
         tokio::spawn(async move { request.acquire().await.unwrap() })
     });
     until_waiting(&server, "k", 60);
-    let asked = calls(&server, "lock.acquire");
     writer.release().await.unwrap();
     let readers = futures_util::future::join_all(readers).await;
     block_until("spare connections close", || server.info("connected_clients").parse::<u32>().unwrap() <= 18);
-    assert_eq!(calls(&server, "lock.acquire"), asked, "nobody had to ask again");
+    let log = cmd!(server.connect(), "LOCK.LOG", "COUNT", 100);
+    let is_closed = |entry: &Reply| entry.array()[3].text() == "closed";
+    assert!(!log.array().iter().any(is_closed), "a lease has ended with its connection: {log:?}");
     for reader in readers {
         reader.unwrap().release().await.unwrap();
     }

@@ -115,8 +115,8 @@ impl Client {
         let is_nested = self.guards.contains(&lock);
         self.nested += u64::from(is_nested);
         self.guards.push(lock);
-        let hold =
-            if let Habit::Steady { hold } = self.habit { hold } else { self.some(1..millis(self.terms.ttl)) };
+        let longest = [20, 20, 2 * millis(self.terms.ttl)][self.rng.random_range(0..3)];
+        let hold = if let Habit::Steady { hold } = self.habit { hold } else { self.some(1..longest) };
         self.acts_at = now + nanos(hold);
         (!is_nested).then(|| self.engine.lock(lock).fence)
     }

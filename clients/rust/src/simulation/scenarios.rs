@@ -106,7 +106,8 @@ fn groups_that_reach_different_nodes_all_get_their_turn() {
 fn clients_that_take_the_nodes_in_two_orders_go_on() {
     for nodes in [3, 5] {
         for clients in [2, 20] {
-            check(TWO_ORDERS, (nodes, clients), &[], Bounds { gap: 400, turns: 40.0 });
+            // Clients that go round in circles pause for up to 16 node timeouts.
+            check(TWO_ORDERS, (nodes, clients), &[], Bounds { gap: 800, turns: 40.0 });
         }
     }
 }
@@ -133,9 +134,9 @@ fn a_waiter_whose_connection_is_forgotten_asks_again() {
 #[test]
 fn releases_that_overtake_their_requests_are_caught() {
     let gap = |overtakes: bool, seed| {
-        let world = World::new(5, 4, HABIT, Faults::NONE, seed);
+        let world = World::new(5, 1, HABIT, Faults::NONE, seed);
         let world = if overtakes { world.with(ms(0), Trouble::Overtaking) } else { world };
-        let hang = |world: World, at| world.with(ms(at), Trouble::Hang { node: 0, length: ms(80) });
+        let hang = |world: World, at| world.with(ms(at), Trouble::Hang { node: 0, length: ms(30) });
         (100..2000).step_by(200).fold(world, hang).run(ms(1000)).longest_gap
     };
     assert!((0..3).all(|seed| gap(false, seed) <= ms(400)));

@@ -200,7 +200,7 @@ impl World {
         self.cut.retain(|_| !self.faults.network);
         let has_whims = matches!(self.clients[0].habit, Habit::Any);
         for client in self.clients.iter_mut().filter(|_| has_whims) {
-            client.habit = Habit::Steady { hold: Duration::from_millis(50) };
+            client.habit = Habit::Steady { hold: Duration::from_millis(500) };
         }
         self.run_for(length);
         self.history.starved =

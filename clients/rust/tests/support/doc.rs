@@ -1,7 +1,7 @@
 // Included by the examples in the documentation: runs one on a fresh server that ends with it.
 
 #[allow(dead_code, reason = "each example uses one of the two")]
-pub fn with_server<F, O>(example: F)
+pub(crate) fn with_server<F, O>(example: F)
 where
     F: FnOnce(String) -> O,
     O: std::future::Future<Output = Result<(), Box<dyn std::error::Error>>>,
@@ -15,7 +15,7 @@ where
 }
 
 #[allow(dead_code, reason = "each example uses one of the two")]
-pub fn with_server_blocking<F>(example: F)
+pub(crate) fn with_server_blocking<F>(example: F)
 where
     F: FnOnce(String) -> Result<(), Box<dyn std::error::Error>>,
 {
