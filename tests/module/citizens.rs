@@ -93,7 +93,7 @@ every_server! {
             assert_eq!(info[3].int(), if counted { 0 } else { first }, "{name}");
             if version.has_acl_categories() {
                 let mut wanted: Vec<_> = categories.iter().map(|category| (*category).to_owned()).collect();
-                wanted.push("@lock".to_owned());
+                wanted.extend(version.has_own_acl_category().then(|| "@lock".to_owned()));
                 wanted.sort();
                 let mut has = names(&info[6]);
                 // What is not fast is slow, on servers that say so for modules.
@@ -263,7 +263,7 @@ every_server! {
     fn b101_categories_cover_the_commands_where_the_server_knows_any(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        if !version.has_acl_categories() {
+        if !version.has_own_acl_category() {
             assert!(cmd!(client, "ACL", "CAT", "lock").is_error());
             return;
         }
@@ -690,7 +690,7 @@ every_server! {
         let mut client = server.connect();
         let list = cmd!(client, "MODULE", "LIST");
         let ours: Vec<_> = list.array().iter().filter(|module| module.field("name").text() == "lock").collect();
-        assert_eq!((ours.len(), ours[0].field("ver").int()), (1, 100));
+        assert_eq!((ours.len(), ours[0].field("ver").int()), (1, 200));
         let copy = server.dir().join("copy.so");
         std::fs::copy(module_path(), &copy).unwrap();
         let load = |client: &mut Client| {

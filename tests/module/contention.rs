@@ -6,7 +6,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::SOON;
-use crate::support::SOON;
 use redislock_testkit::{
     Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, every_server,
 };

@@ -134,6 +134,9 @@ every_server! {
     /// A writer is granted and leaves in the same turn of the server's loop, so that it never hears of it.
     fn a_waiter_that_leaves_at_its_grant_holds_nobody_up(version) {
         for end in ["CLIENT KILL ID <id>", "CLIENT UNBLOCK <id> ERROR"] {
+            if end.contains("UNBLOCK") && !version.has_client_unblock() {
+                continue;
+            }
             let server = sleepy(version);
             let mut control = server.connect();
             let took = (0..ROUNDS).map(|_| {

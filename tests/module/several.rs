@@ -260,6 +260,9 @@ every_server! {
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
         for way in ["timeout", "close", "kill", "unblock", "release all", "overwrite"] {
+            if way == "unblock" && !version.has_client_unblock() {
+                continue;
+            }
             let mut several = server.connect();
             let id = several.client_id();
             let timeout = if way == "timeout" { 300 } else { 0 };

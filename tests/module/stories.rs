@@ -458,7 +458,10 @@ fn records(mut subjects: Vec<(String, String, Said)>) -> Vec<String> {
 }
 
 fn play(version: Version, file: &str, least: usize) {
-    let stories = stories(file);
+    let mut stories = stories(file);
+    stories.retain(|(_, story)| {
+        version.has_client_unblock() || lines(story).all(|(step, _)| step[0] != "unblock")
+    });
     assert!(stories.len() >= least, "{} stories of {file} only", stories.len());
     let mut stage = Stage::new(version);
     for (name, story) in stories {

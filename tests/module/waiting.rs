@@ -481,7 +481,11 @@ every_server! {
             } else {
                 cmd!(control, "CLIENT", "UNBLOCK", id, how)
             };
-            assert_eq!(done.int(), 1);
+            assert_eq!(done.int(), i64::from(version.has_client_unblock()));
+            if !version.has_client_unblock() {
+                cmd!(control, "LOCK.RELEASE", "k", "A");
+                return assert!(b.read().int() > 0, "the wait goes on");
+            }
             let reply = b.read();
             match how {
                 "ERROR" => assert_eq!(reply.error_code(), "UNBLOCKED"),
