@@ -23,26 +23,19 @@ const TOO_MUCH: u64 = 5_000_000;
 pub(crate) fn table() -> Table {
     let mut columns = vec!["instructions, N =".to_owned()];
     columns.extend(COLUMNS.map(grouped));
-    columns.extend(["growth", "aim"].map(str::to_owned));
-    let linear = "flat, < 15,000";
     let rows = vec![
-        row("RENEW, beside N connections with SESSION leases", CROWD, renew_beside_sessions, "flat"),
-        row("RENEW of a key, with a waiter for it and N others", OTHER_KEYS, renew_before_several, "flat"),
-        row_per_key("MRENEW of N keys, per key", mrenew, linear),
-        row_per_key("MRENEW of N keys, with a waiter for them, per key", mrenew_before_a_waiter, linear),
-        row_per_key("MRELEASE of N keys, per key", mrelease, linear),
-        row_per_key("MRELEASE of N keys, with a waiter for them, per key", mrelease_to_a_waiter, linear),
-        row_per_key("MACQUIRE of N keys that waits, sent again, per key", macquire_again, "flat"),
-        row("WAIT for a semaphore with N holders and N waiters", KEYS, wait_for_a_semaphore, "< 40,000"),
-        row("WAIT behind a chain of N owners", CROWD, wait_behind_a_chain, "< 30,000"),
-        row("the end of a wait by its timeout, beside N waiters", CROWD, timeout, "< 15,000"),
-        row("a lapse and its hand-off, beside N waiters", CROWD, lapse, "flat"),
-        row(
-            "an idle second in a cluster, with a waiter for N keys",
-            OTHER_KEYS,
-            idle_in_a_cluster,
-            "as at 0",
-        ),
+        row("RENEW, beside N connections with SESSION leases", CROWD, renew_beside_sessions),
+        row("RENEW of a key, with a waiter for it and N others", OTHER_KEYS, renew_before_several),
+        row_per_key("MRENEW of N keys, per key", mrenew),
+        row_per_key("MRENEW of N keys, with a waiter for them, per key", mrenew_before_a_waiter),
+        row_per_key("MRELEASE of N keys, per key", mrelease),
+        row_per_key("MRELEASE of N keys, with a waiter for them, per key", mrelease_to_a_waiter),
+        row_per_key("MACQUIRE of N keys that waits, sent again, per key", macquire_again),
+        row("WAIT for a semaphore with N holders and N waiters", KEYS, wait_for_a_semaphore),
+        row("WAIT behind a chain of N owners", CROWD, wait_behind_a_chain),
+        row("the end of a wait by its timeout, beside N waiters", CROWD, timeout),
+        row("a lapse and its hand-off, beside N waiters", CROWD, lapse),
+        row("an idle second in a cluster, with a waiter for N keys", OTHER_KEYS, idle_in_a_cluster),
     ];
     Table { columns, rows }
 }
@@ -50,16 +43,16 @@ pub(crate) fn table() -> Table {
 /// What a command costs at a size.
 type Measure = fn(usize) -> u64;
 
-fn row(name: &'static str, sizes: &'static [usize], cost: Measure, aim: &'static str) -> Row {
-    Row { name, measure: Box::new(move || curve(sizes, cost, |_| 1, aim)) }
+fn row(name: &'static str, sizes: &'static [usize], cost: Measure) -> Row {
+    Row { name, measure: Box::new(move || curve(sizes, cost, |_| 1)) }
 }
 
 /// The cost of a command for several keys, divided by their number.
-fn row_per_key(name: &'static str, cost: Measure, aim: &'static str) -> Row {
-    Row { name, measure: Box::new(move || curve(KEYS, cost, |keys| keys as u64, aim)) }
+fn row_per_key(name: &'static str, cost: Measure) -> Row {
+    Row { name, measure: Box::new(move || curve(KEYS, cost, |keys| keys as u64)) }
 }
 
-fn curve(sizes: &[usize], cost: Measure, parts: fn(usize) -> u64, aim: &str) -> Vec<String> {
+fn curve(sizes: &[usize], cost: Measure, parts: fn(usize) -> u64) -> Vec<String> {
     let mut points: Vec<(usize, u64)> = Vec::new();
     for &size in sizes {
         if points.last().is_none_or(|(_, cost)| *cost < TOO_MUCH) {
@@ -72,8 +65,7 @@ fn curve(sizes: &[usize], cost: Measure, parts: fn(usize) -> u64, aim: &str) -> 
         None if sizes.contains(&size) => "too much".to_owned(),
         None => String::new(),
     };
-    let growth = points[points.len() - 1].1 as f64 / points[0].1 as f64;
-    COLUMNS.into_iter().map(cell).chain([format!("{growth:.1}"), aim.to_owned()]).collect()
+    COLUMNS.map(cell).to_vec()
 }
 
 fn renew_beside_sessions(others: usize) -> u64 {

@@ -6,7 +6,7 @@
 //!
 //! What is printed is Markdown. "too much" stands where the point before took 5 million instructions: this one could
 //! take minutes. `cargo bench --package redislock --bench growth -- renew` measures only the rows with that word in
-//! their names.
+//! their names. `benches/peers/run.sh growth` puts all rows into docs/benchmarks.md.
 
 mod curves;
 mod meter;

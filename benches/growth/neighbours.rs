@@ -6,7 +6,7 @@ use crate::meter::{KEY, Meter};
 use crate::table::{Row, Table, grouped};
 
 pub(crate) fn table() -> Table {
-    let columns = ["instructions", "no module", "module loaded", "after a lock", "aim"].map(str::to_owned);
+    let columns = ["instructions", "no module", "module loaded", "after a lock"].map(str::to_owned);
     let rows = vec![
         row("SET key value NX PX ttl", &[], &["SET", KEY, "value", "NX", "PX", "30000"]),
         row("PEXPIRE key ttl", SET, &["PEXPIRE", KEY, "30000"]),
@@ -28,7 +28,7 @@ fn row(name: &'static str, before: Words, command: Words) -> Row {
             let sign = if cost < without { "-" } else { "+" };
             format!("{sign}{}", grouped(cost.abs_diff(without)))
         };
-        vec![grouped(without), more(loaded), more(used), "+0".to_owned()]
+        vec![grouped(without), more(loaded), more(used)]
     };
     Row { name, measure: Box::new(measure) }
 }

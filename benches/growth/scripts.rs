@@ -15,7 +15,7 @@ const SET: Words = &["SET", KEY, OWNER, "NX", "PX", TTL];
 type Words = &'static [&'static str];
 
 pub(crate) fn table() -> Table {
-    let columns = ["with appendonly yes", "instructions", "of SET NX PX", "of the script", "aim"];
+    let columns = ["with appendonly yes", "instructions", "of SET NX PX", "of the script"];
     let rows = vec![
         row("LOCK.ACQUIRE", &[], ACQUIRE, None),
         row(
@@ -54,8 +54,7 @@ fn row(name: &'static str, before: Words, command: Words, script: Option<Script>
             let command = [&["EVALSHA", &sha, "1"], arguments].concat();
             ratio(meter.cost_at_keys(before, &command))
         });
-        let aim = if of_script.is_some() { "0.50" } else { "1.00" };
-        vec![grouped(ours), ratio(set), of_script.unwrap_or_default(), aim.to_owned()]
+        vec![grouped(ours), ratio(set), of_script.unwrap_or_default()]
     };
     Row { name, measure: Box::new(measure) }
 }

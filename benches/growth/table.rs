@@ -24,44 +24,20 @@ impl Table {
         if rows.is_empty() {
             return;
         }
-        let mut lines = vec![self.columns];
+        println!("\n| {} |\n|---|{}", self.columns.join(" | "), "---:|".repeat(self.columns.len() - 1));
         for rows in rows.chunks(AT_ONCE) {
             let measured = thread::scope(|scope| {
                 let rows: Vec<_> = rows.iter().map(|row| scope.spawn(|| row.line())).collect();
                 rows.into_iter().map(|row| row.join().expect("it was measured")).collect::<Vec<_>>()
             });
-            lines.extend(measured);
+            println!("{}", measured.join("\n"));
         }
-        print_aligned(&lines);
     }
 }
 
 impl Row {
-    fn line(&self) -> Vec<String> {
-        let cells = (self.measure)();
-        eprintln!("{}: {}", self.name, cells.join(" "));
-        [vec![self.name.to_owned()], cells].concat()
-    }
-}
-
-fn print_aligned(lines: &[Vec<String>]) {
-    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<_> = (0..lines[0].len()).map(width).collect();
-    println!();
-    for (number, line) in lines.iter().enumerate() {
-        let cells = line.iter().zip(&widths).enumerate();
-        let cells = cells.map(|(column, (cell, &width))| match column {
-            0 => format!("{cell:<width$}"),
-            _ => format!("{cell:>width$}"),
-        });
-        println!("| {} |", cells.collect::<Vec<_>>().join(" | "));
-        if number == 0 {
-            let rule = widths.iter().enumerate().map(|(column, &width)| match column {
-                0 => "-".repeat(width + 2),
-                _ => format!("{}:", "-".repeat(width + 1)),
-            });
-            println!("|{}|", rule.collect::<Vec<_>>().join("|"));
-        }
+    fn line(&self) -> String {
+        format!("| {} | {} |", self.name, (self.measure)().join(" | "))
     }
 }
 

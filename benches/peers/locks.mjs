@@ -1,5 +1,5 @@
 // The contestants of `make bench-peers` that are written for Node.js: `WHAT NAME URLS NUMBER`. What it understands is
-// said in run.py, which starts it in the folder that has the packages.
+// said in contestants.py, which starts it in the folder that has the packages.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
@@ -8,7 +8,7 @@ import * as redlock from "redlock";
 import { Mutex, RedlockMutex } from "redis-semaphore";
 
 const KEY = "contested";
-// The lease where none is asked for, in milliseconds. Nobody is to lose a lock in the middle of a measurement.
+// The lease, in milliseconds. Nobody is to lose a lock in the middle of a measurement.
 const LEASE = 600_000;
 // Who has released the lock comes back within this time, at any moment. It is as long as the longest fixed pause of
 // those who ask again and again: otherwise they would fall into step with each other.
@@ -62,15 +62,6 @@ async function alone(make, orders) {
     }
     say(pairs);
   }
-}
-
-async function take(make, orders) {
-  const lock = make();
-  say([]);
-  await orders.next();
-  await lock.acquire();
-  say([]);
-  await orders.next();
 }
 
 // Those who want one lock, and what was seen of them.
@@ -142,7 +133,7 @@ const [what, name, urls, number] = process.argv.slice(1);
 const clients = urls.split(",").map((url) => new Redis(url));
 // A server that was stopped is no reason to end.
 for (const client of clients) client.on("error", () => {});
-const make = contestants[name](clients, what === "take" ? Number(number) : LEASE);
+const make = contestants[name](clients, LEASE);
 const orders = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-await { alone, line, take }[what](make, orders, Number(number));
+await { alone, line }[what](make, orders, Number(number));
 process.exit();

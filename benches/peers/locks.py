@@ -1,6 +1,6 @@
 """The contestants of `make bench-peers` that are written in Python: `locks.py WHAT NAME URLS NUMBER`.
 
-What it understands is said in run.py, which starts it. Everybody who wants the lock is a thread.
+What it understands is said in contestants.py, which starts it. Everybody who wants the lock is a thread.
 """
 
 import json

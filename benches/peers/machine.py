@@ -5,11 +5,12 @@ import os
 import platform
 import re
 import subprocess
+from collections.abc import Callable
 from datetime import date
 from importlib.metadata import version
 from pathlib import Path
 
-from servers import DEBIAN, NODE, REDIS, ROOT
+from servers import DEBIAN, NODE, PACKAGES, REDIS, ROOT, SERVERS
 
 
 def machine():
@@ -25,29 +26,54 @@ def machine():
     }
 
 
-def versions():
-    def said_by(*command):
-        text = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-        return re.search(r"\d+\.\d+(\.\d+)?", text)[0]
+def said_by(*command: str | Path) -> str:
+    return re.findall(r"\d+\.\d+(?:\.\d+)?", subprocess.check_output(command, text=True))[0]
 
-    def in_node(package):
-        return json.loads((NODE / f"node_modules/{package}/package.json").read_text())["version"].lstrip("v")
 
-    def in_rust(crate):
-        return re.search(rf'name = "{crate}"\nversion = "(.*)"', (ROOT / "Cargo.lock").read_text())[1]
+def in_node(package: str) -> str:
+    return json.loads((NODE / f"node_modules/{package}/package.json").read_text())["version"].lstrip("v")
 
-    return {
-        REDIS.parent.name.partition("-")[0].capitalize(): said_by(REDIS, "--version"),
-        "redislock": in_rust("redislock"),
+
+def in_rust(crate: str) -> str:
+    return re.findall(rf'name = "{crate}"\nversion = "(.*)"', (ROOT / "Cargo.lock").read_text())[0]
+
+
+def in_go(module: str) -> str:
+    return re.findall(rf"/{module}(?:/v\d+)? v(\S+)", (ROOT / "benches/peers/go/go.mod").read_text())[0]
+
+
+VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
+    "rust": lambda: {"rslock": in_rust("rslock")},
+    "python": lambda: {
         "Python": platform.python_version(),
         "redis-py": version("redis"),
         "python-redis-lock": version("python-redis-lock"),
+    },
+    "node": lambda: {
         "Node.js": said_by("node", "--version"),
         "ioredis": in_node("ioredis"),
         "redis-semaphore": in_node("redis-semaphore"),
         "node-redlock": in_node("redlock"),
-        "rslock": in_rust("rslock"),
+    },
+    "go": lambda: {
+        "Go": said_by("go", "version"),
+        **{module: in_go(module) for module in ("go-redis", "bsm/redislock", "redsync", "rueidis")},
+    },
+    "java": lambda: json.loads((PACKAGES / "java/versions.json").read_text()),
+    "debian": lambda: {
         "PostgreSQL": said_by(next(DEBIAN.glob("usr/lib/postgresql/*/bin/postgres")), "--version"),
         "psycopg": version("psycopg"),
         "etcd": said_by(DEBIAN / "usr/bin/etcd", "--version"),
-    }
+    },
+    "growth": dict,
+}
+
+
+def versions(needs: list[str]) -> dict[str, str]:
+    # benches/growth/meter.rs chooses its own server.
+    server = SERVERS / "redis-7.0/redis-server" if "growth" in needs else REDIS
+    brand = subprocess.check_output([server, "--version"], text=True).split()[0]
+    found = {brand: said_by(server, "--version"), "redislock": in_rust("redislock")}
+    for need in needs:
+        found |= VERSIONS[need]()
+    return found

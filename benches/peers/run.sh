@@ -1,25 +1,39 @@
 #!/usr/bin/env bash
-# Brings the contestants, measures them, and writes docs/benchmarks.md. Nothing is installed: packages of the registries
-# and of Debian are unpacked below the target folder. REDISLOCK_MODULE is the module, ROUNDS (3) how often all is measured.
+# Brings the contestants, measures the tables that are named (all but growth by default), and writes docs/benchmarks.md.
+# All that it brings stays below the target folder.
+#   REDISLOCK_MODULE   the module
+#   REDISLOCK_SERVERS  the first of them is measured; the tables with DELEX need Redis 8.4 or later
+#   ROUNDS (1)         how often each table is measured
+#   SMOKE=1            only tries the whole path: a debug build, few measurements, and a page in target/peers/smoke
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-export PACKAGES=$target/peers
-environment=$PACKAGES/python node=$PACKAGES/node debian=$PACKAGES/debian
-REDISLOCK_MODULE=$(realpath "$REDISLOCK_MODULE")
-export REDISLOCK_MODULE PYTHONDONTWRITEBYTECODE=1
+REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$target/release/libredislock.so}")
+export PACKAGES=$target/peers REDISLOCK_MODULE PYTHONDONTWRITEBYTECODE=1
 
-python3 -m venv "$environment"
-"$environment/bin/pip" install --quiet --disable-pip-version-check --no-compile \
-    --requirement benches/peers/requirements.txt ./clients/python
+bring_python() {
+    [[ -x $PACKAGES/python/bin/pip ]] || python3 -m venv "$PACKAGES/python"
+    "$PACKAGES/python/bin/pip" install --quiet --disable-pip-version-check \
+        --requirement benches/peers/requirements.txt ./clients/python
+}
 
 # The package finds itself by its name there, and the others beside it.
-mkdir -p "$node"
-rm -rf "$node/src"
-cp -r clients/node/{package.json,package-lock.json,.npmrc,tsconfig.json,src} "$node"
-(cd "$node" && npm ci --loglevel=error --no-audit --no-fund && npm run --silent build)
+bring_node() (
+    mkdir -p "$PACKAGES/node"
+    rm -rf "$PACKAGES/node/src"
+    cp -r clients/node/{package.json,package-lock.json,.npmrc,tsconfig.json,src} "$PACKAGES/node"
+    cd "$PACKAGES/node"
+    npm install --ignore-scripts --prefer-offline --loglevel=error --no-audit --no-fund
+    npm run --silent build
+)
 
-if [[ ! -x $debian/usr/bin/etcd ]]; then
+bring_go() { go build -C benches/peers/go -o "$PACKAGES/go/locks" .; }
+
+bring_java() { benches/peers/java/build.sh >/dev/null; }
+
+bring_debian() {
+    local debian=$PACKAGES/debian postgres package
+    [[ ! -x $debian/usr/bin/etcd ]] || return 0
     rm -rf "$debian"
     mkdir -p "$debian"
     $([[ $(id -u) == 0 ]] || echo sudo) apt-get update -qq
@@ -31,15 +45,24 @@ if [[ ! -x $debian/usr/bin/etcd ]]; then
         dpkg-deb --extract "$package" "$debian"
         rm "$package"
     done
-fi
+}
 
-build=(cargo bench --package redislock-client --bench peers --no-run)
-"${build[@]}"
-# It says where the program is in its last line, in brackets.
-PEERS=$(realpath "$("${build[@]}" 2>&1 | sed -n 's/.*(\(.*\))$/\1/p' | tail -n 1)")
-export PEERS
+build_bench() {
+    local flags=(--profile bench --package "$1") program
+    # With the flags of the tests, cargo builds no library again.
+    [[ -z ${SMOKE:-} ]] || flags=(--workspace --features "redislock-client/blocking,redislock-client/tls,redislock-client/planted-faults")
+    program=$(cargo build "${flags[@]}" --bench "$2" --message-format json-render-diagnostics |
+        sed -n 's|.*"executable":"\([^"]*/deps/[^"]*\)".*|\1|p')
+    ln -sf "$program" "$PACKAGES/$2"
+}
 
-before=$PACKAGES/before.json
-cp docs/benchmarks.json "$before"
-"$environment/bin/python" benches/peers/run.py docs/benchmarks.json
-scripts/benchmarks.py --before "$before"
+bring_rust() { build_bench redislock-client peers; }
+
+bring_growth() { build_bench redislock growth; }
+
+bring_python
+needs=$("$PACKAGES/python/bin/python" benches/peers/run.py --needs "$@")
+for need in $needs; do
+    "bring_$need"
+done
+exec "$PACKAGES/python/bin/python" benches/peers/run.py "$@"

@@ -14,7 +14,8 @@ from tempfile import TemporaryDirectory
 import redis
 
 ROOT = Path(__file__).resolve().parents[2]
-REDIS = ROOT / "target/servers" / os.environ.get("SERVER", "redis-8.2") / "redis-server"
+SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR") or ROOT / "target/servers").resolve()
+REDIS = SERVERS / (os.environ.get("REDISLOCK_SERVERS") or "default").split(",")[0] / "redis-server"
 # What run.sh has brought.
 PACKAGES = Path(os.environ["PACKAGES"])
 DEBIAN, NODE = PACKAGES / "debian", PACKAGES / "node"
@@ -64,8 +65,8 @@ class Server:
         """How many commands it has run, and for how many microseconds of its processor. Not known of all."""
         return 0, 0
 
-    def settle(self, blocked=0):
-        """Waits until so many wait in the server, or where that is not known, until nobody comes any more."""
+    def settle(self):
+        """Waits until nobody comes any more."""
         time.sleep(1)
 
     def clear(self):
@@ -78,7 +79,7 @@ class Redis(Server):
 
     def __init__(self, port, program):
         super().__init__(f"redis://127.0.0.1:{port}")
-        self.program = program
+        self.program, self.address = program, ("127.0.0.1", port)
         self.control = redis.Redis.from_url(self.url)
         until(self.answers)
 
@@ -96,9 +97,7 @@ class Redis(Server):
         clients = self.control.info("clients")
         return clients["connected_clients"], clients["blocked_clients"]
 
-    def settle(self, blocked=0):
-        if blocked:
-            return until(lambda: self.clients()[1] >= blocked)
+    def settle(self):
         before = None
         while (now := self.clients()) != before:
             before = now
@@ -123,7 +122,7 @@ def redis_server(*settings):
     options = ["--port", port, "--save", "", "--maxclients", 15_000, "--loadmodule", os.environ["REDISLOCK_MODULE"]]
     with (
         TemporaryDirectory() as folder,
-        running([str(word) for word in (REDIS, *options, *settings)], folder) as program,
+        running([str(word) for word in (REDIS, "--bind", "127.0.0.1", *options, *settings)], folder) as program,
     ):
         yield Redis(port, program)
 

@@ -1,0 +1,74 @@
+"""Each contestant is a program with the arguments WHAT NAME URLS NUMBER. It answers each line with a line of JSON:
+
+- `alone NAME URLS 0`: takes and releases a free lock again and again. Answers how long each time took.
+- `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
+  part of the line was passed over.
+- `take NAME URLS LEASE`: takes the lock, and keeps it. Only Rust and Python need it.
+
+The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how
+many seconds it is enough. Times are microseconds, leases milliseconds.
+"""
+
+import json
+import select
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+from servers import CLIENT_CORES, NODE, PACKAGES, Server, on
+
+HERE = Path(__file__).resolve().parent
+PROGRAMS: dict[str, list[str | Path]] = {
+    "rust": [PACKAGES / "peers"],
+    "python": [sys.executable, HERE / "locks.py"],
+    "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
+    "go": [PACKAGES / "go/locks"],
+    "java": [PACKAGES / "java/locks"],
+}
+
+
+class Contestant(NamedTuple):
+    language: str
+    name: str
+    servers: Sequence[Server]
+
+
+class Program:
+    """A contestant that runs."""
+
+    def __init__(self, contestant: Contestant, what: str, number: int = 0) -> None:
+        language, self.name, servers = contestant
+        urls = ",".join(server.url for server in servers)
+        command = [*on(CLIENT_CORES), *PROGRAMS[language], what, self.name, urls, str(number)]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def __enter__(self) -> Self:
+        try:
+            if self.answer(300) is None:
+                raise TimeoutError(f"{self.name} does not start")
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.process.kill()
+        self.process.communicate()
+
+    def ask(self, *order: float, limit: float = 30) -> Any:
+        self.say(*order)
+        return self.answer(limit)
+
+    def say(self, *order: float) -> None:
+        print(*order, file=self.process.stdin, flush=True)
+
+    def answer(self, limit: float) -> Any:
+        """None if it needs longer than so many seconds."""
+        assert self.process.stdout
+        if not select.select([self.process.stdout], [], [], limit)[0]:
+            return None
+        if line := self.process.stdout.readline():
+            return json.loads(line)
+        raise RuntimeError(f"{self.name} has ended")

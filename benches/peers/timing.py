@@ -1,0 +1,103 @@
+"""What clients wait for. Contestants are measured in turns, since only the ratios between them mean something."""
+
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from statistics import mean
+from typing import TypeVar
+
+from contestants import Contestant, Program
+from servers import Server
+
+SMOKE = bool(os.environ.get("SMOKE"))
+ROUNDS = int(os.environ.get("ROUNDS") or 1)
+# How often a quick measurement is made.
+TURNS = 1 if SMOKE else 15 * ROUNDS
+# How many hand-offs are seen in a round, and after how many seconds it is enough.
+HAND_OFFS = (2 if SMOKE else 24, 3)
+LEASE = 1_000
+
+# The figures of each contestant, by its name. Who never had the lock has none.
+Column = dict[str, dict[str, float]]
+T = TypeVar("T")
+
+
+def in_turns(items: Sequence[T], rounds: int) -> Iterator[T]:
+    """Each round begins with another one."""
+    for number in range(rounds):
+        shift = number * len(items) // rounds
+        yield from [*items[shift:], *items[:shift]]
+
+
+def typical(samples: Sequence[float]) -> dict[str, float]:
+    """The mean without the quickest and the slowest quarter. A median jumps where times come in two kinds."""
+    out = (len(samples) + 1) // 4
+    return {"typical": round(mean(sorted(samples)[out : len(samples) - out]), 2)} if samples else {}
+
+
+def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: None) -> Column:
+    """How long it takes to take and release a free lock. The fault happens when all are connected."""
+    samples: dict[str, list[float]] = {each.name: [] for each in contestants}
+    with ExitStack() as stack:
+        programs = [stack.enter_context(Program(each, "alone")) for each in contestants]
+        for each, program in zip(contestants, programs, strict=True):
+            compiles_for = {"java": 3, "node": 0.7}.get(each.language, 0.1)
+            program.ask(1 if SMOKE else 100_000, compiles_for)
+        fault()
+        # Seconds for each. Who has used them up is not asked again.
+        budget = dict.fromkeys(programs, 3.0 * ROUNDS)
+        for program in in_turns(programs, TURNS):
+            if budget[program] > 0:
+                pairs = program.ask(200, 0.1, limit=5)
+                samples[program.name] += pairs or []
+                budget[program] = budget[program] - sum(pairs) / 1e6 if pairs else 0
+    for each in contestants:
+        if len(each.servers) == 1:
+            each.servers[0].clear()
+    return {name: typical(pairs) for name, pairs in samples.items()}
+
+
+def hand_offs(contestants: list[Contestant], waiters: int) -> Column:
+    seen: dict[str, list[list[float]]] = {each.name: [] for each in contestants}
+    for each in in_turns(contestants, ROUNDS):
+        seen[each.name] += line(each, waiters)
+    return {name: summary(rows) if rows else {} for name, rows in seen.items()}
+
+
+def line(contestant: Contestant, waiters: int) -> list[list[float]]:
+    """For each hand-off: its time, the part of the line that it passed over, and its share of the servers' work."""
+    with Program(contestant, "line", waiters) as program:
+        contestant.servers[0].settle()
+        before = work_of(contestant.servers)
+        seen = program.ask(*HAND_OFFS) or []
+        work = [now - then for now, then in zip(work_of(contestant.servers), before, strict=True)]
+    for server in contestant.servers:
+        server.clear()
+    return [[*hand_off, *(part / len(seen) for part in work)] for hand_off in seen]
+
+
+def work_of(servers: Sequence[Server]) -> list[float]:
+    return [sum(part) for part in zip(*(server.work() for server in servers), strict=True)]
+
+
+def summary(rows: list[list[float]]) -> dict[str, float]:
+    times, *others = zip(*rows, strict=True)
+    means = zip(("passed over", "commands", "server"), (round(mean(each), 2) for each in others), strict=True)
+    return typical(times) | {"count": len(times), "slowest": round(max(times))} | dict(means)
+
+
+def after_a_kill(contestants: list[Contestant]) -> Column:
+    """How long after the holder was killed the waiter has the lock."""
+    seen: dict[str, list[float]] = {each.name: [] for each in contestants}
+    for each in in_turns(contestants, 1 if SMOKE else 2 * ROUNDS):
+        with Program(each, "take", LEASE) as holder, Program(each, "take", LEASE) as waiter:
+            holder.ask()
+            waiter.say()
+            time.sleep(0.2)
+            start = time.perf_counter()
+            holder.process.kill()
+            if waiter.answer(5) is not None:
+                seen[each.name].append((time.perf_counter() - start) * 1e6)
+        each.servers[0].clear()
+    return {name: typical(times) for name, times in seen.items()}
