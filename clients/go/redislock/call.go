@@ -23,10 +23,19 @@ type call struct {
 func start(ctx context.Context, send sender, args ...any) *call {
 	c := &call{redis.NewCmd(ctx, args...), make(chan struct{})}
 	go func() {
+		growStack(0)
 		send(ctx, c.cmd)
 		close(c.done)
 	}()
 	return c
+}
+
+// growStack makes room for go-redis while the stack is empty. To copy a deep stack costs more than the command itself.
+//
+//go:noinline
+func growStack(index int) byte {
+	var room [6000]byte
+	return room[index]
 }
 
 // result waits for the reply. The command goes on if the context or the time ends first.
