@@ -50,6 +50,8 @@ var contestants = map[string]func(url string) acquire{
 	"rueidislock": func(url string) acquire {
 		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{
 			ClientOption: rueidis.MustParseURL(url), KeyMajority: 1, KeyValidity: lease, NoLoopTracking: true,
+			// With its default of 20 ms, one slow reply can make it wait for a free lock.
+			TryNextAfter: 5 * time.Second,
 		}))
 		return func(ctx context.Context) func() {
 			_, release, err := locker.WithContext(ctx, key)
