@@ -88,7 +88,23 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 	if errors.Is(err, redis.Nil) {
 		return nil, errTooLate
 	}
+	if a.terms.Session && !answered(err) {
+		a.changeOwner(ctx)
+	}
 	return lock, err
+}
+
+// changeOwner follows a tie without an answer. If that came late, it would end the next lease with its connection.
+func (a *acquisition) changeOwner(ctx context.Context) {
+	old := a.claim
+	a.claim = &claim{link: a.link, key: a.key, owner: newOwner(a.terms.Metadata), terms: a.terms}
+	// The new owner is refused until the old one has released the lock, or its short lease is over.
+	taken, free := context.WithTimeout(ctx, unheardTTL)
+	go func() {
+		defer free()
+		_ = old.giveBack(context.WithoutCancel(ctx), old.terms.TTL)
+	}()
+	<-taken.Done()
 }
 
 func (a *acquisition) request(ctx context.Context, send sender, ttl time.Duration, more ...any) {

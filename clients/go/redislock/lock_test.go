@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"strings"
 	"syscall"
 	"testing"
@@ -64,6 +66,7 @@ func TestRefreshSetsTheTTLAndTTLAsksTheServer(t *testing.T) {
 		left, err := lock.TTL(background)
 		ok(t, err)
 		equal(t, left.Round(time.Hour), ttl)
+		equal(t, left <= ttl-ttl/100-2*time.Millisecond, true)
 		equal(t, s.PTTL(background, "k").Val().Round(time.Hour), ttl)
 	}
 	ok(t, s.Set(background, "k", "text", 0).Err())
@@ -111,6 +114,66 @@ func TestWithRenewsUntilCancelledWorkHasEnded(t *testing.T) {
 		})
 		return nil
 	}))
+}
+
+func TestMaxHoldEndsWorkThatHangs(t *testing.T) {
+	s, locker := setUp(t)
+	opt := &redislock.Options{TTL: time.Hour, MaxHold: 100 * time.Millisecond}
+	says(t, locker.With(background, "k", opt, func(ctx context.Context, _ *redislock.Lock) error {
+		receive(t, ctx.Done())
+		return nil
+	}), "MaxHold is reached")
+	equal(t, s.holds("k"), false)
+}
+
+func TestAFullServerIsWaitedFor(t *testing.T) {
+	s, locker := setUp(t)
+	ok(t, s.ConfigSet(background, "maxmemory", "1").Err())
+	outcome := visit(background, locker, "k", waiting)
+	until(t, func() bool { return s.info("Errorstats", "errorstat_OOM") != "" })
+	ok(t, s.ConfigSet(background, "maxmemory", "0").Err())
+	ok(t, receive(t, outcome))
+}
+
+func TestASessionOutlivesIdleConnections(t *testing.T) {
+	s, locker := setUp(t)
+	ok(t, s.ConfigSet(background, "timeout", "6").Err())
+	lock := obtain(t, locker, "k", &redislock.Options{Wait: time.Hour, Session: true})
+	time.Sleep(time.Second) // The server counts idle time in whole seconds.
+	younger, err := net.Dial("tcp", s.Options().Addr)
+	ok(t, err)
+	_, err = io.ReadAll(younger)
+	ok(t, errors.Join(err, younger.Close()))
+	ok(t, lock.Release(background))
+}
+
+// slow is a socket that keeps the first tie for later, and breaks.
+type slow struct {
+	net.Conn
+	kept chan string
+}
+
+func (s slow) Write(request []byte) (int, error) {
+	if strings.Contains(string(request), "SESSION") && len(s.kept) == 0 {
+		s.kept <- string(request)
+		return 0, io.ErrClosedPipe
+	}
+	return s.Conn.Write(request)
+}
+
+func TestALateTieDoesNotTakeTheLeaseFromItsSession(t *testing.T) {
+	s, _ := setUp(t)
+	kept := make(chan string, 1)
+	client := s.dialing(t, func(socket net.Conn) net.Conn { return slow{socket, kept} })
+	lock := obtain(t, redislock.New(client), "k", &redislock.Options{Wait: time.Hour, Session: true})
+	late, err := net.Dial("tcp", s.Options().Addr)
+	ok(t, err)
+	_, err = io.WriteString(late, receive(t, kept)+"QUIT\r\n")
+	ok(t, err)
+	replies, err := io.ReadAll(late)
+	ok(t, errors.Join(err, late.Close()))
+	equal(t, string(replies), "$-1\r\n+OK\r\n")
+	ok(t, lock.Release(background))
 }
 
 func TestSharedAndLimit(t *testing.T) {

@@ -120,7 +120,7 @@ func TestASlowServerGrantsAll(t *testing.T) {
 func TestAWaitEndsThoughTheServerHangs(t *testing.T) {
 	s, locker := setUp(t)
 	obtain(t, locker, "k", nil)
-	outcome := visit(background, locker, "k", &redislock.Options{Wait: 4 * time.Second})
+	outcome := visit(background, locker, "k", &redislock.Options{Wait: 5 * time.Second})
 	s.awaitWaiters(t, "k", 1)
 	ok(t, s.process.Signal(syscall.SIGSTOP))
 	err := receive(t, outcome)
