@@ -153,8 +153,8 @@ package-test: release ## install, upgrade and remove the Debian package on a cop
 	tests/package/run.sh
 
 .PHONY: valgrind
-valgrind: SERVER = redis-7.0 valkey-8.0
-valgrind: debug ## run the memory tests, on Debian's servers: valgrind can follow their allocator
+valgrind: SERVER = redis-7.0
+valgrind: debug ## run the memory tests, on Debian's Redis: valgrind can follow its allocator
 	$(ON_SERVERS) $(CARGO_TEST) --test module -- --ignored valgrind
 
 demo bench bench-peers soak faults: MODULE = $(RELEASE_MODULE)

@@ -27,7 +27,8 @@ for server in $every; do
 done
 run module SERVER="$every" TEST="--ignored --skip soak --skip valgrind --skip too_old"
 [[ -z $too_old ]] || run module SERVER="$too_old" TEST="--ignored too_old"
-run valgrind
+# With the debug build: optimized code branches on unused bytes, and valgrind reports that.
+make valgrind
 run planted clients-planted containers package-test
 run java go clients recipes monitoring SERVER="$(xargs <<<"${main:-$first}")"
 

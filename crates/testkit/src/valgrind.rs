@@ -16,7 +16,7 @@ const COMMAND: [&str; 8] = [
     "--log-file=valgrind.%p.log",
 ];
 
-/// Starts a server under valgrind. Valgrind follows an allocator only in a library, as Debian's servers have it.
+/// Starts a server under valgrind. Valgrind follows an allocator only in a library, as Debian's Redis has it.
 ///
 /// # Panics
 /// When it doesn't start.
