@@ -72,7 +72,9 @@ every_server! {
         wait_in_sync(&primary, &replica);
         // The replica misses more than the backlog holds, and then gets a dump that takes very long.
         cmd!(reader, "CONFIG", "SET", "masterauth", "wrong").ok();
-        cmd!(reader, "CONFIG", "SET", "loading-process-events-interval-bytes", 1024).ok();
+        if !version.is_redis_6() {
+            cmd!(reader, "CONFIG", "SET", "loading-process-events-interval-bytes", 1024).ok();
+        }
         cmd!(reader, "CLIENT", "KILL", "TYPE", "master").int();
         eventually(SOON, || primary.info("connected_slaves") == "0");
         cmd!(writer, "CONFIG", "SET", "repl-backlog-size", 16_384).ok();
@@ -82,7 +84,7 @@ every_server! {
         (0..200).for_each(|n| cmd!(writer, "SET", n, "x".repeat(20_000)).ok());
         cmd!(reader, "CONFIG", "SET", "masterauth", "").ok();
         if version.is_redis_6() {
-            eventually(SOON, || replica.info("loading") == "1");
+            eventually(SOON, || replica.log().matches("Loading RDB produced").count() == 2);
         } else {
             eventually(SOON, || replica.info("async_loading") == "1");
             assert_eq!(holders(&mut reader, "k"), ["old"]);
