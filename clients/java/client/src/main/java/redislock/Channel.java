@@ -39,7 +39,7 @@ final class Channel {
         Tasks.WORKERS.execute(() -> {
             try {
                 wire.complete(connect(driver, address));
-                connectTime = ANSWER_TIME;
+                connectTime = 2 * ANSWER_TIME;
             } catch (Exception | LinkageError error) {
                 wire.completeExceptionally(driver.translate(error));
             }

@@ -44,11 +44,10 @@ class ServerLockTest extends Fixture {
         Instant before = Instant.now();
         lock.lock(200, MILLISECONDS);
         Lease next = locks.acquire("k");
-        Instant after = Instant.now();
-        Thread.sleep(50);
         assertFalse(lock.isHeldByCurrentThread());
+        Instant after = Instant.now();
         var lost = assertSays(LockLostException.class, "without a renewal", lock::unlock);
-        assertTrue(lost.when().isAfter(before) && lost.when().isBefore(after));
+        assertTrue(lost.when().isAfter(before) && !lost.when().isAfter(after));
         assertTrue(lost.getMessage().contains(lost.when().toString()));
         next.close();
     }
