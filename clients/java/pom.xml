@@ -22,7 +22,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <root>${project.basedir}/../../..</root>
+    <root>${project.basedir}/../..</root>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <jedis.version>8.0.2</jedis.version>
     <integration.version>7.2.0</integration.version>

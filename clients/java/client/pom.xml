@@ -9,6 +9,7 @@
   <description>Locks in a Redis or Valkey server that loads the redislock module, on Lettuce or Jedis</description>
   <properties>
     <module.name>redislock</module.name>
+    <root>${project.basedir}/../../..</root>
   </properties>
   <dependencies>
     <dependency>

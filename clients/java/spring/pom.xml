@@ -9,6 +9,7 @@
   <description>redislock for Spring Integration and ShedLock</description>
   <properties>
     <module.name>redislock.spring</module.name>
+    <root>${project.basedir}/../../..</root>
   </properties>
   <dependencies>
     <dependency>

@@ -9,6 +9,7 @@
   <description>Tests of both jars, with real servers and the locks that they replace</description>
   <properties>
     <module.name>redislock.tests</module.name>
+    <root>${project.basedir}/../../..</root>
   </properties>
   <dependencies>
     <dependency>
