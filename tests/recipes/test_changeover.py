@@ -34,7 +34,7 @@ def test_programs_run_beside_their_successors(mixed_first, name):
 
 def test_so_many_lines_change():
     lines = {name: (change.count("\n-"), change.count("\n+")) for name, change in CHANGES.items()}
-    assert lines == {"redis-py": (1, 2), "redis-semaphore": (3, 2), "node-redlock": (3, 3)}
+    assert lines == {"redis-py": (1, 2), "redis-semaphore": (3, 2), "node-redlock": (1, 1)}
 
 
 @pytest.mark.parametrize("settings", [(), ("foreign-locks", "yes")])
