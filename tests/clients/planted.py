@@ -1,5 +1,6 @@
 """Tests the suite: with a fault of planted.mjs in any of the nine rules, it must fail, and say why."""
 
+import os
 import shlex
 import subprocess
 import sys
@@ -19,6 +20,7 @@ CAUGHT_BY = {
     9: ("a_guarded_write", "expected error, got ok"),
 }
 
+os.environ["REDISLOCK_SERVERS"] = os.environ.get("REDISLOCK_SERVERS", "default").split(",")[0]
 driver = build("node")["node-ioredis"].replace(" ", f" --import {shlex.quote(str(HERE / 'planted.mjs'))} ", 1)
 runs = {
     rule: subprocess.Popen(

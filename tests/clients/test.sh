@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the suite itself: lints, types and planted faults. The fault in rule 9 needs Redis 7.0 or later, or Valkey.
+# Tests the suite itself: lints, types and planted faults. It takes the first server, which must have LOCK.GUARD.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tests/clients/drivers/python.sh >/dev/null
