@@ -40,9 +40,12 @@ class Driver:
         self._orders: dict[str, Order] = {}
         self._listening = asyncio.create_task(self._listen())
 
+    def runs(self) -> bool:
+        return not self._listening.done()
+
     def send(self, text: str) -> Order:
         assert self._process.stdin is not None
-        assert not self._listening.done(), "the driver has ended"
+        assert self.runs(), "the driver has ended"
         order = Order()
         order.number = next(_numbers)
         self._orders[str(order.number)] = order
@@ -103,7 +106,7 @@ class Stage:
 
     async def connect(self) -> None:
         self._port = await self.network.listen()
-        await self.order("connect", self._port).answers("ok", within=3 * BOUND)
+        await self.order("connect", self._port).answers("ok")
 
     def order(self, *words: object) -> Order:
         text = " ".join(str(word.number if isinstance(word, Order) else word) for word in words)

@@ -6,21 +6,36 @@ import os
 import resource
 import subprocess
 import sys
+import time
 import traceback
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from scenarios import SCENARIOS
 from server import start
-from stage import BOUND, Stage, drive
+from stage import BOUND, Driver, Stage, drive
 
 HERE = Path(__file__).resolve().parent
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
+# Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
+SETTING_UP = asyncio.Semaphore(2)
+
+
+async def stall() -> None:
+    """Ends when the machine has held the suite up for a second. Its proxies have then delayed every request."""
+    while True:
+        began = time.monotonic()
+        await asyncio.sleep(0.5)
+        if time.monotonic() > began + 1.5:
+            return
 
 
 async def play(name: str, stage: Stage) -> str:
     """Gives the report of a failure, or an empty text."""
     try:
-        await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 4 * BOUND)
+        async with SETTING_UP:
+            await stage.connect()
+        await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 6 * BOUND)
     except Exception as error:
         frames = traceback.extract_tb((error.__cause__ or error).__traceback__)
         places = [f"scenarios.py:{it.lineno}: {it.line}" for it in frames if it.filename.endswith("scenarios.py")]
@@ -28,15 +43,26 @@ async def play(name: str, stage: Stage) -> str:
     return ""
 
 
+async def play_fairly(name: str, driver: Driver, server: str, port: int) -> str:
+    """A correct client times out in a stall. So a failure with a stall is played once more; no other failure is."""
+    stalled = asyncio.create_task(stall())
+    report = await play(name, Stage(driver, server, port))
+    if stalled.cancel() or not report:
+        return report
+    print(f"AGAIN, because the machine stalled: {report}")
+    return await play(name, Stage(driver, server, port))
+
+
 async def play_in_one_process(command: str, names: list[str], server: str, port: int) -> list[str]:
     plays = []
-    async with drive(command) as driver:
+    async with AsyncExitStack() as stack:
+        async with SETTING_UP:
+            driver = await stack.enter_async_context(drive(command))
+            ready, _ = await asyncio.wait([driver.send(f"connect {port}")], timeout=3 * BOUND)
+            assert ready and driver.runs(), f"this driver does not answer: {command}"
         for name in names:
-            stage = Stage(driver, server, port)
-            await stage.connect()
-            plays.append(asyncio.create_task(play(name, stage)))
-            # The pause spreads the load.
-            await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.3)
+            plays.append(asyncio.create_task(play_fairly(name, driver, server, port)))
+            await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.2)
         return [report for report in await asyncio.gather(*plays) if report]
 
 

@@ -8,5 +8,5 @@ export PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check 'mypy>=2,<3' 'ruff>=0.14,<1'
 ruff check --no-cache tests/clients
 ruff format --no-cache --check tests/clients
-mypy --strict --cache-dir "$environment/mypy" tests/clients
+MYPYPATH=clients/python/src mypy --strict --cache-dir "$environment/mypy" tests/clients
 python -B tests/clients/planted.py

@@ -52,9 +52,7 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
     match verb:
         case "connect":
-            # redis-py's default sends a request again so often that a dead network holds a call for a minute.
-            retry = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1) if PACKAGE.__name__ == "redis" else None
-            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject), socket_timeout=5, retry=retry)
+            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject))
             await call(clients[subject].ping)
         case "acquire":
             return await acquire(number, subject, *words)

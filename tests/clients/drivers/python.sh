@@ -2,7 +2,8 @@
 set -euo pipefail
 environment=$(realpath -m "${CARGO_TARGET_DIR:-target}")/drivers/python
 [[ -x $environment/bin/pip ]] || python3 -m venv "$environment"
-"$environment/bin/pip" install --quiet --disable-pip-version-check ./clients/python 'valkey>=6,<7' >&2
+"$environment/bin/pip" install --quiet --disable-pip-version-check 'redis>=8,<9' 'valkey>=6,<7' >&2
 for library in redis redis.asyncio valkey valkey.asyncio; do
-    printf 'python-%s %q %q %s\n' "$library" "$environment/bin/python" "$PWD/tests/clients/drivers/python.py" "$library"
+    printf 'python-%s PYTHONPATH=%q %q -B %q %s\n' \
+        "$library" "$PWD/clients/python/src" "$environment/bin/python" "$PWD/tests/clients/drivers/python.py" "$library"
 done
