@@ -21,6 +21,7 @@ PASSING = [
     "NOREPLICAS",
     "MISCONF",
     "QUARANTINE",
+    "OOM",
     "TRYAGAIN",
     "CLUSTERDOWN",
 ]

@@ -99,10 +99,10 @@ class Stage:
         self.key = f"key:{next(_numbers)}"
         self.log: list[str] = []
         self.network = Network(server, self._note)
-        self._began = time.monotonic()
+        self.began = time.monotonic()
 
     def _note(self, text: str) -> None:
-        self.log.append(f"{time.monotonic() - self._began:7.3f} {text}")
+        self.log.append(f"{time.monotonic() - self.began:7.3f} {text}")
 
     async def connect(self) -> None:
         self._port = await self.network.listen()

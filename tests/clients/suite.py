@@ -19,38 +19,37 @@ HERE = Path(__file__).resolve().parent
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
+stalls: list[float] = []
 
 
-async def stall() -> None:
-    """Ends when the machine has held the suite up for a second. Its proxies have then delayed every request."""
+async def note_stalls() -> None:
+    """Notes when the machine holds the suite up for a second in ten turns. Its proxies then delay every request."""
     while True:
         began = time.monotonic()
-        await asyncio.sleep(0.5)
+        for _ in range(10):
+            await asyncio.sleep(0.05)
         if time.monotonic() > began + 1.5:
-            return
+            stalls.append(time.monotonic())
 
 
-async def play(name: str, stage: Stage) -> str:
+async def play(name: str, driver: Driver, server: str, port: int, again: bool = False) -> str:
     """Gives the report of a failure, or an empty text."""
     try:
         async with SETTING_UP:
+            stage = Stage(driver, server, port)
             await stage.connect()
         await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 6 * BOUND)
+        return ""
     except Exception as error:
         frames = traceback.extract_tb((error.__cause__ or error).__traceback__)
         places = [f"scenarios.py:{it.lineno}: {it.line}" for it in frames if it.filename.endswith("scenarios.py")]
-        return "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
-    return ""
-
-
-async def play_fairly(name: str, driver: Driver, server: str, port: int) -> str:
-    """A correct client times out in a stall. So a failure with a stall is played once more; no other failure is."""
-    stalled = asyncio.create_task(stall())
-    report = await play(name, Stage(driver, server, port))
-    if stalled.cancel() or not report:
+        report = "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
+    # A correct client may time out in a stall, which is noted a little later. No other failure gets a second chance.
+    await asyncio.sleep(1)
+    if again or not any(stall > stage.began for stall in stalls):
         return report
     print(f"AGAIN, because the machine stalled: {report}")
-    return await play(name, Stage(driver, server, port))
+    return await play(name, driver, server, port, again=True)
 
 
 async def play_in_one_process(command: str, names: list[str], server: str, port: int) -> list[str]:
@@ -61,7 +60,7 @@ async def play_in_one_process(command: str, names: list[str], server: str, port:
             ready, _ = await asyncio.wait([driver.send(f"connect {port}")], timeout=3 * BOUND)
             assert ready and driver.runs(), f"this driver does not answer: {command}"
         for name in names:
-            plays.append(asyncio.create_task(play_fairly(name, driver, server, port)))
+            plays.append(asyncio.create_task(play(name, driver, server, port)))
             await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.2)
         return [report for report in await asyncio.gather(*plays) if report]
 
@@ -98,8 +97,10 @@ async def main() -> bool:
     for language in options.languages or ([] if drivers else LANGUAGES):
         drivers |= build(language)
     results = []
+    noting = asyncio.create_task(note_stalls())
     for server in os.environ.get("REDISLOCK_SERVERS", "default").split(","):
         results += await asyncio.gather(*(judge(*driver, names, server) for driver in drivers.items()))
+    noting.cancel()
     return all(results)
 
 

@@ -52,7 +52,9 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
     match verb:
         case "connect":
-            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject))
+            # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
+            retry = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1) if PACKAGE.__name__ == "redis" else None
+            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject), socket_timeout=5, retry=retry)
             await call(clients[subject].ping)
         case "acquire":
             return await acquire(number, subject, *words)
