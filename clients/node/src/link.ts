@@ -125,14 +125,14 @@ export class Link {
   }
 
   /** Sends a command by the program's own connection. */
-  async ask(key: Arg, command: Arg[]): Promise<unknown> {
-    try {
-      return await within(this.driver.send(key, command), ANSWER_TIME);
-    } catch (error) {
-      if (!codeOf(error)) this.#failures++;
-      throw explained(error);
-    }
+  ask(key: Arg, command: Arg[]): Promise<unknown> {
+    return within(this.driver.send(key, command), ANSWER_TIME, this.#failed);
   }
+
+  readonly #failed = (error: unknown): unknown => {
+    if (!codeOf(error)) this.#failures++;
+    return explained(error);
+  };
 
   /** How often the program's own connection was lost, or did not answer. */
   interruptions(): number {

@@ -34,26 +34,33 @@ export const backoff = (tries: number): Promise<void> =>
 // Most answers come within a millisecond, and a timer for each would cost more than all the rest of a lock. So one
 // timer starts the timers of those that are still missing. A test's fake clock must not replace it: all depend on it.
 const { setTimeout: realTimeout } = timers;
-const unstarted: (() => void)[] = [];
+const unstarted: { work?: Promise<unknown>; ms: number; fail(error: unknown): void }[] = [];
+
 function startTimers(): void {
-  for (const start of unstarted.splice(0)) start();
+  for (const { work, ms, fail } of unstarted.splice(0)) {
+    if (!work) continue;
+    // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
+    let last: NodeJS.Immediate;
+    const timer = setTimeout(() => (last = setImmediate(fail, new NoAnswerError(`no answer within ${ms} ms`))), ms);
+    const stop = (): void => {
+      clearTimeout(timer);
+      clearImmediate(last);
+    };
+    work.then(stop, stop);
+  }
 }
 
-/** The outcome of `work`, unless it takes longer than about `ms`. */
-export function within<T>(work: Promise<T>, ms: number): Promise<T> {
+/** The outcome of `work`, unless it takes longer than about `ms`. Each error passes through `failed`. */
+export function within<T>(work: Promise<T>, ms: number, failed?: (error: unknown) => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
-    let isDone = false;
-    const start = (): void => {
-      if (isDone) return;
-      // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
-      const timer = setTimeout(() => setImmediate(reject, new NoAnswerError(`no answer within ${ms} ms`)), ms);
-      work.catch(() => {}).then(() => clearTimeout(timer));
-    };
-    if (unstarted.push(start) === 1) realTimeout(startTimers, 10);
+    const limit: (typeof unstarted)[0] = { work, ms, fail: (error) => reject(failed ? failed(error) : error) };
+    if (unstarted.push(limit) === 1) realTimeout(startTimers, 10);
     work.then((answer) => {
-      isDone = true;
+      // Nearly always it is the last one, and then nothing of it has to stay in memory.
+      if (unstarted.length > 1 && unstarted.at(-1) === limit) unstarted.pop();
+      limit.work = undefined;
       resolve(answer);
-    }, reject);
+    }, limit.fail);
   });
 }
 

@@ -33,6 +33,14 @@ describe("a loss", () => {
     await assert.rejects(lock.release(), LockLostError);
   });
 
+  test("costs no signal until the holder asks for one", async (t) => {
+    const { mock } = t.mock.getter(AbortController.prototype, "signal");
+    await locks.using(t.name, {}, (lock) => lock.renew());
+    assert.equal(mock.callCount(), 0);
+    await locks.using(t.name, {}, (lock) => assert.equal(lock.signal, lock.signal));
+    assert.notEqual(mock.callCount(), 0);
+  });
+
   test("is told to who asks for the signal late, or never", async ({ name: k }) => {
     const take = () => locks.acquire(k, { ttl: 500, renew: false, shared: true });
     const [late, never] = [await take(), await take()];
