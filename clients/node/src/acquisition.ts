@@ -43,13 +43,13 @@ export class Acquisition {
     this.#interruptions = link.interruptions();
   }
 
-  /** Tries at once, then waits in the server's line. */
-  async grant(): Promise<Grant> {
+  /** Tries at once, then waits in the server's line. Who calls it later than the constructor passes the time. */
+  async grant(began = this.#began): Promise<Grant> {
     const { ttl, session } = this.terms;
     for (let tries = 0; ; tries++) {
       try {
         if (tries > 0) await this.#heard(backoff(tries - 1));
-        const asked = tries > 0 ? now() : this.#began;
+        const asked = tries > 0 ? now() : began;
         const reply = await this.#heard(this.link.ask(this.key, this.#reenter(session ? UNHEARD_TTL : ttl)));
         if (reply && !session) return this.#timely({ fence: Number((reply as unknown[])[1]), asked });
         if (!reply && !(await this.#wait())) throw this.#refusal();

@@ -48,7 +48,7 @@ describe("names", () => {
   });
 
   test("who may not name connections locks all the same", async ({ name: key }) => {
-    await server.admin.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client|setname");
+    await server.admin.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client");
     const client = new Redis(server.port, "127.0.0.1", { username: "app", password: "secret" });
     const { owner, names } = await namesWith(client, key);
     assert.ok(!names.includes(owner.slice(0, owner.lastIndexOf("/"))), `${names}`);

@@ -46,6 +46,14 @@ for (const from of ["redlock", "redislock-client/redlock"]) {
       assert.equal(await server.admin.exists("free"), 0);
     });
 
+    if (from !== "redlock") {
+      test("the wait for one key does not shorten the lease of the next", async () => {
+        const { expiration } = await redlock.acquire(["first"], 2000);
+        const lock = await redlock.acquire(["first", "next"], 60_000, { retryCount: -1 });
+        assert.ok(lock.expiration > expiration + 59_000);
+      });
+    }
+
     test("a lock from acquire lapses", async () => {
       const lock = await redlock.acquire(["a", "b"], 2000);
       await eventually(async () => (await server.admin.exists("a", "b")) === 0);
