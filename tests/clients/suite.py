@@ -58,7 +58,8 @@ async def play_in_one_process(command: str, names: list[str], server: str, port:
         async with SETTING_UP:
             driver = await stack.enter_async_context(drive(command))
             ready, _ = await asyncio.wait([driver.send(f"connect {port}")], timeout=3 * BOUND)
-            assert ready and driver.runs(), f"this driver does not answer: {command}"
+            assert ready, f"this driver does not answer: {command}"
+            assert driver.runs(), f"this driver has ended: {command}"
         for name in names:
             plays.append(asyncio.create_task(play(name, driver, server, port)))
             await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.2)
