@@ -1,5 +1,6 @@
 """What code that was written for redis-py's Lock relies on, with every client on every server."""
 
+import inspect
 import logging
 import threading
 from unittest import mock
@@ -180,7 +181,21 @@ def kind(request, front):
 
 def test_it_is_a_lock_of_redis_py(front, make):
     assert isinstance(make(), redis.asyncio.lock.Lock if front.is_async else redis.lock.Lock)
-    assert isinstance(mock.create_autospec(type(make()), instance=True).acquire, mock.AsyncMock) == front.is_async
+
+
+def test_decorators_and_mocks_know_what_is_awaited(front, make):
+    for lock in (make(), type(make())):
+        assert inspect.iscoroutinefunction(lock.acquire) == front.is_async
+    double = mock.create_autospec(lock, instance=True).acquire
+    assert isinstance(double, mock.AsyncMock) == front.is_async
+    front.do(double())
+
+
+def test_a_tracer_sees_each_acquire(front, make):
+    lock = make(timeout=1000)
+    with mock.patch.object(lock.redis, "execute_command", wraps=lock.redis.execute_command) as traced:
+        assert [front.do(lock.acquire(blocking=False)) for _ in range(2)] == [True, False]
+    assert [call.args[:2] for call in traced.call_args_list] == [("LOCK.REENTER", "orders:42")] * 2
 
 
 def test_the_steps_can_be_called(front, server, make, kind):

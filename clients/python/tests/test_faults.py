@@ -29,6 +29,19 @@ def test_a_chosen_token_that_gives_up_holds_nothing(front, proxy, one_server):
     front.until(lambda: not one_server.holders("orders:42"))
 
 
+def test_the_release_is_repeated_after_the_client_has_sent_a_request_twice(front, proxy, one_server):
+    library = front.errors.asyncio if front.is_async else front.errors
+    retry = library.retry.Retry(front.errors.backoff.NoBackoff(), 1)
+    client = front.client(proxy.port, retry=retry, retry_on_error=[front.errors.ConnectionError])
+    proxy.lose_reply_to = b"LOCK.REENTER"
+    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600))
+    owner = lock.local.token
+    front.leave(lock)
+    # As a request that the network delivers late.
+    one_server.admin.execute_command("LOCK.REENTER", "orders:42", owner, 600_000)
+    front.until(lambda: not one_server.holders("orders:42"))
+
+
 @one_of_each
 def test_a_timeout_that_is_shorter_than_a_round_trip_ends_the_wait(front, proxy):
     proxy.delay = 0.01

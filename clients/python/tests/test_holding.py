@@ -120,8 +120,10 @@ def test_the_connection_of_a_session_is_never_idle(front, proxy, short, timeout,
 def test_a_session_takes_no_connection_that_has_closed(front, proxy):
     lock = front.lock(proxy.port, timeout=60, session=True)
     front.do(lock.acquire())
-    assert not front.do(lock.acquire(blocking_timeout=0.1))
-    proxy.cut()
+    front.until(lambda: not front.do(lock.acquire(blocking_timeout=0.1)) and len(proxy.links) > 2)
+    # The first link is the client's own.
+    for link in proxy.links[1:]:
+        link.cut()
     assert front.do(redislock.Lock(lock.redis, "other", timeout=60, session=True).acquire(blocking=False))
 
 

@@ -9,6 +9,7 @@ import sys
 import textwrap
 import threading
 import weakref
+from unittest import mock
 
 import pytest
 import redis
@@ -53,6 +54,13 @@ def test_an_interrupted_release_is_made_up_for(one_server, monkeypatch):
     monkeypatch.setattr(_keeper.Keeper, "forget", interrupt)
     with pytest.raises(KeyboardInterrupt):
         lock.release()
+    until(lambda: nothing_left(one_server))
+
+
+def test_an_acquire_that_is_interrupted_after_the_grant_holds_nothing(one_server):
+    lock = redislock.Lock(one_server.admin, "orders:42", timeout=600, on_lost=print)
+    with mock.patch.object(_keeper.Keeper, "watch", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        lock.acquire()
     until(lambda: nothing_left(one_server))
 
 

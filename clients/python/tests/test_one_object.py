@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 from redis.exceptions import LockNotOwnedError
@@ -56,6 +57,24 @@ def test_a_thread_that_is_late_leaves_the_next_ones_lease_alone(one_server):
         assert lock.lost
         assert not other.submit(lambda: lock.lost).result()
         other.submit(lock.release).result()
+
+
+def test_a_block_that_has_released_leaves_the_next_ones_lease_alone(one_server):
+    lock = redislock.Lock(one_server.admin, "orders:42", timeout=60, thread_local=False, raise_on_release_error=False)
+    with ThreadPoolExecutor(1) as other:
+        with lock:
+            lock.release()
+            assert other.submit(lock.acquire).result()
+        assert other.submit(lock.owned).result()
+
+
+def test_a_thread_ends_the_block_that_another_began(one_server):
+    lock = redislock.Lock(one_server.admin, "orders:42", timeout=60, thread_local=False)
+    with lock:
+        pass
+    with ThreadPoolExecutor(1) as other, ExitStack() as stack:
+        other.submit(stack.enter_context, lock).result()
+    assert not lock.locked()
 
 
 def test_a_thread_that_holds_nothing_releases_for_another(one_server):

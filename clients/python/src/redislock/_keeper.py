@@ -30,6 +30,8 @@ class Keeper(abc.ABC):
         self._owed: set[Lease] = set()
         self._idle: set[Connections] = set()
         self._mutex = threading.RLock()
+        # When `look` is called next.
+        self._following = math.inf
 
     @abc.abstractmethod
     def start(self, work: Coroutine[Any, Any, None]) -> object:

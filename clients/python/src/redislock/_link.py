@@ -41,6 +41,8 @@ _PASSING_KINDS = ("OutOfMemoryError", "ReadOnlyError", "AskError", "TryAgainErro
 _PASSING_CODES = re.compile(
     "(MOVED|ASK|TRYAGAIN|CLUSTERDOWN|UNBLOCKED|REPLACED|BUSY|MASTERDOWN|NOREPLICAS|MISCONF|QUEUEFULL) "
 )
+# What a server without the module says, and what the client of a cluster says for it.
+_NO_MODULE = re.compile(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist")
 
 
 @cache
@@ -202,6 +204,11 @@ class Connections:
         self.idle_since = now()
         self.keeper.sweep(self)
 
+    async def drop(self, connection: Connection) -> None:
+        """Closes a connection that failed. The idle ones may be dead for the same reason."""
+        await connection.close()
+        await self.clear()
+
     async def clear(self) -> None:
         """Closes what is idle."""
         while connection := await self.spare():
@@ -218,9 +225,7 @@ class Connections:
             end = now() + limit
             replies = [await connection.reply(end - now()) for _ in commands]
         except BaseException:
-            await connection.close()
-            # What the server closed, it closed for the others, too.
-            await self.clear()
+            await self.drop(connection)
             raise
         await self.keep(connection)
         return replies
@@ -284,12 +289,8 @@ class Link(abc.ABC):
         try:
             return await self.result(self.client.execute_command(*command))
         except Exception as error:
-            self._explain(error)
-            raise
-
-    def _explain(self, error: Exception) -> None:
-        # The second is what the client of a cluster says.
-        if found := re.match(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist", str(error)):
+            if not (found := _NO_MODULE.match(str(error))):
+                raise
             raise self.errors.ResponseError(
                 f"unknown command '{found[1] or found[2]}': the server lacks the redislock module. `make release` in "
                 "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file"
@@ -304,26 +305,15 @@ class Link(abc.ABC):
                 return False
             raise
 
-    async def once(self, *command: object, unheard: Callable[[], None] | None = None) -> Any:
-        """Sends a command once, on a connection of the client's. Calls `unheard` if it went out and got no reply."""
+    async def once(self, *command: object) -> Any:
+        """Sends a command once, on a connection of the client's."""
         pool = getattr(self.client, "connection_pool", None)
         if pool is None:
             return await self.once_on_ours(*command)
         connection = await self.result(pool.get_connection(*pool_arguments(pool.__class__)))
         try:
-            # A connection with a client-side cache has no encoder, and must see each command.
-            if encoder := getattr(connection, "encoder", None):
-                await self.result(connection.send_packed_command([pack(command, encoder)]))
-            else:
-                await self.result(connection.send_command(*command))
+            await self.result(connection.send_command(*command))
             return await self.result(connection.read_response())
-        except self.errors.ResponseError as error:
-            self._explain(error)
-            raise
-        except BaseException:
-            if unheard:
-                unheard()
-            raise
         finally:
             await self.result(pool.release(connection))
 

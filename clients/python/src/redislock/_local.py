@@ -17,6 +17,7 @@ class Hold:
 
     token: Any = None
     lease: Lease | None = None
+    in_block: bool = False
 
     def is_open(self) -> bool:
         """Whether its release is still to come."""
@@ -53,30 +54,34 @@ class Local:
         self._spare.append(self._ticket)
 
     def begin(self) -> Ticket:
-        """Marks the caller as the one who acquires. Until the grant it keeps what it holds."""
+        """The caller's ticket for a grant that another task may get. Until then the caller keeps what it holds."""
         ticket = Ticket()
-        if own := self._holds.get(self._ticket.get()):
+        if own := self.own():
             self._holds[ticket] = own
         self._ticket.set(ticket)
         return ticket
 
     def keep(self, ticket: Ticket, hold: Hold) -> None:
-        """Notes a grant."""
+        """Notes a grant, for the caller and for each context that has this ticket."""
         self._ticket.set(ticket)
         self._holds[ticket] = self._latest.hold = hold
         if hold.lease is not None:
             self._of_any_thread = weakref.ref(hold.lease)
 
+    def own(self) -> Hold | None:
+        """The caller's last acquisition, also after its release."""
+        return self._holds.get(self._ticket.get())
+
     def hold(self) -> Hold:
         """What the caller may renew and release."""
         latest: Hold | None = getattr(self._latest, "hold", None)
-        own = latest and self._holds.get(self._ticket.get())
+        own = latest and self.own()
         return own if own and own.is_open() else latest or Hold()
 
     @property
     def lease(self) -> Lease | None:
         """What `lost` and `fence` tell of. A loss stays visible after the release. Every thread may look."""
-        own = self._holds.get(self._ticket.get())
+        own = self.own()
         if own and own.lease and (own.lease.lost or not own.lease.released):
             return own.lease
         return self.hold().lease or (self._of_any_thread() if self._of_any_thread else None)

@@ -27,7 +27,7 @@ class LockLogic:
 
     # How this front talks to the server, and what its methods make of a coroutine.
     _link_class: type[Link]
-    _run: Callable[[Coroutine[Any, Any, Any]], Any]
+    _deliver: Callable[[Coroutine[Any, Any, Any]], Any]
     release: Callable[..., Any]
     register_scripts: Callable[..., None]
 
@@ -94,25 +94,26 @@ class LockLogic:
 
     def do_acquire(self, token: str | bytes) -> Any:
         """Tries once to take the lock for this owner, and returns whether that worked. `local.token` is not set."""
-        return self._run(self._request(self.local.begin(), token, -math.inf, 0, sets_token=False))
+        return self._deliver(self._request(token, -math.inf, 0, sets_token=False))
 
     def do_release(self, expected_token: str | bytes) -> Any:
         """Releases what this owner holds, also if another process acquired it. May raise `LockNotOwnedError`."""
-        return self._run(self._release_owner(expected_token))
+        return self._deliver(self._release_owner(expected_token))
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Any:
         """The work of `extend`."""
         ttl = int(additional_time * 1000)
         script = EXTEND.replacement(self, self.local.token, ttl, "1" if replace_ttl else "0")
-        return self._run(self._renew("extend", ttl, script, adds=not replace_ttl))
+        return self._deliver(self._renew("extend", ttl, script, adds=not replace_ttl))
 
     def do_reacquire(self) -> Any:
         """The work of `reacquire`."""
         ttl = int((self.timeout or 0) * 1000)
-        return self._run(self._renew("reacquire", ttl, REACQUIRE.replacement(self, self.local.token, ttl), adds=False))
+        script = REACQUIRE.replacement(self, self.local.token, ttl)
+        return self._deliver(self._renew("reacquire", ttl, script, adds=False))
 
     async def _acquire(
-        self, ticket: Ticket, sleep: float | None, blocking: bool | None, wait: float | None, token: str | bytes | None
+        self, sleep: float | None, blocking: bool | None, wait: float | None, token: str | bytes | None
     ) -> bool:
         sleep = self.sleep if sleep is None else sleep
         wait = self.blocking_timeout if wait is None else wait
@@ -120,7 +121,7 @@ class LockLogic:
             wait = 0
         end = math.inf if wait is None else now() + wait
         if getattr(self.do_acquire, "__func__", None) is LockLogic.do_acquire:
-            return await self._request(ticket, token, end, sleep, sets_token=True)
+            return await self._request(token, end, sleep, sets_token=True)
         # The program's own do_acquire decides each try, so there is no wait in the server's line.
         owner = self._owner(token)
         while not await self._link.result(self.do_acquire(owner)):
@@ -133,21 +134,22 @@ class LockLogic:
     def _owner(self, token: str | bytes | None) -> bytes:
         return f"{origin()}/{os.urandom(16).hex()}".encode() if token is None else self._link.encode(token)
 
-    async def _request(self, ticket: Ticket, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
+    async def _request(self, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
         ttl = math.ceil(round(self.timeout * 1000, 3)) if self.timeout else RENEWED
         if ttl >= 0 >= sure_end(0, ttl):
             self._link.fail(f"The timeout is too short: {self.timeout} s is within the drift allowance, 1 % and 2 ms")
         lease = Lease(self._link, self._owner(token), ttl, renews=not self.timeout, on_lost=self.on_lost)
-        if not await Request(lease, self._mode, self.session, chosen=token is not None).run(end, sleep):
-            return False
-        self.local.keep(ticket, Hold(lease.owner if sets_token else None, lease))
+        request = Request(lease, self._mode, self.session, chosen=token is not None)
+        return await request.run(end, sleep, lambda: self._keep(lease, sets_token))
+
+    def _keep(self, lease: Lease, sets_token: bool) -> None:
+        self.local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease))
+        keeper = self._link.keeper
         if lease.renews or lease.on_lost or lease.tie:
-            self._link.keeper.watch(lease)
+            keeper.watch(lease)
         if (tie := lease.tie) is not None:
-            keeper = self._link.keeper
             # A lock that is dropped ends with its connection.
             keeper.start(keeper.keep_tie(weakref.ref(lease, lambda _: tie.hang_up()), tie, lease.pace))
-        return True
 
     async def _release(self) -> None:
         hold = self.local.hold()
@@ -167,13 +169,23 @@ class LockLogic:
             lease.lost = True
             self._not_owned("release")
 
+    def _enter(self, granted: bool) -> None:
+        if not granted:
+            self._link.fail("Unable to acquire lock within the time specified")
+        self.local.hold().in_block = True
+
     async def _leave(self, raised: BaseException | None) -> None:
         """The end of a `with` block. In a process that was forked inside of it, the lock is the parent's."""
-        hold = self.local.hold()
+        own = self.local.own()
+        hold = own if own and own.in_block else self.local.hold()
+        hold.in_block = False
         if hold.is_inherited():
             return
         lost = hold.lease is not None and (hold.lease.lost or now() >= hold.lease.until)
         try:
+            # The block has released its lease already, and another task or thread has acquired since.
+            if hold.token is None and self.local.token is not None:
+                self._not_owned("release")
             await self._link.result(self.release())
         except self._link.errors.LockError:
             if self.raise_on_release_error:

@@ -2,6 +2,7 @@
 
 import math
 import random
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -21,6 +22,16 @@ LATE = 5
 _ENDLESS = 1e12
 
 
+class _Name(str):
+    """The name of a command. A client hides its resends, but it encodes the name for each one."""
+
+    sent = 0
+
+    def encode(self, encoding: str = "utf-8", errors: str = "strict") -> bytes:
+        self.sent += 1
+        return str.encode(self, encoding, errors)
+
+
 class Request:
     """One acquisition under way.
 
@@ -35,6 +46,7 @@ class Request:
         self._mode = mode
         self._session = ("SESSION",) if session else ()
         self._chosen = chosen
+        self._name = _Name("LOCK.ACQUIRE" if chosen else "LOCK.REENTER")
         self._unheard = min(lease.ttl, UNHEARD)
         # Whether a request went out whose answer nobody heard.
         self._unsure = False
@@ -43,26 +55,27 @@ class Request:
         self._late = 0
 
     def _command(self, ttl: int, wait: float | None) -> list[object]:
-        name = "LOCK.ACQUIRE" if self._chosen else "LOCK.REENTER"
-        command = [name, self._link.name, self._lease.owner, ttl, *self._mode]
+        command = [self._name, self._link.name, self._lease.owner, ttl, *self._mode]
         if wait is not None:
             # 0 means without limit, so a short wait is never rounded down to it.
             command += [*self._session, "WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
         return command if self._chosen else [*command, b"HOLD", b"1"]
 
-    async def run(self, end: float, pause: float) -> bool:
-        """Acquires the lock before `end`, or leaves nothing behind in the server."""
+    async def run(self, end: float, pause: float, keep: Callable[[], None]) -> bool:
+        """Acquires the lock before `end` and calls `keep`, or leaves nothing behind in the server."""
         try:
-            granted = await self._tries(end, pause)
+            if await self._tries(end, pause):
+                keep()
+                return True
         except BaseException as error:
             # A signal handler can raise anything, at any moment.
             interrupted = not isinstance(error, (self._link.errors.ResponseError, *self._link.trouble))
             if self._unsure or self._heard or interrupted:
                 await self._withdraw()
             raise
-        if self._unsure and not granted:
+        if self._unsure or self._heard:
             await self._withdraw()
-        return granted
+        return False
 
     async def _tries(self, end: float, pause: float) -> bool:
         """Tries until `end`. A wait without limit raises each error, as in redis-py, or nobody would ever see it."""
@@ -95,33 +108,18 @@ class Request:
         return reply is not None and await self._accept(reply[1], began)
 
     async def _ask(self, ttl: int) -> Any:
-        """Asks as the client does, and notes when a request got no reply, which the client would hide."""
-        link = self._link
-        command = self._command(ttl, None)
-        if self._chosen:
-            return await link.ask(*command)
-        if not self._unsure and hasattr(link.client, "connection_pool"):
-            try:
-                return await link.once(*command, unheard=self._give_up)
-            except link.trouble:
-                if not self._unsure:
-                    raise
-        began = now()
+        """Asks through the client, and notes if one of its requests got no reply."""
+        self._name.sent = 0
         try:
-            reply = await link.ask(*command)
-        except link.errors.ResponseError:
+            return await self._link.ask(*self._command(ttl, None))
+        except BaseException as error:
+            self._unsure |= not isinstance(error, self._link.errors.ResponseError)
             raise
-        except BaseException:
-            self._give_up()
-            raise
-        # In a cluster only the time tells that the client has asked twice.
-        if self._unsure or now() - began >= min(link.patience, 0.1):
-            self._give_up()
-        return reply
-
-    def _give_up(self) -> None:
-        self._unsure = True
-        self._lease.gave_up = now()
+        finally:
+            self._unsure |= self._name.sent > 1
+            # A repeated release could end the next lease of an owner that the caller chose.
+            if self._unsure and not self._chosen:
+                self._lease.gave_up = now()
 
     async def _in_two_steps(self) -> bool:
         """Asks for a short lease. When its grant was heard, a renewal makes it a long one, and ties it."""
@@ -177,9 +175,7 @@ class Request:
             await connections.keep(self._connection)
             raise
         except BaseException:
-            await self._connection.close()
-            # What the server closed, it closed for the others, too.
-            await connections.clear()
+            await connections.drop(self._connection)
             raise
         if accepted and self._session:
             self._lease.tie = self._connection
@@ -223,8 +219,5 @@ class Request:
             await lease.tie.close()
         # To connect may take longer, and the caller wants to leave.
         with suppress(Exception):
-            await self._link.within(1.0, self._give_back())
-
-    async def _give_back(self) -> None:
-        await self._link.once_on_ours(*self._lease.upkeep())
-        self._link.keeper.settle(self._lease)
+            await self._link.within(1.0, self._link.once_on_ours(*lease.upkeep()))
+            self._link.keeper.settle(lease)

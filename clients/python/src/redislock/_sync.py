@@ -1,6 +1,5 @@
 """The lock and the client for programs that block."""
 
-import logging
 import math
 import sys
 import threading
@@ -17,12 +16,10 @@ from redis import Redis as BlockingClient
 from ._keeper import REST, Keeper
 from ._lease import now
 from ._link import STALL, Connection, Link, after_fork
-from ._lock import LockLogic, MakesLocks
+from ._lock import LockLogic, MakesLocks, logger
 from .asyncio import Lock as AsyncLock
 
 T = TypeVar("T")
-
-logger = logging.getLogger("redislock")
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
@@ -74,7 +71,6 @@ class ThreadKeeper(Keeper):
     def __init__(self) -> None:
         super().__init__()
         self._changed = threading.Condition(self._mutex)
-        self._following = math.inf
         self._thread: threading.Thread | None = None
 
     def start(self, work: Coroutine[Any, Any, None]) -> threading.Thread:
@@ -183,7 +179,7 @@ class Lock(LockLogic, redis.lock.Lock):
     """
 
     _link_class = ThreadLink
-    _run = staticmethod(run)
+    _deliver = staticmethod(run)
 
     # Type checkers are to know this class alone.
     if not TYPE_CHECKING:
@@ -197,9 +193,8 @@ class Lock(LockLogic, redis.lock.Lock):
             return AsyncLock(redis, *args, **options)
 
     def __enter__(self) -> "Lock":
-        if self.acquire():
-            return self
-        self._link.fail("Unable to acquire lock within the time specified")
+        self._enter(self.acquire())
+        return self
 
     def __exit__(
         self, exc_type: type[BaseException] | None, exc_value: BaseException | None, traceback: TracebackType | None
@@ -224,7 +219,7 @@ class Lock(LockLogic, redis.lock.Lock):
         >>> client.lock("orders:42", timeout=10).acquire(blocking=False)
         False
         """
-        return run(self._acquire(self.local.begin(), sleep, blocking, blocking_timeout, token))
+        return run(self._acquire(sleep, blocking, blocking_timeout, token))
 
     def release(self) -> None:
         """Gives the lock back. Raises `LockNotOwnedError` when it was lost before.

@@ -8,19 +8,19 @@ True
 """
 
 import asyncio
-import inspect
 import math
-import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
-from types import TracebackType
-from typing import Any, Literal, TypeVar, cast
+from functools import update_wrapper
+from types import FunctionType, MethodType, TracebackType
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 import redis.asyncio.lock
 
 from ._keeper import REST, Keeper
 from ._lease import now
 from ._link import STALL, Connection, Link
+from ._local import Ticket
 from ._lock import LockLogic, MakesLocks
 
 __all__ = ["Lock", "Redis"]
@@ -53,7 +53,6 @@ class TaskKeeper(Keeper):
 
     def __init__(self) -> None:
         super().__init__()
-        self._following = math.inf
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         # A loop that shuts down closes the generators that were begun in it.
@@ -137,6 +136,33 @@ class TaskLink(Link):
         return task.result()
 
 
+class _ForCaller:
+    """Gives the lease to the task that calls `acquire`, also if `wait_for` or `shield` runs it in another task.
+
+    A coroutine function runs nothing at its call. This proxy does, and `inspect` and mocks take it for the function.
+    """
+
+    __class__: Any = FunctionType
+
+    def __init__(self, acquire: Callable[..., Coroutine[Any, Any, bool]]):
+        self._acquire = acquire
+        update_wrapper(self, acquire)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._acquire, name)
+
+    def __get__(self, lock: "Lock | None", kind: type | None = None) -> Any:
+        return self if lock is None else MethodType(self, lock)
+
+    def __call__(self, lock: "Lock", *args: Any, **options: Any) -> Coroutine[Any, Any, bool]:
+        async def acquire(ticket: Ticket) -> bool:
+            if granted := await self._acquire(lock, *args, **options):
+                lock.local.keep(ticket, lock.local.hold())
+            return granted
+
+        return acquire(lock.local.begin())
+
+
 class Lock(LockLogic, redis.asyncio.lock.Lock):
     """The lock for clients of asyncio. Arguments and methods are those of `redislock.Lock`; the methods are awaited.
 
@@ -148,35 +174,30 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
     """
 
     _link_class = TaskLink
-    _run = staticmethod(lambda work: work)
+    _deliver = staticmethod(lambda work: work)
 
     async def __aenter__(self) -> "Lock":
-        if await self.acquire():
-            return self
-        self._link.fail("Unable to acquire lock within the time specified")
+        self._enter(await self.acquire())
+        return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc_value: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self._leave(exc_value)
 
-    def acquire(
+    async def acquire(
         self,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
         *,
         sleep: float | None = None,
-    ) -> Coroutine[Any, Any, bool]:
+    ) -> bool:
         """Takes the lock, and returns whether that worked within `blocking_timeout` seconds."""
-        # The lease is the caller's, also if `wait_for` or `shield` runs the coroutine in another task.
-        return self._acquire(self.local.begin(), sleep, blocking, blocking_timeout, token)
+        return await self._acquire(sleep, blocking, blocking_timeout, token)
 
-    # Mocks and decorators ask whether a method is to be awaited.
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(acquire)
-    else:
-        vars(acquire)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    if not TYPE_CHECKING:
+        acquire = _ForCaller(acquire)
 
     async def release(self) -> None:
         """Gives the lock back. Raises `LockNotOwnedError` when it was lost before."""
