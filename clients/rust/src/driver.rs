@@ -4,7 +4,6 @@
 //! connections: a caller, a listener of a connection, or the locker's thread. That thread makes the connections and has
 //! the only timer. So locks are renewed and released while the callers' runtimes are busy, stand still or have ended.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use redis::Value;
 use redis::cluster_routing::{Route, SlotAddr};
+use rustc_hash::FxHashMap;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinHandle, coop::unconstrained};
@@ -50,10 +50,10 @@ pub(crate) struct Core {
 struct State {
     engine: Engine,
     /// Each connection's task on the thread, and its wire once it is open.
-    tasks: BTreeMap<Id, JoinHandle<()>>,
-    wires: BTreeMap<Id, Box<dyn Wire>>,
-    waiting: BTreeMap<Id, Waker>,
-    outcomes: BTreeMap<Id, Outcome>,
+    tasks: FxHashMap<Id, JoinHandle<()>>,
+    wires: FxHashMap<Id, Box<dyn Wire>>,
+    waiting: FxHashMap<Id, Waker>,
+    outcomes: FxHashMap<Id, Outcome>,
     sleeps_until: Moment,
 }
 
@@ -196,15 +196,17 @@ impl Core {
         if replace(sleeps_until, engine.wake_at().min(*sleeps_until)) > *sleeps_until {
             self.sooner.notify_one();
         }
-        // Waking or dropping a waker may run a caller's code, which may use the locker.
+        let reports = take(&mut engine.cx.reports);
+        // Loggers and wakers run a caller's code, which may use the locker.
         drop(state);
+        reports.into_iter().for_each(|report| report.tell());
         wakers.into_iter().for_each(Waker::wake);
         result
     }
 
     fn carry_out(self: &Arc<Self>, state: &mut State, is_awaited: bool) {
         let mut written = Vec::new();
-        for (id, io) in take(&mut state.engine.links.io) {
+        for (id, io) in state.engine.links.io.drain(..) {
             match (io, state.wires.get_mut(&id)) {
                 (Io::Open { node, is_shared, after }, _) => {
                     state
@@ -225,7 +227,7 @@ impl Core {
         for id in written {
             // A lane's reply takes long, so the thread listens for it.
             let is_awaited = is_awaited && state.engine.links.shared().any(|shared| shared == id);
-            state.wires.entry(id).and_modify(|wire| wire.flush(is_awaited));
+            state.wires.get_mut(&id).into_iter().for_each(|wire| wire.flush(is_awaited));
         }
     }
 

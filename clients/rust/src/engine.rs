@@ -8,12 +8,15 @@ pub(crate) mod context;
 pub(crate) mod lease;
 pub(crate) mod links;
 pub(crate) mod lock;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::BuildHasher;
 use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
+
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::context::{Answer, Context, Id, Outcome, Question};
 use self::links::{Event, Links};
@@ -38,7 +41,7 @@ pub(crate) struct Engine {
     /// Calls that end when no release is under way.
     closing: Vec<Id>,
     /// Each lock with its entry in `agenda`.
-    locks: BTreeMap<Id, (Moment, Box<Lock>)>,
+    locks: FxHashMap<Id, (Moment, Box<Lock>)>,
     agenda: BTreeSet<(Moment, Id)>,
     /// The locks of given owners, by owner and key.
     given: BTreeSet<(Owner, Vec<u8>, Id)>,
@@ -125,6 +128,11 @@ impl Engine {
 
     pub(crate) fn step(&mut self, id: Id, input: Input) {
         let Some((wake_at, lock)) = self.locks.get_mut(&id) else { return };
+        if matches!(input, Input::HandOver) {
+            // A repeated release would end the lock of whoever takes it over.
+            self.repeats.retain(|_, (other, ..)| *other != id);
+            self.links.disown(id);
+        }
         lock.step(input, &mut self.cx);
         let before = replace(wake_at, lock.wake_at());
         if before != *wake_at {
@@ -174,8 +182,10 @@ impl Engine {
         }
         while let Some(due) = self.repeats.first_entry().filter(|first| first.key().0 <= now) {
             let (id, pause, release) = due.remove();
-            let is_in_use = |lock: &Lock| lock.terms.owner == release.terms.owner && lock.is_in_use();
-            if !self.locks.get(&id).is_some_and(|(_, lock)| is_in_use(lock)) {
+            let owner = &release.terms.owner;
+            let is_given =
+                self.given.range((owner.clone(), Vec::new(), 0)..).next().is_some_and(|it| it.0 == *owner);
+            if !is_given && self.locks.get(&id).is_none_or(|(_, lock)| lock.terms.owner != *owner) {
                 self.links.submit(0, release.clone(), None, &mut self.cx);
             }
             self.repeat(id, pause * 2, release);
@@ -230,7 +240,7 @@ impl Engine {
 }
 
 fn slot(terms: &Terms) -> usize {
-    usize::from(BuildHasherDefault::<DefaultHasher>::new().hash_one(&terms.keys) as u8)
+    usize::from(FxBuildHasher.hash_one(&terms.keys) as u8)
 }
 
 #[cfg(test)]

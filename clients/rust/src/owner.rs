@@ -32,7 +32,9 @@ impl Owner {
     }
 
     pub(crate) fn random_at(origin: &str) -> Self {
-        let digits = rand::random::<[u8; 32]>().map(|byte| b"0123456789abcdef"[usize::from(byte % 16)]);
+        let bits: u128 = rand::random();
+        let digits: [u8; 32] =
+            std::array::from_fn(|at| b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16]);
         Self([origin.as_bytes(), b"/", &digits].concat().into())
     }
 

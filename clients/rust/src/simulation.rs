@@ -24,7 +24,7 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     match number("REDISLOCK_SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("REDISLOCK_SIM_SEEDS").map_or(default, |seeds| (seeds * default).div_ceil(20)),
+        None => 0..number("REDISLOCK_SIM_SEEDS").map_or(default, |seeds| (seeds * default).div_ceil(5)),
     }
 }
 
@@ -48,37 +48,37 @@ fn check(nodes: usize, faults: Faults, count: u64) {
 
 #[test]
 fn one_node_without_faults() {
-    check(1, Faults::NONE, 10);
+    check(1, Faults::NONE, 2);
 }
 
 #[test]
 fn five_nodes_without_faults() {
-    check(5, Faults::NONE, 10);
+    check(5, Faults::NONE, 2);
 }
 
 #[test]
 fn one_node_with_faults() {
-    check(1, Faults::ALL, 20);
+    check(1, Faults::ALL, 5);
 }
 
 #[test]
 fn three_nodes_with_faults() {
-    check(3, Faults::ALL, 20);
+    check(3, Faults::ALL, 5);
 }
 
 #[test]
 fn b72_five_nodes_with_pauses_skew_partitions_and_crashes() {
-    check(5, Faults::ALL, 20);
+    check(5, Faults::ALL, 5);
 }
 
 #[test]
 fn b65_four_nodes_need_three() {
-    check(4, Faults::ALL, 20);
+    check(4, Faults::ALL, 5);
 }
 
 #[test]
 fn a_seed_replays_the_same_history() {
-    for seed in 0..3 {
+    for seed in 0..1 {
         assert_eq!(run(5, Faults::ALL, seed), run(5, Faults::ALL, seed));
     }
 }

@@ -106,16 +106,13 @@ async fn every_figure_of_the_front_page_is_told() {
     assert_eq!(figures.of("redislock_held"), 1.0);
     assert!(locker.lock("k").try_acquire().await.is_err());
     assert!(locker.lock("k").acquire_within(ms(30)).await.is_err());
-    eventually(ms(5000), "the watchdog renews", || {
-        figures.of("redislock_renewals_total outcome=renewed") > 0.0
-    })
-    .await;
+    eventually("the watchdog renews", || figures.of("redislock_renewals_total outcome=renewed") > 0.0).await;
     // Two want to wait, and one may.
     let waits = [(); 2].map(|()| {
         let request = locker.lock("k");
         tokio::spawn(async move { request.acquire().await.unwrap().release().await.unwrap() })
     });
-    eventually(ms(5000), "one is held back", || figures.of("redislock_waits_held_back_total") > 0.0).await;
+    eventually("one is held back", || figures.of("redislock_waits_held_back_total") > 0.0).await;
     guard.release().await.unwrap();
     for wait in waits {
         wait.await.unwrap();
@@ -140,6 +137,6 @@ async fn every_figure_of_the_front_page_is_told() {
         ("redislock_releases_total outcome=released", 3.0),
         ("redislock_releases_total outcome=lost", 1.0),
     ] {
-        eventually(ms(5000), &format!("{figure} {told}"), || figures.of(figure) == told).await;
+        eventually(&format!("{figure} {told}"), || figures.of(figure) == told).await;
     }
 }

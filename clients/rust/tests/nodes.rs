@@ -223,7 +223,7 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
     let guard = locker.lock("k").ttl(ms(20_000)).acquire_within(ms(10_000)).await.unwrap();
     // The replica has the grant before the primary dies.
-    eventually(ms(3000), "replicated", || is_locked(&replica, "k")).await;
+    eventually("replicated", || is_locked(&replica, "k")).await;
     block_until("the Sentinel knows the replica", || {
         let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port)).unwrap();
         let ask = redislock_client::redis::cmd("SENTINEL").arg("REPLICAS").arg("main").take();
@@ -234,10 +234,8 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     primary.kill9();
     // The Sentinel cuts the connections of the server that it promotes.
     let role = || replica.try_connect().and_then(|mut client| client.try_cmd(&["ROLE"]));
-    eventually(ms(20_000), "the replica is promoted", || {
-        role().is_ok_and(|role| role.array()[0].text() == "master")
-    })
-    .await;
+    eventually("the replica is promoted", || role().is_ok_and(|role| role.array()[0].text() == "master"))
+        .await;
     // Held at the new primary, or not found yet: granted in neither case.
     assert!(locker.lock("k").acquire_within(ms(1000)).await.is_err_and(|error| error.is_retryable()));
     let renewed = async {

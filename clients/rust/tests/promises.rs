@@ -224,10 +224,10 @@ async fn a_release_over_a_broken_connection_is_sent_again_for_every_owner() {
         let guard = request.acquire().await.unwrap();
         proxies[0].refuse(true);
         proxies[0].cut();
-        eventually(ms(2000), "cut", || server.info("connected_clients") == "1").await;
+        eventually("cut", || server.info("connected_clients") == "1").await;
         assert!(matches!(guard.release().await, Err(Error::NoQuorum { .. })));
         proxies[0].refuse(false);
-        eventually(ms(5000), "released", || !is_locked(&server, "k")).await;
+        eventually("released", || !is_locked(&server, "k")).await;
     }
     given.acquire_within(ms(5000)).await.unwrap().release().await.unwrap();
 }
@@ -280,7 +280,7 @@ fn a_guard_dropped_at_the_end_of_main_is_released_by_close() {
 async fn nested_holds_agree_on_their_watchdog() {
     let server = server();
     let locker = locker([&server]);
-    let request = locker.lock("k").owner(&Owner::random()).reentrant().ttl(ms(1000));
+    let request = locker.lock("k").owner(&Owner::random()).reentrant().ttl(ms(30_000));
     let outer = request.acquire().await.unwrap();
     for other in [request.clone().max_hold(ms(500)), request.clone().without_watchdog()] {
         assert!(matches!(other.acquire().await, Err(Error::Configuration(_))));
@@ -302,7 +302,7 @@ async fn b73_a_node_that_restarted_empty_is_won_back() {
         server.kill9();
         server.restart();
         let owner = guard.owner();
-        eventually(ms(10_000), "held there again, with its fence", || {
+        eventually("held there again, with its fence", || {
             LockInfo::of(&mut server.connect(), "k").is_some_and(|info| {
                 info.holders[0].owner == owner.as_bytes() && info.holders[0].fence as u64 >= guard.fence()
             })
@@ -326,7 +326,7 @@ async fn work_under_a_lock_gives_it_back_and_tells_of_its_loss() {
         let request = running.lock("k").ttl(ms(300));
         request.with(async |_| std::future::pending::<()>().await).await
     });
-    eventually(ms(2000), "it runs", || is_locked(&server, "k")).await;
+    eventually("it runs", || is_locked(&server, "k")).await;
     cmd!(admin, "DEL", "k");
     assert!(matches!(lost.await.unwrap(), Err(Error::Lost(_))));
 }

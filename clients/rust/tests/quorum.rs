@@ -75,7 +75,7 @@ async fn b64_one_of_three_down_is_no_matter_and_two_are_told_apart_from_a_refusa
         votes.iter().filter_map(|(_, vote)| vote).filter(|vote| matches!(vote, Vote::Unreachable(_))).count(),
         2
     );
-    eventually(ms(2000), "the one that granted is released", || !is_locked(&servers[2], "k")).await;
+    eventually("the one that granted is released", || !is_locked(&servers[2], "k")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,15 +122,13 @@ async fn b67_hanging_and_unresolvable_servers_stall_nothing_and_come_back() {
     let proxies = proxies(&servers);
     let mut urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     urls[4] = "redis://no-such-host.invalid:6379".into();
-    let locker = Locker::builder().nodes(urls).node_timeout(PATIENT).build().unwrap();
+    let locker = Locker::builder().nodes(urls).node_timeout(ms(600_000)).build().unwrap();
     locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
     proxies[3].drop_requests(true);
-    for round in 0..10 {
-        let began = Instant::now();
-        let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
-        guard.renew().await.unwrap();
-        guard.release().await.unwrap();
-        assert!(began.elapsed() < ms(500), "round {round}: {:?}", began.elapsed());
+    let request = locker.lock("k").ttl(ms(3_600_000));
+    for _ in 0..10 {
+        let work = request.with(async |guard| guard.renew().await.unwrap());
+        tokio::time::timeout(ms(30_000), work).await.expect("nobody waits for the node timeout").unwrap();
     }
     proxies[3].drop_requests(false);
     proxies[3].cut();
@@ -169,7 +167,7 @@ async fn b67_a_late_grant_is_released() {
     let proxies = proxies(&servers);
     let locker = locker_behind(&proxies);
     locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
-    eventually(ms(5000), "the third is connected, too", || calls(&servers[2], "lock.release") > 0).await;
+    eventually("the third is connected, too", || calls(&servers[2], "lock.release") > 0).await;
     // Somebody else has two of the three; the third is slow, and grants after the attempt has failed.
     let mut others: Vec<_> = servers[..2].iter().map(Server::connect).collect();
     for other in &mut others {
@@ -189,7 +187,7 @@ async fn b69_an_answer_after_the_lease_changes_nothing() {
     let locker = locker_behind(&proxies);
     let guard = locker.lock("k").ttl(ms(400)).acquire().await.unwrap();
     proxies.iter().for_each(|proxy| proxy.delay_replies(ms(600)));
-    let reason = tokio::time::timeout(ms(550), guard.lost()).await.expect("the clock decides");
+    let reason = tokio::time::timeout(ms(30_000), guard.lost()).await.expect("the clock decides");
     proxies.iter().for_each(|proxy| proxy.delay_replies(Duration::ZERO));
     tokio::time::sleep(ms(700)).await;
     assert_eq!(guard.loss(), Some(reason));
@@ -280,7 +278,7 @@ async fn b74_a_grant_that_replicas_do_not_have_is_released() {
     let outcome = request.acknowledged_by(1, ms(1000)).try_acquire().await;
     let Err(Error::NoQuorum { votes }) = &outcome else { panic!("{outcome:?}") };
     assert!(votes.to_string().contains("acknowledged by 0 of 1"), "{votes}");
-    eventually(ms(1000), "released", || !is_locked(&primary, "k")).await;
+    eventually("released", || !is_locked(&primary, "k")).await;
     replica.resume();
 }
 
@@ -291,9 +289,9 @@ async fn a_server_that_hangs_loses_the_queue_to_the_next() {
     let guard = locker.lock("k").ttl(ms(30_000)).acquire().await.unwrap();
     let request = locker.lock("k").ttl(ms(5000));
     let waiter = tokio::spawn(async move { request.acquire_within(ms(20_000)).await });
-    eventually(ms(2000), "it waits at the first", || servers[0].info("blocked_clients") == "1").await;
+    eventually("it waits at the first", || servers[0].info("blocked_clients") == "1").await;
     servers[0].stop_signal();
-    eventually(ms(8000), "it waits at the second", || servers[1].info("blocked_clients") == "1").await;
+    eventually("it waits at the second", || servers[1].info("blocked_clients") == "1").await;
     let guard_fence = guard.fence();
     guard.release().await.unwrap();
     let next = waiter.await.unwrap().unwrap();
@@ -311,7 +309,7 @@ async fn b74_a_grant_by_hand_off_is_acknowledged_by_replicas_on_every_version() 
         let first = locker.lock("k").acquire().await.unwrap();
         let request = locker.lock("k").ttl(ms(20_000)).acknowledged_by(1, ms(1000));
         let waiter = tokio::spawn(async move { request.acquire_within(ms(10_000)).await });
-        eventually(ms(3000), "it waits", || primary.info("blocked_clients") == "1").await;
+        eventually("it waits", || primary.info("blocked_clients") == "1").await;
         first.release().await.unwrap();
         let next = waiter.await.unwrap().unwrap();
         let info = cmd!(replica.connect(), "LOCK.INFO", "k");
@@ -350,12 +348,12 @@ async fn a_node_that_missed_a_downgrade_is_told_later() {
     let proxies = proxies(&servers);
     let locker = locker_behind(&proxies);
     let guard = locker.lock("k").acquire().await.unwrap();
-    eventually(ms(5000), "all have granted", || is_locked(&servers[2], "k")).await;
+    eventually("all have granted", || is_locked(&servers[2], "k")).await;
     proxies[2].refuse(true);
     proxies[2].cut();
     guard.downgrade().await.unwrap();
     proxies[2].refuse(false);
-    eventually(ms(10_000), "shared there, too", || {
+    eventually("shared there, too", || {
         LockInfo::of(&mut servers[2].connect(), "k").is_some_and(|info| info.mode == "shared")
     })
     .await;

@@ -25,10 +25,9 @@ fn memory(server: &Server) -> i64 {
 }
 
 async fn nothing_is_left(server: &Server, base: i64) {
-    let within = ms(30_000);
-    eventually(within, "no lock", || cmd!(server.connect(), "DBSIZE").int() == 0).await;
-    eventually(within, "no waiter", || server.info("blocked_clients") == "0").await;
-    eventually(within, "the connections from before", || connections(server) <= base + KEPT).await;
+    eventually("no lock", || cmd!(server.connect(), "DBSIZE").int() == 0).await;
+    eventually("no waiter", || server.info("blocked_clients") == "0").await;
+    eventually("the connections from before", || connections(server) <= base + KEPT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,7 +168,7 @@ async fn soak_b46_no_renewal_follows_a_release_in_five_thousand_rounds() {
     for task in join_all(tasks).await {
         task.unwrap();
     }
-    eventually(ms(5000), "all keys are gone", || cmd!(server.connect(), "DBSIZE").int() == 0).await;
+    eventually("all keys are gone", || cmd!(server.connect(), "DBSIZE").int() == 0).await;
     cmd!(server.connect(), "ECHO", "the end").text();
     let (renewals, releases, late) = watched.join().unwrap();
     println!("5000 rounds: {renewals} renewals, {releases} releases, {late} renewals after a release");

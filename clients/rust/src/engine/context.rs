@@ -7,6 +7,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use redis::Value;
 
+use super::report::Report;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::terms::{Ask, Terms};
@@ -58,6 +59,7 @@ pub(crate) struct Context {
     pub(crate) origin: String,
     pub(crate) questions: Vec<Question>,
     pub(crate) outcomes: Vec<(Id, Outcome)>,
+    pub(crate) reports: Vec<Report>,
     rng: SmallRng,
     last_id: Id,
 }
@@ -65,8 +67,8 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(names: Arc<[String]>, node_timeout: Duration, origin: String, rng: SmallRng) -> Self {
         let (now, order) = (Moment::default(), (0..names.len()).collect());
-        let (questions, outcomes) = (Vec::new(), Vec::new());
-        Self { now, wall: 0, names, order, node_timeout, origin, questions, outcomes, rng, last_id: 0 }
+        let (wall, questions, outcomes, reports, last_id) = Default::default();
+        Self { now, wall, names, order, node_timeout, origin, questions, outcomes, reports, rng, last_id }
     }
 
     pub(crate) fn next_id(&mut self) -> Id {

@@ -8,15 +8,16 @@
 //! 2. A release also goes behind the lock's request on a lane. Otherwise it could overtake the grant.
 //! 3. If a connection ends, its releases are sent again over the shared one, for as long as the lease may run.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use tracing::{debug, warn};
+use rustc_hash::FxHashMap;
 
 use super::context::{Context, Id, Question};
+use super::report::Report;
 use crate::clock::Moment;
 use crate::owner::Owner;
 use crate::terms::{Ask, Commands};
@@ -96,9 +97,9 @@ struct Node {
     quiet_since: Option<Moment>,
     heard: Option<Moment>,
     /// For each owner: how many releases are unanswered, and what is held back behind them.
-    leaving: HashMap<Owner, (usize, Vec<Key>)>,
+    leaving: FxHashMap<Owner, (usize, Vec<Key>)>,
     /// Lanes that a lock's session is tied to. They must stay open until the shared connection has taken the tie.
-    ties: BTreeMap<Id, Id>,
+    ties: FxHashMap<Id, Id>,
 }
 
 #[derive(Default)]
@@ -108,7 +109,7 @@ pub(crate) struct Links {
     /// No deadline is earlier than this.
     pub(crate) wake_at: Moment,
     nodes: Vec<Node>,
-    connections: BTreeMap<Id, Connection>,
+    connections: FxHashMap<Id, Connection>,
     requests: BTreeMap<Key, Request>,
     max_waits: usize,
     /// Requests that wait for a lane.
@@ -149,12 +150,23 @@ impl Links {
         let request = Request { question, commands, made: cx.now, deadline, on: 0, is_told: false, sent: 0 };
         if ask == Ask::Release {
             self.undo(asker, &request, cx);
+        } else if matches!(ask, Ask::Confirm { .. }) {
+            // A wait that is still open now was replaced, and its lane is dead. The release must not wait for it.
+            let old = self.of(asker, node).find(|(_, other)| matches!(other.question.ask, Ask::Queue { .. }));
+            self.close(old.map_or(0, |(_, old)| old.on), &Vote::Refused, cx);
         }
         // However many locks want a sign of life, one ping is enough.
         let heard = self.nodes[node].heard.filter(|_| ask == Ask::Ping);
         let is_known = heard.is_some_and(|heard| cx.now.since(heard) < request.question.limit);
         let key = self.register(asker, request, cx);
         if is_known { self.finish(key, Ok(vec![Value::Int(0)]), cx) } else { self.route(key, cx) }
+    }
+
+    /// The owner of this lock lives on elsewhere, so it counts as a given one.
+    pub(crate) fn disown(&mut self, lock: Id) {
+        for (_, request) in self.requests.range_mut((lock, 0)..(lock + 1, 0)) {
+            Arc::make_mut(&mut request.question.terms).own = false;
+        }
     }
 
     /// Sends a ping whose answer nobody waits for.
@@ -341,8 +353,7 @@ impl Links {
             // The new request takes its place in the line. If its lane is dead, that is never answered.
             self.set_deadline(older, cx.now.after(SILENCE));
         } else if !self.has_room() {
-            metrics::counter!("redislock_waits_held_back_total").increment(1);
-            warn!("the locker's limit of waiting requests is reached: this one waits for another to end");
+            cx.reports.push(Report::HeldBack);
             // Not for ever: the others may all wait for a lock that this caller holds.
             self.set_deadline(key, cx.now.after(cx.node_timeout));
             while self.crowd.front().is_some_and(|first| !self.requests.contains_key(first)) {
@@ -389,13 +400,13 @@ impl Links {
     /// Requests wait for the first attempt to connect, so a connection that was closed for being idle costs no error.
     fn reconnect(&mut self, node: usize, was_open: bool, why: &Vote, cx: &mut Context) {
         let longest = if was_open {
-            debug!(node = cx.names[node], %why, "connection lost");
+            cx.reports.push(Report::ConnectionLost(cx.names[node].clone(), why.clone()));
             self.events.push_back(Event::Disconnected(node));
             Duration::ZERO
         } else if let Some((_, longest)) = self.nodes[node].down {
             LONGEST_RECONNECT.min(longest * 2)
         } else {
-            warn!(node = cx.names[node], %why, "no connection");
+            cx.reports.push(Report::NoConnection(cx.names[node].clone(), why.clone()));
             FIRST_RECONNECT
         };
         self.nodes[node].down = (!was_open).then(|| (why.clone(), longest));
@@ -421,7 +432,11 @@ impl Links {
         let (question, sent) = (request.question.clone(), request.sent);
         // A release is through only when all its copies are.
         let is_copy = |(_, other): (_, &Request)| other.question.serial == question.serial && !other.is_told;
-        if replies.is_err() || sent > 1 || !self.of(key.0, question.node).any(is_copy) {
+        if replies.is_err()
+            || sent > 1
+            || question.ask != Ask::Release
+            || !self.of(key.0, question.node).any(is_copy)
+        {
             self.events.push_back(Event::Answer { asker: key.0, question, replies, sent });
         }
     }

@@ -6,11 +6,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{debug, warn};
-
 use super::acquisition::{Acquisition, At, Step, Won};
 use super::context::{Answer, Context, Id, Outcome};
 use super::lease::Lease;
+use super::report::Report;
 use crate::clock::Moment;
 use crate::error::{Error, LossReason};
 use crate::terms::{Ask, Mode, Terms, Wait};
@@ -216,7 +215,7 @@ impl Lock {
             place.is_tied &= self.holds > 0 || at == At::Held;
         }
         if self.holds == 0 {
-            metrics::gauge!("redislock_held").increment(1);
+            cx.reports.push(Report::Granted);
             (self.fence, self.since) = (won.fence, cx.now);
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
@@ -295,10 +294,10 @@ impl Lock {
         if nth > 1 { Arc::new(Terms { nth: Some(nth), ..(*self.terms).clone() }) } else { self.terms.clone() }
     }
 
-    fn drop_hold(&mut self, cx: &Context) {
+    fn drop_hold(&mut self, cx: &mut Context) {
         self.holds -= 1;
         if self.holds == 0 && self.lost.is_none() {
-            self.report_end(cx);
+            cx.reports.push(Report::Ended(self.terms.clone(), cx.now.since(self.since)));
         }
     }
 
@@ -306,21 +305,14 @@ impl Lock {
         if !self.is_held() {
             return;
         }
-        metrics::counter!("redislock_lost_total", "reason" => reason.label()).increment(1);
-        warn!(key = self.terms.name(), owner = %self.terms.owner, fence = self.fence, %reason, "lock lost");
-        self.report_end(cx);
+        cx.reports.push(Report::Lost(self.terms.clone(), self.fence, reason.clone()));
+        cx.reports.push(Report::Ended(self.terms.clone(), cx.now.since(self.since)));
         self.lost = Some(reason);
         if self.asking.is_some() || (!self.unclaimed.is_empty() && !self.terms.takes_over) {
             self.stop_asking(Outcome::Again, cx);
             // The rest of the lease would stand in the way of the request that is made again.
             (0..self.places.len()).for_each(|node| _ = cx.ask(node, &self.terms, Ask::Release));
         }
-    }
-
-    fn report_end(&self, cx: &Context) {
-        debug!(key = self.terms.name(), owner = %self.terms.owner, "lock no longer held");
-        metrics::gauge!("redislock_held").decrement(1);
-        metrics::histogram!("redislock_held_seconds").record(cx.now.since(self.since));
     }
 
     fn begin_round(&mut self, call: Id, terms: Arc<Terms>, ask: Ask, cx: &mut Context) {
@@ -370,13 +362,12 @@ impl Lock {
                 Arc::make_mut(&mut self.terms).ttl = ttl;
                 self.lease.prolong(ttl, started);
             }
-            (Ask::Renew { .. }, Err(error)) => {
-                debug!(%error, "not renewed");
+            (Ask::Renew { .. }, Err(_)) => {
                 self.lease.renew_at = self.lease.renew_at.min(cx.now.after(cx.up_to(self.terms.ttl / 20)));
             }
             _ => {}
         }
-        count(ask, &verdict);
+        cx.reports.push(Report::Verdict(ask, verdict.clone()));
         cx.done(call, verdict);
     }
 
@@ -405,14 +396,4 @@ fn verdict(votes: &Votes) -> Result<(), Error> {
     } else {
         Err(Error::NoQuorum { votes: votes.clone() })
     }
-}
-
-fn count(ask: Ask, verdict: &Result<(), Error>) {
-    let (figure, success) = match ask {
-        Ask::Renew { .. } => ("redislock_renewals_total", "renewed"),
-        Ask::Release => ("redislock_releases_total", "released"),
-        _ => return,
-    };
-    let failure = if matches!(verdict, Err(Error::Lost(_))) { "lost" } else { "failed" };
-    metrics::counter!(figure, "outcome" => if verdict.is_ok() { success } else { failure }).increment(1);
 }

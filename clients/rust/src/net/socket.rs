@@ -6,18 +6,21 @@
 //! busy or ends, a reply is late by one such pause.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{FutureExt, select_ok};
+use futures_util::task::AtomicWaker;
 use redis::{AsyncConnectionConfig, ConnectionInfo, RedisResult, Value};
 use redis::{aio::MultiplexedConnection, io::tcp::socket2::SockRef};
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio::runtime::{self, Handle};
-use tokio::{net, sync::Notify, task::JoinHandle};
+use tokio::{net, task::JoinHandle};
 
 use super::{Bell, Dial, Opened, Wire, ended, identify};
 use crate::engine::links::Key;
@@ -41,8 +44,8 @@ struct Door {
     is_aside: AtomicBool,
     /// Whether it is to stay so for another pause.
     stays_aside: AtomicBool,
-    thread: Notify,
-    guest: Notify,
+    thread: AtomicWaker,
+    guest: AtomicWaker,
 }
 
 struct Socket {
@@ -87,7 +90,11 @@ impl Door {
     async fn listen_on_thread(self: Arc<Self>) {
         loop {
             if let Ok(socket) = self.register() {
-                while !self.stays_aside.load(SeqCst) && self.listen(&socket, &self.thread).await.is_ok() {}
+                poll_fn(|context| match self.listen(&socket, &self.thread, context) {
+                    Ok(()) if !self.stays_aside.load(SeqCst) => Poll::Pending,
+                    _ => Poll::Ready(()),
+                })
+                .await;
             }
             self.is_aside.store(true, SeqCst);
             while self.is_aside.load(SeqCst) {
@@ -106,10 +113,12 @@ impl Door {
             return Ok(());
         };
         let socket = socket?;
-        loop {
-            self.listen(&socket, &self.guest).await?;
+        poll_fn(|context| {
+            self.listen(&socket, &self.guest, context)?;
             self.send_thread_aside();
-        }
+            Poll::Pending
+        })
+        .await
     }
 
     /// Has the runtime that runs here watch the socket.
@@ -118,11 +127,21 @@ impl Door {
         Ok(unsafe { AsyncFd::register_with_interest(self.stream.clone(), Interest::READABLE) }?)
     }
 
-    async fn listen(&self, socket: &AsyncFd<Arc<TcpStream>>, nudge: &Notify) -> io::Result<()> {
-        tokio::select! {
-            biased;
-            ready = std::future::poll_fn(|context| socket.poll_read_ready(context)) => ready?.clear_ready(),
-            () = nudge.notified() => {}
+    /// Rings the bell, and has this task woken by the next reply or nudge.
+    fn listen(
+        &self,
+        socket: &AsyncFd<Arc<TcpStream>>,
+        nudge: &AtomicWaker,
+        context: &mut Context,
+    ) -> io::Result<()> {
+        nudge.register(context.waker());
+        while let Poll::Ready(mut ready) = socket.poll_read_ready(context)? {
+            // This state is never cleared. The bell may find replies first, and the end only the next time.
+            if ready.ready().is_read_closed() {
+                context.waker().wake_by_ref();
+                break;
+            }
+            ready.clear_ready();
         }
         (self.bell)();
         Ok(())
@@ -130,7 +149,7 @@ impl Door {
 
     fn send_thread_aside(&self) {
         if !self.stays_aside.swap(true, SeqCst) && !self.is_aside.load(SeqCst) {
-            self.thread.notify_one();
+            self.thread.wake();
         }
     }
 }
@@ -179,10 +198,10 @@ impl Wire for Socket {
     fn flush(&mut self, is_awaited: bool) {
         if is_awaited && self.invite() {
             if !self.door.is_aside.load(SeqCst) {
-                self.door.guest.notify_one();
+                self.door.guest.wake();
             } else if self.awaited.len() > 1 {
                 // Other tasks ask, too. The guest writes for all of them at once.
-                return self.door.guest.notify_one();
+                return self.door.guest.wake();
             }
         }
         while !self.output.is_empty() {

@@ -102,6 +102,7 @@ impl Client {
             self.act(now);
             self.engine.settle();
         }
+        self.engine.cx.reports.clear();
         let outcomes = std::mem::take(&mut self.engine.cx.outcomes);
         let (call, lock) = self.call?;
         let (_, outcome) = outcomes.into_iter().find(|(other, _)| *other == call)?;

@@ -23,13 +23,13 @@ struct Bounds {
     turns: f64,
 }
 
-/// Runs for 10 s.
 fn check(
     what: &str,
     (nodes, clients): (usize, usize),
     troubles: &[(u64, Trouble)],
     bounds: Bounds,
 ) -> History {
+    let length = ms(if what == TWO_ORDERS { 10_000 } else { 4000 });
     let mut last = History::default();
     for seed in seeds(1) {
         let world = World::new(nodes, clients, HABIT, Faults::NONE, seed);
@@ -39,9 +39,9 @@ fn check(
             _ => world,
         };
         let world = troubles.iter().fold(world, |world, (at, trouble)| world.with(ms(*at), *trouble));
-        let history = world.run(ms(5000));
+        let history = world.run(length / 2);
         let (gap, wait) = (history.longest_gap, history.longest_wait);
-        let turn = ms(10_000).div_f64(history.wins as f64) * clients as u32;
+        let turn = length.div_f64(history.wins as f64) * clients as u32;
         println!(
             "{what}, {nodes} nodes, {clients} clients, seed {seed}: {} grants, gap {gap:?}, wait {wait:?}, a turn {turn:?}",
             history.wins
@@ -72,7 +72,7 @@ fn a_node_that_hangs_and_returns_costs_little() {
     for nodes in [3, 5] {
         for clients in [2, 50] {
             let hang = |node| Trouble::Hang { node, length: ms(500) };
-            let troubles = [(1000, hang(0)), (2500, hang(1)), (4000, hang(0)), (6000, hang(nodes - 1))];
+            let troubles = [(500, hang(0)), (1300, hang(1)), (2100, hang(0)), (2900, hang(nodes - 1))];
             check("hangs", (nodes, clients), &troubles, Bounds { gap: 400, turns: 8.0 });
         }
     }

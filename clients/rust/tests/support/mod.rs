@@ -86,11 +86,11 @@ pub fn kept_alive(port: u16) -> usize {
     connections.lines().skip(1).filter(is_kept_alive).count()
 }
 
-/// Waits until it holds, at most so long.
-pub async fn eventually(within: Duration, what: &str, holds: impl Fn() -> bool) {
-    let end = std::time::Instant::now() + within;
+/// Waits until it holds, and fails after a time that a busy machine does not need.
+pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let end = std::time::Instant::now() + ms(20_000);
     while !holds() {
-        assert!(std::time::Instant::now() < end, "not within {within:?}: {what}");
+        assert!(std::time::Instant::now() < end, "never: {what}");
         tokio::time::sleep(ms(5)).await;
     }
 }
