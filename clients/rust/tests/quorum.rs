@@ -121,7 +121,8 @@ async fn b67_hanging_and_unresolvable_servers_stall_nothing_and_come_back() {
     let servers = servers(5);
     let proxies = proxies(&servers);
     let mut urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
-    urls[4] = "redis://no-such-host.invalid:6379".into();
+    // Too long for DNS, so no name server is asked.
+    urls[4] = format!("redis://{}.invalid:6379", "x".repeat(70));
     let locker = Locker::builder().nodes(urls).node_timeout(ms(600_000)).build().unwrap();
     locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
     proxies[3].drop_requests(true);

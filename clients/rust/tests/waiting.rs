@@ -226,8 +226,8 @@ async fn b83_waiters_of_a_primary_that_steps_down_go_on_trying() {
     tokio::time::sleep(ms(300)).await;
     assert!(!waiter.is_finished(), "the error of a role change can be tried again");
     cmd!(admin, "REPLICAOF", "NO", "ONE").ok();
-    drop(waiter.await.unwrap().unwrap());
     drop(guard);
+    drop(waiter.await.unwrap().unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -256,7 +256,7 @@ async fn b114_a_hot_key_costs_a_few_commands_a_grant_and_nobody_gives_up() {
 async fn owners_and_connections_say_where_they_are() {
     let server = server();
     let mut admin = server.connect();
-    cmd!(admin, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client|setname").ok();
+    cmd!(admin, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client").ok();
     for login in ["", "app:secret@"] {
         let url = format!("redis://{login}127.0.0.1:{}", server.port());
         let locker = redislock_client::Locker::builder().node(url).program("my billing").build().unwrap();

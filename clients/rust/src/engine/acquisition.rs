@@ -418,7 +418,9 @@ impl Acquisition {
         // A little less than is left: the node's own answer leaves nothing to clear up.
         let left = millis(self.deadline().since(cx.now)).saturating_sub(2).max(1);
         let millis = if self.terms.wait == Wait::Unlimited { 0 } else { left };
-        let ttl = self.terms.ttl.min(SHORT_LEASE.max(cx.node_timeout * 4));
+        // An earlier grant may have lapsed before a slow network let us renew it.
+        let slack = if self.lost > 1 { cx.node_timeout * 4 } else { Duration::ZERO };
+        let ttl = self.terms.ttl.min(SHORT_LEASE.max(slack));
         (self.at[home], self.started) = (at, cx.now);
         self.send(home, Ask::Queue { ttl, millis }, cx);
     }
