@@ -1,6 +1,7 @@
 """Measures the tables that are named, and writes docs/benchmarks.json and its page after each of them.
 
 run.sh starts it. With --needs it only prints what run.sh must bring for these tables.
+contestants.py describes the programs that are measured, their orders and their answers.
 """
 
 import json
