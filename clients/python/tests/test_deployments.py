@@ -84,9 +84,8 @@ def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkey
     first, second = cluster
     first.admin.config_set("repl-diskless-sync-delay", 0)
     second.admin.execute_command("CLUSTER REPLICATE", first.admin.execute_command("CLUSTER MYID"))
-    # The client learns of a replica only after the first write.
-    first.admin.set("orders:42", "")
-    first.admin.delete("orders:42")
+    # The client learns of a replica only after the replica has got something.
+    first.admin.config_set("repl-ping-replica-period", 1)
     until(lambda: str(second.port) in str(first.admin.execute_command("CLUSTER SLOTS")))
     lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42")
     front.do(lock.acquire())
