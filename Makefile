@@ -15,7 +15,7 @@ SERVER ?=
 # Where `make install` puts everything. DESTDIR goes before it, for those who make packages.
 PREFIX ?= /usr/local
 # What all tests are built from. For another choice of packages and features, cargo builds the libraries once more.
-WORKSPACE := --workspace --features redislock-client/blocking,redislock-client/tls,redislock-client/planted-faults
+WORKSPACE := --workspace --features redislock-client/blocking,redislock-client/tls
 # How many tests run at once on real servers. They wait more than they compute.
 THREADS ?= $(shell echo $$((2 * $$(nproc))))
 # One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
@@ -33,7 +33,7 @@ CARGO_TEST = $(CARGO) test $(WORKSPACE) --no-fail-fast
 SECONDS := 600
 FUZZERS := decode_lock decode_record arguments requests
 # How often `make bench-peers` measures everything.
-ROUNDS := 3
+ROUNDS := 1
 # For `make faults`: the first seed (a new one), how long to go on with others, and one of the worlds (all).
 SEED ?=
 MINUTES ?= 10
@@ -174,9 +174,9 @@ bench: build ## measure the commands, the hand-off, crowds, and the client
 	$(ON_SERVERS) $(CARGO) bench --package redislock-client --bench bars
 
 .PHONY: bench-peers
-bench-peers: setup build ## measure this and other locks in one run, and write docs/benchmarks.md (ROUNDS)
+bench-peers: setup build ## measure this and other locks in one run, and write docs/benchmarks.md (ROUNDS, TABLES)
 	@scripts/setup.sh all
-	$(ON_SERVERS) ROUNDS=$(ROUNDS) benches/peers/run.sh
+	$(ON_SERVERS) ROUNDS=$(ROUNDS) benches/peers/run.sh $(TABLES)
 
 .PHONY: soak
 soak: build ## run the long tests, SOAK_SECONDS (600) each

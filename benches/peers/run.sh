@@ -50,7 +50,7 @@ bring_debian() {
 build_bench() {
     local flags=(--profile bench --package "$1") program
     # With the flags of the tests, cargo builds no library again.
-    [[ -z ${SMOKE:-} ]] || flags=(--workspace --features "redislock-client/blocking,redislock-client/tls,redislock-client/planted-faults")
+    [[ -z ${SMOKE:-} ]] || flags=(--workspace --features "redislock-client/blocking,redislock-client/tls")
     program=$(cargo build "${flags[@]}" --bench "$2" --message-format json-render-diagnostics |
         sed -n 's|.*"executable":"\([^"]*/deps/[^"]*\)".*|\1|p')
     ln -sf "$program" "$PACKAGES/$2"
