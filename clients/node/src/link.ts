@@ -1,4 +1,4 @@
-import { isUint8Array } from "node:util/types";
+import { isAnyArrayBuffer, isStringObject, isUint8Array } from "node:util/types";
 import { type Arg, type Client, type Connection, type Driver, driverOf } from "./clients.js";
 import { codeOf, explained, mayPass, NoAnswerError, wrongType } from "./errors.js";
 import { origin } from "./origin.js";
@@ -118,7 +118,7 @@ export class Link {
   prefixed(key: Arg): Arg {
     const { prefix } = this.driver;
     if (typeof key === "string" && typeof prefix === "string") return prefix + key;
-    if (typeof key !== "string" && !isUint8Array(key)) {
+    if (typeof key !== "string" && ![isUint8Array, isAnyArrayBuffer, isStringObject].some((is) => is(key))) {
       throw wrongType("key", 'one string or Buffer, as in acquire("orders:42", { ttl: 5000 })', key);
     }
     return Buffer.concat([prefix, key].map((part) => Buffer.from(part as string)));

@@ -8,7 +8,7 @@ import { later, now } from "./time.js";
 
 function wordOf(arg: unknown): Arg {
   if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
-  if (typeof arg === "number" || typeof arg === "bigint") return `${arg}`;
+  if (arg !== undefined && !ArrayBuffer.isView(arg) && !`${arg}`.startsWith("[object ")) return `${arg ?? ""}`;
   throw wrongType("each word of a guarded command", "a string, a Buffer or a number", arg);
 }
 
@@ -16,6 +16,20 @@ function wordOf(arg: unknown): Arg {
 export class Lock {
   /** The fencing token of this grant: higher than that of every earlier grant of the key. */
   readonly fence: number;
+  /**
+   * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
+   * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
+   * after the release.
+   */
+  declare readonly signal: AbortSignal;
+  /** A getter of each object, not of the class: so `{ ...lock }` copies the signal. */
+  static readonly #signal = {
+    enumerable: true,
+    configurable: true,
+    get(this: Lock) {
+      return this.#lease.signal;
+    },
+  };
   readonly #request: Acquisition;
   /** The connection that the lease is tied to, with `session`. */
   readonly #line?: Line;
@@ -31,6 +45,7 @@ export class Lock {
   constructor(request: Acquisition, { fence, asked, line }: Grant) {
     const { ttl, maxHold, renew } = request.terms;
     this.fence = fence;
+    Object.defineProperty(this, "signal", Lock.#signal);
     this.#request = request;
     this.#lease = new Lease(request.key, ttl, asked, maxHold);
     this.#line = line;
@@ -40,22 +55,14 @@ export class Lock {
   }
 
   /**
-   * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
-   * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
-   * after the release.
-   */
-  get signal(): AbortSignal {
-    return this.#lease.signal;
-  }
-
-  /**
    * Renews the lease: it becomes its full ttl from now. Only needed with `renew: false`.
    * Rejects with a {@link LockLostError} when the lock is lost, and with the client's error when nobody answered: the
    * lease then runs on to its old end, and asking again is right.
    */
   renew(): Promise<void>;
   async renew(ttl?: unknown): Promise<void> {
-    if (typeof ttl === "number") throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
+    if (typeof ttl === "number" && ttl !== this.#request.terms.ttl)
+      throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
     this.#check();
     const { link, key, owner, terms } = this.#request;
     const renewal = ["LOCK.RENEW", key, owner, `${terms.ttl}`];

@@ -3,17 +3,18 @@ import type { Client } from "./clients.js";
 import { wrongType } from "./errors.js";
 import { Link } from "./link.js";
 import { Lock } from "./lock.js";
-import { DEFAULTS, type LockOptions, type Terms, termsOf } from "./options.js";
+import { type LockOptions, termsOf } from "./options.js";
 
 /** Locks in one Redis server, or in a cluster. */
 export class Locks {
   readonly #link: Link;
-  readonly #defaults: Terms;
+  readonly #defaults: LockOptions;
 
   /** `client` is what your program has already: of ioredis or node-redis, connected. `defaults` hold for every lock. */
   constructor(client: Client, defaults: LockOptions = {}) {
     this.#link = Link.of(client);
-    this.#defaults = termsOf(DEFAULTS, defaults);
+    this.#defaults = defaults; // not a copy: the program may change them later
+    termsOf(defaults);
   }
 
   /**

@@ -33,34 +33,53 @@ export const DEFAULTS: Terms = {
   maxHold: 864e5,
 };
 
-/** The type of an option, what it must be in words, and its range. */
-export type Rule = [type: string, right: string, fits?: (value: number & AbortSignal) => boolean];
+/** The type of an option, what it must be in words, its range, and how a value of another type is read. */
+export type Rule = [string, string, ((value: number & AbortSignal) => boolean)?, ((value: unknown) => unknown)?];
+
+// JavaScript takes the text "false" for true, so it stays an error.
+const FLAG: Rule = [
+  "boolean",
+  "true or false",
+  undefined,
+  (on) => (on && /^(false|0|no|off)$/i.test(`${on}`) ? on : !!on),
+];
 
 const RULES: Record<keyof LockOptions, Rule> = {
   // The drift allowance leaves nothing of a shorter lease.
   ttl: ["number", "a whole number of milliseconds, from 3", (ms) => Number.isInteger(ms) && ms >= 3],
-  wait: ["number", "a number of milliseconds, from 0, or Infinity", (ms) => ms >= 0],
-  signal: ["object", "an AbortSignal", (signal) => signal === null || "aborted" in signal],
-  shared: ["boolean", "true or false"],
-  limit: ["number", "a whole number, from 1", (limit) => Number.isInteger(limit) && limit >= 1],
-  session: ["boolean", "true or false"],
-  renew: ["boolean", "true or false"],
+  wait: [
+    "number",
+    "a number of milliseconds, from 0, or Infinity",
+    (ms) => ms >= 0,
+    (ms) => (Number(ms) === 0 ? 0 : ms),
+  ],
+  signal: ["object", "an AbortSignal", (signal) => signal === null || "aborted" in signal, (signal) => signal || null],
+  shared: FLAG,
+  limit: [
+    "number",
+    "a whole number, from 1",
+    (limit) => Number.isInteger(limit) && limit >= 1,
+    (limit) => Number(`${limit}`) || limit,
+  ],
+  session: FLAG,
+  renew: FLAG,
   maxHold: ["number", "a number of milliseconds, more than 0", (ms) => ms > 0],
 };
 
 /** Checks `options`, and puts them over `defaults`. An option that is undefined is not given. */
 export function checked<T extends object>(rules: Record<string, Rule>, defaults: T, options?: Partial<T>): T {
-  if (options === undefined) return defaults;
+  if (!options && options !== null) return defaults; // also `isUrgent && { wait: 0 }`
   const names = (): string => Object.keys(rules).join(", ");
-  if (typeof options !== "object" || !options || Array.isArray(options) || "aborted" in options) {
+  if (typeof options !== "object" || !options || "aborted" in options) {
     throw wrongType("options", `an object with some of { ${names()} }`, options);
   }
   const all = { ...defaults };
   for (const name of Object.keys(options) as (keyof T & string)[]) {
-    const value = options[name] as never;
+    let value = options[name] as never;
     if (value === undefined) continue;
     if (!Object.hasOwn(rules, name)) throw new TypeError(`unknown option ${name}: the options are ${names()}`);
-    const [type, right, fits] = rules[name]!;
+    const [type, right, fits, read] = rules[name]!;
+    if (read && typeof value !== type) value = read(value) as never;
     if (typeof value !== type || fits?.(value) === false) {
       const error = wrongType(name, right, value);
       throw type === "number" && typeof value === type ? new RangeError(error.message) : error;
@@ -70,8 +89,8 @@ export function checked<T extends object>(rules: Record<string, Rule>, defaults:
   return all;
 }
 
-export function termsOf(defaults: Terms, options?: LockOptions): Terms {
-  const terms = checked(RULES, defaults, options);
+export function termsOf(defaults: LockOptions, options?: LockOptions): Terms {
+  const terms = checked(RULES, checked(RULES, DEFAULTS, defaults), options);
   // One signal may end many waits: that is no leak that Node.js should warn of.
   if (terms.signal) setMaxListeners(0, terms.signal);
   return terms;

@@ -147,7 +147,7 @@ export default class Redlock extends EventEmitter {
     if (typeof ttl !== "number") throw wrongType("duration", "a number of milliseconds", ttl);
     const { retryCount, retryDelay } = checked(RULES, this.settings, settings);
     const wait = retryCount === -1 ? Infinity : Math.max(retryCount, 0) * Math.max(retryDelay, 1);
-    const terms = termsOf(DEFAULTS, { ttl, wait, maxHold: Infinity });
+    const terms = termsOf({ ttl, wait, maxHold: Infinity });
     // node-redlock takes numbers, too, and people lock by the ids of their rows.
     const keys = new Set(resources.map((key) => (typeof key === "number" ? `${key}` : key)));
     return [...keys].sort().map((key) => new Acquisition(this.#link, this.#link.prefixed(key), terms, owner));

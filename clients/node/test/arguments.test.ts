@@ -17,7 +17,7 @@ const WRONG_OPTIONS: [unknown, RegExp][] = [
   [{ tll: 5000 }, /^TypeError: unknown option tll: the options are ttl, wait/],
   [{ toString: 1 }, /^TypeError: unknown option/],
   [{ wait: "5000" }, /^TypeError: wait must be a number .*, not '5000'/],
-  [{ wait: null }, /^TypeError: wait/],
+  [{ limit: "five" }, /^TypeError: limit/],
   [{ maxHold: "5000" }, /^TypeError: maxHold/],
   [{ shared: "false" }, /^TypeError: shared must be true or false/],
   [{ signal: new AbortController() }, /^TypeError: signal must be an AbortSignal/],
@@ -68,6 +68,34 @@ describe("arguments", () => {
         ["guarded", ["SET", "k", { a: 1 }], /^TypeError: each word/],
       ]),
     ));
+
+  test("of another type are taken where their meaning is clear", async () => {
+    const locks = new Locks(server.admin, { wait: "0", session: 0, renew: null, signal: false } as never);
+    await locks.acquire("two", { limit: "2" } as never);
+    await locks.acquire(new TextEncoder().encode("two").buffer as never, { limit: 2n, shared: "true" } as never);
+    await assert.rejects(locks.acquire("two", { limit: "2", wait: null } as never), LockNotGrantedError);
+    await locks.using("one", false as never, async (lock) => {
+      await Reflect.apply(lock.renew, lock, [30_000]);
+      if (!hasGuard) return;
+      await lock.guarded("RPUSH", "words", ...([true, null, { toString: () => "id" }] as never[]));
+      assert.deepEqual(await server.admin.lrange("words", 0, -1), ["true", "", "id"]);
+    });
+  });
+
+  test("defaults that the program changes later count", async () => {
+    const defaults = { wait: 0, shared: false };
+    const locks = new Locks(server.admin, defaults);
+    defaults.shared = true;
+    await locks.using("both", {}, () => locks.using("both", {}, () => {}));
+  });
+
+  test("a copy of a lock has its fencing token and its signal", async () => {
+    const lock = await new Locks(server.admin).acquire("copied", { renew: false });
+    const copy = { ...lock };
+    assert.deepEqual(Object.keys(copy), ["fence", "signal"]);
+    await server.admin.del("copied");
+    await assert.rejects(lock.renew(), (error) => error === copy.signal.reason);
+  });
 
   test("of Redlock", () =>
     refuses(new Redlock([server.admin]), [
