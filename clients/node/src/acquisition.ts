@@ -24,7 +24,6 @@ export interface Grant {
 
 /** One request for a lock, from the first question until it is granted or given up. */
 export class Acquisition {
-  readonly #began = now();
   readonly #end: number;
   readonly #interruptions: number;
   #waiting?: Promise<boolean>;
@@ -39,17 +38,17 @@ export class Acquisition {
     readonly owner = newOwner(),
   ) {
     terms.signal?.throwIfAborted();
-    this.#end = this.#began + terms.wait;
+    this.#end = now() + terms.wait;
     this.#interruptions = link.interruptions();
   }
 
-  /** Tries at once, then waits in the server's line. Who calls it later than the constructor passes the time. */
-  async grant(began = this.#began): Promise<Grant> {
+  /** Tries at once, then waits in the server's line. */
+  async grant(): Promise<Grant> {
     const { ttl, session } = this.terms;
     for (let tries = 0; ; tries++) {
       try {
         if (tries > 0) await this.#heard(backoff(tries - 1));
-        const asked = tries > 0 ? now() : began;
+        const asked = now();
         const reply = await this.#heard(this.link.ask(this.key, this.#reenter(session ? UNHEARD_TTL : ttl)));
         if (reply && !session) return this.#timely({ fence: Number((reply as unknown[])[1]), asked });
         if (!reply && !(await this.#wait())) throw this.#refusal();

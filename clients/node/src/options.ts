@@ -22,27 +22,16 @@ export interface LockOptions {
 }
 
 /** The options of a request, with their defaults. */
-export type Terms = LockOptions & Required<Omit<LockOptions, "signal" | "limit">>;
+export type Terms = LockOptions & typeof DEFAULTS;
 
-export const DEFAULTS: Terms = {
-  ttl: 30_000,
-  wait: 10_000,
-  shared: false,
-  session: false,
-  renew: true,
-  maxHold: 864e5,
-};
+export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
 
 /** The type of an option, what it must be in words, its range, and how a value of another type is read. */
 export type Rule = [string, string, ((value: number & AbortSignal) => boolean)?, ((value: unknown) => unknown)?];
 
 // JavaScript takes the text "false" for true, so it stays an error.
-const FLAG: Rule = [
-  "boolean",
-  "true or false",
-  undefined,
-  (on) => (on && /^(false|0|no|off)$/i.test(`${on}`) ? on : !!on),
-];
+const flagOf = (on: unknown): unknown => (on && /^(false|0|no|off)$/i.test(`${on}`) ? on : Boolean(on));
+const FLAG: Rule = ["boolean", "true or false", undefined, flagOf];
 
 const RULES: Record<keyof LockOptions, Rule> = {
   // The drift allowance leaves nothing of a shorter lease.
@@ -55,12 +44,7 @@ const RULES: Record<keyof LockOptions, Rule> = {
   ],
   signal: ["object", "an AbortSignal", (signal) => signal === null || "aborted" in signal, (signal) => signal || null],
   shared: FLAG,
-  limit: [
-    "number",
-    "a whole number, from 1",
-    (limit) => Number.isInteger(limit) && limit >= 1,
-    (limit) => Number(`${limit}`) || limit,
-  ],
+  limit: ["number", "a whole number, from 1", (n) => Number.isInteger(n) && n >= 1, (n) => Number(`${n}`) || n],
   session: FLAG,
   renew: FLAG,
   maxHold: ["number", "a number of milliseconds, more than 0", (ms) => ms > 0],
@@ -90,7 +74,7 @@ export function checked<T extends object>(rules: Record<string, Rule>, defaults:
 }
 
 export function termsOf(defaults: LockOptions, options?: LockOptions): Terms {
-  const terms = checked(RULES, checked(RULES, DEFAULTS, defaults), options);
+  const terms = checked<Terms>(RULES, checked(RULES, DEFAULTS, defaults), options);
   // One signal may end many waits: that is no leak that Node.js should warn of.
   if (terms.signal) setMaxListeners(0, terms.signal);
   return terms;

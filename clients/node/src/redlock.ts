@@ -86,7 +86,7 @@ export default class Redlock extends EventEmitter {
     const held = await this.#take(requests.slice(0, -1));
     let grant: Grant | undefined;
     try {
-      grant = await requests.at(-1)!.grant(now());
+      grant = await requests.at(-1)!.grant();
       // The others were renewed during that wait. This ends their renewals, and gives them the full duration.
       await Promise.all(held.map((lock) => lock.handOver()));
     } catch (error) {
@@ -157,7 +157,7 @@ export default class Redlock extends EventEmitter {
   async #take(requests: Acquisition[]): Promise<Held[]> {
     const held: Held[] = [];
     try {
-      for (const request of requests) held.push(new Held(request, await request.grant(now())));
+      for (const request of requests) held.push(new Held(request, await request.grant()));
       for (const lock of held.slice(0, -1)) lock.signal.throwIfAborted();
       return held;
     } catch (error) {
