@@ -88,12 +88,15 @@ package: release ## make a Debian package, and print its name
 	@packaging/deb.sh
 
 .PHONY: lint
-lint: ## check format, lints, documentation and pictures
+lint: ## check format, lints and pictures
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --all-features
 	scripts/pictures.py --check
 	scripts/benchmarks.py --check
+
+.PHONY: doc
+doc: ## build and check the documentation of the Rust code
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --all-features
 
 .PHONY: unit
 unit: ## run the tests that need no server: unit, property, exhaustive, simulation

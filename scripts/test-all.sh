@@ -4,33 +4,59 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 module=$1
 
+first=$(scripts/servers.sh)
+main=$(scripts/servers.sh all | tr , ' ')
+every=$(scripts/servers.sh all module | tr , ' ')
+too_old=$(scripts/servers.sh refusal)
+# `make test` has run the Rust client, the program, Python and Node.js on the first server.
+further=$(xargs <<<"${main/$first/}")
+
 run() {
     echo "test-all: after $SECONDS s: make $*"
     make MODULE="$module" "$@"
 }
 
-first=$(scripts/servers.sh)
-main=$(scripts/servers.sh all | tr , '\n')
-every=$(scripts/servers.sh all module | tr , ' ')
-too_old=$(scripts/servers.sh refusal)
+rust() {
+    for server in $every; do
+        if [[ " $further " == *" $server "* ]]; then run integration SERVER="$server"; else run module SERVER="$server"; fi
+    done
+    run module SERVER="$every" TEST="--ignored --skip soak --skip valgrind --skip too_old"
+    [[ -z $too_old ]] || run module SERVER="$too_old" TEST="--ignored too_old"
+    run planted
+    # With the debug build: optimized code branches on unused bytes, and valgrind reports that.
+    make valgrind
+}
 
-run release variants
-run fuzz SECONDS=24
+languages() {
+    run java go clients recipes monitoring SERVER="${main:-$first}"
+    run clients-planted containers
+    for server in $further; do run python node SERVER="$server"; done
+}
 
-for server in $every; do
-    # `make test` has run the Rust client, the program, Python and Node.js on the first server.
-    if [[ $server != "$first" ]] && grep -qxF "$server" <<<"$main"; then
-        run integration python node SERVER="$server"
-    else
-        run module SERVER="$server"
-    fi
-done
-run module SERVER="$every" TEST="--ignored --skip soak --skip valgrind --skip too_old"
-[[ -z $too_old ]] || run module SERVER="$too_old" TEST="--ignored too_old"
-# With the debug build: optimized code branches on unused bytes, and valgrind reports that.
-make valgrind
-run planted clients-planted containers package-test
-run java go clients recipes monitoring SERVER="$(xargs <<<"${main:-$first}")"
+builds() {
+    run package-test
+    run fuzz SECONDS=24
+}
+
+# Tests on servers wait more than they compute, so three groups run side by side. Those with the shortest leases get the
+# processor first.
+start() { # GROUP NICENESS
+    (renice --priority "$2" --pid "$BASHPID" >/dev/null || true; "$1") 2>&1 | sed --unbuffered "s/^/$1: /"
+}
+
+run --jobs 2 build variants
+run doc
+declare -A groups
+# Without job control, jobs in the background ignore SIGINT, and so do the programs that tests send it to.
+set -m
+start languages 4 </dev/null & groups[languages]=$!
+start builds 19 </dev/null & groups[builds]=$!
+rust </dev/null & groups[rust]=$!
+trap 'kill -- "${groups[@]/#/-}"' INT TERM
+set +m
+failed=
+for group in "${!groups[@]}"; do wait "${groups[$group]}" || failed+=" $group"; done
+[[ -z $failed ]] || { echo "test-all: FAILED:$failed" >&2 && exit 1; }
 
 left_out=$(scripts/servers.sh left-out)
 echo "test-all: passed after $SECONDS s. Servers left out: ${left_out:-none}"
