@@ -359,10 +359,10 @@ fn taken(ctx: Ctx<'_>, mut departure: Departure, is_evicted: bool) {
     timers::drain_before_sleep();
 }
 
-/// Whether a key that a lock leaves is still there, and its native TTL still runs.
+/// Whether a key that a lock leaves is still there, and its native TTL surely still runs for the server.
 fn is_alive(db: Option<Db>, name: Str<'_>) -> bool {
     let end = db.and_then(|db| peek(db, name, |key| key.native_end()));
-    end.is_some_and(|end| end > clock::wall_millis())
+    end.is_some_and(|end| end > clock::wall_millis()) && !clock::server_may_be_ahead()
 }
 
 /// Looks at a key of any database, outside of a command.

@@ -8,7 +8,7 @@ pub(crate) use crate::ffi::clock::wall_millis;
 use once_cell::sync::OnceCell;
 use redislock_core::{Millis, Now, Offset};
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 static CLOCK: OnceCell<Clock> = OnceCell::new();
 
@@ -16,17 +16,23 @@ static CLOCK: OnceCell<Clock> = OnceCell::new();
 /// in time always becomes the same wall time again, however often it is written and read.
 const DRIFT: i64 = 2_000;
 
+/// How long the server may go by the time from before a step, in milliseconds. It keeps one time for a whole transaction
+/// or script, and Valkey 9.1 reads the wall clock only once a millisecond.
+const SERVER_LAG: u64 = 1_000;
+
 struct Clock {
     /// Wall time minus boot time when the module was loaded, in microseconds.
     start: i64,
     /// Milliseconds from steady to wall time.
     offset: AtomicI64,
+    /// When the wall clock was last found to be set back, in steady time.
+    set_back: AtomicU64,
 }
 
 pub(crate) fn start() -> io::Result<()> {
     CLOCK.get_or_try_init(|| {
         let start = difference(micros)?;
-        Ok::<_, io::Error>(Clock { start, offset: AtomicI64::new(0) })
+        Ok::<_, io::Error>(Clock { start, offset: AtomicI64::new(0), set_back: AtomicU64::new(0) })
     })?;
     Ok(())
 }
@@ -58,14 +64,22 @@ pub(crate) fn now() -> (Now, Offset) {
     // Both clocks could be read when the module was loaded, and the kernel does not forget a clock.
     let steady = micros(libc::CLOCK_BOOTTIME).unwrap_or(0) + clock.start;
     let wall = micros(libc::CLOCK_REALTIME).unwrap_or(steady);
+    let at = Millis(u64::try_from(steady / 1_000).unwrap_or(0));
     let mut offset = clock.offset.load(Ordering::Relaxed);
     if (wall - steady - offset * 1_000).abs() > DRIFT {
         let difference = difference(micros).unwrap_or(clock.start);
         offset = (difference - clock.start + 500).div_euclid(1_000);
-        clock.offset.store(offset, Ordering::Relaxed);
+        if clock.offset.swap(offset, Ordering::Relaxed) > offset {
+            clock.set_back.store(at.0, Ordering::Relaxed);
+        }
     }
-    let at = Millis(u64::try_from(steady / 1_000).unwrap_or(0));
     (Now { at, wall_micros: u64::try_from(wall).unwrap_or(0) }, Offset(offset))
+}
+
+/// Whether the wall clock was set back a moment ago. The server may then expire a key whose TTL still runs.
+pub(crate) fn server_may_be_ahead() -> bool {
+    let now = now().0.at;
+    CLOCK.get().is_some_and(|clock| now.since(Millis(clock.set_back.load(Ordering::Relaxed))) < SERVER_LAG)
 }
 
 #[cfg(test)]

@@ -20,6 +20,23 @@ fn answer_after(client: &mut Client, since: Instant, millis: u64) -> redislock_t
 }
 
 every_server! {
+    /// The server keeps the time of the start of a transaction. By that time, the new lock has expired an hour ago.
+    fn a_lock_stays_when_the_server_notices_a_step_later_than_the_module(version) {
+        let clock = Clock::new();
+        let server = Server::builder(version).clock(&clock).start();
+        let mut client = server.connect();
+        cmd!(client, "MULTI").ok();
+        cmd!(client, "DEBUG", "SLEEP", "0.4");
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 60_000);
+        cmd!(client, "LOCK.ACQUIRE", "k", "B", 60_000);
+        client.send(&["EXEC"]);
+        std::thread::sleep(Duration::from_millis(150));
+        clock.step(-HOUR);
+        let replies = client.read();
+        replies.array()[2].nil();
+        assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 60_000), replies.array()[1]);
+    }
+
     /// The clock falls back by an hour: leases and waits end when they should have, and so do later ones.
     fn b111_an_hour_back(version) {
         let clock = Clock::new();

@@ -55,6 +55,8 @@ impl Clock {
         let nanos = offset_ms.checked_mul(1_000_000).expect("an offset below 292 years");
         self.offset_ms.store(offset_ms, Ordering::SeqCst);
         self.file.write_all_at(&nanos.to_ne_bytes(), 0).expect("the clock can be set");
+        // Valkey 9.1 reads the wall clock only once a millisecond.
+        std::thread::sleep(std::time::Duration::from_millis(2));
     }
 
     /// Steps it by `step_ms`, back when that is negative.
