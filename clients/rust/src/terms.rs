@@ -161,7 +161,9 @@ impl Terms {
         let limit = if let Mode::Limited(limit) = self.mode { Some(("LIMIT", limit)) } else { None };
         let mut command = self.command(single, "LOCK.MACQUIRE");
         command.arg(millis(ttl)).arg((self.mode != Mode::Exclusive).then_some("SHARED")).arg(limit);
-        command.arg(wait.map(|millis| ("WAIT", millis))).arg(self.session.then_some("SESSION"));
+        // A nested wait must not move the tie to its own connection: the outer hold would end with that one.
+        let ties = self.session && (wait.is_none() || self.nth <= Some(1));
+        command.arg(wait.map(|millis| ("WAIT", millis))).arg(ties.then_some("SESSION"));
         command.arg(self.nth.map(|nth| ("HOLD", nth))).take()
     }
 

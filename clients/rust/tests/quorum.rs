@@ -4,7 +4,7 @@ mod support;
 
 use std::time::{Duration, Instant};
 
-use redislock_client::{Error, Locker, Vote};
+use redislock_client::{Error, Guard, Locker, Owner, Vote};
 use redislock_testkit::{Fsync, LockInfo, Proxy, Server, Version, cmd, until_waiting};
 use support::*;
 
@@ -359,4 +359,33 @@ async fn a_node_that_missed_a_downgrade_is_told_later() {
     })
     .await;
     guard.release().await.unwrap();
+}
+
+/// The guards of a reader and of its upgrade, which the last node has refused because of the reader `other`.
+async fn upgraded_at_two_of(servers: &[Server]) -> (Guard, Guard) {
+    let request = locker(servers).lock("k").owner(&Owner::random()).reentrant();
+    let reader = request.clone().shared().acquire().await.unwrap();
+    eventually("all nodes grant", || servers.iter().all(|server| is_locked(server, "k"))).await;
+    cmd!(servers[2].connect(), "LOCK.ACQUIRE", "k", "other", 600_000, "SHARED").int();
+    (reader, request.acquire().await.unwrap())
+}
+
+#[tokio::test]
+async fn a_node_that_missed_an_upgrade_does_not_renew_the_writer() {
+    let servers = servers(3);
+    let (_reader, writer) = upgraded_at_two_of(&servers).await;
+    // As if the lease had lapsed at a node that the writer can't reach. Now `other` has a majority.
+    cmd!(servers[0].connect(), "LOCK.BREAK", "k").int();
+    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "other", 600_000, "SHARED").int();
+    assert!(writer.renew().await.is_err(), "a writer stands beside a valid reader");
+}
+
+#[tokio::test]
+async fn a_node_that_missed_an_upgrade_is_won_back() {
+    let servers = servers(3);
+    let (_reader, writer) = upgraded_at_two_of(&servers).await;
+    cmd!(servers[2].connect(), "LOCK.RELEASE", "k", "other").int();
+    writer.renew().await.unwrap();
+    let info = || LockInfo::of(&mut servers[2].connect(), "k");
+    eventually("it is exclusive there, too", || info().is_some_and(|info| info.mode == "exclusive")).await;
 }

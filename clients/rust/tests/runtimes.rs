@@ -242,3 +242,22 @@ async fn a_grant_that_nobody_comes_for_is_not_renewed() {
     let late = forgotten.await.unwrap();
     assert!(!late.is_lost() && late.fence() > fence, "it asks again");
 }
+
+/// The compiler is the judge.
+#[expect(dead_code, reason = "it only has to compile")]
+fn handles_and_futures_may_go_to_other_threads(locker: Locker, guard: redislock_client::Guard) {
+    fn is_shared(_: &(impl Send + Sync)) {}
+    let (request, server) = (locker.lock("k"), locker.servers_of("k").remove(0));
+    let handles = (locker, guard, request, server, Locker::builder());
+    is_shared(&handles);
+    let (locker, guard, request, server, _) = handles;
+    tokio::spawn(async move {
+        let _ = (request.try_acquire().await, request.acquire_within(LONG).await, request.take_over().await);
+        let _ = (locker.info("k").await, locker.waiters("k").await, locker.list("*").await);
+        let _ = (locker.break_lock("k", None, None).await, locker.servers().await, server.ask(&[]).await);
+        let _ = (guard.guarded(["GET", "x"]).await, guard.guarded_all([["GET", "x"]]).await);
+        let _ = (guard.renew().await, guard.renew_for(LONG).await, guard.downgrade().await);
+        let _ = (guard.run(async {}).await, guard.lost().await, guard.release().await);
+        locker.close().await;
+    });
+}

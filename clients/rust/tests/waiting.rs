@@ -395,3 +395,22 @@ async fn clients_that_spell_the_nodes_differently_wait_in_one_line() {
     }
     until_waiting(&servers[0], "k", 3);
 }
+
+#[tokio::test]
+async fn an_upgrade_that_is_given_up_does_not_end_its_session() {
+    let server = server();
+    let locker = builder([&server]).node_timeout(ms(20_000)).build().unwrap();
+    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 600_000, "SHARED").int();
+    let request = locker.lock("k").ttl(ms(600_000)).owner(&Owner::random()).reentrant().session();
+    let reader = request.clone().shared().acquire().await.unwrap();
+    let mut upgrade = Box::pin(request.acquire());
+    assert!(futures_util::poll!(&mut upgrade).is_pending());
+    until_waiting(&server, "k", 1);
+    drop(upgrade);
+    // The server still grants the upgrade. The client undoes it, and closes the connection that waited.
+    cmd!(server.connect(), "LOCK.RELEASE", "k", "other").int();
+    block_until("that connection ends", || server.info("connected_clients") == "2");
+    assert!(!reader.is_lost());
+    assert!(!is_free(&server, "k"), "a writer stands beside a valid reader");
+    reader.release().await.unwrap();
+}

@@ -54,6 +54,8 @@ struct Place {
     may_hold: bool,
     /// Whether the node has granted or renewed it over the present connection.
     is_tied: bool,
+    /// The serial of the release that gave this node up. Answers to earlier questions are out of date.
+    given_up: Id,
 }
 
 #[derive(Default)]
@@ -210,7 +212,7 @@ impl Lock {
 
     fn granted(&mut self, won: &Won, cx: &mut Context) {
         let Some((call, Acquisition { terms, at, .. })) = self.asking.take() else { return };
-        for (place, at) in self.places.iter_mut().zip(at) {
+        for (place, &at) in self.places.iter_mut().zip(&at) {
             place.may_hold |= at != At::Nothing;
             place.is_tied &= self.holds > 0 || at == At::Held;
         }
@@ -220,11 +222,29 @@ impl Lock {
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
             (self.fence, Arc::make_mut(&mut self.terms).mode) = (won.fence, Mode::Exclusive);
+            self.give_up_shared_nodes(&at, won.started, cx);
         }
         self.holds += 1;
         self.lease.prolong(terms.ttl, won.started);
         self.unclaimed.push(call);
         cx.done(call, Ok(()));
+    }
+
+    /// A node that has missed an upgrade would renew a shared hold, and admit readers. Its vote must not count for the
+    /// writer. So it is released, and a renewal wins it back.
+    fn give_up_shared_nodes(&mut self, at: &[At], started: Moment, cx: &mut Context) {
+        if at.iter().all(|at| *at == At::Held) {
+            return;
+        }
+        for (node, place) in self.places.iter_mut().enumerate() {
+            if place.may_hold && at[node] != At::Held {
+                (place.is_tied, place.given_up) = (false, cx.ask(node, &self.terms, Ask::Release));
+            }
+        }
+        // A renewal that ran beside the upgrade may have counted such a node.
+        self.lease.cut(self.terms.ttl, started);
+        self.rounds.iter_mut().for_each(|round| round.started = round.started.min(started));
+        self.renewals.push_back((0, None));
     }
 
     fn withdraw(&mut self, call: Id, cx: &mut Context) {
@@ -326,8 +346,9 @@ impl Lock {
     fn answered(&mut self, ask: Ask, answer: Answer, cx: &mut Context) {
         let place = &mut self.places[answer.node];
         match (ask, &answer.vote) {
+            _ if answer.serial < place.given_up => {}
             (Ask::Take { .. } | Ask::Confirm { .. }, Vote::Granted(_)) => place.is_tied = true,
-            (Ask::Renew { .. }, Vote::Granted(_)) => *place = Place { may_hold: true, is_tied: true },
+            (Ask::Renew { .. }, Vote::Granted(_)) => (place.may_hold, place.is_tied) = (true, true),
             _ => {}
         }
         let Some(index) = self.rounds.iter().position(|round| round.awaited.contains(&answer.serial)) else {
@@ -375,7 +396,7 @@ impl Lock {
     /// It is asked for the lock again, and told the fence. Otherwise the lock would end with the next such nodes.
     fn win_back(&mut self, votes: &Votes, cx: &mut Context) {
         for node in (0..self.places.len()).filter(|node| votes.get(*node) == Some(&Vote::Refused)) {
-            self.places[node] = Place { may_hold: true, is_tied: false };
+            self.places[node] = Place { may_hold: true, is_tied: false, ..self.places[node] };
             for nth in 1..=self.holds {
                 // No vote is counted here, so it need not wait for replicas.
                 let terms = Arc::new(Terms { replicas: None, ..(*self.hold(nth)).clone() });
