@@ -29,6 +29,7 @@ for_server() {
 
 for_test() {
     has redis-cli && has redis-benchmark || echo redis-tools
+    has ps || echo procps
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     # Debian's npm brings hundreds of packages.
     has npm || has micromamba || echo npm

@@ -35,6 +35,8 @@ done
 
 git ls-files -z --cached --others --exclude-standard | tar --create --null --ignore-failed-read --files-from - | unpack patched
 cd "$copy"
+# A test program looks for the servers beside its own source.
+ln -s "$root/target" target
 for patch in "$root"/tests/{module/patches,faults/planted}/*.patch; do
     name=$(basename "$patch" .patch)
     git apply "$patch"

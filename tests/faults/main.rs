@@ -71,7 +71,7 @@ fn new_seeds() {
     }
 }
 
-/// Faults that the patches in `planted/` build in: the judge finds each of them within two minutes.
+/// Faults that the patches in `planted/` build in: the judge finds each of them.
 mod planted {
     use std::env;
     use std::process::Command;

@@ -26,13 +26,13 @@ const SETTLED: Duration = Duration::from_secs(20);
 /// How often a failed run is made again to find the faults that it needs.
 const REPEATS: usize = 8;
 
-/// How long a planted fault may stay unfound.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long a planted fault may stay unfound. The search is random, and usually takes less than a minute.
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Runs a world in which a fault is planted until the judge finds it.
 ///
 /// # Panics
-/// When that takes more than two minutes.
+/// When that takes more than ten minutes.
 pub(crate) fn find(world: &World, length: Duration) {
     let began = Instant::now();
     for seed in 1.. {

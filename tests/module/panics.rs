@@ -167,6 +167,7 @@ fn is_called(callback: &str, version: Version) -> bool {
         "command filter" | "turn of the loop" | "end of a turn" => false,
         // Newer servers tell the database.
         "unlink" => version.is_redis_6(),
+        "CLIENT UNBLOCK" => version.has_client_unblock(),
         "unlink2" => !version.is_redis_6(),
         "after an event" => version.has_post_notification_jobs(),
         // Only where memory is fragmented.
