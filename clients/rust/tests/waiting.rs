@@ -414,3 +414,19 @@ async fn an_upgrade_that_is_given_up_does_not_end_its_session() {
     assert!(!is_free(&server, "k"), "a writer stands beside a valid reader");
     reader.release().await.unwrap();
 }
+
+/// A waiter for a key that was contended goes straight into the line of the first node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contended_key_is_remembered_for_a_while() {
+    let servers = servers(3);
+    let locker = locker(&servers);
+    for server in &servers {
+        cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 600_000).int();
+    }
+    for (pause, nodes_asked) in [(0, 3), (0, 1), (5_100, 3)] {
+        tokio::time::sleep(ms(pause)).await;
+        servers.iter().for_each(|server| cmd!(server.connect(), "CONFIG", "RESETSTAT").ok());
+        assert!(locker.lock("k").acquire_within(ms(1_000)).await.is_err());
+        assert_eq!(servers.iter().filter(|server| calls(server, "lock.acquire") > 0).count(), nodes_asked);
+    }
+}
