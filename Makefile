@@ -50,6 +50,8 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 	@scripts/run.sh "$(PORT)" "$(RELEASE_MODULE)" "$(SERVER)"
 
 .PHONY: test
+# The runs with faults are for `make test-all`.
+test: TEST = --skip worlds:: --skip planted::
 test: setup lint debug unit integration ## for each change: lints, unit tests, the module and its clients on one server
 	@# The suite of the clients waits most of its time.
 	$(MAKE) --jobs 2 --output-sync clients python node LANGUAGES="rust python node"
@@ -132,8 +134,8 @@ integration: debug ## tell whether a server passes: the tests of the module, the
 	$(ON_SERVERS) $(CARGO_TEST) --doc -- $(TEST)
 
 .PHONY: planted
-planted: debug ## let the judge of `make faults` find the faults of `make variants`
-	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --ignored planted
+planted: debug ## run each world of `make faults` once, and let its judge find the faults of `make variants`
+	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --include-ignored worlds:: planted::
 
 .PHONY: python node java go
 python node java go: debug ## build, lint and test the package for this language

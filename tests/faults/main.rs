@@ -21,14 +21,15 @@ const SHORT: Duration = Duration::from_secs(5);
 const LONG: Duration = Duration::from_secs(10);
 
 macro_rules! worlds {
-    ($($name:ident $seed:literal)*) => {$(
-        #[test]
-        fn $name() {
-            run::check(&world::$name(), $seed, SHORT);
-        }
-    )*
+    ($($name:ident $seed:literal)*) => {
+        mod worlds {$(
+            #[test]
+            fn $name() {
+                crate::run::check(&crate::world::$name(), $seed, crate::SHORT);
+            }
+        )*}
 
-    const WORLDS: &[fn() -> world::World] = &[$(world::$name),*];
+        const WORLDS: &[fn() -> world::World] = &[$(world::$name),*];
     };
 }
 
