@@ -425,7 +425,9 @@ fn a_signal_that_the_caller_ignores_stays_ignored() {
 fn a_program_that_was_replaced_while_it_waited_runs_its_command() {
     let (dir, server) = (tempdir().unwrap(), server());
     let copy = dir.path().join("redislock");
-    std::fs::copy(env!("CARGO_BIN_EXE_redislock"), &copy).unwrap();
+    // Another process writes the copy. A child that another test starts could inherit the open file from this process,
+    // and Linux doesn't run a program that is open for writing.
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_redislock")).arg(&copy).status().unwrap().success());
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
     let mut waiting = Command::new(&copy);
     waiting.args(["exec", "--key", "k", "--wait", "forever", "--", "echo", "ran"]);
