@@ -113,18 +113,39 @@ def test_the_connection_of_a_session_is_never_idle(front, proxy, short, timeout,
     lock = front.lock(proxy.port, timeout=timeout, session=True)
     front.do(lock.acquire())
     tie = next(link for link in proxy.links if b"SESSION" in link.requests)
-    front.until(lambda: command in tie.requests.rpartition(b"SESSION")[2])
+    at_the_grant = len(tie.requests)
+    front.until(lambda: command in tie.requests[at_the_grant:])
     front.do(lock.release())
 
 
-def test_a_session_takes_no_connection_that_has_closed(front, proxy):
-    lock = front.lock(proxy.port, timeout=60, session=True)
-    front.do(lock.acquire())
-    front.until(lambda: not front.do(lock.acquire(blocking_timeout=0.1)) and len(proxy.links) > 2)
-    # The first link is the client's own.
-    for link in proxy.links[1:]:
-        link.cut()
-    assert front.do(redislock.Lock(lock.redis, "other", timeout=60, session=True).acquire(blocking=False))
+@pytest.fixture
+def waited(front, proxy):
+    """A lock that is held. The first link is its client's own, and a wait has left the second one idle."""
+    lock = front.enter(front.lock(proxy.port, timeout=600))
+    front.until(lambda: not front.do(lock.acquire(blocking_timeout=0.1)) and len(proxy.links) > 1)
+    return lock
+
+
+@pytest.mark.parametrize("end", ["closed", "silent"])
+def test_a_session_takes_no_connection_that_has_ended(front, proxy, waited, end):
+    proxy.links[1].silent = True
+    if end == "closed":
+        proxy.links[1].cut()
+    assert front.do(redislock.Lock(waited.redis, "other", timeout=60, session=True).acquire(blocking=False))
+    assert b"SESSION" not in proxy.links[1].requests
+
+
+def test_a_client_that_has_waited_replaces_a_closed_connection_at_the_next_release(front, proxy, waited):
+    proxy.links[1].cut()
+    front.leave(waited)
+    assert b"LOCK.RELEASE" in proxy.links[2].requests
+
+
+def test_a_closed_connection_hides_no_loss_from_the_release(front, proxy, one_server, waited):
+    proxy.links[1].cut()
+    one_server.admin.execute_command("LOCK.BREAK", "orders:42")
+    with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+        front.leave(waited)
 
 
 def test_a_session_that_is_released_before_its_thread_reads_leaves_no_thread(one_server, monkeypatch):

@@ -61,8 +61,8 @@ class Keeper(abc.ABC):
 
     def sweep(self, connections: Connections) -> None:
         """Closes connections when they have been idle for a while."""
-        with self._mutex:
-            if connections not in self._idle:
+        if connections not in self._idle:
+            with self._mutex:
                 self._idle.add(connections)
                 # A Python that shuts down starts no thread, and closes the connections anyway.
                 with suppress(RuntimeError):
@@ -128,7 +128,7 @@ class Keeper(abc.ABC):
         return following
 
     async def _tend(self, connections: Connections, leases: list[Lease]) -> None:
-        """Renews a group of leases, or gives them back, in one go that is given up before their next turn."""
+        """Renews a group of leases, or gives them back, in one go. Silence ends it before their next turn."""
         began = now()
         commands = [lease.upkeep() for lease in leases]
         try:
@@ -183,6 +183,6 @@ class Keeper(abc.ABC):
         due = lease and lease.renews and not lease.released and began >= lease.look_at - lease.pace
         command = lease.renewal() if lease and due else ("PING",)
         await connection.send(command)
-        reply = await connection.reply(math.inf)
+        reply = await connection.reply(None)
         if lease and due:
             await self._note(lease, command, reply, began)

@@ -1,8 +1,6 @@
 """What a lock needs of a client, and connections of its own beside the client's."""
 
 import abc
-import itertools
-import math
 import os
 import re
 import select
@@ -10,7 +8,7 @@ import socket
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
@@ -28,6 +26,11 @@ STALL = 5.0
 # How many idle connections are kept for each of the client's pools, and for how many seconds.
 KEPT = 8
 IDLE = 15.0
+# One of so many releases that find no idle connection of ours opens one. So a client that locks often saves the thread
+# or task of each release, and a client that lives for one web request leaves no connection behind.
+OPENS = 16
+# A write of fewer bytes to an open connection never waits, so it needs no timeout.
+SHORT = 4096
 # Finds within half a minute that the other machine is gone.
 _KEEPALIVE = {
     getattr(socket, name): value
@@ -82,33 +85,25 @@ class Connection(abc.ABC):
         self.raw = source.connection_class(**options)
         # What CLIENT LIST shows: a name that the user has set, or who we are.
         self._name = None if options.get("client_name") else origin()
-        self._awaits_name = False
         _open.add(self)
 
     @abc.abstractmethod
     async def _send(self, data: bytes) -> None: ...
 
     @abc.abstractmethod
-    async def _read(self, limit: float) -> Any: ...
+    async def read(self, limit: float | None) -> Any:
+        """The next reply. Raises the client's TimeoutError after `limit` seconds; the connection stays open then."""
 
     async def send(self, *commands: Sequence[object]) -> None:
-        """Sends commands. The first ones take the connection's name along, so that it costs no time of its own."""
-        if self._name is not None:
-            commands = (("CLIENT", "SETNAME", self._name), *commands)
-            self._name, self._awaits_name = None, True
+        """Sends commands. The first call connects."""
+        if name := self._name:
+            self._name = None
+            await self.send(("CLIENT", "SETNAME", name))
+            # Who may not name connections has some without a name.
+            await self.reply(STALL)
         await self._send(b"".join([pack(command, self.raw.encoder) for command in commands]))
 
-    async def read(self, limit: float) -> Any:
-        """The next reply. Raises the client's TimeoutError after `limit` seconds; the connection stays open then."""
-        if self._awaits_name:
-            end = now() + limit
-            # Who may not name connections has some without a name.
-            with suppress(self._refusal):
-                await self._read(max(limit, 0.001))
-            self._awaits_name, limit = False, end - now()
-        return await self._read(max(limit, 0.001))
-
-    async def reply(self, limit: float) -> Any:
+    async def reply(self, limit: float | None) -> Any:
         """As `read`, but returns an error of the server."""
         try:
             return await self.read(limit)
@@ -175,13 +170,14 @@ class Connections:
     """The connections of our own that are kept beside one pool of the client's."""
 
     def __init__(self, source: Any, link: "Link"):
-        self._source = source
-        self._kind = link.connection_kind
-        self._errors = link.errors
+        self.new = partial(link.connection_kind, source, link.errors)
         self.keeper = link.keeper
+        # After so many seconds without a reply the client gives a request up.
+        self.patience: float = source.connection_kwargs.get("socket_timeout") or STALL
         self.idle: list[Connection] = []
         self.idle_since = 0.0
-        self.misses = itertools.count(1)
+        # After so many more releases that find no idle connection, a release opens one.
+        self.opens_in = OPENS
 
     async def spare(self) -> Connection | None:
         """An idle connection that is still open."""
@@ -194,7 +190,7 @@ class Connections:
 
     async def take(self) -> Connection:
         """An idle connection, or a new one."""
-        return await self.spare() or self._kind(self._source, self._errors)
+        return await self.spare() or self.new()
 
     async def keep(self, connection: Connection) -> None:
         """Takes a connection back that owes no reply."""
@@ -217,13 +213,11 @@ class Connections:
     async def exchange(
         self, commands: Sequence[Sequence[object]], limit: float, on: Connection | None = None
     ) -> list[Any]:
-        """Sends commands once, and returns their replies, errors of the server among them."""
+        """Sends commands once, and returns their replies, errors of the server among them. `limit` is for a reply."""
         connection = on or await self.take()
         try:
             await connection.send(*commands)
-            # Connecting has limits of its own, and may take most of the time of a short lease.
-            end = now() + limit
-            replies = [await connection.reply(end - now()) for _ in commands]
+            replies = [await connection.reply(limit) for _ in commands]
         except BaseException:
             await self.drop(connection)
             raise
@@ -247,23 +241,22 @@ class Link(abc.ABC):
     def keeper(self) -> "Keeper":
         """Who looks after leases and connections in the background."""
 
-    @abc.abstractmethod
-    def place(self) -> tuple[Any, Any, str]:
-        """What makes connections to the server that has this key; an object and an attribute to keep ours in."""
-
     def connections(self) -> Connections:
         """The connections of our own to the server that has this key. A forked process and a new loop begin anew."""
-        source, home, name = self.place()
+        source = home = getattr(self.client, "connection_pool", None)
+        name = "_redislock"
+        if source is None:
+            # A cluster's node has a client with a pool. With asyncio the node is the pool, and takes no attributes.
+            source = self.client.get_node_from_key(self.name)
+            if hasattr(self.client, "get_redis_connection"):
+                source = home = self.client.get_redis_connection(source).connection_pool
+            else:
+                home, name = self.client, f"_redislock_{source.name}"
         connections: Connections | None = getattr(home, name, None)
         if connections is None or connections.keeper is not self.keeper:
             connections = Connections(source, self)
             setattr(home, name, connections)
         return connections
-
-    @property
-    def patience(self) -> float:
-        """After so many seconds without a reply the client gives a request up, and may send it again."""
-        return self.place()[0].connection_kwargs.get("socket_timeout", STALL) or math.inf
 
     def encode(self, token: object) -> bytes:
         """The bytes that the client sends for a token."""

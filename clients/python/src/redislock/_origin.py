@@ -23,12 +23,11 @@ def program(path: str) -> str:
 
 
 @cache
-def _parts() -> tuple[str, str]:
+def _origin_of(process: int) -> str:
     started_as = getattr(sys, "argv", None) or [""]
-    return readable(socket.gethostname()), readable(program(started_as[0]) or "python")
+    return f"{readable(socket.gethostname())}/{process}/{readable(program(started_as[0]) or 'python')}"
 
 
 def origin() -> str:
     """`web-7/4121/backup.py`. The number of the process is asked for each time, since it may have been forked."""
-    host, name = _parts()
-    return f"{host}/{os.getpid()}/{name}"
+    return _origin_of(os.getpid())

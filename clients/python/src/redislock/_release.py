@@ -4,11 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._lease import Lease, now
-from ._link import STALL
-
-# One of so many releases that find no idle connection of ours opens one. So a client that locks often saves the thread
-# or task of each release, and a client that lives for one web request leaves no connection behind.
-OPENS = 16
+from ._link import OPENS, STALL
 
 
 async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
@@ -42,7 +38,7 @@ async def _on_idle_connection(lease: Lease) -> bool | None:
         connections = link.connections()
         if (connection := await connections.spare()) is None:
             return None
-        (reply,) = await connections.exchange([lease.upkeep()], min(link.patience, STALL / 2), connection)
+        (reply,) = await connections.exchange([lease.upkeep()], min(connections.patience, STALL / 2), connection)
     except Exception as error:
         if not link.may_pass(error):
             raise
@@ -56,7 +52,9 @@ async def _by_client(lease: Lease, script: Callable[[], Any] | None) -> bool:
     if script:
         return bool(await link.result(script()))
     try:
-        opens = next(link.connections().misses) % OPENS == 0
+        connections = link.connections()
+        opens = connections.opens_in == 1
+        connections.opens_in = connections.opens_in - 1 or OPENS
         return await link.known((link.once_on_ours if opens else link.once)(*lease.upkeep()))
     except Exception as error:
         lease.unsure |= isinstance(error, link.trouble)

@@ -96,44 +96,33 @@ class Request:
 
     async def _at_once(self) -> bool:
         """Tries without a wait, on the client's own connection."""
-        try:
-            if self._session or self._chosen:
-                return await self._in_two_steps()
+        if not (self._session or self._chosen):
             began = now()
             reply = await self._ask(self._lease.ttl)
-        except self._link.errors.ResponseError as error:
-            if str(error).startswith(("HELD", "QUARANTINE")):
-                return False
-            raise
-        return reply is not None and await self._accept(reply[1], began)
+            return reply is not None and await self._accept(reply[1], began)
+        # These ask for a short lease. When its grant was heard, a renewal makes it a long one, and ties it.
+        self._heard = self._heard or await self._ask(self._unheard) is not None
+        if self._session:
+            return self._heard and await self._on_line(None)
+        began = now()
+        return self._heard and await self._accept(await self._link.ask(*self._lease.renewal()), began)
 
     async def _ask(self, ttl: int) -> Any:
-        """Asks through the client, and notes if one of its requests got no reply."""
+        """Asks through the client, and notes if one of its requests got no reply. None is a refusal."""
         self._name.sent = 0
         try:
             return await self._link.ask(*self._command(ttl, None))
         except BaseException as error:
-            self._unsure |= not isinstance(error, self._link.errors.ResponseError)
+            if not isinstance(error, self._link.errors.ResponseError):
+                self._unsure = True
+            elif str(error).startswith(("HELD", "QUARANTINE")):
+                return None
             raise
         finally:
             self._unsure |= self._name.sent > 1
             # A repeated release could end the next lease of an owner that the caller chose.
             if self._unsure and not self._chosen:
                 self._lease.gave_up = now()
-
-    async def _in_two_steps(self) -> bool:
-        """Asks for a short lease. When its grant was heard, a renewal makes it a long one, and ties it."""
-        self._heard = self._heard or await self._ask(self._unheard) is not None
-        if not self._heard:
-            return False
-        if not self._session:
-            began = now()
-            return await self._accept(await self._link.ask(*self._lease.renewal()), began)
-        # An idle connection may have ended unnoticed. The second try has a new one.
-        with suppress(*self._link.trouble):
-            return await self._on_line(None)
-        self._heard = self._chosen or await self._ask(self._unheard) is not None
-        return self._heard and await self._on_line(None)
 
     async def _in_line(self, end: float) -> bool:
         """Waits until `end`. Whatever goes wrong meanwhile, the next try on the client tells whether it lasts."""
@@ -163,7 +152,8 @@ class Request:
         Nobody knows when the lease of a waiter began, so it is renewed at once, where the grant came from.
         """
         connections = self._link.connections()
-        self._connection = await connections.take()
+        # An idle connection may have ended unnoticed. A wait finds that out and goes on, but a grant would lapse.
+        self._connection = connections.new() if end is None else await connections.take()
         accepted = False
         try:
             if end is None or await self._hear(connections, end) is not None:
@@ -191,9 +181,13 @@ class Request:
         had, the first is listened to again.
         """
         await self._connection.send(self._command(self._unheard, end - now()))
+        # Waiters take the idle connections. The release needs one, too, or its thread would delay each hand-off.
+        # A session keeps its connection for good, so each of its releases would have to connect.
+        if not self._session:
+            connections.opens_in = 1
         while True:
             try:
-                return await self._connection.read(min(PATIENCE, end - now() + STALL))
+                return await self._connection.read(min(PATIENCE, max(0, end - now()) + STALL))
             except self._link.errors.TimeoutError:
                 if now() >= end:
                     raise

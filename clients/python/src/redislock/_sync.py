@@ -15,7 +15,7 @@ from redis import Redis as BlockingClient
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import STALL, Connection, Link, after_fork
+from ._link import SHORT, STALL, Connection, Link, after_fork
 from ._lock import LockLogic, MakesLocks, logger
 from .asyncio import Lock as AsyncLock
 
@@ -46,16 +46,15 @@ class ThreadConnection(Connection):
     """A connection that blocks."""
 
     async def _send(self, data: bytes) -> None:
+        if len(data) >= SHORT and self.raw._sock is not None:
+            self.raw._sock.settimeout(STALL)
         self.raw.send_packed_command([data])
 
-    async def _read(self, limit: float) -> Any:
-        socket = self.raw._sock
-        socket.settimeout(None if math.isinf(limit) else limit)
-        try:
-            return self.raw.read_response(disconnect_on_error=False)
-        finally:
-            if self.raw._sock is socket:
-                socket.settimeout(STALL)
+    async def read(self, limit: float | None) -> Any:
+        # A change costs a system call.
+        if self.raw._sock.gettimeout() != limit:
+            self.raw._sock.settimeout(limit)
+        return self.raw.read_response(disconnect_on_error=False)
 
     async def close(self) -> None:
         self.raw.disconnect()
@@ -119,12 +118,6 @@ class ThreadLink(Link):
     @property
     def keeper(self) -> Keeper:
         return _keeper
-
-    def place(self) -> tuple[Any, Any, str]:
-        client = self.client
-        if hasattr(client, "get_node_from_key"):
-            client = client.get_redis_connection(client.get_node_from_key(self.name))
-        return client.connection_pool, client.connection_pool, "_redislock"
 
     async def result(self, call: Any) -> Any:
         return call

@@ -19,7 +19,7 @@ import redis.asyncio.lock
 
 from ._keeper import REST, Keeper
 from ._lease import now
-from ._link import STALL, Connection, Link
+from ._link import SHORT, STALL, Connection, Link
 from ._local import Ticket
 from ._lock import LockLogic, MakesLocks
 
@@ -32,12 +32,12 @@ class TaskConnection(Connection):
     """A connection of an event loop."""
 
     async def _send(self, data: bytes) -> None:
-        # A timeout costs a task, and a short write to an open connection never waits.
-        self.raw.socket_timeout = None if self.raw.is_connected and len(data) < 4096 else STALL
+        # A timeout costs a task.
+        self.raw.socket_timeout = None if self.raw.is_connected and len(data) < SHORT else STALL
         await self.raw.send_packed_command([data])
 
-    async def _read(self, limit: float) -> Any:
-        self.raw.socket_timeout = None if math.isinf(limit) else limit
+    async def read(self, limit: float | None) -> Any:
+        self.raw.socket_timeout = limit
         return await self.raw.read_response(disconnect_on_error=False)
 
     async def close(self) -> None:
@@ -111,14 +111,6 @@ class TaskLink(Link):
     @property
     def keeper(self) -> Keeper:
         return keeper_of_loop()
-
-    def place(self) -> tuple[Any, Any, str]:
-        pool = getattr(self.client, "connection_pool", None)
-        if pool is not None:
-            return pool, pool, "_redislock"
-        # The nodes of a cluster can't be given attributes.
-        node = self.client.get_node_from_key(self.name)
-        return node, self.client, f"_redislock_{node.name}"
 
     async def result(self, call: Any) -> Any:
         return await call
