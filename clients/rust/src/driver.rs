@@ -1,7 +1,7 @@
 //! Runs the engine on real connections and a real clock.
 //!
-//! The engine is behind a mutex. Whoever has an input for it takes the step, and writes what follows to the
-//! connections: a caller, a listener of a connection, or the locker's thread. That thread makes the connections and has
+//! The engine is behind a mutex. The thread that has an input takes the step, and writes what follows to the
+//! connections: a caller, a listener of a connection, or the locker's thread. The last makes the connections and has
 //! the only timer. So locks are renewed and released while the callers' runtimes are busy, stand still or have ended.
 
 use std::future::poll_fn;
@@ -23,7 +23,7 @@ use crate::address::Address;
 use crate::clock::Moment;
 use crate::engine::Engine;
 use crate::engine::context::{Id, Outcome, Question};
-use crate::engine::links::{Io, Request};
+use crate::engine::links::Io;
 use crate::engine::lock::{Input, Lock};
 use crate::net::{self, Dial, Wire};
 use crate::terms::Commands;
@@ -208,14 +208,14 @@ impl Core {
         let mut written = Vec::new();
         for (id, io) in state.engine.links.io.drain(..) {
             match (io, state.wires.get_mut(&id)) {
-                (Io::Open { node, is_shared, after }, _) => {
+                (Io::Open { node, identifies, after }, _) => {
                     state
                         .tasks
-                        .insert(id, self.thread.spawn(self.clone().connect(id, node, is_shared, after)));
+                        .insert(id, self.thread.spawn(self.clone().connect(id, node, identifies, after)));
                 }
-                (Io::Write(key, request), Some(wire)) => {
-                    let limit = if request.outlives_limit() { Duration::MAX } else { request.question.limit };
-                    wire.send(key, self.commands(request), limit);
+                (Io::Write(key, question), Some(wire)) => {
+                    let limit = if question.ask.outlives_limit() { Duration::MAX } else { question.limit };
+                    wire.send(key, self.commands(question), limit);
                     written.push(id);
                 }
                 _ => {
@@ -231,19 +231,18 @@ impl Core {
         }
     }
 
-    fn commands(&self, Request { question, commands, .. }: Request) -> Commands {
-        let Question { node, terms, ask, .. } = question;
+    fn commands(&self, Question { node, terms, ask, commands, .. }: Question) -> Commands {
         let route = terms.keys.first().and_then(|key| self.route(node, key));
         commands.map_or_else(|| (terms.commands(ask), route), Arc::unwrap_or_clone)
     }
 
-    async fn connect(self: Arc<Self>, id: Id, node: usize, is_shared: bool, after: Duration) {
+    async fn connect(self: Arc<Self>, id: Id, node: usize, identifies: bool, after: Duration) {
         if !after.is_zero() {
             sleep(after).await;
         }
         let (core, limit, name) = (self.clone(), self.connect_timeout, self.state().engine.cx.origin.clone());
         let bell = Arc::new(move || core.step(false, |state| state.receive(id)));
-        let dial = Dial { limit, name, identifies: is_shared && self.addresses.len() > 1, bell };
+        let dial = Dial { limit, name, identifies: identifies && self.addresses.len() > 1, bell };
         let why = match timeout(limit, Box::pin(net::open(&self.addresses[node].place, dial))).await {
             Ok(Ok((wire, work, identity))) => {
                 self.step(false, |state| {

@@ -45,7 +45,7 @@ pub(crate) struct Engine {
     agenda: BTreeSet<(Moment, Id)>,
     /// The locks of given owners, by owner and key.
     given: BTreeSet<(Owner, Vec<u8>, Id)>,
-    /// Releases to repeat, by their time: for which lock, and after which pause.
+    /// Stray requests, by the time of their next release: for which lock, and after which pause.
     repeats: BTreeMap<(Moment, Id), (Id, Duration, Question)>,
     identities: Vec<Option<Identity>>,
     /// Until when a key counts as contended, by its hash. Keys that share a slot cost a round trip, never correctness.
@@ -120,16 +120,15 @@ impl Engine {
 
     /// Sends a caller's own commands to a node.
     pub(crate) fn send(&mut self, call: Id, node: usize, commands: Commands) -> Id {
-        let limit = self.cx.node_timeout;
-        let question = Question { node, serial: call, terms: Arc::default(), ask: Ask::Other, limit };
-        self.links.submit(call, question, Some(Arc::new(commands)), &mut self.cx);
+        let question = self.cx.question(node, Arc::default(), Ask::Other);
+        self.links.submit(call, Question { commands: Some(Arc::new(commands)), ..question }, &mut self.cx);
         call
     }
 
     pub(crate) fn step(&mut self, id: Id, input: Input) {
         let Some((wake_at, lock)) = self.locks.get_mut(&id) else { return };
         if matches!(input, Input::HandOver) {
-            // A repeated release would end the lock of whoever takes it over.
+            // A repeated release would end the lock in the process that takes it over.
             self.repeats.retain(|_, (other, ..)| *other != id);
             self.links.disown(id);
         }
@@ -149,11 +148,11 @@ impl Engine {
             self.locks.remove(&id);
         }
         for question in take(&mut self.cx.questions) {
-            self.links.submit(id, question, None, &mut self.cx);
+            self.links.submit(id, question, &mut self.cx);
         }
     }
 
-    /// A connection is made. The shared ones to several nodes know their servers.
+    /// A connection is made. With several nodes, one that brings votes knows its server.
     pub(crate) fn opened(&mut self, connection: Id, node: usize, identity: Option<Identity>) {
         if identity.is_some() {
             // It would vote twice, and two clients could each find a majority.
@@ -181,14 +180,18 @@ impl Engine {
             self.step(id, Input::Time);
         }
         while let Some(due) = self.repeats.first_entry().filter(|first| first.key().0 <= now) {
-            let (id, pause, release) = due.remove();
-            let owner = &release.terms.owner;
+            let (id, pause, stray) = due.remove();
+            let owner = &stray.terms.owner;
             let is_given =
                 self.given.range((owner.clone(), Vec::new(), 0)..).next().is_some_and(|it| it.0 == *owner);
             if !is_given && self.locks.get(&id).is_none_or(|(_, lock)| lock.terms.owner != *owner) {
-                self.links.submit(0, release.clone(), None, &mut self.cx);
+                self.links.submit(
+                    0,
+                    self.cx.question(stray.node, stray.terms.clone(), Ask::Release),
+                    &mut self.cx,
+                );
             }
-            self.repeat(id, pause * 2, release);
+            self.repeat(id, pause * 2, stray);
         }
         if self.ping_at <= now {
             self.ping_at = if self.sessions().is_empty() { Moment::NEVER } else { now.after(KEEP_SESSIONS) };
@@ -200,17 +203,12 @@ impl Engine {
     pub(crate) fn settle(&mut self) {
         while let Some(event) = self.links.events.pop_front() {
             match event {
-                Event::Answer { asker, question, replies, .. } if question.ask == Ask::Other => {
+                Event::Answer(asker, question, replies, _) if question.ask == Ask::Other => {
                     self.cx.outcomes.push((asker, Outcome::Replies(replies)));
                 }
-                Event::Answer {
-                    asker,
-                    question: Question { node, serial, terms, ask, .. },
-                    replies,
-                    sent,
-                } => {
+                Event::Answer(asker, Question { node, serial, terms, ask, asked, .. }, replies, sent) => {
                     let vote = replies.map_or_else(|why| why, |replies| terms.vote(ask, replies));
-                    self.step(asker, Input::Answer(ask, Answer { node, serial, vote, sent }));
+                    self.step(asker, Input::Answer(ask, Answer { node, serial, asked, vote, sent }));
                 }
                 Event::Disconnected(node) => {
                     self.sessions().into_iter().for_each(|id| self.step(id, Input::Disconnected(node)));
@@ -229,8 +227,7 @@ impl Engine {
     /// A stray request may take the lock for nobody. So its owner is released again, with growing pauses.
     fn repeat(&mut self, lock: Id, pause: Duration, stray: Question) {
         if pause < stray.terms.ttl {
-            let release = Question { ask: Ask::Release, limit: self.cx.node_timeout, ..stray };
-            self.repeats.insert((self.cx.now.after(pause), self.cx.next_id()), (lock, pause, release));
+            self.repeats.insert((self.cx.now.after(pause), self.cx.next_id()), (lock, pause, stray));
         }
     }
 

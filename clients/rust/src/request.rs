@@ -137,6 +137,9 @@ impl LockRequest {
     /// [`acknowledged_by`](Self::acknowledged_by), and no node may be a cluster: the end of a connection to one of its
     /// servers would not be noticed.
     ///
+    /// A given [`owner`](Self::owner) should take a key always with a session, or never. If a release fails, the
+    /// owner's next lock may continue the old lease, and end with its connection.
+    ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
     /// # let locker = redislock_client::Locker::connect(&url)?;

@@ -2,7 +2,7 @@
 //! that are paused, connections that delay, break and deliver late. Every history comes from a seed, and the same seed gives the
 //! same history.
 //!
-//! Two things must hold in every one: no two clients hold a valid guard at the same moment, and a guard that is
+//! Two things must hold in every one: no client holds a valid guard beside an exclusive one, and a guard that is
 //! handed out later carries a higher fence. Scenarios with certain faults also bound the time in which nobody has the
 //! lock, and the longest wait.
 //!
@@ -33,7 +33,7 @@ fn run(nodes: usize, faults: Faults, seed: u64) -> History {
 }
 
 fn check(nodes: usize, faults: Faults, count: u64) {
-    let (mut wins, mut lost, mut nested) = (0, 0, 0);
+    let (mut wins, mut lost, mut nested, mut upgrades) = (0, 0, 0, 0);
     for seed in seeds(count) {
         let history = run(nodes, faults, seed);
         assert_eq!(history.violations, Vec::<String>::new(), "{nodes} nodes, seed {seed}");
@@ -41,9 +41,10 @@ fn check(nodes: usize, faults: Faults, count: u64) {
         wins += history.wins;
         lost += history.lost;
         nested += history.nested;
+        upgrades += history.upgrades;
     }
-    println!("{nodes} nodes: {wins} grants, {lost} losses, {nested} nested holds");
-    assert!(wins > 0 && (nested > 0 || seeds(count).count() == 1));
+    println!("{nodes} nodes: {wins} grants, {lost} losses, {nested} nested holds, {upgrades} upgrades");
+    assert!(wins > 0 && (upgrades > 0 && nested > upgrades || seeds(count).count() == 1));
 }
 
 #[test]

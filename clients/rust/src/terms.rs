@@ -56,6 +56,11 @@ impl Ask {
     pub(crate) fn gives_back(self) -> bool {
         matches!(self, Self::Release | Self::Downgrade)
     }
+
+    /// Whether the request matters even when its asker has stopped waiting.
+    pub(crate) fn outlives_limit(self) -> bool {
+        self.gives_back() || matches!(self, Self::Ping | Self::Queue { .. })
+    }
 }
 
 /// What is locked, how, and for whom.

@@ -370,14 +370,86 @@ async fn upgraded_at_two_of(servers: &[Server]) -> (Guard, Guard) {
     (reader, request.acquire().await.unwrap())
 }
 
-#[tokio::test]
-async fn a_node_that_missed_an_upgrade_does_not_renew_the_writer() {
-    let servers = servers(3);
-    let (_reader, writer) = upgraded_at_two_of(&servers).await;
-    // As if the lease had lapsed at a node that the writer can't reach. Now `other` has a majority.
+/// As if the writer's lease had lapsed at the first node. With the last one, the reader `other` has a majority.
+fn give_the_first_node_to_a_reader(servers: &[Server]) {
     cmd!(servers[0].connect(), "LOCK.BREAK", "k").int();
     cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "other", 600_000, "SHARED").int();
+}
+
+#[tokio::test]
+async fn a_node_that_missed_an_upgrade_does_not_renew_the_writer() {
+    for rule in ["+@all", "-lock.release"] {
+        let servers = servers(3);
+        assert_eq!(cmd!(servers[2].connect(), "ACL", "SETUSER", "default", rule).text(), "OK");
+        let (_reader, writer) = upgraded_at_two_of(&servers).await;
+        give_the_first_node_to_a_reader(&servers);
+        assert!(writer.renew().await.is_err(), "{rule}: a writer stands beside a valid reader");
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_an_earlier_shared_lease_of_the_owner_prolongs_no_writer() {
+    let servers = servers(3);
+    for owner in ["task", "other"] {
+        cmd!(servers[2].connect(), "LOCK.ACQUIRE", "k", owner, 600_000, "SHARED").int();
+    }
+    let request = locker(&servers).lock("k").owner(&Owner::new("task").unwrap()).reentrant();
+    let writer = request.acquire().await.unwrap();
+    give_the_first_node_to_a_reader(&servers);
+    assert!(request.shared().try_acquire().await.is_err(), "a nested hold has prolonged the lease");
     assert!(writer.renew().await.is_err(), "a writer stands beside a valid reader");
+}
+
+fn refuse_writes(server: &Server, refuses: bool) {
+    assert_eq!(
+        cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", u64::from(refuses)).text(),
+        "OK"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_does_not_take_an_earlier_shared_lease_for_its_grant() {
+    let server = server();
+    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "task", 600_000, "SHARED").int();
+    refuse_writes(&server, true);
+    let request = locker([&server]).lock("k").owner(&Owner::new("task").unwrap());
+    let writer = tokio::spawn(async move { request.acquire().await });
+    let stats = || server.connect().cmd(&["INFO", "commandstats"]).text().to_lowercase();
+    eventually("a request and its release are refused", || stats().contains("lock.release")).await;
+    refuse_writes(&server, false);
+    let _writer = writer.await.unwrap().unwrap();
+    assert_eq!(LockInfo::of(&mut server.connect(), "k").unwrap().mode, "exclusive");
+}
+
+#[tokio::test]
+async fn a_release_that_the_server_cannot_run_is_repeated() {
+    let server = server();
+    let locker = locker([&server]);
+    let guard = locker.lock("k").ttl(ms(600_000)).acquire().await.unwrap();
+    refuse_writes(&server, true);
+    assert!(matches!(guard.release().await, Err(Error::NoQuorum { .. })));
+    refuse_writes(&server, false);
+    eventually("it is free", || !is_locked(&server, "k")).await;
+}
+
+#[tokio::test]
+async fn a_session_does_not_count_on_a_node_that_missed_its_renewal() {
+    let servers = servers(3);
+    let guard = locker(&servers).lock("k").session().acquire().await.unwrap();
+    eventually("all nodes grant", || servers.iter().all(|server| is_locked(server, "k"))).await;
+    refuse_writes(&servers[2], true);
+    guard.renew_for(ms(600_000)).await.unwrap();
+    cmd!(servers[0].connect(), "CLIENT", "KILL", "TYPE", "normal").int();
+    eventually("only one node has the long lease", || guard.is_lost()).await;
+}
+
+#[tokio::test]
+async fn b65_a_server_listed_twice_votes_once_in_a_wait_for_replicas() {
+    let server = server();
+    let again = Proxy::new(server.addr());
+    let locker = builder([&server]).node(again.url()).build().unwrap();
+    let outcome = locker.lock("k").acknowledged_by(0, ms(1000)).try_acquire().await;
+    assert!(outcome.unwrap_err().to_string().contains("same server"));
 }
 
 #[tokio::test]

@@ -44,7 +44,7 @@ pub(crate) enum At {
     Nothing,
     /// It was asked, and may have granted, or may yet.
     Asked,
-    /// As `Asked`, but what came of it will never be known: an answer that this owner holds means this request.
+    /// As `Asked`, but what came of it will never be known: if this owner holds there, it may be by this request.
     Unsure,
     Held,
     /// A release has not been answered. Until it is, nothing may be asked there for this owner: the release could
@@ -87,7 +87,7 @@ pub(crate) struct Acquisition {
     started: Moment,
     votes: Votes,
     /// The request that is out at each node, whose answer counts.
-    awaited: Vec<Option<Id>>,
+    pub(crate) awaited: Vec<Option<Id>>,
     /// The fence that a node granted, and the one that it is now asked to raise it to.
     raising: Vec<Option<(u64, u64)>>,
     /// The lowest fence that each node refused: its clock is far behind, or another's far ahead.
@@ -136,7 +136,11 @@ impl Acquisition {
         this
     }
 
-    pub(crate) fn answer(&mut self, Answer { node, serial, vote, sent }: Answer, cx: &mut Context) -> Step {
+    pub(crate) fn answer(
+        &mut self,
+        Answer { node, serial, vote, sent, .. }: Answer,
+        cx: &mut Context,
+    ) -> Step {
         if matches!(&self.state, State::Line(line) if line.pings[node].0 == serial) {
             self.pinged(node, !matches!(vote, Vote::Unreachable(_)), cx);
         }
@@ -256,20 +260,25 @@ impl Acquisition {
         }
         self.met_others |= vote == Vote::Refused;
         self.note(node, &vote, sent);
-        // Nobody knows when the lease of a lost reply began.
-        if matches!(vote, Vote::Held(_)) && self.at[node] == At::Held {
-            self.ask(node, cx);
-            return None;
+        match (vote, self.at[node]) {
+            // Nobody knows when the lease of a lost reply began.
+            (Vote::Held(_), At::Held) => self.ask(node, cx),
+            // It may also be an earlier lock of a given owner, in another mode. The node is asked again after the release.
+            (Vote::Held(_), At::Unsure) => self.release_where(|other, _| other == node, cx),
+            (vote, _) => {
+                self.votes.set(node, vote);
+                return self.settle(cx);
+            }
         }
-        self.votes.set(node, vote);
-        self.settle(cx)
+        None
     }
 
     /// Notes what the owner may have at a node after this vote.
     fn note(&mut self, node: usize, vote: &Vote, sent: bool) {
         self.at[node] = match (vote, self.at[node]) {
             (Vote::Granted(_), _) | (Vote::Rejected(_), At::Held) => At::Held,
-            (Vote::Held(_), at) if self.terms.own || at == At::Unsure => At::Held,
+            (Vote::Held(_), _) if self.terms.own => At::Held,
+            (Vote::Held(_), At::Unsure) => At::Unsure,
             (Vote::Unreachable(_), at) if sent || at != At::Asked => at,
             _ => At::Nothing,
         };
@@ -374,7 +383,7 @@ impl Acquisition {
         Some(Err(match self.terms.wait {
             _ if self.short => Error::NoQuorum { votes },
             Wait::Try => Error::Refused { votes },
-            // For people, to whom a part of a millisecond says nothing.
+            // People read this time, so it has whole milliseconds.
             _ => Error::TimedOut { waited: Duration::from_millis(millis(cx.now.since(self.begun))), votes },
         }))
     }
@@ -406,7 +415,7 @@ impl Acquisition {
         self.queue(home, At::Asked, cx);
         let is_up = |node: &&usize| !self.votes.get(**node).is_some_and(Vote::is_out_of_reach);
         let suffices = cx.order[below.len()..].iter().filter(is_up).count() >= self.votes.quorum();
-        // Whoever can't reach the nodes below needs only those from here on, and should not have to wait for us.
+        // A client that can't reach the nodes below needs only those from here on, and should not have to wait for us.
         // Otherwise what is held is needed, unless others take the nodes in another order, and wait for it.
         let patience = if suffices { limit / 8 } else { limit * 20 + cx.up_to(limit * 20) };
         let let_go_at = if self.at.contains(&At::Held) { cx.now.after(patience) } else { Moment::NEVER };
@@ -469,7 +478,7 @@ impl Acquisition {
         match vote {
             // The moment of the grant is not known, so a round starts the lease anew.
             _ if self.at[node] == At::Held => self.begin_round(cx),
-            Vote::Held(fence) => return Some(Err(Error::Held { fence })),
+            Vote::Held(fence) if self.at[node] == At::Nothing => return Some(Err(Error::Held { fence })),
             Vote::Refused if millis(self.deadline().since(cx.now)) <= 2 => return self.out_of_time(cx),
             Vote::Rejected(why) if why.starts_with("DEADLOCK") => return Some(Err(Error::Deadlock(why))),
             // Where nobody else has this owner, an earlier request of ours, held up in a broken connection, came late.

@@ -10,7 +10,7 @@ use redis::Value;
 use super::report::Report;
 use crate::clock::Moment;
 use crate::error::Error;
-use crate::terms::{Ask, Terms};
+use crate::terms::{Ask, Commands, Terms};
 use crate::votes::{Vote, Votes};
 
 /// The number of a lock, a call, a request or a connection. Zero is the number of nothing.
@@ -32,8 +32,11 @@ pub(crate) struct Question {
     pub(crate) serial: Id,
     pub(crate) terms: Arc<Terms>,
     pub(crate) ask: Ask,
+    pub(crate) asked: Moment,
     /// The answer comes within this time, unless the request waits in line.
     pub(crate) limit: Duration,
+    /// A caller's own commands, for [`Ask::Other`].
+    pub(crate) commands: Option<Arc<Commands>>,
 }
 
 /// What came of a question.
@@ -41,6 +44,7 @@ pub(crate) struct Question {
 pub(crate) struct Answer {
     pub(crate) node: usize,
     pub(crate) serial: Id,
+    pub(crate) asked: Moment,
     pub(crate) vote: Vote,
     /// How often the request was written to a connection. Each copy may have reached the node, or may yet.
     pub(crate) sent: u32,
@@ -95,12 +99,18 @@ impl Context {
         Votes::new(self.names.clone())
     }
 
+    pub(crate) fn question(&mut self, node: usize, terms: Arc<Terms>, ask: Ask) -> Question {
+        // Requests that belong to no lock have no ttl.
+        let limit =
+            if ask.gives_back() || terms.ttl.is_zero() { self.node_timeout } else { self.limit(terms.ttl) };
+        Question { node, serial: self.next_id(), terms, ask, asked: self.now, limit, commands: None }
+    }
+
     /// Returns the serial that the answer will have.
     pub(crate) fn ask(&mut self, node: usize, terms: &Arc<Terms>, ask: Ask) -> Id {
-        let limit = if ask.gives_back() { self.node_timeout } else { self.limit(terms.ttl) };
-        let serial = self.next_id();
-        self.questions.push(Question { node, serial, terms: terms.clone(), ask, limit });
-        serial
+        let question = self.question(node, terms.clone(), ask);
+        self.questions.push(question);
+        self.last_id
     }
 
     pub(crate) fn done(&mut self, call: Id, result: Result<(), Error>) {

@@ -19,6 +19,8 @@ pub(crate) fn validity(ttl: Duration, spent: Duration) -> Option<Duration> {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lease {
+    /// The start of the last round that a majority granted.
+    pub(crate) began: Moment,
     pub(crate) valid_until: Moment,
     pub(crate) renew_at: Moment,
     /// The end of the maximum hold.
@@ -30,6 +32,7 @@ impl Lease {
     pub(crate) fn prolong(&mut self, ttl: Duration, started: Moment) {
         let end = started.after(ttl.saturating_sub(drift(ttl)));
         self.valid_until = self.valid_until.max(end).min(self.at_most);
+        self.began = self.began.max(started);
         // This leaves time for two more tries.
         self.renew_at = started.after(ttl / 3);
     }

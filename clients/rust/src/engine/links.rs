@@ -20,7 +20,7 @@ use super::context::{Context, Id, Question};
 use super::report::Report;
 use crate::clock::Moment;
 use crate::owner::Owner;
-use crate::terms::{Ask, Commands};
+use crate::terms::{Ask, refusal};
 use crate::votes::Vote;
 
 const FIRST_RECONNECT: Duration = Duration::from_millis(20);
@@ -37,17 +37,14 @@ pub(crate) type Key = (Id, Id);
 
 /// What the network has to do for a connection.
 pub(crate) enum Io {
-    Open { node: usize, is_shared: bool, after: Duration },
-    Write(Key, Request),
+    Open { node: usize, identifies: bool, after: Duration },
+    Write(Key, Question),
     Close,
 }
 
 #[derive(Clone)]
-pub(crate) struct Request {
-    pub(crate) question: Question,
-    /// A caller's own commands, for [`Ask::Other`].
-    pub(crate) commands: Option<Arc<Commands>>,
-    made: Moment,
+struct Request {
+    question: Question,
     deadline: Moment,
     /// The connection in whose queue it is.
     on: Id,
@@ -57,24 +54,14 @@ pub(crate) struct Request {
     sent: u32,
 }
 
-impl Request {
-    /// Whether the request matters even when its asker has stopped waiting.
-    pub(crate) fn outlives_limit(&self) -> bool {
-        matches!(self.question.ask, Ask::Release | Ask::Downgrade | Ask::Ping | Ask::Queue { .. })
-    }
-}
-
 /// What the rest of the engine has to know.
 pub(crate) enum Event {
-    Answer {
-        asker: Id,
-        question: Question,
-        replies: Result<Vec<Value>, Vote>,
-        sent: u32,
-    },
+    /// For the lock or call that asked: the replies, and how often the question was written.
+    Answer(Id, Question, Result<Vec<Value>, Vote>, u32),
     /// The shared connection to this node has ended.
     Disconnected(usize),
-    /// This request was in a connection that has ended. The network may still deliver it.
+    /// This request may leave a lease behind. The network may deliver it after the end of its connection, or it is a
+    /// release that the server could not run.
     Stray(Id, Question),
 }
 
@@ -138,16 +125,10 @@ impl Links {
         self.nodes.iter().map(|node| node.shared)
     }
 
-    pub(crate) fn submit(
-        &mut self,
-        asker: Id,
-        question: Question,
-        commands: Option<Arc<Commands>>,
-        cx: &mut Context,
-    ) {
+    pub(crate) fn submit(&mut self, asker: Id, question: Question, cx: &mut Context) {
         let (node, ask) = (question.node, question.ask);
         let deadline = cx.now.after(question.limit);
-        let request = Request { question, commands, made: cx.now, deadline, on: 0, is_told: false, sent: 0 };
+        let request = Request { question, deadline, on: 0, is_told: false, sent: 0 };
         if ask == Ask::Release {
             self.undo(asker, &request, cx);
         } else if matches!(ask, Ask::Confirm { .. }) {
@@ -172,8 +153,7 @@ impl Links {
     /// Sends a ping whose answer nobody waits for.
     pub(crate) fn ping(&mut self, node: usize, cx: &mut Context) {
         self.nodes[node].heard = None;
-        let limit = cx.node_timeout;
-        self.submit(0, Question { node, serial: 0, terms: Arc::default(), ask: Ask::Ping, limit }, None, cx);
+        self.submit(0, cx.question(node, Arc::default(), Ask::Ping), cx);
     }
 
     pub(crate) fn opened(&mut self, id: Id) {
@@ -196,6 +176,10 @@ impl Links {
         let is_demoted = request.question.ask != Ask::Other && replies.iter().any(says_replica);
         let ties = request.question.terms.session && matches!(replies[..], [Value::Int(_) | Value::Array(_)]);
         let (is_lane, is_release) = (node.shared != id, request.question.ask == Ask::Release);
+        let is_put_off = |error| matches!(refusal(error), Vote::Unreachable(_));
+        if is_release && matches!(&replies[..], [Value::ServerError(error)] if is_put_off(error)) {
+            self.events.push_back(Event::Stray(key.0, request.question.clone()));
+        }
         let spare =
             if is_lane && ties && !is_release { node.ties.insert(key.0, id) } else { is_lane.then_some(id) };
         self.finish(key, Ok(replies), cx);
@@ -219,9 +203,9 @@ impl Links {
             self.reconnect(node, is_open, why, cx);
         }
         for key in queue {
-            let Request { question, made, is_told, .. } = &self.requests[&key];
+            let Request { question, is_told, .. } = &self.requests[&key];
             self.events.extend(is_open.then(|| Event::Stray(key.0, question.clone())));
-            if question.ask.gives_back() && cx.now.since(*made) < question.terms.ttl {
+            if question.ask.gives_back() && cx.now.since(question.asked) < question.terms.ttl {
                 if *is_told {
                     self.set_deadline(key, cx.now.after(SILENCE));
                 }
@@ -266,9 +250,9 @@ impl Links {
         }
         if is_shared && self.nodes[node].quiet_since.is_none() {
             self.ping(node, cx);
-            self.nodes[node].quiet_since = Some(request.made);
+            self.nodes[node].quiet_since = Some(request.question.asked);
         }
-        if ask.gives_back() || sent && (request.outlives_limit() || !is_shared) {
+        if ask.gives_back() || sent && (ask.outlives_limit() || !is_shared) {
             self.tell(key, Err(Vote::silent(limit)));
             self.set_deadline(key, cx.now.after(SILENCE));
         } else {
@@ -361,7 +345,9 @@ impl Links {
             }
             return self.crowd.push_back(key);
         }
-        let lane = self.nodes[node].idle.pop().unwrap_or_else(|| self.open(node, false, Duration::ZERO, cx));
+        // Only a wait for replicas brings a vote over a lane. Then its server must be known.
+        let votes = limit != Duration::MAX;
+        let lane = self.nodes[node].idle.pop().unwrap_or_else(|| self.open(node, votes, Duration::ZERO, cx));
         self.set_deadline(key, cx.now.after(limit));
         self.requests.entry(key).and_modify(|request| request.question.limit = limit);
         self.enqueue(key, lane);
@@ -390,10 +376,10 @@ impl Links {
         self.serve_crowd(cx);
     }
 
-    fn open(&mut self, node: usize, is_shared: bool, after: Duration, cx: &mut Context) -> Id {
+    fn open(&mut self, node: usize, identifies: bool, after: Duration, cx: &mut Context) -> Id {
         let id = cx.next_id();
         self.connections.insert(id, Connection { node, is_open: false, queue: VecDeque::new() });
-        self.io.push((id, Io::Open { node, is_shared, after }));
+        self.io.push((id, Io::Open { node, identifies, after }));
         id
     }
 
@@ -421,7 +407,7 @@ impl Links {
         request.on = id;
         request.sent += u32::from(connection.is_open);
         connection.queue.push_back(key);
-        self.io.extend(connection.is_open.then(|| (id, Io::Write(key, request.clone()))));
+        self.io.extend(connection.is_open.then(|| (id, Io::Write(key, request.question.clone()))));
     }
 
     fn tell(&mut self, key: Key, replies: Result<Vec<Value>, Vote>) {
@@ -437,7 +423,7 @@ impl Links {
             || question.ask != Ask::Release
             || !self.of(key.0, question.node).any(is_copy)
         {
-            self.events.push_back(Event::Answer { asker: key.0, question, replies, sent });
+            self.events.push_back(Event::Answer(key.0, question, replies, sent));
         }
     }
 

@@ -52,10 +52,11 @@ struct Round {
 #[derive(Clone, Copy, Default)]
 struct Place {
     may_hold: bool,
-    /// Whether the node has granted or renewed it over the present connection.
-    is_tied: bool,
-    /// The serial of the release that gave this node up. Answers to earlier questions are out of date.
-    given_up: Id,
+    /// When the request was made that the node last granted over the present connection.
+    tied: Option<Moment>,
+    /// A writer's owner may be a reader there: the node has missed an upgrade, or the release of an earlier lock. A
+    /// renewal does not tell the mode, so the node has no vote until it grants the request with this serial.
+    doubt: Option<Id>,
 }
 
 #[derive(Default)]
@@ -101,10 +102,12 @@ impl Lock {
             Input::Lose(reason) => self.lose(reason, cx),
             Input::HandOver => self.drop_hold(cx),
             Input::Answer(ask, answer) => self.answered(ask, answer, cx),
-            Input::Disconnected(node) => self.places[node].is_tied = false,
+            Input::Disconnected(node) => self.places[node].tied = None,
             Input::Time => self.advance(Acquisition::woken, cx),
         }
-        if self.terms.session && self.places.iter().filter(|at| at.is_tied).count() <= self.places.len() / 2 {
+        // A node that has missed the last renewal would end the lease too early.
+        let is_tied = |place: &&Place| place.tied >= Some(self.lease.began) && place.doubt.is_none();
+        if self.terms.session && self.places.iter().filter(is_tied).count() <= self.places.len() / 2 {
             self.lose(LossReason::SessionEnded, cx);
         }
         self.renew_if_due(cx);
@@ -184,7 +187,10 @@ impl Lock {
         }
         let upgrades = outer.mode != Mode::Exclusive && inner.mode == Mode::Exclusive;
         let fence = (!upgrades).then_some(self.fence);
-        let terms = Terms { nth: Some(self.holds + 1), ttl: outer.ttl, upgrades, fence, ..inner.clone() };
+        // Its grants prolong a writer's lease, so they must be a writer's.
+        let mode = if outer.mode == Mode::Exclusive { outer.mode } else { inner.mode };
+        let terms =
+            Terms { nth: Some(self.holds + 1), ttl: outer.ttl, mode, upgrades, fence, ..inner.clone() };
         self.asking = Some((call, Acquisition::start(Arc::new(terms), &[], cx)));
     }
 
@@ -211,10 +217,15 @@ impl Lock {
     }
 
     fn granted(&mut self, won: &Won, cx: &mut Context) {
-        let Some((call, Acquisition { terms, at, .. })) = self.asking.take() else { return };
-        for (place, &at) in self.places.iter_mut().zip(&at) {
-            place.may_hold |= at != At::Nothing;
-            place.is_tied &= self.holds > 0 || at == At::Held;
+        let Some((call, Acquisition { terms, at, awaited, .. })) = self.asking.take() else { return };
+        let may_read = !terms.own && terms.mode == Mode::Exclusive && (self.holds == 0 || terms.upgrades);
+        for (node, place) in self.places.iter_mut().enumerate() {
+            place.may_hold |= at[node] != At::Nothing;
+            if at[node] == At::Held {
+                place.doubt = None;
+            } else if may_read {
+                place.doubt = Some(awaited[node].unwrap_or(0));
+            }
         }
         if self.holds == 0 {
             cx.reports.push(Report::Granted);
@@ -222,29 +233,16 @@ impl Lock {
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
             (self.fence, Arc::make_mut(&mut self.terms).mode) = (won.fence, Mode::Exclusive);
-            self.give_up_shared_nodes(&at, won.started, cx);
+            // A renewal that ran beside the upgrade may have counted a node that missed it.
+            self.lease.cut(terms.ttl, won.started);
+            self.rounds.iter_mut().for_each(|round| round.started = round.started.min(won.started));
+            // The next one wins such a node back.
+            self.renewals.extend(at.iter().any(|at| *at != At::Held).then_some((0, None)));
         }
         self.holds += 1;
         self.lease.prolong(terms.ttl, won.started);
         self.unclaimed.push(call);
         cx.done(call, Ok(()));
-    }
-
-    /// A node that has missed an upgrade would renew a shared hold, and admit readers. Its vote must not count for the
-    /// writer. So it is released, and a renewal wins it back.
-    fn give_up_shared_nodes(&mut self, at: &[At], started: Moment, cx: &mut Context) {
-        if at.iter().all(|at| *at == At::Held) {
-            return;
-        }
-        for (node, place) in self.places.iter_mut().enumerate() {
-            if place.may_hold && at[node] != At::Held {
-                (place.is_tied, place.given_up) = (false, cx.ask(node, &self.terms, Ask::Release));
-            }
-        }
-        // A renewal that ran beside the upgrade may have counted such a node.
-        self.lease.cut(self.terms.ttl, started);
-        self.rounds.iter_mut().for_each(|round| round.started = round.started.min(started));
-        self.renewals.push_back((0, None));
     }
 
     fn withdraw(&mut self, call: Id, cx: &mut Context) {
@@ -345,11 +343,11 @@ impl Lock {
 
     fn answered(&mut self, ask: Ask, answer: Answer, cx: &mut Context) {
         let place = &mut self.places[answer.node];
-        match (ask, &answer.vote) {
-            _ if answer.serial < place.given_up => {}
-            (Ask::Take { .. } | Ask::Confirm { .. }, Vote::Granted(_)) => place.is_tied = true,
-            (Ask::Renew { .. }, Vote::Granted(_)) => (place.may_hold, place.is_tied) = (true, true),
-            _ => {}
+        if let (Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { .. }, Vote::Granted(_)) =
+            (ask, &answer.vote)
+        {
+            (place.may_hold, place.tied) = (place.may_hold || self.holds > 0, Some(answer.asked));
+            place.doubt.take_if(|serial| *serial == answer.serial);
         }
         let Some(index) = self.rounds.iter().position(|round| round.awaited.contains(&answer.serial)) else {
             return self.advance(|acquisition, cx| acquisition.answer(answer, cx), cx);
@@ -359,6 +357,7 @@ impl Lock {
         let vote = match answer.vote {
             // The first copy of the release has probably arrived.
             Vote::Refused if ask == Ask::Release && answer.sent > 1 => Vote::Granted(0),
+            Vote::Granted(_) if !ask.gives_back() && place.doubt.is_some() => Vote::Refused,
             // Another value has replaced the lock.
             Vote::Rejected(why) if why.starts_with("WRONGTYPE") => Vote::Refused,
             vote => vote,
@@ -396,11 +395,15 @@ impl Lock {
     /// It is asked for the lock again, and told the fence. Otherwise the lock would end with the next such nodes.
     fn win_back(&mut self, votes: &Votes, cx: &mut Context) {
         for node in (0..self.places.len()).filter(|node| votes.get(*node) == Some(&Vote::Refused)) {
-            self.places[node] = Place { may_hold: true, is_tied: false, ..self.places[node] };
+            (self.places[node].may_hold, self.places[node].tied) = (true, None);
+            if self.places[node].doubt.is_some() {
+                cx.ask(node, &self.terms, Ask::Release);
+            }
             for nth in 1..=self.holds {
                 // No vote is counted here, so it need not wait for replicas.
                 let terms = Arc::new(Terms { replicas: None, ..(*self.hold(nth)).clone() });
-                cx.ask(node, &terms, Ask::Take { propose: Some(self.fence) });
+                let serial = cx.ask(node, &terms, Ask::Take { propose: Some(self.fence) });
+                self.places[node].doubt = self.places[node].doubt.and(Some(serial));
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::engine::context::{Context, Id, Outcome};
 use crate::engine::lock::Input;
 use crate::owner::Owner;
-use crate::terms::{Terms, Wait};
+use crate::terms::{Mode, Terms, Wait};
 use crate::votes;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -19,7 +19,8 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// What a client does all day.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Habit {
-    /// Anything: tries, waits that are given up, nested holds, renewals with other ttls, holds that overrun the lease.
+    /// Anything: tries, waits that are given up, sessions, shared and nested holds, upgrades and downgrades,
+    /// renewals with other ttls, holds that overrun the lease.
     Any,
     /// Waits without limit, holds for this long, and comes again at once.
     Steady { hold: Duration },
@@ -37,14 +38,18 @@ pub(super) struct Client {
     pub(super) waits_since: Nanos,
     pub(super) terms: Terms,
     pub(super) nested: u64,
+    pub(super) upgrades: u64,
     pub(super) lost: u64,
+    /// Connections that have ended without its knowledge.
+    pub(super) broken: Vec<Id>,
     rate: f64,
     wall: u64,
     rng: SmallRng,
     /// The call that is under way, and its lock.
     call: Option<(Id, Id)>,
-    /// The lock of each guard.
-    guards: Vec<Id>,
+    /// The lock of each guard, and what the guard was asked for.
+    guards: Vec<(Id, Mode)>,
+    fence: u64,
     acts_at: Nanos,
 }
 
@@ -54,8 +59,9 @@ impl Client {
             Context::new(votes::names(nodes), NODE_TIMEOUT, id.to_string(), SmallRng::seed_from_u64(!seed));
         let mut terms = Terms { keys: [b"k".to_vec()].into(), ..Terms::default() };
         if matches!(habit, Habit::Any) && id % 2 == 1 {
-            terms = Terms { owner: Owner::new(id.to_string()).unwrap(), own: false, nth: Some(1), ..terms };
+            terms = Terms { owner: Owner::new(id.to_string()).unwrap(), own: false, ..terms };
         }
+        terms.session = matches!(habit, Habit::Any) && seed.is_multiple_of(3);
         Self {
             engine: Engine::new(cx, 2),
             servers: (0..nodes).collect(),
@@ -64,12 +70,15 @@ impl Client {
             waits_since: 0,
             terms,
             nested: 0,
+            upgrades: 0,
             lost: 0,
+            broken: Vec::new(),
             rate,
             wall,
             rng: SmallRng::seed_from_u64(seed),
             call: None,
             guards: Vec::new(),
+            fence: 0,
             acts_at: 0,
         }
     }
@@ -80,7 +89,20 @@ impl Client {
 
     /// Whether code of this client would find a guard valid at this moment.
     pub(super) fn believes(&self, now: Nanos) -> bool {
-        self.guards.iter().any(|lock| self.engine.lock(*lock).loss(self.clock(now)).is_none())
+        self.valid_guards(now).next().is_some()
+    }
+
+    pub(super) fn writes(&self, now: Nanos) -> bool {
+        self.valid_guards(now).any(|(_, mode)| *mode == Mode::Exclusive)
+    }
+
+    fn valid_guards(&self, now: Nanos) -> impl Iterator<Item = &(Id, Mode)> {
+        self.guards.iter().filter(move |(lock, _)| self.engine.lock(*lock).loss(self.clock(now)).is_none())
+    }
+
+    /// The server ends a session before its client can know.
+    pub(super) fn is_excused(&self) -> bool {
+        self.terms.session && self.engine.links.shared().any(|id| self.broken.contains(&id))
     }
 
     pub(super) fn wants(&self) -> bool {
@@ -93,7 +115,7 @@ impl Client {
         self.acts_at.min(now + (nanos(wait) as f64 / self.rate) as Nanos).max(now) + 1000
     }
 
-    /// Gives the engine an input. Returns the fence if the client has won the lock by it.
+    /// Gives the engine an input. Returns the fence if the client has won the lock or an upgrade by it.
     pub(super) fn step(&mut self, now: Nanos, input: impl FnOnce(&mut Engine)) -> Option<u64> {
         (self.engine.cx.now, self.engine.cx.wall) = (self.clock(now), self.wall + now / 1000);
         input(&mut self.engine);
@@ -113,13 +135,16 @@ impl Client {
         }
         self.engine.step(lock, Input::Claim(call));
         self.engine.settle();
-        let is_nested = self.guards.contains(&lock);
+        let is_nested = self.guards.iter().any(|(other, _)| *other == lock);
+        let fence = self.engine.lock(lock).fence;
+        let is_new = std::mem::replace(&mut self.fence, fence) != fence;
+        self.upgrades += u64::from(is_nested && is_new);
         self.nested += u64::from(is_nested);
-        self.guards.push(lock);
+        self.guards.push((lock, self.terms.mode));
         let longest = [20, 20, 2 * millis(self.terms.ttl)][self.rng.random_range(0..3)];
         let hold = if let Habit::Steady { hold } = self.habit { hold } else { self.some(1..longest) };
         self.acts_at = now + nanos(hold);
-        (!is_nested).then(|| self.engine.lock(lock).fence)
+        ((!is_nested || is_new) && self.believes(now)).then_some(fence)
     }
 
     fn some(&mut self, millis: std::ops::Range<u64>) -> Duration {
@@ -127,19 +152,26 @@ impl Client {
     }
 
     fn act(&mut self, now: Nanos) {
-        let whim = if matches!(self.habit, Habit::Any) { self.rng.random_range(1..8) } else { 0 };
+        let whim = if matches!(self.habit, Habit::Any) { self.rng.random_range(1..9) } else { 0 };
         // Often the next deed comes while the last one is still under way.
         let longest = if whim == 0 { 1 } else { [4, 500][self.rng.random_range(0..2)] };
         self.acts_at = now + nanos(self.some(0..longest));
-        match (self.call, self.guards.last().copied(), whim) {
+        match (self.call, self.guards.last().map(|(lock, _)| *lock), whim) {
             (Some((call, lock)), _, 1) => {
                 self.engine.step(lock, Input::Withdraw(call));
                 self.call = None;
             }
-            (None, Some(_), 1 | 2) if !self.terms.own => self.acquire(now, whim),
+            (None, Some(_), 1 | 2 | 4 | 6 | 7) if !self.terms.own && self.guards.len() < 3 => {
+                self.acquire(now, whim)
+            }
+            (Some(_), Some(_), 6 | 7) => {}
             (_, Some(lock), 3 | 4) => {
                 let ttl = self.some(300..3000);
                 self.engine.step(lock, Input::Renew(0, Some(ttl)));
+            }
+            (_, Some(lock), 5) => {
+                self.guards.iter_mut().for_each(|(_, mode)| *mode = Mode::Shared);
+                self.engine.step(lock, Input::Downgrade(0));
             }
             (_, Some(lock), _) => {
                 self.lost += u64::from(!self.believes(now));
@@ -148,6 +180,7 @@ impl Client {
             }
             (None, None, _) if !matches!(self.habit, Habit::Retired) => {
                 self.terms.renews = whim == 0 || self.rng.random();
+                self.terms.nth = (!self.terms.own && self.rng.random_ratio(3, 4)).then_some(1);
                 self.acquire(now, whim);
             }
             (_, None, 0) => self.acts_at = Nanos::MAX,
@@ -158,6 +191,10 @@ impl Client {
     fn acquire(&mut self, now: Nanos, whim: u32) {
         self.waits_since = now;
         self.terms.ttl = self.some(300..3000);
+        // So most nested requests are upgrades.
+        let readers = if self.guards.is_empty() { 0.7 } else { 0.3 };
+        self.terms.mode =
+            if whim != 0 && self.rng.random_bool(readers) { Mode::Shared } else { Mode::Exclusive };
         self.terms.wait = match whim {
             0 | 2 => Wait::Unlimited,
             1 | 3 => Wait::Try,

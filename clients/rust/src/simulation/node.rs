@@ -1,12 +1,11 @@
 //! A simulated server: the commands that the coordinator uses, on a clock of its own.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use redis::Value;
+use redis::{Arg, Cmd, Value};
 
-use crate::engine::context::{Id, Question};
-use crate::terms::Ask;
+use crate::engine::context::Id;
+use crate::terms::{Ask, Mode, Terms};
 
 /// Nanoseconds.
 pub(super) type Nanos = u64;
@@ -21,13 +20,22 @@ pub(super) struct Sender {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Command {
     pub(super) ask: Ask,
-    pub(super) ttl: Duration,
-    pub(super) nth: Option<u32>,
+    ttl: Duration,
+    nth: Option<u32>,
+    is_shared: bool,
+    ties: bool,
+    downgrades: bool,
 }
 
-impl From<&Question> for Command {
-    fn from(question: &Question) -> Self {
-        Self { ask: question.ask, ttl: question.terms.ttl, nth: question.terms.nth }
+impl Command {
+    pub(super) fn new(terms: &Terms, ask: Ask) -> Self {
+        let ttl = if let Ask::Queue { ttl, .. } | Ask::Renew { ttl } = ask { ttl } else { terms.ttl };
+        let sends = |word: &[u8]| {
+            terms.commands(ask).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
+        };
+        let (ties, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
+        let downgrades = ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades;
+        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades }
     }
 }
 
@@ -57,14 +65,23 @@ struct Holder {
     deadline: Nanos,
     fence: u64,
     holds: u32,
+    is_shared: bool,
+    tie: Option<Sender>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Waiter {
     owner: u64,
-    ttl: Duration,
+    command: Command,
     ends: Option<Nanos>,
     sender: Sender,
+}
+
+impl Waiter {
+    /// No other nested request ever waits.
+    fn upgrades(&self) -> bool {
+        self.command.nth > Some(1)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -73,16 +90,16 @@ pub(super) struct Node {
     rate: f64,
     /// By how many microseconds its wall clock differs.
     offset: u64,
-    holder: Option<Holder>,
-    queue: VecDeque<Waiter>,
-    /// Waiters whose place a newer request took.
-    replaced: Vec<Sender>,
-    /// Waiters that their owner withdrew.
-    withdrawn: Vec<Sender>,
+    holders: Vec<Holder>,
+    queue: Vec<Waiter>,
+    /// Answers to waiters that have left the line.
+    replies: Vec<(Sender, Reply)>,
     counter: u64,
     quarantine_until: Nanos,
     pub(super) up: bool,
     pub(super) frozen_until: Nanos,
+    /// Until then it answers every command with an error.
+    pub(super) busy_until: Nanos,
 }
 
 impl Node {
@@ -90,14 +107,14 @@ impl Node {
         Self {
             rate,
             offset,
-            holder: None,
-            queue: VecDeque::new(),
-            replaced: Vec::new(),
-            withdrawn: Vec::new(),
+            holders: Vec::new(),
+            queue: Vec::new(),
+            replies: Vec::new(),
             counter: 0,
             quarantine_until: 0,
             up: true,
             frozen_until: 0,
+            busy_until: 0,
         }
     }
 
@@ -113,13 +130,14 @@ impl Node {
     pub(super) fn crash(&mut self) {
         self.up = false;
         self.queue.clear();
+        self.holders.iter_mut().for_each(|holder| holder.tie = None);
     }
 
     /// Restarts with all that was acknowledged, or with nothing: then in quarantine for so long, or at once.
     pub(super) fn restart(&mut self, now: Nanos, keeps: bool, quarantine: Option<Duration>) {
         self.up = true;
         if !keeps {
-            self.holder = None;
+            self.holders.clear();
             self.counter = 0;
             if let Some(quarantine) = quarantine {
                 self.quarantine_until = self.clock(now) + nanos(quarantine);
@@ -132,10 +150,24 @@ impl Node {
         self.counter
     }
 
-    fn grant(&mut self, now: Nanos, owner: u64, ttl: Duration) -> u64 {
-        let fence = self.next_fence(now);
-        self.holder = Some(Holder { owner, deadline: self.clock(now) + nanos(ttl), fence, holds: 1 });
-        fence
+    fn holder(&mut self, owner: u64) -> Option<&mut Holder> {
+        self.holders.iter_mut().find(|holder| holder.owner == owner)
+    }
+
+    fn has_room(&self, request: &Waiter) -> bool {
+        self.holders
+            .iter()
+            .all(|other| other.owner == request.owner || other.is_shared && request.command.is_shared)
+    }
+
+    /// Grants a first hold or an upgrade.
+    fn grant(&mut self, now: Nanos, Waiter { owner, command, sender, .. }: Waiter) -> Reply {
+        let old = self.holders.extract_if(.., |holder| holder.owner == owner).next();
+        let (holds, deadline, tie) = old.map_or((1, 0, None), |old| (old.holds + 1, old.deadline, old.tie));
+        let deadline = deadline.max(self.clock(now) + nanos(command.ttl));
+        let (fence, tie) = (self.next_fence(now), command.ties.then_some(sender).or(tie));
+        self.holders.push(Holder { owner, deadline, fence, holds, is_shared: command.is_shared, tie });
+        Reply::Fence(fence)
     }
 
     /// Whether a request of this client waits here.
@@ -143,96 +175,108 @@ impl Node {
         self.queue.iter().any(|waiter| waiter.sender.client == client)
     }
 
-    /// These connections have closed: their requests wait no more.
+    /// These connections have closed: their waits and their sessions end.
     pub(super) fn disconnect(&mut self, is_closed: impl Fn(Sender) -> bool) {
         self.queue.retain(|waiter| !is_closed(waiter.sender));
+        self.holders.retain(|holder| !holder.tie.is_some_and(&is_closed));
+    }
+
+    fn refuse_waiters(&mut self, is_over: impl Fn(&Waiter) -> bool) {
+        self.replies.extend(
+            self.queue.extract_if(.., |waiter| is_over(waiter)).map(|waiter| (waiter.sender, Reply::Null)),
+        );
     }
 
     /// Ends what has ended, and hands on. Returns the answers to waiters, and when to look again.
     pub(super) fn settle(&mut self, now: Nanos) -> (Vec<(Sender, Reply)>, Option<Nanos>) {
         let clock = self.clock(now);
-        let mut replies: Vec<_> =
-            self.replaced.drain(..).map(|sender| (sender, Reply::Error("REPLACED"))).collect();
-        replies.extend(self.withdrawn.drain(..).map(|sender| (sender, Reply::Null)));
-        if self.holder.is_some_and(|holder| holder.deadline <= clock) {
-            self.holder = None;
-        }
-        self.queue.retain(|waiter| {
-            let over = waiter.ends.is_some_and(|ends| ends <= clock);
-            if over {
-                replies.push((waiter.sender, Reply::Null));
-            }
-            !over
+        self.holders.retain(|holder| holder.deadline > clock);
+        let owners: Vec<_> = self.holders.iter().map(|holder| holder.owner).collect();
+        self.refuse_waiters(|waiter| {
+            waiter.ends.is_some_and(|ends| ends <= clock)
+                || waiter.upgrades() && !owners.contains(&waiter.owner)
         });
-        if self.holder.is_none()
-            && clock >= self.quarantine_until
-            && let Some(waiter) = self.queue.pop_front()
-        {
-            let fence = self.grant(now, waiter.owner, waiter.ttl);
-            replies.push((waiter.sender, Reply::Fence(fence)));
+        while self.queue.first().is_some_and(|first| self.has_room(first)) {
+            let waiter = self.queue.remove(0);
+            let reply = self.grant(now, waiter);
+            self.replies.push((waiter.sender, reply));
         }
         let ends = self.queue.iter().filter_map(|waiter| waiter.ends);
-        let deadline = self.holder.filter(|_| !self.queue.is_empty()).map(|holder| holder.deadline);
-        let next = ends.chain(deadline).min().map(|local| self.true_time(local).max(now + 1000));
-        (replies, next)
+        let deadlines = self.holders.iter().filter(|_| !self.queue.is_empty()).map(|holder| holder.deadline);
+        let next = ends.chain(deadlines).min().map(|local| self.true_time(local).max(now + 1000));
+        (std::mem::take(&mut self.replies), next)
     }
 
     /// Runs one command of `owner`; `None` where the answer comes later, or never.
     pub(super) fn run(&mut self, now: Nanos, owner: u64, sender: Sender, command: Command) -> Option<Reply> {
-        let ttl =
-            if let Ask::Queue { ttl, .. } | Ask::Renew { ttl } = command.ask { ttl } else { command.ttl };
-        let (clock, nth) = (self.clock(now), command.nth.unwrap_or(1));
-        let (deadline, is_free) = (clock + nanos(ttl), self.holder.is_none());
-        let takes = matches!(command.ask, Ask::Take { .. } | Ask::Queue { .. });
-        match (command.ask, self.holder.as_mut().filter(|holder| holder.owner == owner)) {
+        if now < self.busy_until {
+            return Some(Reply::Error("BUSY"));
+        }
+        let (deadline, nth) = (self.clock(now) + nanos(command.ttl), command.nth.unwrap_or(1));
+        let request = Waiter { owner, command, ends: None, sender };
+        self.holder(owner).into_iter().for_each(|mine| mine.is_shared |= command.downgrades);
+        let misfit = Some(Reply::Error("ERR HOLD does not fit"));
+        match (command.ask, self.holder(owner)) {
             (Ask::Ping, _) => return Some(Reply::Fence(0)),
             (Ask::Release, _) if nth == 1 => return Some(self.release_all(owner)),
+            (Ask::Take { .. } | Ask::Queue { .. }, None) if nth == 1 => return self.take(now, request),
+            (Ask::Raise { .. } | Ask::Downgrade, _) | (_, None) => {}
             (Ask::Renew { .. } | Ask::Confirm { .. }, Some(mine)) => mine.deadline = deadline,
-            (Ask::Raise { .. }, _) => {}
             (_, Some(mine)) if command.nth.is_none() => return Some(Reply::Held(mine.fence)),
-            (_, Some(mine)) if !(nth - 1..=nth).contains(&mine.holds) => {
-                return Some(Reply::Error("ERR HOLD does not fit"));
-            }
+            (_, Some(mine)) if !(nth - 1..=nth).contains(&mine.holds) => return misfit,
             (Ask::Release, Some(mine)) => mine.holds = nth - 1,
-            (_, Some(mine)) => (mine.holds, mine.deadline) = (nth, deadline.max(mine.deadline)),
-            _ if !takes || nth > 1 => {}
-            _ if clock < self.quarantine_until => return Some(Reply::Error("QUARANTINE")),
-            _ if is_free => _ = self.grant(now, owner, ttl),
-            (Ask::Queue { millis, .. }, _) => {
-                let waiter =
-                    Waiter { owner, ttl, ends: (millis > 0).then(|| clock + millis * 1_000_000), sender };
-                match self.queue.iter_mut().find(|older| older.owner == owner) {
-                    Some(older) => self.replaced.push(std::mem::replace(older, waiter).sender),
-                    None => self.queue.push_back(waiter),
-                }
-                return None;
+            (_, Some(mine)) if mine.is_shared && !command.is_shared => {
+                return if mine.holds == nth { misfit } else { self.take(now, request) };
             }
-            _ => {}
+            (_, Some(mine)) => (mine.holds, mine.deadline) = (nth, deadline.max(mine.deadline)),
         }
-        let to = match command.ask {
-            Ask::Take { propose } | Ask::Confirm { propose } => propose.unwrap_or(0),
-            Ask::Raise { to } => to,
-            _ => 0,
-        };
-        Some(self.raise(owner, to))
+        Some(self.confirm(request))
+    }
+
+    fn take(&mut self, now: Nanos, request: Waiter) -> Option<Reply> {
+        if self.clock(now) < self.quarantine_until {
+            return Some(Reply::Error("QUARANTINE"));
+        }
+        if self.has_room(&request) && (self.queue.is_empty() || request.upgrades()) {
+            self.grant(now, request);
+            return Some(self.confirm(request));
+        }
+        let Ask::Queue { millis, .. } = request.command.ask else { return Some(Reply::Null) };
+        let waiter = Waiter { ends: (millis > 0).then(|| self.clock(now) + millis * 1_000_000), ..request };
+        let has_upgrade = self.queue.first().is_some_and(Waiter::upgrades);
+        match self.queue.iter_mut().find(|older| older.owner == waiter.owner) {
+            Some(older) if older.command.is_shared != waiter.command.is_shared => {
+                return Some(Reply::Error("ERR it waits"));
+            }
+            Some(older) => {
+                self.replies.push((std::mem::replace(older, waiter).sender, Reply::Error("REPLACED")))
+            }
+            None if !waiter.upgrades() => self.queue.push(waiter),
+            None if has_upgrade => return Some(Reply::Error("DEADLOCK")),
+            None => self.queue.insert(0, waiter),
+        }
+        None
     }
 
     fn release_all(&mut self, owner: u64) -> Reply {
-        let waits = self.queue.iter().filter(|waiter| waiter.owner == owner);
-        self.withdrawn.extend(waits.map(|waiter| waiter.sender));
-        self.queue.retain(|waiter| waiter.owner != owner);
-        self.holder.take_if(|holder| holder.owner == owner).map_or(Reply::Null, |_| Reply::Fence(0))
+        self.refuse_waiters(|waiter| waiter.owner == owner);
+        self.holders
+            .extract_if(.., |holder| holder.owner == owner)
+            .next()
+            .map_or(Reply::Null, |_| Reply::Fence(0))
     }
 
-    fn raise(&mut self, owner: u64, to: u64) -> Reply {
-        match &mut self.holder {
-            Some(holder) if holder.owner == owner => {
-                holder.fence = holder.fence.max(to);
-                self.counter = self.counter.max(holder.fence);
-                Reply::Fence(holder.fence)
-            }
-            _ => Reply::Null,
-        }
+    /// Moves the tie and raises the fence as the request says, and answers with the fence.
+    fn confirm(&mut self, Waiter { owner, command, sender, .. }: Waiter) -> Reply {
+        let Some(mine) = self.holder(owner) else { return Reply::Null };
+        let fence = mine.fence.max(match command.ask {
+            Ask::Take { propose } | Ask::Confirm { propose } => propose.unwrap_or(0),
+            Ask::Raise { to } => to,
+            _ => 0,
+        });
+        (mine.fence, mine.tie) = (fence, command.ties.then_some(sender).or(mine.tie));
+        self.counter = self.counter.max(fence);
+        Reply::Fence(fence)
     }
 }
 

@@ -129,7 +129,7 @@ impl World {
             if !matches!(question.ask, Ask::Queue { .. }) {
                 self.clients[client].timed.push((self.now + nanos(TIMEOUT), question.node, question.serial));
             }
-            self.send(client, question.node, question.serial, Command::from(&question));
+            self.send(client, question.node, question.serial, Command::new(&question.terms, question.ask));
         }
     }
 
@@ -137,7 +137,9 @@ impl World {
         self.clients[client].timed.retain(|(_, _, other)| *other != serial);
         let vote =
             reply.map_or(Vote::silent(TIMEOUT), |reply| Terms::default().vote(Ask::Other, reply.values()));
-        self.step(client, |machine, cx| machine.answer(Answer { node, serial, vote, sent: 1 }, cx));
+        self.step(client, |machine, cx| {
+            machine.answer(Answer { node, serial, asked: cx.now, vote, sent: 1 }, cx)
+        });
     }
 
     fn step(&mut self, client: usize, step: impl FnOnce(&mut Acquisition, &mut Context) -> Step) {
@@ -232,7 +234,7 @@ impl World {
             return;
         };
         for node in (0..NODES).rev().filter(|node| at[*node] != At::Nothing) {
-            self.send(client, node, 0, Command { ask: Ask::Release, ttl: TTL, nth: None });
+            self.send(client, node, 0, Command::new(&Terms::default(), Ask::Release));
         }
     }
 

@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::context::Id;
 use crate::engine::links::{Io, Key};
 use crate::owner::Owner;
-use crate::terms::Ask;
+use crate::terms::{Ask, Mode};
 use crate::votes::Vote;
 
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
@@ -69,6 +69,7 @@ pub(super) struct History {
     pub(super) wins: u64,
     pub(super) lost: u64,
     pub(super) nested: u64,
+    pub(super) upgrades: u64,
     pub(super) violations: Vec<String>,
     /// Clients that never won after all faults were over.
     pub(super) starved: Vec<usize>,
@@ -133,8 +134,8 @@ pub(super) struct World {
     /// The entry in the agenda that wakes each client, and each node.
     wakes: Vec<(Nanos, u64)>,
     settles: Vec<(Nanos, u64)>,
-    highest: u64,
-    last_winner: usize,
+    /// The highest fence of each client: of all its grants, and of the exclusive ones.
+    highest: Vec<(u64, u64)>,
     healed: bool,
     served: HashSet<usize>,
     history: History,
@@ -166,8 +167,7 @@ impl World {
             idle_since: None,
             wakes: vec![(0, 0); clients],
             settles: vec![(0, 0); nodes],
-            highest: 0,
-            last_winner: 0,
+            highest: vec![(0, 0); clients],
             healed: false,
             served: HashSet::new(),
             history: History { turns: vec![0; clients], ..History::default() },
@@ -207,6 +207,7 @@ impl World {
             (0..self.clients.len()).filter(|client| !self.served.contains(client)).collect();
         self.history.lost = self.clients.iter().map(|client| client.lost).sum();
         self.history.nested = self.clients.iter().map(|client| client.nested).sum();
+        self.history.upgrades = self.clients.iter().map(|client| client.upgrades).sum();
         if has_whims {
             self.clients.iter_mut().for_each(|client| client.habit = Habit::Retired);
             self.run_for(length);
@@ -302,13 +303,13 @@ impl World {
         }
     }
 
-    /// Ends a connection. Requests that are under way get lost, or arrive up to 3 s later. Those of given owners always
-    /// get lost: nothing protects such an owner from its own late release.
+    /// Ends a connection. Requests that are under way get lost, or arrive up to 3 s later. Those of given owners and of
+    /// sessions always get lost: nothing protects them from a late release or a late tie (docs/guarantees.md).
     fn sever(&mut self, end: End, is_late: bool) {
         if self.pipe(end).is_broken {
             return;
         }
-        if is_late && self.clients[end.0].terms.own {
+        if is_late && self.clients[end.0].terms.own && !self.clients[end.0].terms.session {
             self.pipe(end).stalled_until = self.now + self.rng.random_range(0..3_000_000_000);
         } else {
             self.pipe(end).up.clear();
@@ -317,6 +318,7 @@ impl World {
         self.send_up(end, Up::Bye);
         self.send_down(end, Down::Bye);
         self.pipe(end).is_broken = true;
+        self.clients[end.0].broken.push(end.1);
     }
 
     fn reaches_server(&mut self, end: End) {
@@ -343,7 +345,8 @@ impl World {
                     None => self.pipe(end).blocked = Some(key),
                 }
             }
-            Some(Up::Bye) | None => {}
+            Some(Up::Bye) => self.nodes[server].disconnect(|other| other == sender),
+            None => {}
         }
         self.settle(server);
     }
@@ -388,10 +391,10 @@ impl World {
                     self.pipe(end).stalled_until = self.now + nanos(after);
                     self.send_up(end, Up::Hello);
                 }
-                Io::Write(key, request) => {
+                Io::Write(key, question) => {
                     let next = self.owners.len() as u64;
-                    let owner = *self.owners.entry(request.question.terms.owner.clone()).or_insert(next);
-                    self.send_up(end, Up::Request(key, owner, Command::from(&request.question)));
+                    let owner = *self.owners.entry(question.terms.owner.clone()).or_insert(next);
+                    self.send_up(end, Up::Request(key, owner, Command::new(&question.terms, question.ask)));
                 }
                 Io::Close => self.sever(end, self.faults.network && !self.healed),
             }
@@ -427,7 +430,7 @@ impl World {
         let node = self.rng.random_range(0..self.nodes.len());
         let client = self.rng.random_range(0..self.clients.len());
         let length = nanos(Duration::from_millis(self.rng.random_range(1..4000)));
-        match self.rng.random_range(0..5) {
+        match self.rng.random_range(0..7) {
             0 if self.faults.network => {
                 self.cut.insert((client, node));
             }
@@ -439,6 +442,7 @@ impl World {
             }
             3 if self.faults.pauses => self.clients[client].paused_until = self.now + length,
             4 if self.faults.pauses => self.nodes[node].frozen_until = self.now + length,
+            5 | 6 if self.faults.pauses => self.nodes[node].busy_until = self.now + length / 4,
             _ => {}
         }
         let pause = nanos(Duration::from_millis(self.rng.random_range(1..1500)));
@@ -455,20 +459,24 @@ impl World {
         if self.healed {
             self.served.insert(id);
         }
-        // A given owner may find the lease that it gave up for lost. Nobody has had the lock in between.
-        let is_same = fence == self.highest && !self.clients[id].terms.own && self.last_winner == id;
-        self.last_winner = id;
-        if fence <= self.highest && !is_same {
-            let violation = format!("at {}: fence {fence} after {}", self.now, self.highest);
-            self.history.violations.push(violation);
+        let client = &self.clients[id];
+        let writes = client.terms.mode == Mode::Exclusive;
+        // A given owner may find the lease that it gave up for lost. Readers have no order among themselves.
+        let earlier = self.highest.iter().enumerate().filter(|(other, _)| *other != id || client.terms.own);
+        let highest = earlier.map(|(_, (any, writer))| if writes { any } else { writer }).max();
+        if Some(&fence) <= highest && !client.is_excused() {
+            self.history.violations.push(format!("at {}: fence {fence} of {id} after {highest:?}", self.now));
         }
-        self.highest = self.highest.max(fence);
+        let (any, writer) = self.highest[id];
+        self.highest[id] = (any.max(fence), if writes { writer.max(fence) } else { writer });
     }
 
     fn check_holders(&mut self) {
         let (clients, now) = (&self.clients, self.now);
         self.holders.retain(|id| clients[*id].believes(now));
-        if self.holders.len() > 1 && self.history.violations.len() < 3 {
+        let sure = || self.holders.iter().map(|id| &clients[*id]).filter(|client| !client.is_excused());
+        if sure().count() > 1 && sure().any(|client| client.writes(now)) && self.history.violations.len() < 3
+        {
             let violation = format!("at {now}: {:?} hold together", self.holders);
             self.history.violations.push(violation);
         }
