@@ -80,11 +80,7 @@ impl Locker {
     /// ```
     pub async fn info(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Option<LockInfo>, Vote>)> {
         let command = cmd("LOCK.INFO").arg(key.as_ref()).take();
-        self.each(self.servers_of(key), &command, |reply| match reply {
-            Value::Nil => Some(None),
-            reply => lock_info(reply).map(Some),
-        })
-        .await
+        ask_each(self.servers_of(key), &command).await
     }
 
     /// Who waits for a lock, in the order of the line, at every node.
@@ -97,12 +93,7 @@ impl Locker {
     /// ```
     pub async fn waiters(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Vec<WaiterInfo>, Vote>)> {
         let command = cmd("LOCK.WAITERS").arg(key.as_ref()).take();
-        self.each(self.servers_of(key), &command, |reply| match reply {
-            Value::Array(waiters) => waiters.iter().map(waiter_info).collect(),
-            Value::Nil => Some(Vec::new()),
-            _ => None,
-        })
-        .await
+        ask_each(self.servers_of(key), &command).await
     }
 
     /// The keys of all locks that a node keeps, by a glob-style pattern, at every node. Walks the whole key space in
@@ -150,34 +141,28 @@ impl Locker {
             return Err(Error::Configuration("a grant is named by its owner and its fence".into()));
         }
         let command = cmd("LOCK.BREAK").arg(key.as_ref()).arg(owner.map(Owner::as_bytes)).arg(fence).take();
-        Ok(self.each(self.servers_of(key), &command, number).await)
+        Ok(ask_each(self.servers_of(key), &command).await)
     }
+}
 
-    async fn each<T>(
-        &self,
-        servers: Vec<Server>,
-        command: &Cmd,
-        read: impl Fn(&Value) -> Option<T>,
-    ) -> Vec<(String, Result<T, Vote>)> {
-        let answers = join_all(servers.iter().map(|server| server.query(command.clone(), &read))).await;
-        self.nodes().map(str::to_owned).zip(answers).collect()
-    }
+async fn ask_each<T: FromRedisValue>(servers: Vec<Server>, command: &Cmd) -> Vec<(String, Result<T, Vote>)> {
+    join_all(
+        servers
+            .into_iter()
+            .map(|server| async move { (server.name().to_owned(), server.query(command).await) }),
+    )
+    .await
 }
 
 async fn keys(servers: Result<Vec<Server>, Vote>, pattern: &str) -> Result<Vec<Vec<u8>>, Vote> {
     let mut keys = Vec::new();
     for server in servers? {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let scan = ["MATCH", pattern, "COUNT", "1000", "TYPE", "redislock"];
-            let scan = cmd("SCAN").arg(&cursor).arg(&scan).take();
-            let read = |reply: &Value| redis::from_redis_value_ref(reply).ok();
-            let (next, found): (Vec<u8>, Vec<Vec<u8>>) = server.query(scan, read).await?;
+        let mut cursor = Some(0);
+        while let Some(from) = cursor {
+            let filter = ["MATCH", pattern, "COUNT", "1000", "TYPE", "redislock"];
+            let (next, found): (u64, Vec<Vec<u8>>) = server.query(cmd("SCAN").arg(from).arg(&filter)).await?;
             keys.extend(found);
-            if next == b"0" {
-                break;
-            }
-            cursor = next;
+            cursor = (next != 0).then_some(next);
         }
     }
     keys.sort();
@@ -186,85 +171,45 @@ async fn keys(servers: Result<Vec<Server>, Vote>, pattern: &str) -> Result<Vec<V
 }
 
 /// A field of a map, which is flat in RESP2.
-fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
-    map.as_map_iter()?.find(|(key, _)| text(key).as_deref() == Some(name)).map(|(_, value)| value)
+fn field<T: FromRedisValue>(map: &Value, name: &str) -> Result<T, ParsingError> {
+    let is_named = |key| String::from_redis_value_ref(key).is_ok_and(|key| key == name);
+    let found = map.as_map_iter().and_then(|mut fields| fields.find(|(key, _)| is_named(key)));
+    T::from_redis_value_ref(found.ok_or_else(|| format!("an answer without {name}: {map:?}"))?.1)
 }
 
-fn number(value: &Value) -> Option<u64> {
-    match value {
-        Value::Int(number) => u64::try_from(*number).ok(),
-        _ => None,
+impl FromRedisValue for LockInfo {
+    fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
+        Ok(Self {
+            mode: field(&map, "mode")?,
+            limit: field(&map, "limit").ok(),
+            waiters: field(&map, "waiters")?,
+            holders: field(&map, "holders")?,
+        })
     }
 }
 
-fn millis(value: &Value) -> Option<Duration> {
-    number(value).map(Duration::from_millis)
-}
-
-fn bytes(value: &Value) -> Option<Vec<u8>> {
-    match value {
-        Value::BulkString(bytes) => Some(bytes.clone()),
-        Value::SimpleString(text) => Some(text.clone().into_bytes()),
-        _ => None,
+impl FromRedisValue for HolderInfo {
+    fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
+        Ok(Self {
+            owner: field(&map, "owner").unwrap_or_default(),
+            holds: field(&map, "holds").unwrap_or(0),
+            fence: field(&map, "fence").unwrap_or(0),
+            ttl: Duration::from_millis(field(&map, "ttl")?),
+            held: Duration::from_millis(field(&map, "held").unwrap_or(0)),
+            session: field(&map, "session").unwrap_or(false),
+            client: field(&map, "client").ok().filter(|id| *id != 0),
+        })
     }
 }
 
-fn text(value: &Value) -> Option<String> {
-    bytes(value).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-}
-
-fn client(map: &Value) -> Option<u64> {
-    field(map, "client").and_then(number).filter(|id| *id != 0)
-}
-
-/// For replies that [`Server::ask`] gives.
-macro_rules! read_from_replies {
-    ($type:ty, $read:path) => {
-        impl FromRedisValue for $type {
-            fn from_redis_value_ref(reply: &Value) -> Result<Self, ParsingError> {
-                $read(reply).ok_or_else(|| format!("an answer of unknown shape: {reply:?}").into())
-            }
-
-            fn from_redis_value(reply: Value) -> Result<Self, ParsingError> {
-                Self::from_redis_value_ref(&reply)
-            }
-        }
-    };
-}
-
-read_from_replies!(LockInfo, lock_info);
-read_from_replies!(HolderInfo, holder_info);
-read_from_replies!(WaiterInfo, waiter_info);
-
-fn lock_info(map: &Value) -> Option<LockInfo> {
-    let Value::Array(holders) = field(map, "holders")? else { return None };
-    Some(LockInfo {
-        mode: text(field(map, "mode")?)?,
-        limit: field(map, "limit").and_then(number),
-        waiters: number(field(map, "waiters")?)?,
-        holders: holders.iter().map(holder_info).collect::<Option<_>>()?,
-    })
-}
-
-fn holder_info(map: &Value) -> Option<HolderInfo> {
-    let count = |name| field(map, name).and_then(number).unwrap_or_default();
-    Some(HolderInfo {
-        owner: field(map, "owner").and_then(bytes).unwrap_or_default(),
-        holds: count("holds"),
-        fence: count("fence"),
-        ttl: millis(field(map, "ttl")?)?,
-        held: Duration::from_millis(count("held")),
-        session: count("session") == 1,
-        client: client(map),
-    })
-}
-
-fn waiter_info(map: &Value) -> Option<WaiterInfo> {
-    Some(WaiterInfo {
-        owner: bytes(field(map, "owner")?)?,
-        mode: text(field(map, "mode")?)?,
-        waited: millis(field(map, "waited")?)?,
-        timeout: millis(field(map, "timeout")?),
-        client: client(map),
-    })
+impl FromRedisValue for WaiterInfo {
+    fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
+        Ok(Self {
+            owner: field(&map, "owner")?,
+            mode: field(&map, "mode")?,
+            waited: Duration::from_millis(field(&map, "waited")?),
+            timeout: u64::try_from(field::<i64>(&map, "timeout")?).ok().map(Duration::from_millis),
+            client: field(&map, "client").ok().filter(|id| *id != 0),
+        })
+    }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use futures_util::future::join_all;
 use redis::cluster_routing::{Route, Slot, SlotAddr};
-use redis::{Cmd, Value, cmd, from_redis_value_ref};
+use redis::{Cmd, FromRedisValue, Value, cmd, from_redis_value_ref};
 
 use crate::address::host_and_port;
 use crate::driver::Driver;
@@ -72,12 +72,10 @@ impl Server {
     }
 
     /// Sends one command, and reads its reply.
-    pub(crate) async fn query<T>(&self, command: Cmd, read: impl Fn(&Value) -> Option<T>) -> Result<T, Vote> {
-        match &self.ask(&[command]).await?[0] {
-            Value::ServerError(error) => Err(refusal(error)),
-            reply => {
-                read(reply).ok_or_else(|| Vote::Unreachable(format!("an answer of unknown shape: {reply:?}")))
-            }
+    pub(crate) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Vote> {
+        match self.ask(std::slice::from_ref(command)).await?.remove(0) {
+            Value::ServerError(error) => Err(refusal(&error)),
+            reply => T::from_redis_value(reply).map_err(|error| Vote::Unreachable(error.to_string())),
         }
     }
 
@@ -86,16 +84,13 @@ impl Server {
         if self.shard.is_none() {
             return Ok(vec![self]);
         }
-        let (any, slots) = (Self { shard: None, ..self }, cmd("CLUSTER").arg("SLOTS").take());
-        let ranges: Vec<Vec<Value>> = any.query(slots, |reply| from_redis_value_ref(reply).ok()).await?;
+        let any = Self { shard: None, ..self };
+        let ranges: Vec<Vec<Value>> = any.query(cmd("CLUSTER").arg("SLOTS")).await?;
         let mut shards: Vec<Self> = Vec::new();
         for (name, slot) in ranges.iter().filter_map(|range| primary(range)) {
+            let shard = Some(Route::with_slot(slot, SlotAddr::Master));
             if shards.iter().all(|known| known.name != name) {
-                shards.push(Self {
-                    name,
-                    shard: Some(Route::with_slot(slot, SlotAddr::Master)),
-                    ..any.clone()
-                });
+                shards.push(Self { name, shard, ..any.clone() });
             }
         }
         Ok(shards)
