@@ -18,7 +18,7 @@ const CLUSTER_SCHEME: &str = "redis-cluster://";
 const BETWEEN: [char; 8] = [',', ';', ' ', '\t', '\r', '\n', '"', '\''];
 
 /// The redis crate wants a response timeout for clusters.
-pub(crate) const WITHOUT_LIMIT: Duration = Duration::from_secs(u32::MAX as u64);
+const WITHOUT_LIMIT: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// How long a connection may say nothing before the system asks the other side for a sign of life. A request that waits
 /// in line says nothing, and firewalls forget such a connection after some minutes: the grant would never arrive.

@@ -166,8 +166,8 @@ impl Terms {
         let limit = if let Mode::Limited(limit) = self.mode { Some(("LIMIT", limit)) } else { None };
         let mut command = self.command(single, "LOCK.MACQUIRE");
         command.arg(millis(ttl)).arg((self.mode != Mode::Exclusive).then_some("SHARED")).arg(limit);
-        // A nested wait must not move the tie to its own connection: the outer hold would end with that one.
-        let ties = self.session && (wait.is_none() || self.nth <= Some(1));
+        // The connection of a wait may be closed at any time. The renewal after the grant ties the lease.
+        let ties = self.session && wait.is_none();
         command.arg(wait.map(|millis| ("WAIT", millis))).arg(ties.then_some("SESSION"));
         command.arg(self.nth.map(|nth| ("HOLD", nth))).take()
     }
@@ -288,7 +288,7 @@ mod tests {
         check(
             &limited,
             Ask::Queue { ttl: plain.ttl, millis: 5 },
-            "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5 SESSION",
+            "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5",
         );
         check(&limited, Ask::Confirm { propose: None }, "LOCK.RENEW k A 1000 SESSION");
         let mut nested = terms(&["k"], Mode::Exclusive, false, Some(2));

@@ -85,8 +85,6 @@ struct Node {
     heard: Option<Moment>,
     /// For each owner: how many releases are unanswered, and what is held back behind them.
     leaving: FxHashMap<Owner, (usize, Vec<Key>)>,
-    /// Lanes that a lock's session is tied to. They must stay open until the shared connection has taken the tie.
-    ties: FxHashMap<Id, Id>,
 }
 
 #[derive(Default)]
@@ -174,14 +172,11 @@ impl Links {
         }
         let Some(request) = self.requests.get(&key).filter(|request| request.on == id) else { return };
         let is_demoted = request.question.ask != Ask::Other && replies.iter().any(says_replica);
-        let ties = request.question.terms.session && matches!(replies[..], [Value::Int(_) | Value::Array(_)]);
         let (is_lane, is_release) = (node.shared != id, request.question.ask == Ask::Release);
         let is_put_off = |error| matches!(refusal(error), Vote::Unreachable(_));
         if is_release && matches!(&replies[..], [Value::ServerError(error)] if is_put_off(error)) {
             self.events.push_back(Event::Stray(key.0, request.question.clone()));
         }
-        let spare =
-            if is_lane && ties && !is_release { node.ties.insert(key.0, id) } else { is_lane.then_some(id) };
         self.finish(key, Ok(replies), cx);
         if is_demoted {
             // A new connection asks DNS or the Sentinels again.
@@ -189,8 +184,8 @@ impl Links {
         } else if is_lane && is_release {
             // In a cluster the wait may still be under way when the release behind it is answered.
             self.close(id, &Vote::Refused, cx);
-        } else if let Some(lane) = spare {
-            self.recycle(lane, cx);
+        } else if is_lane {
+            self.recycle(id, cx);
         }
     }
 
@@ -435,14 +430,11 @@ impl Links {
             queue.iter().position(|other| *other == key).map(|index| queue.remove(index));
         }
         let (node, owner) = (&mut self.nodes[question.node], &question.terms.owner);
-        let unties = matches!(question.ask, Ask::Confirm { .. } | Ask::Release);
-        let lane = if unties { node.ties.remove(&key.0) } else { None };
         match question.ask.gives_back().then(|| node.leaving.remove(owner)).flatten() {
             Some((1, held_back)) => held_back.into_iter().for_each(|key| self.route(key, cx)),
             Some((count, held_back)) => _ = node.leaving.insert(owner.clone(), (count - 1, held_back)),
             None => {}
         }
-        lane.into_iter().for_each(|lane| self.recycle(lane, cx));
     }
 }
 
