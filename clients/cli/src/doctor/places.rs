@@ -45,6 +45,8 @@ impl Place {
     }
 
     pub(super) async fn connect(&self, limit: Duration) -> RedisResult<MultiplexedConnection> {
+        // No locker has chosen a provider for this connection, and rustls does not choose one in every build.
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let limits = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(limit))
             .set_response_timeout(Some(limit));
