@@ -31,7 +31,9 @@ const fault = {
 }[process.env.PLANTED];
 
 const { call } = Redis.prototype;
-Redis.prototype.call = function (...request) {
+// The package takes a shorter way than `call`, unless `call` is wrapped in an async function.
+Redis.prototype.call = async function (name, ...args) {
+  const request = [name.toUpperCase(), ...args];
   const send = (words) => call.apply(this, words);
   const anew = (words) => call.apply(new Redis(this.options.port, this.options.host), words);
   return request[0].startsWith("LOCK.") ? fault(request.flat(), send, anew) : send(request);

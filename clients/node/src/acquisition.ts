@@ -1,10 +1,10 @@
 import type { Arg } from "./clients.js";
 import { codeOf, LockLostError, LockNotGrantedError, mayPass, NoAnswerError } from "./errors.js";
-import { validity } from "./lease.js";
 import { ANSWER_TIME, type Line, type Link } from "./link.js";
 import type { Terms } from "./options.js";
 import { newOwner } from "./origin.js";
-import { backoff, later, now, unless, within } from "./time.js";
+import { unless } from "./signals.js";
+import { backoff, later, now, validity, within } from "./time.js";
 
 /**
  * The lease of a grant that may never be heard, in milliseconds: it is renewed to its full length as soon as it was
@@ -14,20 +14,17 @@ const UNHEARD_TTL = 2000;
 /** After so many milliseconds without a word a waiter asks again on another connection, and keeps its place. */
 const PATIENCE = 60_000;
 
-export interface Grant {
-  fence: number;
-  /** When the lease was asked for: it ends no sooner than its ttl after that. */
-  asked: number;
-  /** The connection that the lease ends with, where there is one. */
-  line?: Line;
-}
-
 /** One request for a lock, from the first question until it is granted or given up. */
 export class Acquisition {
+  /** When the lease was asked for: it ends no sooner than its ttl after that. */
+  asked = 0;
+  /** The connection that the lease is tied to, with `session`. */
+  tied?: Line;
   readonly #end: number;
   readonly #interruptions: number;
   #waiting?: Promise<boolean>;
-  #line?: Promise<Line>;
+  /** The connection of the newest wait, until it has answered. */
+  #line?: Line;
   /** What the server had to say, where it was not just that somebody else holds the lock. */
   #trouble?: unknown;
 
@@ -42,15 +39,15 @@ export class Acquisition {
     this.#interruptions = link.interruptions();
   }
 
-  /** Tries at once, then waits in the server's line. */
-  async grant(): Promise<Grant> {
+  /** Tries at once, then waits in the server's line. Resolves with the fencing token. */
+  async grant(): Promise<number> {
     const { ttl, session } = this.terms;
     for (let tries = 0; ; tries++) {
       try {
         if (tries > 0) await this.#heard(backoff(tries - 1));
-        const asked = now();
+        this.asked = now();
         const reply = await this.#heard(this.link.ask(this.key, this.#reenter(session ? UNHEARD_TTL : ttl)));
-        if (reply && !session) return this.#timely({ fence: Number((reply as unknown[])[1]), asked });
+        if (reply && !session) return this.#timely((reply as unknown[])[1]);
         if (!reply && !(await this.#wait())) throw this.#refusal();
         return this.#timely(await this.#confirm());
       } catch (error) {
@@ -63,12 +60,12 @@ export class Acquisition {
   }
 
   /** Goes on with what the owner holds already. After an error the owner keeps that, so the caller can try again. */
-  async takeOver(): Promise<Grant> {
+  async takeOver(): Promise<number> {
     for (let tries = 0; ; tries++) {
       try {
-        const grant = await this.#confirm();
-        if (!grant) break;
-        return this.#timely(grant);
+        const fence = await this.#confirm();
+        if (fence === null) break;
+        return this.#timely(fence);
       } catch (error) {
         if (codeOf(error) === "WRONGTYPE") break;
         if (!this.#mayRetry(error)) throw error;
@@ -98,15 +95,16 @@ export class Acquisition {
   async #giveBack(pause = 1000): Promise<boolean> {
     const { link, key, owner } = this;
     const { ttl } = this.terms;
-    const end = now() + ttl;
+    let end: number | undefined;
     const interruptions = link.interruptions();
     for (let tries = 0; ; tries++) {
       try {
-        const left = await link.ask(key, ["LOCK.RELEASE", key, owner, "ALL"]);
+        const left = await link.ask(key, ["lock.release", key, owner, "ALL"]);
         if (this.#mayComeLate() && pause < ttl) later(pause, () => void this.#giveBack(2 * pause).catch(() => {}));
         return left !== null || link.interruptions() !== interruptions;
       } catch (error) {
         if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
+        end ??= now() + ttl;
         if (!mayPass(error) || !link.driver.isOpen() || now() > end) throw error;
       }
       await backoff(tries);
@@ -131,24 +129,24 @@ export class Acquisition {
     return new LockNotGrantedError(text, { cause: this.#trouble });
   }
 
-  /** Renews the lease to its full ttl, and ties it with `session`. Nothing if the owner does not hold the lock. */
-  async #confirm(): Promise<Grant | undefined> {
+  /** Renews the lease to its full ttl, and ties it with `session`. Null if the owner does not hold the lock. */
+  async #confirm(): Promise<unknown> {
     const { link, key, terms } = this;
-    const line = terms.session ? await this.#heard(link.steady(key)) : undefined;
-    const asked = now();
+    if (terms.session) this.tied = await this.#heard(link.line("steady", key));
+    this.asked = now();
     const renewal = ["LOCK.RENEW", key, this.owner, `${terms.ttl}`];
-    const fence = await this.#heard(line ? line.ask([...renewal, "SESSION"]) : link.ask(key, renewal));
-    return fence === null ? undefined : { fence: Number(fence), asked, line };
+    return this.#heard(this.tied?.ask([...renewal, "SESSION"]) ?? link.ask(key, renewal));
   }
 
-  #timely(grant?: Grant): Grant {
-    if (grant && now() < grant.asked + validity(this.terms.ttl)) return grant;
+  #timely(fence: unknown): number {
+    if (fence !== null && now() < this.asked + validity(this.terms.ttl)) return Number(fence);
     throw new NoAnswerError(`the grant of ${this.key} came too late`);
   }
 
   #reenter(ttl: number): Arg[] {
     const { shared, limit } = this.terms;
-    const request = ["LOCK.REENTER", this.key, this.owner, `${Math.min(ttl, this.terms.ttl)}`, "HOLD", "1"];
+    // ioredis is quicker with names in lower case, so the two commands of a free lock have them.
+    const request = ["lock.reenter", this.key, this.owner, `${Math.min(ttl, this.terms.ttl)}`, "HOLD", "1"];
     if (shared || limit) request.push("SHARED");
     if (limit) request.push("LIMIT", `${limit}`);
     return request;
@@ -161,8 +159,7 @@ export class Acquisition {
   async #wait(): Promise<boolean> {
     const left = this.#end - now();
     if (left <= 0) return false;
-    this.#line = this.link.take(this.key);
-    this.#waiting = this.#waitInLine(this.#line);
+    this.#waiting = this.#waitInLine();
     return this.#heard(left > PATIENCE + ANSWER_TIME ? within(this.#waiting, PATIENCE) : this.#waiting);
   }
 
@@ -170,8 +167,9 @@ export class Acquisition {
    * Runs on when nobody listens any more, so that the connection is used again, or closed. After a long silence it
    * keeps the place in the line until another connection has it. A dead one is closed in the end.
    */
-  async #waitInLine(taken: Promise<Line>): Promise<boolean> {
-    const line = await taken;
+  async #waitInLine(): Promise<boolean> {
+    const line = await this.link.line("waiting", this.key);
+    this.#line = line;
     try {
       const left = Math.ceil(this.#end - now());
       if (left <= 0 || this.terms.signal?.aborted) return false;
@@ -179,6 +177,7 @@ export class Acquisition {
       const request = [...this.#reenter(UNHEARD_TTL), "WAIT", limit];
       return (await line.ask(request, Math.min(left, 10 * PATIENCE) + ANSWER_TIME)) !== null;
     } finally {
+      if (this.#line === line) this.#line = undefined;
       this.link.giveBack(line);
     }
   }
@@ -192,9 +191,7 @@ export class Acquisition {
     await this.#giveBack();
     if (!this.#waiting) return;
     // The server has answered the wait by now, unless the request is still on its way.
-    await within(this.#waiting, ANSWER_TIME).catch(
-      async (error) => error instanceof NoAnswerError && (await this.#line)?.close(),
-    );
+    await within(this.#waiting, ANSWER_TIME).catch(() => this.#line?.close());
     await this.#giveBack();
   }
 }

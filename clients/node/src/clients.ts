@@ -24,7 +24,7 @@ export interface Driver {
   isOpen(): boolean;
   /** How often the client lost its connection: it may then have sent a command twice, without a word. */
   interruptions(): number;
-  /** Sends a command by the program's own connection to the server that has `key`. */
+  /** Sends a command by the program's own connection to the server that has `key`. Text may come back as Buffers. */
   send(key: Arg, command: Arg[]): Promise<unknown>;
   /** The client of the one server that has `key`, if that is known. */
   home(key: Arg): Promise<object | undefined>;
@@ -52,19 +52,52 @@ const KEEP_ALIVE = 5000;
 interface IoRedis {
   isCluster: boolean;
   status: string;
-  options: { keyPrefix?: Arg; host?: string; port?: number; connectionName?: string | null };
+  options: {
+    keyPrefix?: Arg;
+    host?: string;
+    port?: number;
+    connectionName?: string | null;
+    enableAutoPipelining?: boolean;
+  };
   slots: string[][];
   condition?: { select: number } | null;
   stream?: { unref(): void };
   nodes(role: "master"): IoRedis[];
   call(...command: Arg[]): Promise<unknown>;
+  sendCommand(command: object): Promise<unknown>;
   duplicate(options: object): IoRedis;
   connect(): Promise<void>;
   disconnect(): void;
   on(event: string, listener: () => void): void;
 }
 
+type IoCommand = { args: Arg[]; stringifyArguments(): void; toWritable(): Arg };
+
+/**
+ * `call` flattens its arguments, which takes a twentieth of the time of a free lock. So this builds the Command of
+ * ioredis directly. Nothing if a trial does not give the right bytes: another version may build it in another way.
+ */
+function builderOf(client: IoRedis): ((words: Arg[]) => object) | undefined {
+  try {
+    // The class comes from a sample that is not sent. An import could find another version than the client has.
+    const sample = client.call.call({ options: {}, sendCommand: (made: object) => made }, "ping");
+    Promise.resolve(sample).catch(ignore); // a wrapper of `call` may fail later
+    const Command = sample.constructor as new (name?: Arg) => IoCommand;
+    const build = (words: Arg[]) => {
+      const command = new Command(words[0]);
+      command.args = words.slice(1);
+      command.stringifyArguments();
+      return command;
+    };
+    return `${build(["a", "b"]).toWritable()}` === "*2\r\n$1\r\na\r\n$1\r\nb\r\n" ? build : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
 function ioredis(client: IoRedis): Driver {
+  // Only `call` keeps a release behind the writes that wait for the next pipeline.
+  const build = client.options.enableAutoPipelining ? undefined : builderOf(client);
   let interruptions = 0;
   client.on("close", () => interruptions++);
   // ioredis sends commands that it does not know to any node, and asks for all slots again at every redirection.
@@ -78,7 +111,7 @@ function ioredis(client: IoRedis): Driver {
     isOpen: () => client.status !== "end",
     interruptions: () => interruptions,
     send(key, command) {
-      if (!client.isCluster) return client.call(...command);
+      if (!client.isCluster) return build ? client.sendCommand(build(command)) : client.call(...command);
       return (nodeOf(key) ?? client).call(...command).catch((error) => {
         if (!/^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN)$/.test(codeOf(error) ?? "")) throw error;
         return client.call(...command);

@@ -16,42 +16,41 @@ export class Line {
   readonly ready: Promise<this>;
   /** What is called when the connection ends: the leases that end with it. */
   readonly #leases = new Set<() => void>();
-  isOpen = true;
-  /** Whether it did not answer in time, or only as a replica. Then it is only kept for its leases. */
-  isSilent = false;
-  idle?: NodeJS.Timeout;
-  #connection?: Connection;
-  #pings?: NodeJS.Timeout;
+  readonly #connection: Connection;
+  /** It closes a connection that is idle, and sends the PINGs of one that is steady. */
+  timer?: NodeJS.Timeout;
 
+  /** `silent` means that it did not answer in time, or only as a replica. Then it is only kept for its leases. */
   constructor(
-    driver: Driver,
+    readonly link: Link,
     readonly home: object,
     readonly database: number | undefined,
-    readonly onClose: (line: Line) => void,
+    public state: "waiting" | "idle" | "steady" | "silent",
   ) {
-    this.ready = this.#open(driver);
+    if (!link.driver.isOpen()) throw new NoAnswerError("the client was closed meanwhile");
+    this.#connection = link.driver.connect(home, database, () => this.#closed());
+    link.lines.add(this);
+    this.ready = within(this.#connection.ready, ANSWER_TIME).then(() => {
+      // It goes ahead of the first command. Who may not do this has no name.
+      if (!this.#connection.isNamed) this.#tell("CLIENT", "SETNAME", origin);
+      return this;
+    });
+    this.ready.catch(() => this.close());
+    if (state === "steady") this.timer = setInterval(() => this.#leases.size && this.#tell("PING"), PING_TIME).unref();
   }
 
-  async #open(driver: Driver): Promise<this> {
-    try {
-      this.#connection = driver.connect(this.home, this.database, () => this.#closed());
-      await within(this.#connection.ready, ANSWER_TIME);
-      // It goes ahead of the first command, and nobody waits for the answer. Who may not do this has no name.
-      if (!this.#connection.isNamed) this.#connection.send(["CLIENT", "SETNAME", origin]).catch(() => {});
-      return this;
-    } catch (error) {
-      this.close();
-      throw error;
-    }
+  /** Sends a command whose answer nobody waits for. */
+  #tell(...command: Arg[]): void {
+    this.#connection.send(command).catch(() => {});
   }
 
   /** Sends a command. A connection that stays silent for more than `ms` is closed, as soon as no lease ends with it. */
   async ask(command: Arg[], ms = ANSWER_TIME): Promise<unknown> {
     try {
-      return await within(this.#connection!.send(command), ms);
+      return await within(this.#connection.send(command), ms);
     } catch (error) {
       // The program's client may have gone to the new primary: it does so by the same name, or behind a proxy.
-      this.isSilent ||= error instanceof NoAnswerError || codeOf(error) === "READONLY";
+      if (error instanceof NoAnswerError || codeOf(error) === "READONLY") this.state = "silent";
       this.#closeSilent();
       throw explained(error);
     }
@@ -59,33 +58,28 @@ export class Line {
 
   /** Calls `lose` when the connection ends, and keeps the connection from being idle until then. */
   tie(lose: () => void): void {
-    if (this.#leases.size === 0) {
-      this.#pings = setInterval(() => this.#connection!.send(["PING"]).catch(() => {}), PING_TIME).unref();
-    }
-    this.#leases.add(lose);
-    if (!this.isOpen) this.#closed();
+    if (this.link.lines.has(this)) this.#leases.add(lose);
+    else lose();
   }
 
   /** Forgets a lease that is over. */
   untie(lose: () => void): void {
     this.#leases.delete(lose);
-    if (this.#leases.size === 0) clearInterval(this.#pings);
     this.#closeSilent();
   }
 
   #closeSilent(): void {
-    if (this.isSilent && this.#leases.size === 0) this.close();
+    if (this.state === "silent" && this.#leases.size === 0) this.close();
   }
 
   close(): void {
-    this.#connection?.close();
+    this.#connection.close();
     this.#closed();
   }
 
   #closed(): void {
-    this.isOpen = false;
-    clearInterval(this.#pings);
-    this.onClose(this);
+    this.link.lines.delete(this);
+    clearTimeout(this.timer);
     for (const lose of this.#leases) lose();
     this.#leases.clear();
   }
@@ -95,15 +89,14 @@ export class Line {
 export class Link {
   static readonly #links = new WeakMap<Client, Link>();
   readonly driver: Driver;
-  readonly #lines = new Set<Line>();
-  readonly #idle = new Set<Line>();
-  readonly #steady = new Set<Line>();
+  /** Our connections that are open. */
+  readonly lines = new Set<Line>();
   #failures = 0;
 
   private constructor(client: Client) {
     this.driver = driverOf(client);
     this.driver.onClose(() => {
-      for (const line of this.#lines) line.close();
+      for (const line of this.lines) line.close();
     });
   }
 
@@ -139,60 +132,37 @@ export class Link {
     return this.driver.interruptions() + this.#failures;
   }
 
-  /** A connection for one command that waits. Whoever takes it gives it back, or closes it. */
-  async take(key: Arg): Promise<Line> {
-    const [home, database] = await this.#place(key);
-    for (const line of this.#idle) {
-      if (line.home !== home || line.database !== database) continue;
-      this.#idle.delete(line);
-      clearTimeout(line.idle);
-      return line;
+  /**
+   * A `waiting` connection is for one command that waits: whoever takes it gives it back, or closes it.
+   * The `steady` one is shared by commands that must not be sent twice, and by leases that end with their connection.
+   * Each database has its own. Without the number `known`, the database is taken that the program uses now.
+   */
+  async line(state: "waiting" | "steady", key: Arg, known?: number): Promise<Line> {
+    const home = await this.driver.home(key);
+    if (!home) throw new NoAnswerError("the cluster does not say yet who has the key");
+    const database = known ?? this.driver.database(home) ?? (await this.#selected(key));
+    const usable = state === "waiting" ? "idle" : "steady";
+    for (const line of this.lines) {
+      if (line.state !== usable || line.home !== home || line.database !== database) continue;
+      if (line.state === "idle") clearTimeout(line.timer);
+      line.state = state;
+      return line.ready;
     }
-    return this.#open(home, database).ready;
+    return new Line(this, home, database, state).ready;
   }
 
   giveBack(line: Line): void {
-    if (!line.isOpen) return;
-    this.#idle.add(line);
-    line.idle = later(IDLE_TIME, () => line.close());
+    if (!this.lines.has(line)) return;
+    line.state = "idle";
+    line.timer = later(IDLE_TIME, () => line.close());
   }
 
-  /**
-   * The one connection for commands that must not be sent twice, and for leases that end with their connection.
-   * Each database has its own connection. `known` is the number of the database. Without it, the database is taken that
-   * the program uses now.
-   */
-  async steady(key: Arg, known?: number): Promise<Line> {
-    const [home, database] = await this.#place(key, known);
-    for (const line of this.#steady) {
-      if (line.home === home && line.database === database && !line.isSilent) return line.ready;
-    }
-    const line = this.#open(home, database);
-    this.#steady.add(line);
-    return line.ready;
-  }
-
-  /** The server that has the key, and the database there. The client's options don't know what SELECT did since. */
-  async #place(key: Arg, known?: number): Promise<[object, number | undefined]> {
-    const home = await this.driver.home(key);
-    if (!home) throw new NoAnswerError("the cluster does not say yet who has the key");
-    const database = known ?? this.driver.database(home);
-    if (database !== undefined) return [home, database];
+  /** Asks the server for the database. The client's options don't know what SELECT did since. */
+  async #selected(key: Arg): Promise<number | undefined> {
     const info = await this.ask(key, ["CLIENT", "INFO"]).catch((error) => {
       if (mayPass(error)) throw error; // who may not ask has the database of the options
     });
     const selected = /\bdb=(\d+)/.exec(String(info))?.[1];
-    return [home, selected ? Number(selected) : undefined];
-  }
-
-  #open(home: object, database: number | undefined): Line {
-    if (!this.driver.isOpen()) throw new NoAnswerError("the client was closed meanwhile");
-    const line = new Line(this.driver, home, database, (closed) => {
-      this.#lines.delete(closed);
-      this.#idle.delete(closed);
-      this.#steady.delete(closed);
-    });
-    this.#lines.add(line);
-    return line;
+    return selected ? Number(selected) : undefined;
   }
 }

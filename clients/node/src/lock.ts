@@ -1,10 +1,9 @@
-import type { Acquisition, Grant } from "./acquisition.js";
+import type { Acquisition } from "./acquisition.js";
 import type { Arg } from "./clients.js";
 import { codeOf, LockLostError, mayPass, wrongType } from "./errors.js";
-import { Lease } from "./lease.js";
-import type { Line } from "./link.js";
 import { withPrefix } from "./prefix.js";
-import { later, now } from "./time.js";
+import { askingFor } from "./signals.js";
+import { later, now, validity } from "./time.js";
 
 function wordOf(arg: unknown): Arg {
   if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
@@ -15,7 +14,7 @@ function wordOf(arg: unknown): Arg {
 /** A lock that is held, and renewed in the background. */
 export class Lock {
   /** The fencing token of this grant: higher than that of every earlier grant of the key. */
-  readonly fence: number;
+  readonly fence: number = 0;
   /**
    * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
    * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
@@ -27,31 +26,37 @@ export class Lock {
     enumerable: true,
     configurable: true,
     get(this: Lock) {
-      return this.#lease.signal;
+      return this.#controller?.signal ?? this.#makeSignal();
     },
   };
   readonly #request: Acquisition;
-  /** The connection that the lease is tied to, with `session`. */
-  readonly #line?: Line;
-  readonly #lease: Lease;
-  readonly #disconnected = (): void => this.#lease.lose("its connection ended");
+  readonly #disconnected = (): void => this.#lose("its connection ended");
   /** The database that it is in, once a guarded write has asked for it. */
   #database?: number;
+  /** When the lease was last asked for. It counts from then: when the server began it is not known. */
+  #renewed = 0;
   #renewal?: NodeJS.Timeout;
+  #controller?: AbortController;
+  #alarm?: NodeJS.Timeout;
   #isHandingOver = false;
+  #lost?: LockLostError;
   #released?: Promise<void>;
 
-  /** @internal */
-  constructor(request: Acquisition, { fence, asked, line }: Grant) {
-    const { ttl, maxHold, renew } = request.terms;
-    this.fence = fence;
+  /** @internal It is made while the server works on the request, so that the caller does not wait for that. */
+  constructor(request: Acquisition) {
     Object.defineProperty(this, "signal", Lock.#signal);
     this.#request = request;
-    this.#lease = new Lease(request.key, ttl, asked, maxHold);
-    this.#line = line;
-    line?.tie(this.#disconnected);
+  }
+
+  /** @internal The request was granted. */
+  begin(fence: number): this {
+    const { asked, terms, tied } = this.#request;
+    (this as { fence: number }).fence = fence;
+    this.#renewed = asked;
     // A third of the ttl after it was asked for, however long the answer took.
-    if (renew) this.#renewAfter(asked + ttl / 3 - now());
+    if (terms.renew) this.#renewAfter(asked + terms.ttl / 3 - now());
+    tied?.tie(this.#disconnected);
+    return this;
   }
 
   /**
@@ -64,21 +69,21 @@ export class Lock {
     if (typeof ttl === "number" && ttl !== this.#request.terms.ttl)
       throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
     this.#check();
-    const { link, key, owner, terms } = this.#request;
+    const { link, key, owner, terms, tied } = this.#request;
     const renewal = ["LOCK.RENEW", key, owner, `${terms.ttl}`];
     const asked = now();
     try {
       // After a failover or the move of a slot, only the program's client knows where the lock is.
       const follow = (error: unknown) =>
         codeOf(error) && mayPass(error) ? link.ask(key, renewal) : Promise.reject(error);
-      const fence = await (this.#line?.ask(renewal).catch(follow) ?? link.ask(key, renewal));
-      if (fence === null) this.#lease.lose("the server says that it is not held");
-      else if (!this.#lease.loseIfLapsed()) this.#lease.extend(asked);
+      const fence = await (tied?.ask(renewal).catch(follow) ?? link.ask(key, renewal));
+      if (fence === null) this.#lose("the server says that it is not held");
+      else if (!this.#loseIfLapsed()) this.#renewed = Math.max(this.#renewed, asked);
     } catch (error) {
-      if (codeOf(error) !== "WRONGTYPE") throw this.#lease.loseIfLapsed() ?? error;
-      this.#lease.lose("somebody wrote over it");
+      if (codeOf(error) !== "WRONGTYPE") throw this.#loseIfLapsed() ?? error;
+      this.#lose("somebody wrote over it");
     }
-    this.#lease.throwIfLost();
+    if (this.#loseIfLapsed()) throw this.#lost;
   }
 
   /**
@@ -92,15 +97,14 @@ export class Lock {
     const words = [command, ...args].flat().map(wordOf);
     this.#check();
     const { link, key, owner } = this.#request;
-    const line = await link.steady(key, this.#database);
+    const line = await link.line("steady", key, this.#database);
     this.#database = line.database;
     const guarded = await withPrefix(link, key, words);
     try {
       return await line.ask(["LOCK.GUARD", key, owner, ...guarded]);
     } catch (error) {
-      if (codeOf(error) === "NOTHELD") this.#lease.lose("the server says that it is not held");
-      this.#lease.throwIfLost();
-      throw error;
+      if (codeOf(error) === "NOTHELD") this.#lose("the server says that it is not held");
+      throw this.#loseIfLapsed() ?? error;
     }
   }
 
@@ -110,12 +114,13 @@ export class Lock {
    * Rejects as {@link renew} does, and then the lock is not handed over.
    */
   async handOver(): Promise<string> {
-    if (this.#line) throw new TypeError("a lock with session ends with this process, so it can't be handed over");
+    if (this.#request.tied)
+      throw new TypeError("a lock with session ends with this process, so it can't be handed over");
     // This renewal must be the last one: a later one could shorten the lease that the other process relies on.
     this.#isHandingOver = true;
     await this.renew().finally(() => (this.#isHandingOver = false));
     this.#check();
-    this.#end();
+    this.#stopTimers();
     this.#released = Promise.resolve();
     return this.#request.owner;
   }
@@ -127,11 +132,12 @@ export class Lock {
    */
   release(): Promise<void> {
     if (this.#released) return this.#released;
-    const lost = this.#lease.loseIfLapsed();
-    this.#end();
+    const lost = this.#loseIfLapsed();
+    this.#stopTimers();
     // A listener of the signal may have released it just now.
     this.#released ??= this.#request.release(lost);
-    if (this.#line) this.#released = this.#released.finally(() => this.#line?.untie(this.#disconnected));
+    const { tied } = this.#request;
+    if (tied) this.#released = this.#released.finally(() => tied.untie(this.#disconnected));
     return this.#released;
   }
 
@@ -140,8 +146,8 @@ export class Lock {
     return this.release();
   }
 
-  #end(): void {
-    this.#lease.end();
+  #stopTimers(): void {
+    clearTimeout(this.#alarm);
     clearTimeout(this.#renewal);
   }
 
@@ -151,13 +157,45 @@ export class Lock {
       if (this.#isHandingOver) return;
       this.renew().catch(() => {
         clearTimeout(this.#renewal);
-        if (!this.#lease.isOver) this.#renewAfter(this.#request.terms.ttl / 10);
+        if (!this.#lost && !this.#released) this.#renewAfter(this.#request.terms.ttl / 10);
       });
     });
   }
 
+  /** The signal and its timer are costly, and most holders never ask for them. */
+  #makeSignal(): AbortSignal {
+    this.#controller = new AbortController();
+    if (this.#lost) this.#controller.abort(this.#lost);
+    this.#watch();
+    return askingFor(() => this.#loseIfLapsed(), this.#controller.signal);
+  }
+
+  #watch(): void {
+    if (!this.#loseIfLapsed() && !this.#released) this.#alarm = later(this.#timeLeft(), () => this.#watch());
+  }
+
+  #timeLeft(): number {
+    const { asked, terms } = this.#request;
+    return Math.min(asked + terms.maxHold, this.#renewed + validity(terms.ttl)) - now();
+  }
+
+  /** Asks the clock, and returns the loss if there is one. */
+  #loseIfLapsed(): LockLostError | undefined {
+    if (this.#timeLeft() > 0) return this.#lost;
+    const { asked, terms } = this.#request;
+    this.#lose(now() >= asked + terms.maxHold ? "maxHold is reached" : "it was not renewed in time");
+    return this.#lost;
+  }
+
+  #lose(why: string): void {
+    if (this.#lost || this.#released) return;
+    this.#stopTimers();
+    this.#lost = new LockLostError(`${this.#request.key} is lost: ${why}`);
+    this.#controller?.abort(this.#lost);
+  }
+
   #check(): void {
     if (this.#released) throw new LockLostError(`${this.#request.key} has been released or handed over`);
-    this.#lease.throwIfLost();
+    if (this.#loseIfLapsed()) throw this.#lost;
   }
 }

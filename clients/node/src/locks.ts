@@ -23,8 +23,9 @@ export class Locks {
    * the client's error when the server can't be reached or refuses the request. After any of them nothing is held.
    */
   async acquire(key: string | Buffer, options?: LockOptions): Promise<Lock> {
-    const request = new Acquisition(this.#link, this.#link.prefixed(key), termsOf(this.#defaults, options));
-    return new Lock(request, await request.grant());
+    const request = this.#request(key, options);
+    const granted = request.grant();
+    return new Lock(request).begin(await granted);
   }
 
   /**
@@ -33,8 +34,8 @@ export class Locks {
    */
   async takeOver(key: string | Buffer, owner: string, options?: LockOptions): Promise<Lock> {
     if (typeof owner !== "string") throw wrongType("owner", "the string from await lock.handOver()", owner);
-    const request = new Acquisition(this.#link, this.#link.prefixed(key), termsOf(this.#defaults, options), owner);
-    return new Lock(request, await request.takeOver());
+    const request = this.#request(key, options, owner);
+    return new Lock(request).begin(await request.takeOver());
   }
 
   /**
@@ -54,5 +55,9 @@ export class Locks {
     }
     await lock.release();
     return result;
+  }
+
+  #request(key: string | Buffer, options?: LockOptions, owner?: string): Acquisition {
+    return new Acquisition(this.#link, this.#link.prefixed(key), termsOf(options, termsOf(this.#defaults)), owner);
   }
 }

@@ -25,57 +25,51 @@ export interface LockOptions {
 export type Terms = LockOptions & typeof DEFAULTS;
 
 export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
+const NAMES = [...Object.keys(DEFAULTS), "limit", "signal"];
 
-/** The type of an option, what it must be in words, its range, and how a value of another type is read. */
-export type Rule = [string, string, ((value: number & AbortSignal) => boolean)?, ((value: unknown) => unknown)?];
-
-// JavaScript takes the text "false" for true, so it stays an error.
-const flagOf = (on: unknown): unknown => (on && /^(false|0|no|off)$/i.test(`${on}`) ? on : Boolean(on));
-const FLAG: Rule = ["boolean", "true or false", undefined, flagOf];
-
-const RULES: Record<keyof LockOptions, Rule> = {
-  // The drift allowance leaves nothing of a shorter lease.
-  ttl: ["number", "a whole number of milliseconds, from 3", (ms) => Number.isInteger(ms) && ms >= 3],
-  wait: [
-    "number",
-    "a number of milliseconds, from 0, or Infinity",
-    (ms) => ms >= 0,
-    (ms) => (Number(ms) === 0 ? 0 : ms),
-  ],
-  signal: ["object", "an AbortSignal", (signal) => signal === null || "aborted" in signal, (signal) => signal || null],
-  shared: FLAG,
-  limit: ["number", "a whole number, from 1", (n) => Number.isInteger(n) && n >= 1, (n) => Number(`${n}`) || n],
-  session: FLAG,
-  renew: FLAG,
-  maxHold: ["number", "a number of milliseconds, more than 0", (ms) => ms > 0],
-};
-
-/** Checks `options`, and puts them over `defaults`. An option that is undefined is not given. */
-export function checked<T extends object>(rules: Record<string, Rule>, defaults: T, options?: Partial<T>): T {
-  if (!options && options !== null) return defaults; // also `isUrgent && { wait: 0 }`
-  const names = (): string => Object.keys(rules).join(", ");
-  if (typeof options !== "object" || !options || "aborted" in options) {
-    throw wrongType("options", `an object with some of { ${names()} }`, options);
-  }
-  const all = { ...defaults };
-  for (const name of Object.keys(options) as (keyof T & string)[]) {
-    let value = options[name] as never;
-    if (value === undefined) continue;
-    if (!Object.hasOwn(rules, name)) throw new TypeError(`unknown option ${name}: the options are ${names()}`);
-    const [type, right, fits, read] = rules[name]!;
-    if (read && typeof value !== type) value = read(value) as never;
-    if (typeof value !== type || fits?.(value) === false) {
-      const error = wrongType(name, right, value);
-      throw type === "number" && typeof value === type ? new RangeError(error.message) : error;
-    }
-    all[name] = value;
-  }
-  return all;
+/** Checks `options`, and puts them over `base`. An option that is undefined is not given. */
+export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
+  if (!options && options !== null) return base; // also `isUrgent && { wait: 0 }`
+  checkNames(options, NAMES);
+  const { ttl = base.ttl, wait = base.wait, maxHold = base.maxHold, limit = base.limit } = options;
+  const { shared = base.shared, session = base.session, renew = base.renew, signal = base.signal } = options;
+  if (signal && signal.aborted === undefined) throw wrongType("signal", "an AbortSignal", signal);
+  // One signal may end many waits: that is no leak that Node.js should warn of.
+  if (signal) setMaxListeners(0, signal);
+  const places = limit && (Number(`${limit}`) || limit);
+  return {
+    // The drift allowance leaves nothing of a shorter lease.
+    ttl: number("ttl", ttl, isWhole(ttl, 3), "a whole number of milliseconds, from 3"),
+    wait: Number(wait) === 0 ? 0 : number("wait", wait, wait > 0, "a number of milliseconds, from 0, or Infinity"),
+    maxHold: number("maxHold", maxHold, maxHold > 0, "a number of milliseconds, more than 0"),
+    limit: places === undefined ? places : number("limit", places, isWhole(places, 1), "a whole number, from 1"),
+    shared: flag("shared", shared),
+    session: flag("session", session),
+    renew: flag("renew", renew),
+    signal: signal || undefined,
+  };
 }
 
-export function termsOf(defaults: LockOptions, options?: LockOptions): Terms {
-  const terms = checked<Terms>(RULES, checked(RULES, DEFAULTS, defaults), options);
-  // One signal may end many waits: that is no leak that Node.js should warn of.
-  if (terms.signal) setMaxListeners(0, terms.signal);
-  return terms;
+export function checkNames(options: object, names: string[]): void {
+  if (typeof options !== "object" || !options || "aborted" in options) {
+    throw wrongType("options", `an object with some of { ${names.join(", ")} }`, options);
+  }
+  for (const name of Object.keys(options)) {
+    if (names.includes(name) || options[name as never] === undefined) continue;
+    throw new TypeError(`unknown option ${name}: the options are ${names.join(", ")}`);
+  }
+}
+
+const isWhole = (value: number, least: number): boolean => Number.isInteger(value) && value >= least;
+
+export function number(name: string, value: unknown, fits: boolean, right: string): number {
+  if (typeof value !== "number") throw wrongType(name, right, value);
+  if (!fits) throw new RangeError(`${name} must be ${right}, not ${value}`);
+  return value;
+}
+
+/** JavaScript takes the text "false" for true, so it is an error. */
+function flag(name: string, value: unknown): boolean {
+  if (typeof value === "string" && /^(false|0|no|off)$/i.test(value)) throw wrongType(name, "true or false", value);
+  return Boolean(value);
 }

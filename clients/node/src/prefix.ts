@@ -2,7 +2,7 @@ import type { Arg } from "./clients.js";
 import type { Link } from "./link.js";
 
 /** What COMMAND INFO says: name, arity, flags, the places of the first and the last key, the step between keys, ... */
-type Info = [string, number, Iterable<string>, number, number, number, unknown, unknown, unknown, unknown[]?];
+type Info = [Arg, number, Iterable<Arg>, number, number, number, unknown, unknown, unknown, unknown[]?];
 
 /** Puts the client's key prefix before the keys of a command. The server knows where they are. */
 export async function withPrefix(link: Link, key: Arg, command: Arg[]): Promise<Arg[]> {
@@ -12,7 +12,7 @@ export async function withPrefix(link: Link, key: Arg, command: Arg[]): Promise<
   const [, , flags, , , , , , , subcommands] = info;
   // With `stringNumbers` ioredis gives them as text.
   const [first, last, step] = info.slice(3, 6).map(Number) as [number, number, number];
-  if ([...flags].includes("movablekeys") || subcommands?.length) {
+  if ([...flags].map(String).includes("movablekeys") || subcommands?.length) {
     throw new TypeError(`the keys of ${command[0]} can't be found: use a client without a key prefix for it`);
   }
   const end = last < 0 ? command.length + last : last;

@@ -3,15 +3,15 @@
  * @module
  */
 import { EventEmitter } from "node:events";
-import { Acquisition, type Grant } from "./acquisition.js";
+import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
 import { LockNotGrantedError, wrongType } from "./errors.js";
-import { askingFor, validity } from "./lease.js";
 import { Link } from "./link.js";
 import { Lock as Held } from "./lock.js";
-import { checked, DEFAULTS, type Rule, termsOf } from "./options.js";
+import { checkNames, DEFAULTS, number, termsOf } from "./options.js";
 import { newOwner } from "./origin.js";
-import { now } from "./time.js";
+import { askingFor } from "./signals.js";
+import { now, validity } from "./time.js";
 
 const SETTINGS = {
   retryCount: 10,
@@ -20,8 +20,6 @@ const SETTINGS = {
   driftFactor: 0.01,
   automaticExtensionThreshold: 500,
 };
-const NUMBER: Rule = ["number", "a number", (value) => !Number.isNaN(value)];
-const RULES = Object.fromEntries(Object.keys(SETTINGS).map((name) => [name, NUMBER]));
 
 /** A request waits in line for `retryCount` times `retryDelay`, with -1 without limit. The rest has no effect. */
 export type Settings = typeof SETTINGS;
@@ -77,23 +75,17 @@ export default class Redlock extends EventEmitter {
     this.clients = new Set(clients?.[Symbol.iterator] ? clients : []);
     if (this.clients.size !== 1) throw new TypeError("write new Redlock([client]): it locks in one server or cluster");
     this.#link = Link.of([...this.clients][0]!);
-    this.settings = checked(RULES, { ...SETTINGS }, settings);
+    this.settings = settingsOf(SETTINGS, settings);
   }
 
   /** Takes all resources for `duration` milliseconds, or none. The lock is not renewed. */
   async acquire(resources: string[], duration: number, settings?: Partial<Settings>): Promise<Lock> {
     const requests = this.#requests(resources, duration, settings);
-    const held = await this.#take(requests.slice(0, -1));
-    let grant: Grant | undefined;
-    try {
-      grant = await requests.at(-1)!.grant();
-      // The others were renewed during that wait. This ends their renewals, and gives them the full duration.
-      await Promise.all(held.map((lock) => lock.handOver()));
-    } catch (error) {
-      await releaseAll(grant ? [...held, ...requests] : held).catch(() => {});
-      return this.#fail(error as Error);
-    }
-    const lock = new Lock(this, [...resources], requests[0]!.owner, [], expiration(grant.asked, duration));
+    const last = requests.at(-1)!;
+    last.terms.renew = false;
+    // The others are renewed during the wait for it. `handOver` ends their renewals, and gives them the full duration.
+    await this.#take(requests, (earlier) => earlier.handOver());
+    const lock = new Lock(this, [...resources], last.owner, [], expiration(last.asked, duration));
     this.#granted.set(lock.resources, requests);
     return lock;
   }
@@ -124,7 +116,8 @@ export default class Redlock extends EventEmitter {
   async using<T>(resources: string[], duration: number, ...rest: unknown[]): Promise<T> {
     const routine = rest.pop() as Routine<T>;
     if (typeof routine !== "function") throw wrongType("the last argument", "a function", routine);
-    const held = await this.#take(this.#requests(resources, duration, rest[0] as Settings));
+    const requests = this.#requests(resources, duration, rest[0] as Settings);
+    const held = await this.#take(requests, (earlier) => earlier.signal.throwIfAborted());
     let result: T;
     try {
       result = await routine(signalOf(held));
@@ -145,23 +138,24 @@ export default class Redlock extends EventEmitter {
   #requests(resources: string[], ttl: number, settings?: Partial<Settings>, owner = newOwner()): Acquisition[] {
     if (!Array.isArray(resources) || !resources.length) throw wrongType("resources", "an array of keys", resources);
     if (typeof ttl !== "number") throw wrongType("duration", "a number of milliseconds", ttl);
-    const { retryCount, retryDelay } = checked(RULES, this.settings, settings);
+    const { retryCount, retryDelay } = settingsOf(this.settings, settings);
     const wait = retryCount === -1 ? Infinity : Math.max(retryCount, 0) * Math.max(retryDelay, 1);
     const terms = termsOf({ ttl, wait, maxHold: Infinity });
     // node-redlock takes numbers, too, and people lock by the ids of their rows.
     const keys = new Set(resources.map((key) => (typeof key === "number" ? `${key}` : key)));
-    return [...keys].sort().map((key) => new Acquisition(this.#link, this.#link.prefixed(key), terms, owner));
+    return [...keys].sort().map((key) => new Acquisition(this.#link, this.#link.prefixed(key), { ...terms }, owner));
   }
 
-  /** Takes one resource after the other. Those that it has are renewed while it waits for the next. */
-  async #take(requests: Acquisition[]): Promise<Held[]> {
+  /** Takes one resource after the other. The earlier ones are renewed meanwhile, and confirmed in the end. */
+  async #take(requests: Acquisition[], confirm: (earlier: Held) => unknown): Promise<Held[]> {
     const held: Held[] = [];
     try {
-      for (const request of requests) held.push(new Held(request, await request.grant()));
-      for (const lock of held.slice(0, -1)) lock.signal.throwIfAborted();
+      for (const request of requests) held.push(new Held(request).begin(await request.grant()));
+      await Promise.all(held.slice(0, -1).map(confirm));
       return held;
     } catch (error) {
-      await releaseAll(held).catch(() => {});
+      // A lock that `confirm` has handed over is released by its request only.
+      await Promise.allSettled([...held, ...requests.slice(0, held.length)].map((lock) => lock.release()));
       return this.#fail(error as Error);
     }
   }
@@ -171,6 +165,13 @@ export default class Redlock extends EventEmitter {
     if (this.listenerCount("error") > 0) this.emit("error", cause);
     throw Object.assign(new ExecutionError(error.message), { cause });
   };
+}
+
+function settingsOf(base: Settings, settings: Partial<Settings> = {}): Settings {
+  checkNames(settings, Object.keys(SETTINGS));
+  const given = Object.entries(settings).filter(([, value]) => value !== undefined);
+  for (const [name, value] of given) number(name, value, !Number.isNaN(value), "a number");
+  return { ...base, ...Object.fromEntries(given) };
 }
 
 const expiration = (asked: number, ttl: number): number => Math.floor(Date.now() + asked + validity(ttl) - now());

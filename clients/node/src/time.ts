@@ -23,6 +23,9 @@ export function now(): number {
   return steady + slept;
 }
 
+/** What may be relied on of a lease: less a hundredth and 2 ms, for clocks that run at different rates. */
+export const validity = (ttl: number): number => ttl * 0.99 - 2;
+
 /** A timer that does not keep the process alive. */
 export const later = (ms: number, run: () => void): NodeJS.Timeout =>
   setTimeout(run, Math.min(ms, LONGEST_TIMER)).unref();
@@ -61,16 +64,5 @@ export function within<T>(work: Promise<T>, ms: number, failed?: (error: unknown
       limit.work = undefined;
       resolve(answer);
     }, limit.fail);
-  });
-}
-
-/** The outcome of `work`, unless `signal` aborts. */
-export function unless<T>(signal: AbortSignal | undefined, work: Promise<T>): Promise<T> {
-  if (!signal) return work;
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    signal.addEventListener("abort", abort);
-    work.then(resolve, reject).then(() => signal.removeEventListener("abort", abort));
-    if (signal.aborted) abort();
   });
 }

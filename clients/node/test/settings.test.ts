@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import { Redis } from "ioredis";
 import { createClient, createSentinel } from "redis";
 import { type Client, LockNotGrantedError, Locks } from "redislock-client";
-import { current, ioredis, nodeRedis, quiet } from "./libraries.js";
+import { all, current, ioredis, nodeRedis, quiet } from "./libraries.js";
 import { eventually, hasGuard, run, type Server, start } from "./servers.js";
 
 describe("a client's settings", () => {
@@ -55,6 +55,37 @@ describe("a client's settings", () => {
     await waits(client, k, `app:${k}`);
     client.disconnect();
   });
+
+  test("ioredis: prefix and numbers as text, without pipelining", async ({ name: k }) => {
+    const client = new Redis(server.port, "127.0.0.1", { keyPrefix: "app:", stringNumbers: true });
+    await waits(client, k, `app:${k}`);
+    client.disconnect();
+  });
+
+  test("ioredis: a release does not overtake a write that waits for its pipeline", async ({ name: k }) => {
+    const client = new Redis(server.port, "127.0.0.1", { enableAutoPipelining: true });
+    const lock = await new Locks(client).acquire(k);
+    const [wasHeld] = await Promise.all([client.pexpire(k, 60_000), lock.release()]);
+    assert.equal(wasHeld, 1);
+    client.disconnect();
+  });
+
+  for (const library of all.filter(({ name }) => name.startsWith("ioredis"))) {
+    test(`${library.name}: the slow \`call\` is used only where it works in an unknown way`, async (t) => {
+      for (const isKnown of [true, false]) {
+        const opened = await library.open(server.port);
+        const client = opened.client as Redis;
+        if (!isKnown) client.call = client.call.bind(client);
+        const locks = new Locks(client);
+        const { mock } = t.mock.method(client, "call");
+        for (const key of ["größe", Buffer.from([255, 0, 13, 10])]) {
+          assert.equal(await locks.using(key, {}, () => server.admin.exists(key)), 1);
+        }
+        assert.equal(mock.callCount(), isKnown ? 0 : 4);
+        opened.close();
+      }
+    });
+  }
 
   test("node-redis: timeouts, prefix, types", async ({ name: k }) => {
     const client = await quiet(
