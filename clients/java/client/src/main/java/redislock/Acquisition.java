@@ -19,10 +19,12 @@ final class Acquisition {
     private static final int UNHEARD_TTL = 2000;
     /** After this silence a waiter asks again on another connection, and keeps its place. */
     private static final int PATIENCE = 60_000;
+    /** A pause of the process makes one grant late. So many mean that a round trip takes longer than the lease. */
+    private static final int LATE_GRANTS = 5;
 
     final Link link;
     final String key;
-    final String owner;
+    volatile String owner;
     final LockOptions options;
     private final double end;
     private final CompletableFuture<Reply> grant = new CompletableFuture<>();
@@ -30,6 +32,7 @@ final class Acquisition {
     private volatile CompletableFuture<?> attempts = completedFuture(null);
     /** Whether a request got no answer. It may still reach the server, and take the lock for nobody. */
     private volatile boolean mayComeLate;
+    private int lateGrants;
 
     Acquisition(Link link, String key, String owner, LockOptions options) {
         this.link = link;
@@ -91,13 +94,25 @@ final class Acquisition {
         var request = request(options.session ? UNHEARD_TTL : options.ttl);
         return link.ask(Use.COMMON, key, channel -> grant.isDone() ? grant : channel.ask(request))
                 .thenCompose(reply -> {
-                    if (reply.value() == null) return await().thenCompose(granted -> confirm());
-                    return options.session ? confirm() : completedFuture(reply);
+                    if (reply.value() == null) return await().thenCompose(granted -> confirmGrant());
+                    return options.session ? confirmGrant() : completedFuture(reply);
                 })
                 .thenApply(reply -> {
                     if (reply.value() != null && Clock.now() < Clock.deadline(reply.asked(), options.ttl)) return reply;
-                    throw LockException.noAnswer("the lease of " + key + " was over when its grant arrived", null);
+                    String why = "the lease of " + key + " was over when its grant arrived";
+                    if (++lateGrants < LATE_GRANTS) throw LockException.noAnswer(why, null);
+                    throw new LockException("", why + ": the ttl is too short for this connection", null);
                 });
+    }
+
+    /** A tie without an answer may run late, and end the next lease with its connection. So the owner changes. */
+    private CompletableFuture<Reply> confirmGrant() {
+        return confirm().whenComplete((reply, error) -> {
+            if (options.session && error != null && LockException.of(error).isUnanswered()) {
+                release();
+                owner = Origin.newOwner();
+            }
+        });
     }
 
     private CompletableFuture<Void> await() {
@@ -140,17 +155,17 @@ final class Acquisition {
 
     /** Tries for one ttl. False if the server says that nothing was held; a release that was sent twice can't tell. */
     CompletableFuture<Boolean> release() {
-        return releaseAndRepeat(1000);
+        return releaseAndRepeat(owner, 1000);
     }
 
-    private CompletableFuture<Boolean> releaseAndRepeat(long pause) {
-        return release(Clock.now() + options.ttl, 0, false).thenApply(held -> {
-            if (mayComeLate && pause < options.ttl) Tasks.later(pause, () -> releaseAndRepeat(2 * pause));
+    private CompletableFuture<Boolean> releaseAndRepeat(String owner, long pause) {
+        return release(owner, Clock.now() + options.ttl, 0, false).thenApply(held -> {
+            if (mayComeLate && pause < options.ttl) Tasks.later(pause, () -> releaseAndRepeat(owner, 2 * pause));
             return held;
         });
     }
 
-    private CompletableFuture<Boolean> release(double until, int tries, boolean sentBefore) {
+    private CompletableFuture<Boolean> release(String owner, double until, int tries, boolean sentBefore) {
         return link.ask("LOCK.RELEASE", key, owner, "ALL")
                 .thenApply(reply -> reply.value() != null || sentBefore)
                 .exceptionallyCompose(thrown -> {
@@ -158,7 +173,7 @@ final class Acquisition {
                     if (error.meansLost()) return completedFuture(sentBefore);
                     if (!error.mayPass() || Clock.now() > until) throw error;
                     boolean sent = sentBefore || error.isUnanswered();
-                    return Tasks.backoff(tries).thenCompose(v -> release(until, tries + 1, sent));
+                    return Tasks.backoff(tries).thenCompose(v -> release(owner, until, tries + 1, sent));
                 });
     }
 }

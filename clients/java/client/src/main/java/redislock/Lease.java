@@ -28,6 +28,8 @@ public final class Lease implements AutoCloseable {
     private volatile LockOptions options;
     private volatile Future<?> timer = completedFuture(null);
     private CompletableFuture<?> lastRenewal = completedFuture(null);
+    /** The shortest ttl of the renewals without an answer. The server may run one of them after any later renewal. */
+    private volatile long unansweredTtl = Long.MAX_VALUE;
 
     Lease(Acquisition request, Reply grant) {
         this.request = request;
@@ -81,7 +83,10 @@ public final class Lease implements AutoCloseable {
         renew(Duration.ofMillis(options.ttl));
     }
 
-    /** Lets the lease run for a new ttl from now, which may be shorter. Later renewals use it, too. */
+    /**
+     * Lets the lease run for a new ttl from now, which may be shorter. Later renewals use it, too. If a renewal with a
+     * shorter ttl got no answer, that ttl counts for {@link #remaining}.
+     */
     public void renew(Duration ttl) {
         LockOptions wanted = options.ttl(ttl);
         check();
@@ -107,16 +112,18 @@ public final class Lease implements AutoCloseable {
         return request.link.ask(session == null ? Use.COMMON : Use.STEADY, command).handle((reply, thrown) -> {
             var error = thrown == null ? null : LockException.of(thrown);
             term.trouble = error;
+            long sureTtl = Math.min(wanted.ttl, unansweredTtl);
+            if (error != null && error.isUnanswered()) unansweredTtl = sureTtl;
             if (error != null && !error.meansLost()) {
-                renewAt(Clock.now() + Math.min(options.ttl, wanted.ttl) / 10.0);
+                renewAt(Clock.now() + Math.min(options.ttl, sureTtl) / 10.0);
                 throw error;
             }
             if (error != null || reply.value() == null) {
                 term.lose(NOT_HELD);
             } else {
                 options = wanted;
-                term.moveTo(Clock.deadline(reply.asked(), wanted.ttl));
-                renewAt(reply.asked() + wanted.ttl / 3.0);
+                term.moveTo(Clock.deadline(reply.asked(), sureTtl));
+                renewAt(reply.asked() + sureTtl / 3.0);
             }
             return null;
         });

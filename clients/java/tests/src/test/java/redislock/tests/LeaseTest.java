@@ -47,6 +47,35 @@ class LeaseTest extends Fixture {
     }
 
     @Test
+    void aLeaseBelowARoundTripEndsTheWait() throws Exception {
+        var proxy = keep(new Proxy(server));
+        proxy.delay = 5;
+        var far = connect(proxy.url()).getLock("k");
+        assertSays(LockException.class, "ttl is too short", () -> far.tryLock(60_000, 5, MILLISECONDS));
+    }
+
+    @Test
+    void aLateTieDoesNotTakeTheLeaseFromItsSession() throws Exception {
+        var proxy = keep(new Proxy(server));
+        var tie = proxy.keepRequest("SESSION");
+        try (Lease lease = connect(proxy.url()).acquire("k", locks.options().session(true))) {
+            assertNull(server.call(tie.get()));
+            lease.renew();
+        }
+    }
+
+    @Test
+    void aShorterRenewalWithoutAnAnswerMayStillRun() throws Exception {
+        var proxy = keep(new Proxy(server));
+        var shorter = proxy.keepRequest("LOCK.RENEW");
+        Lease lease = connect(proxy.url()).acquire("k");
+        assertThrows(LockException.class, () -> lease.renew(Duration.ofMinutes(10)));
+        lease.renew();
+        assertEquals(lease.fence(), server.call(shorter.get()));
+        assertTrue(server.ttl("k") > lease.remaining().toMillis() && lease.isHeld());
+    }
+
+    @Test
     void takenHereReleasedThere() throws Exception {
         Lease here = locks.acquire("k");
         String owner = here.handOver();

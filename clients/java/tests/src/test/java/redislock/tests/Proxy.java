@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static redislock.tests.Support.start;
 
 import java.io.IOException;
@@ -8,11 +9,15 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.util.List;
 import java.util.Queue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 
-/** Passes requests to a server, and can drop the replies. */
+/** Passes requests to a server, and can delay them or drop the replies. */
 final class Proxy implements AutoCloseable {
     volatile boolean dropsReplies;
+    volatile int delay;
+    private volatile String wordToKeep;
+    private final CompletableFuture<String> kept = new CompletableFuture<>();
     private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
     private final Queue<Socket> sockets = new ConcurrentLinkedQueue<>();
 
@@ -28,14 +33,23 @@ final class Proxy implements AutoCloseable {
         });
     }
 
-    private Void copy(Socket from, Socket to, boolean replies) throws IOException {
+    private Void copy(Socket from, Socket to, boolean replies) throws Exception {
         try (from; to) {
             byte[] bytes = new byte[4096];
             for (int count; (count = from.getInputStream().read(bytes)) > 0; ) {
+                String words = new String(bytes, 0, count, UTF_8).replaceAll("(\r\n|[*$]\\d+)+", " ").trim();
+                if (wordToKeep != null && words.contains(wordToKeep) && kept.complete(words)) break;
+                Thread.sleep(delay);
                 if (!(replies && dropsReplies)) to.getOutputStream().write(bytes, 0, count);
             }
             return null;
         }
+    }
+
+    /** Keeps the first request with this word, and ends its connection. The test can deliver it late. */
+    CompletableFuture<String> keepRequest(String word) {
+        wordToKeep = word;
+        return kept;
     }
 
     String url() {
