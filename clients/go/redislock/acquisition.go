@@ -14,6 +14,8 @@ const (
 	unheardTTL = 2 * time.Second
 	// silenceTime is when a waiter asks again on another connection, since its own may be dead. It keeps its place.
 	silenceTime = time.Minute
+	// A pause of the process makes one grant late. So many mean that a round trip takes longer than the lease.
+	lateGrants = 5
 )
 
 // acquisition asks for a lock until it is granted or given up.
@@ -39,13 +41,18 @@ func acquire(ctx context.Context, c *claim) (*Lock, error) {
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lock, error) {
-	for tries := 0; ctx.Err() == nil; tries++ {
+	for tries, late := 0, 0; ctx.Err() == nil; tries++ {
 		lock, err := a.try(ctx)
 		if err == ErrNotObtained || !mayPass(err) {
 			return lock, err
 		}
 		if ctx.Err() != nil {
 			break
+		}
+		if err == errTooLate {
+			if late++; late == lateGrants {
+				return nil, fmt.Errorf("%w: the ttl is too short for this connection", err)
+			}
 		}
 		a.trouble = err
 		if !a.patience.pause(ctx, err, tries) {

@@ -176,6 +176,24 @@ func TestALateTieDoesNotTakeTheLeaseFromItsSession(t *testing.T) {
 	ok(t, lock.Release(background))
 }
 
+// far is a socket whose requests take 5 ms.
+type far struct{ net.Conn }
+
+func (f far) Write(request []byte) (int, error) {
+	time.Sleep(5 * time.Millisecond)
+	return f.Conn.Write(request)
+}
+
+func TestALeaseBelowARoundTripEndsTheWait(t *testing.T) {
+	s, _ := setUp(t)
+	client := s.dialing(t, func(socket net.Conn) net.Conn { return far{socket} })
+	ctx, cancel := context.WithTimeout(background, bound)
+	defer cancel()
+	_, err := redislock.Obtain(ctx, client, "k", 5*time.Millisecond, waiting)
+	ok(t, ctx.Err())
+	says(t, err, "ttl is too short")
+}
+
 func TestSharedAndLimit(t *testing.T) {
 	_, locker := setUp(t)
 	obtain(t, locker, "k", &redislock.Options{Shared: true})
