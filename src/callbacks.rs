@@ -259,8 +259,7 @@ impl Callbacks for Module {
 
     fn too_new(&self, key: Option<KeyBuf>) {
         if is_from_a_client() && arrives_with_its_slot(key.as_ref()) {
-            import::fail();
-            timers::drain_before_sleep();
+            drain::cancel_import();
         }
     }
 

@@ -60,6 +60,12 @@ pub(crate) fn before_sleep(ctx: Ctx<'_>) {
     }
 }
 
+/// A lock that arrives with its slot can't be read. A drain cancels the migration before the server sleeps.
+pub(crate) fn cancel_import() {
+    import::fail();
+    timers::drain_before_sleep();
+}
+
 /// Does everything that is due, as far as the server lets us, and answers waiters.
 fn drain(ctx: Ctx<'_>) {
     import::cancel_failed(ctx);

@@ -5,9 +5,8 @@ use crate::ffi::key::Content;
 use crate::ffi::string::decimal;
 use crate::ffi::{Ctx, OpenKey, Str};
 use crate::keyspace::{keys, restore};
-use crate::server::{clock, import, quarantine};
-use crate::state;
-use crate::waiting::timers;
+use crate::server::{clock, quarantine};
+use crate::{drain, state};
 use redislock_core::record::{DecodeError, Record, decode_record};
 use redislock_core::{Applied, Change, Key, Offset};
 
@@ -61,8 +60,7 @@ fn refuse(ctx: Ctx<'_>, error: &DecodeError) -> Error {
     warn("a slot that arrives", "The slot stays where it is.");
     // The end of the migration may be among the next commands of this connection.
     ctx.disconnect(ctx.caller());
-    import::fail();
-    timers::drain_before_sleep();
+    drain::cancel_import();
     Error::new(format!("ERR a lock can't be read: {error}"))
 }
 
