@@ -1,7 +1,8 @@
 //! Free ports of loopback, unique across test processes.
 
 use std::fs::{File, OpenOptions};
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -46,5 +47,8 @@ impl Port {
 }
 
 fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok()
+    let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) else { return false };
+    // A child that another thread starts now has a copy of the socket, which would listen on after a close.
+    let _ = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
+    true
 }
