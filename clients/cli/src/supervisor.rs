@@ -231,16 +231,15 @@ impl Supervisor {
                 Change::Ended(child, status) if Some(child) == self.command => {
                     self.command = None;
                     self.tell(News::Ended(status));
+                    if self.is_stopped {
+                        self.go_on();
+                    }
                 }
                 Change::Stopped(child) if Some(child) == self.command => {
                     self.is_stopped = true;
                     self.take_along(Signal::SIGSTOP);
                 }
-                Change::Continued(child) if Some(child) == self.command => {
-                    self.is_stopped = false;
-                    self.heed();
-                    self.take_along(Signal::SIGCONT);
-                }
+                Change::Continued(child) if Some(child) == self.command => self.go_on(),
                 Change::Ended(..) | Change::Stopped(_) | Change::Continued(_) => {}
                 Change::NoneYet => return,
                 Change::NoChildren => {
@@ -249,6 +248,13 @@ impl Supervisor {
                 }
             }
         }
+    }
+
+    /// The command no longer stands still: it runs, or it has ended.
+    fn go_on(&mut self) {
+        self.is_stopped = false;
+        self.heed();
+        self.take_along(Signal::SIGCONT);
     }
 
     /// redislock stops and goes on with the command: a shell takes its terminal back only when its own child stops, and

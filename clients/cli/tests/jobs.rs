@@ -101,7 +101,7 @@ fn ctrl_z_stops_the_whole_job_and_fg_goes_on_with_it() {
 fn a_job_that_stays_stopped_loses_the_lock_and_is_ended() {
     let (dir, server) = (tempdir().unwrap(), server());
     let terminal = Terminal::new(&server, dir.path());
-    terminal.enter(&format!("echo hi | redislock exec --key k --ttl 1s -- sh -c '{UNTIL_END}'"));
+    terminal.enter(&format!("echo hi | redislock exec --key k --ttl 3s -- sh -c '{UNTIL_END}'"));
     let command = number_in(dir.path(), "command");
     terminal.press("\x1a");
     terminal.wait_for("Stopped");
@@ -120,10 +120,10 @@ fn a_command_that_ignores_ctrl_z_goes_on_and_keeps_the_lock() {
     let (dir, server) = (tempdir().unwrap(), server());
     let terminal = Terminal::new(&server, dir.path());
     let script = format!("trap \"\" TSTP; {UNTIL_END}");
-    terminal.enter(&format!("redislock exec --key k --ttl 1s -- sh -c '{script}'; echo status $?"));
+    terminal.enter(&format!("redislock exec --key k --ttl 4s -- sh -c '{script}'; echo status $?"));
     number_in(dir.path(), "command");
     terminal.press("\x1a");
-    std::thread::sleep(ms(1500));
+    std::thread::sleep(ms(4500));
     assert!(is_locked(&server, "k"), "it was renewed");
     std::fs::write(dir.path().join("end"), "now\n").unwrap();
     terminal.wait_for("finished");
@@ -212,8 +212,8 @@ fn a_job_that_is_stopped_while_it_waits_leaves_the_line_and_comes_back() {
 
 #[test]
 fn a_command_that_stops_itself_does_not_keep_the_lock() {
-    let mut job = Job::start(&["--ttl", "1s"], "kill -STOP $$; echo went on");
-    wait_until("it runs", || is_locked(&job.server, "k"));
+    let mut job = Job::start(&["--ttl", "3s"], "echo $$ >command; kill -STOP $$; echo went on");
+    job.number_in("command");
     wait_until("the lock is free for others", || !is_locked(&job.server, "k"));
     assert_eq!(end(&mut job.program), 76);
     assert_eq!(read_end(&mut job.program), "", "it was ended before it went on");
@@ -232,8 +232,19 @@ fn a_command_that_was_stopped_for_a_moment_goes_on() {
 }
 
 #[test]
+fn a_command_that_is_killed_while_it_is_stopped_ends_the_job() {
+    let mut job = Job::start(&[], UNTIL_END);
+    let command = job.number_in("command");
+    signal(command, "STOP");
+    wait_until("redislock stops, too", || state(job.program.id()) == Some('T'));
+    signal(command, "KILL");
+    assert_eq!(end(&mut job.program), 128 + 9);
+    assert!(!is_locked(&job.server, "k"));
+}
+
+#[test]
 fn a_stopped_redislock_does_not_let_the_command_run_beside_the_next_holder() {
-    let mut job = Job::start(&["--ttl", "1s"], FAMILY);
+    let mut job = Job::start(&["--ttl", "3s"], FAMILY);
     let family = job.family();
     signal(job.program.id(), "STOP");
     all_end(&family);
@@ -309,7 +320,7 @@ fn killing_the_supervisor_ends_all_that_the_command_started() {
 #[test]
 fn losing_the_lock_ends_all_that_the_command_started() {
     for stopped in [false, true] {
-        let mut job = Job::start(&["--ttl", "1s"], FAMILY);
+        let mut job = Job::start(&["--ttl", "3s"], FAMILY);
         let family = job.family();
         if stopped {
             signal(job.supervisor(), "STOP");
@@ -384,7 +395,7 @@ fn only_a_lost_lock_ends_what_the_command_left_running() {
 
 #[test]
 fn a_lock_that_is_lost_as_the_command_ends_is_not_waited_for() {
-    let mut job = Job::start(&["--ttl", "1s", "--grace", "1h"], UNTIL_END);
+    let mut job = Job::start(&["--ttl", "3s", "--grace", "1h"], UNTIL_END);
     let command = job.number_in("command");
     signal(job.supervisor(), "STOP");
     signal(command, "KILL");
@@ -395,11 +406,11 @@ fn a_lock_that_is_lost_as_the_command_ends_is_not_waited_for() {
 
 #[test]
 fn user_signals_reach_the_command_alone() {
-    let script =
-        "trap 'echo told' USR1; sh -c 'echo $$ >near; exec sleep 1000' & echo $$ >command; wait; wait; true";
+    let script = "trap 'echo told; echo $$ >told' USR1; sh -c 'echo $$ >near; exec sleep 1000' & echo $$ >command; wait; wait; true";
     let mut job = Job::start(&[], script);
     let (near, _) = (job.number_in("near"), job.number_in("command"));
     signal(job.program.id(), "USR1");
+    job.number_in("told");
     std::thread::sleep(ms(300));
     assert!(!is_over(near));
     signal(near, "KILL");

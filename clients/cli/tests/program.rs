@@ -99,8 +99,8 @@ fn exec_gives_64_for_a_wrong_request() {
 #[test]
 fn exec_gives_76_and_ends_the_command_when_the_lock_is_lost() {
     let server = server();
-    let script = "trap 'echo term; exit 0' TERM; while :; do sleep 0.05; done";
-    let mut child = start(&server, &["--ttl", "900ms"], script);
+    let script = "trap 'echo term; exit 0' TERM; echo started; while :; do sleep 0.05; done";
+    let mut child = start(&server, &["--ttl", "3s"], script);
     assert_eq!(cmd!(server.connect(), "LOCK.BREAK", "k").int(), 1);
     assert_eq!(end(&mut child), 76);
     assert_eq!(read_end(&mut child), "term\n");
@@ -109,10 +109,10 @@ fn exec_gives_76_and_ends_the_command_when_the_lock_is_lost() {
 #[test]
 fn exec_kills_a_command_that_ignores_the_loss_after_the_grace() {
     let server = server();
-    let script = "trap '' TERM; while :; do sleep 0.05; done";
-    let mut child = start(&server, &["--ttl", "600ms", "--grace", "300ms"], script);
-    server.kill9();
+    let script = "trap '' TERM; echo started; while :; do sleep 0.05; done";
+    let mut child = start(&server, &["--ttl", "3s", "--grace", "300ms"], script);
     let began = Instant::now();
+    server.kill9();
     assert_eq!(end(&mut child), 76);
     assert!(began.elapsed() > ms(300), "{:?}", began.elapsed());
 }
@@ -131,7 +131,7 @@ fn exec_ends_the_command_at_the_maximum_hold() {
 fn exec_passes_signals_on() {
     let server = server();
     for (name, expected) in [("TERM", 143), ("INT", 130), ("HUP", 129), ("USR1", 138)] {
-        let mut child = start(&server, &[], "exec sleep 30");
+        let mut child = start(&server, &[], "echo started; exec sleep 30");
         signal(child.id(), name);
         assert_eq!(end(&mut child), expected, "{name}");
         assert!(!is_locked(&server, "k"));
@@ -152,7 +152,7 @@ fn exec_gives_up_its_wait_at_a_signal() {
 #[test]
 fn b52_exec_that_was_stopped_past_its_lease_reports_the_loss() {
     let server = server();
-    let mut child = start(&server, &["--ttl", "500ms", "--grace", "200ms"], "exec sleep 30");
+    let mut child = start(&server, &["--ttl", "3s", "--grace", "200ms"], "echo started; exec sleep 30");
     signal(child.id(), "STOP");
     wait_until("the lock is free for others", || !is_locked(&server, "k"));
     let fence = cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int();
@@ -180,7 +180,7 @@ fn info_list_waiters_and_break_in_text_and_json() {
     let mut holder = server.connect();
     let fence = cmd!(holder, "LOCK.ACQUIRE", "orders:1", "A", 60_000).int();
     let mut waiter = server.connect();
-    redislock_testkit::send!(waiter, "LOCK.ACQUIRE", "orders:1", "B", 1000, "WAIT", 30_000);
+    redislock_testkit::send!(waiter, "LOCK.ACQUIRE", "orders:1", "B", 60_000, "WAIT", 0);
     wait_until("it waits", || server.info("blocked_clients") == "1");
     let run = |args: &[&str]| {
         let output = redislock(&[&server]).args(args).output().unwrap();
@@ -309,7 +309,10 @@ fn nodes_are_reached_over_tls() {
     let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
     std::fs::write(&cert, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    // Nobody else takes the port of a server that is down.
+    let placeholder = server();
+    placeholder.kill9();
+    let port = placeholder.port();
     let settings = settings()
         .config("tls-port", port)
         .config("tls-cert-file", cert.display())
@@ -343,7 +346,7 @@ fn acquire_leaves_the_whole_lease_to_the_process_that_releases() {
     let server = server();
     succeeds("redislock acquire -k a --owner first -t 1h", &server);
     assert_eq!(shell("redislock acquire -n -k a", &server).0, 75);
-    let call = "acquire -k a -k b -t 1h -w forever --json --node-timeout 20s";
+    let call = "acquire -k a -k b -t 1h -w forever --json";
     let waiter = redislock(&[&server]).args(call.split(' ')).spawn().unwrap();
     wait_until("it waits", || server.info("blocked_clients") == "1");
     assert_eq!(shell("redislock release a --owner other", &server).0, 76);

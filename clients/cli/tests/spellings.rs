@@ -55,6 +55,17 @@ fn the_option_and_the_variable_take_the_same_lists() {
 }
 
 #[test]
+fn an_ipv6_address_is_shown_with_brackets() {
+    let server = server();
+    // On a machine without IPv6, the error names the node.
+    let node = format!("redis://[::ffff:127.0.0.1]:{}", server.port());
+    for call in ["--json info k", "doctor"] {
+        let (_, shown, told) = shell(&format!("redislock -u '{node}' {call}"), &server);
+        assert!(shown.contains(&node) || told.contains(&node), "{call}: {shown} {told}");
+    }
+}
+
+#[test]
 fn sentinels_and_clusters_have_several_hosts() {
     let primary = server();
     let sentinels = [(); 2].map(|()| Server::builder(Version::first()).sentinel_of(&primary).start());
@@ -80,13 +91,13 @@ fn a_server_that_is_named_twice_is_told_without_a_wait() {
     let (server, other) = (server(), server());
     let proxy = Proxy::new(server.addr());
     for again in [server.addr(), proxy.addr()] {
-        let twice = format!("command redislock -u {},{again}", server.addr());
+        let twice = format!("command redislock -u {},redis://{again}", server.url());
         let (status, _, told) = shell(&format!("{twice} exec -k a -w 1m true"), &server);
         assert!(status == 64 && told.contains("same server"), "{status} {told}");
         // Two of three are still a quorum. The command runs until the warning is there.
         let command = "timeout 20 sh -c 'until grep -q \"same server\" told; do sleep 0.05; done'";
         succeeds(
-            &format!("{twice},{} exec -k b -w 1m --node-timeout 3s {command} 2>told", other.addr()),
+            &format!("{twice},{} exec -k b -w 1m --node-timeout 3s {command} 2>told", other.url()),
             &server,
         );
     }

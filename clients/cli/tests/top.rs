@@ -25,9 +25,9 @@ fn crowd(server: &Server) -> Vec<Client> {
     let mut clients: Vec<_> = (0..3).map(|_| server.connect()).collect();
     cmd!(clients[0], "CLIENT", "SETNAME", "deploy").ok();
     assert!(cmd!(clients[0], "LOCK.ACQUIRE", "orders:42", "web-7", 600_000).int() > 0);
-    send!(clients[1], "LOCK.MACQUIRE", 2, "free", "orders:42", "web-8", 1000, "WAIT", 0);
+    send!(clients[1], "LOCK.MACQUIRE", 2, "free", "orders:42", "web-8", 600_000, "WAIT", 0);
     waits_for(server, "1");
-    send!(clients[2], "LOCK.ACQUIRE", "orders:42", "web-9", 1000, "WAIT", 0);
+    send!(clients[2], "LOCK.ACQUIRE", "orders:42", "web-9", 600_000, "WAIT", 0);
     waits_for(server, "2");
     clients
 }
@@ -226,7 +226,7 @@ fn locks_of_other_clients_are_shown() {
     let server = settings().module_args(["foreign-locks", "yes"]).start();
     cmd!(server.connect(), "SET", "old", "secret", "PX", 600_000).ok();
     let mut waiter = server.connect();
-    send!(waiter, "LOCK.ACQUIRE", "old", "A", 1000, "WAIT", 0);
+    send!(waiter, "LOCK.ACQUIRE", "old", "A", 600_000, "WAIT", 0);
     waits_for(&server, "1");
     assert!(run(&[&server], &["info", "old"]).contains("held by somebody unknown"));
     let view = run(&[&server], &["top", "--once", "--interval", "100ms"]);
@@ -256,7 +256,9 @@ fn all_that_an_owner_has_is_taken_away_at_every_node_of_a_cluster() {
     };
     wait_until("all wait", || waiting() == keys.len());
     let url = cluster.node(0).url().replace("redis://", "redis-cluster://");
-    let program = |args: &[&str]| redislock(&[]).args(["--node", &url]).args(args).output().unwrap();
+    let program = |args: &[&str]| {
+        redislock(&[]).args(["--node", &url, "--node-timeout", "5s"]).args(args).output().unwrap()
+    };
 
     let output = program(&["list", "--owner", "etl"]);
     assert_eq!(

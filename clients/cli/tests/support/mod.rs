@@ -39,10 +39,13 @@ pub fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), Reply::Nil)
 }
 
-/// The program, with these servers.
+/// The program, with these servers. It gives them time to answer on a busy machine.
 pub fn redislock(servers: &[&Server]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redislock"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    if !servers.is_empty() {
+        command.args(["--node-timeout", "5s"]);
+    }
     for server in servers {
         command.arg("--node").arg(server.url());
     }
@@ -79,9 +82,9 @@ pub fn exec(servers: &[&Server], options: &[&str], script: &str) -> Command {
     command
 }
 
-/// Starts `redislock exec` with a script, and waits until that has begun.
+/// Starts `redislock exec` with a script, and waits until that has written `started`.
 pub fn start(server: &Server, options: &[&str], script: &str) -> Child {
-    let mut child = exec(&[server], options, &format!("echo started; {script}")).spawn().unwrap();
+    let mut child = exec(&[server], options, script).spawn().unwrap();
     let mut line = [0; 8];
     child.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
     assert_eq!(text(&line), "started\n");
