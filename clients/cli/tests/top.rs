@@ -176,7 +176,15 @@ fn the_view_goes_on_while_the_server_and_the_terminal_change() {
     let crowd = crowd(&server);
     let terminal = open(&server, dir.path());
     terminal.resize(200, 50);
-    terminal.wait_to_show(&format!("{:<101}HELD▾", "WAITING▾ LONGEST KEY       HELD BY FOR"));
+    // The width of the column FOR changes with the time that it shows.
+    let is_side_by_side = |line: &str| {
+        line.split_once("HELD▾").is_some_and(|(left, _)| {
+            left.starts_with("WAITING▾ LONGEST KEY       HELD BY ")
+                && left.trim_end().ends_with(" FOR")
+                && left.chars().count() == 101
+        })
+    };
+    wait_until("the tables stand side by side", || terminal.screen().lines().any(is_side_by_side));
     server.kill9();
     drop(crowd);
     terminal.wait_to_show("out of reach");

@@ -62,10 +62,13 @@ impl Terminal {
         self.screen.lock().unwrap().screen_mut().set_size(rows, columns);
     }
 
+    pub fn screen(&self) -> String {
+        self.screen.lock().unwrap().screen().contents()
+    }
+
     /// Waits until this text stands on the screen.
     pub fn wait_to_show(&self, text: &str) {
-        let contents = || self.screen.lock().unwrap().screen().contents();
-        wait_until(&format!("{text:?} on the screen"), || contents().contains(text));
+        wait_until(&format!("{text:?} on the screen"), || self.screen().contains(text));
     }
 
     /// Waits for this text, and forgets all up to it.
@@ -86,7 +89,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the terminal shows {}", self.screen.lock().unwrap().screen().contents());
+            eprintln!("the terminal shows {}", self.screen());
         }
         let _ = self.shell.kill();
         let _ = self.shell.wait();
