@@ -1,8 +1,8 @@
 //! Runs the engine on real connections and a real clock.
 //!
-//! The engine is behind a mutex. The thread that has an input takes the step, and writes what follows to the
-//! connections: a caller, a listener of a connection, or the locker's thread. The last makes the connections and has
-//! the only timer. So locks are renewed and released while the callers' runtimes are busy, stand still or have ended.
+//! The engine is behind a mutex. A caller, a listener of a connection or the locker's thread gives it an input, and
+//! writes what follows to the connections. The locker's thread makes the connections and has the only timer. So locks
+//! are renewed and released while the callers' runtimes are busy, stand still or have ended.
 
 use std::future::poll_fn;
 use std::mem::{replace, take};
@@ -209,9 +209,8 @@ impl Core {
         for (id, io) in state.engine.links.io.drain(..) {
             match (io, state.wires.get_mut(&id)) {
                 (Io::Open { node, identifies, after }, _) => {
-                    state
-                        .tasks
-                        .insert(id, self.thread.spawn(self.clone().connect(id, node, identifies, after)));
+                    let connect = self.clone().connect(id, node, identifies, after);
+                    state.tasks.insert(id, self.thread.spawn(connect));
                 }
                 (Io::Write(key, question), Some(wire)) => {
                     let limit = if question.ask.outlives_limit() { Duration::MAX } else { question.limit };

@@ -185,11 +185,8 @@ impl Engine {
             let is_given =
                 self.given.range((owner.clone(), Vec::new(), 0)..).next().is_some_and(|it| it.0 == *owner);
             if !is_given && self.locks.get(&id).is_none_or(|(_, lock)| lock.terms.owner != *owner) {
-                self.links.submit(
-                    0,
-                    self.cx.question(stray.node, stray.terms.clone(), Ask::Release),
-                    &mut self.cx,
-                );
+                let release = self.cx.question(stray.node, stray.terms.clone(), Ask::Release);
+                self.links.submit(0, release, &mut self.cx);
             }
             self.repeat(id, pause * 2, stray);
         }

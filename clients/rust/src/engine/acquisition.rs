@@ -136,11 +136,8 @@ impl Acquisition {
         this
     }
 
-    pub(crate) fn answer(
-        &mut self,
-        Answer { node, serial, vote, sent, .. }: Answer,
-        cx: &mut Context,
-    ) -> Step {
+    pub(crate) fn answer(&mut self, answer: Answer, cx: &mut Context) -> Step {
+        let Answer { node, serial, vote, sent, .. } = answer;
         if matches!(&self.state, State::Line(line) if line.pings[node].0 == serial) {
             self.pinged(node, !matches!(vote, Vote::Unreachable(_)), cx);
         }
@@ -263,7 +260,7 @@ impl Acquisition {
         match (vote, self.at[node]) {
             // Nobody knows when the lease of a lost reply began.
             (Vote::Held(_), At::Held) => self.ask(node, cx),
-            // It may also be an earlier lock of a given owner, in another mode. The node is asked again after the release.
+            // This may be an earlier lock of a given owner, in another mode. After the release we ask again.
             (Vote::Held(_), At::Unsure) => self.release_where(|other, _| other == node, cx),
             (vote, _) => {
                 self.votes.set(node, vote);
