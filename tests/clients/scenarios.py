@@ -259,6 +259,17 @@ async def a_wait_outlasts_cuts_and_its_own_late_request(s: Stage) -> None:
     await s.holds_and_releases(lock)
 
 
+@rule(5)
+async def a_late_tie_does_not_end_the_session(s: Stage) -> None:
+    caught = s.network.hold("requests", "SESSION")
+    lock = s.acquire("session")
+    (late := await caught).cut()
+    await lock.answers("granted")
+    late.resume()
+    await late.ended.wait()
+    await s.holds_and_releases(lock)
+
+
 @rule(5, "TAKE", "WAIT")
 async def a_wait_outlasts_errors_that_pass(s: Stage, request: str) -> None:
     lock = await s.waiting()

@@ -32,7 +32,7 @@ export class Acquisition {
     readonly link: Link,
     readonly key: Arg,
     readonly terms: Terms,
-    readonly owner = newOwner(),
+    public owner = newOwner(),
   ) {
     terms.signal?.throwIfAborted();
     this.#end = now() + terms.wait;
@@ -51,6 +51,7 @@ export class Acquisition {
         if (!reply && !(await this.#wait())) throw this.#refusal();
         return this.#timely(await this.#confirm());
       } catch (error) {
+        if (this.tied) this.#changeOwner();
         if (this.#mayRetry(error)) continue;
         const isClean = tries === 0 && error instanceof LockNotGrantedError && !this.#mayComeLate();
         if (!isClean) this.#withdraw().catch(() => {});
@@ -92,15 +93,15 @@ export class Acquisition {
    * A request that comes late would take the lock for nobody. So all is given back again after `pause`, then after
    * twice that, and so on, as long as that is sooner than the end of such a lease.
    */
-  async #giveBack(pause = 1000): Promise<boolean> {
-    const { link, key, owner } = this;
+  async #giveBack(owner = this.owner, pause = 1000): Promise<boolean> {
+    const { link, key } = this;
     const { ttl } = this.terms;
     let end: number | undefined;
     const interruptions = link.interruptions();
     for (let tries = 0; ; tries++) {
       try {
         const left = await link.ask(key, ["lock.release", key, owner, "ALL"]);
-        if (this.#mayComeLate() && pause < ttl) later(pause, () => void this.#giveBack(2 * pause).catch(() => {}));
+        if (this.#mayComeLate() && pause < ttl) later(pause, () => this.#giveBack(owner, 2 * pause).catch(() => {}));
         return left !== null || link.interruptions() !== interruptions;
       } catch (error) {
         if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
@@ -109,6 +110,13 @@ export class Acquisition {
       }
       await backoff(tries);
     }
+  }
+
+  /** A tie that has failed may still run, and would end this owner's next lease with its connection. */
+  #changeOwner(): void {
+    this.#giveBack().catch(() => {});
+    this.owner = newOwner();
+    this.tied = undefined;
   }
 
   /** Whether a request may still be on its way, on a connection that the client has given up. */

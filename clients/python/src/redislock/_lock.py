@@ -11,7 +11,7 @@ from typing import Any, Generic, Literal, NoReturn, TypeVar
 from ._lease import RENEWED, Lease, now, sure_end
 from ._link import Link
 from ._local import Hold, Local, Ticket
-from ._origin import origin
+from ._origin import new_owner
 from ._release import release
 from ._request import Request
 from ._scripts import EXTEND, REACQUIRE, RELEASE
@@ -132,7 +132,7 @@ class LockLogic:
         return True
 
     def _owner(self, token: str | bytes | None) -> bytes:
-        return f"{origin()}/{os.urandom(16).hex()}".encode() if token is None else self._link.encode(token)
+        return new_owner() if token is None else self._link.encode(token)
 
     async def _request(self, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
         ttl = math.ceil(round(self.timeout * 1000, 3)) if self.timeout else RENEWED
@@ -140,7 +140,7 @@ class LockLogic:
             self._link.fail(f"The timeout is too short: {self.timeout} s is within the drift allowance, 1 % and 2 ms")
         lease = Lease(self._link, self._owner(token), ttl, renews=not self.timeout, on_lost=self.on_lost)
         request = Request(lease, self._mode, self.session, chosen=token is not None)
-        return await request.run(end, sleep, lambda: self._keep(lease, sets_token))
+        return await request.run(end, sleep, lambda granted: self._keep(granted, sets_token))
 
     def _keep(self, lease: Lease, sets_token: bool) -> None:
         self.local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease))

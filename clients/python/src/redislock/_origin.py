@@ -31,3 +31,8 @@ def _origin_of(process: int) -> str:
 def origin() -> str:
     """`web-7/4121/backup.py`. The number of the process is asked for each time, since it may have been forked."""
     return _origin_of(os.getpid())
+
+
+def new_owner() -> bytes:
+    """An owner that says where it is, and is like no other."""
+    return f"{origin()}/{os.urandom(16).hex()}".encode()

@@ -8,6 +8,7 @@ from typing import Any
 
 from ._lease import Lease, now
 from ._link import STALL, Connections
+from ._origin import new_owner
 
 # The lease that a waiter asks for, in milliseconds. It is renewed to its full length when the grant has arrived, so a
 # grant that nobody hears ends soon.
@@ -58,14 +59,14 @@ class Request:
         command = [self._name, self._link.name, self._lease.owner, ttl, *self._mode]
         if wait is not None:
             # 0 means without limit, so a short wait is never rounded down to it.
-            command += [*self._session, "WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
+            command += ["WAIT", 0 if wait > _ENDLESS else max(1, math.ceil(wait * 1000))]
         return command if self._chosen else [*command, b"HOLD", b"1"]
 
-    async def run(self, end: float, pause: float, keep: Callable[[], None]) -> bool:
+    async def run(self, end: float, pause: float, keep: Callable[[Lease], None]) -> bool:
         """Acquires the lock before `end` and calls `keep`, or leaves nothing behind in the server."""
         try:
             if await self._tries(end, pause):
-                keep()
+                keep(self._lease)
                 return True
         except BaseException as error:
             # A signal handler can raise anything, at any moment.
@@ -164,8 +165,10 @@ class Request:
         except self._link.errors.ResponseError:
             await connections.keep(self._connection)
             raise
-        except BaseException:
+        except BaseException as error:
             await connections.drop(self._connection)
+            if self._session and self._heard and not self._chosen and isinstance(error, self._link.trouble):
+                await self._change_owner()
             raise
         if accepted and self._session:
             self._lease.tie = self._connection
@@ -201,6 +204,13 @@ class Request:
                 raise
             silent, self._connection = self._connection, heir
             await silent.leave()
+
+    async def _change_owner(self) -> None:
+        """A tie without an answer may still run, and would end this owner's next lease with its connection."""
+        await self._withdraw()
+        old = self._lease
+        self._lease = Lease(self._link, new_owner(), old.ttl, old.renews, old.on_lost)
+        self._heard = False
 
     async def _withdraw(self) -> None:
         """Gives back what the server may have granted, and the place in its line; in the background if need be."""
