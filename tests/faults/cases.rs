@@ -140,6 +140,23 @@ fn waiters_that_are_passed() {
 }
 
 #[test]
+fn a_waiter_loses_its_place_only_if_the_slot_moves_during_its_wait() {
+    let lines = [
+        "0 1 A acquire 100 = 5",
+        "10 510 B acquire 100 500 = null",
+        "20 21 W waiters = B",
+        "450 451 C acquire 100 = 6",
+    ];
+    for (begins, over, is_passed) in [(2, 5, true), (2, 600, false), (400, 440, false), (520, 600, true)] {
+        let notes = [(begins, "MoveSlot: begins"), (over, "MoveSlot: over")];
+        let faults = notes.map(|(at, note)| (Duration::from_millis(at), note.to_owned())).into();
+        let history = History { events: lines.map(event).into(), faults };
+        let found = judge(&history, Promises { keeps: true, shows: true, one_counter: false });
+        assert_eq!(!found.is_empty(), is_passed, "{begins} to {over}: {found:?}");
+    }
+}
+
+#[test]
 fn looks_that_show_something_else() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "50 51 W info = A"], "");

@@ -194,6 +194,13 @@ impl History {
         self.events.iter().filter(is_grant).count()
     }
 
+    /// Whether a slot was on the move at some time of this request.
+    pub(crate) fn moves_slot_during(&self, event: &Event) -> bool {
+        let notes = self.faults.iter().filter(|(_, note)| note.starts_with("MoveSlot"));
+        let last = notes.take_while(|(at, _)| *at <= event.ended).last();
+        last.is_some_and(|(at, note)| note.ends_with("begins") || *at >= event.sent)
+    }
+
     /// What concerns a key in a stretch of time, and every fault in it, one a line.
     pub(crate) fn excerpt(&self, key: &str, from: At, until: At) -> String {
         let near = |event: &&Event| {

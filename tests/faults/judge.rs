@@ -60,7 +60,7 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
         key.holds.sort_by_key(|hold| hold.from);
         let mut wrong = key.together();
         wrong.extend(key.refused());
-        wrong.extend(key.passed());
+        wrong.extend(key.passed(history));
         wrong.extend(key.left_free());
         if promises.keeps && promises.shows {
             wrong.extend(key.unseen());
@@ -168,7 +168,7 @@ impl OneKey<'_> {
     }
 
     /// Waiters that somebody passed who asked after they were seen in the line.
-    fn passed(&self) -> Wrong {
+    fn passed(&self, history: &History) -> Wrong {
         let mut later: Vec<&Hold> = self.holds.clone();
         later.sort_by_key(|hold| hold.asked);
         // Of all who asked from here on: the first token, and the first answer.
@@ -191,7 +191,10 @@ impl OneKey<'_> {
                     let end = wait.sent + Duration::from_millis(wait.request.wait.unwrap_or(0));
                     let is_passed = match wait.outcome(0) {
                         Some(Outcome::Held(own)) => fence < own,
-                        Some(Outcome::No) => answer < end.saturating_sub(ROUNDING),
+                        // A line does not move with its slot. A wait may time out before the old node sends it away.
+                        Some(Outcome::No) => {
+                            answer < end.saturating_sub(ROUNDING) && !history.moves_slot_during(wait)
+                        }
                         _ => false,
                     };
                     if is_passed {
