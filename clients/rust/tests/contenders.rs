@@ -54,6 +54,10 @@ async fn contend(locker: Locker) {
             if guard.is_lost() {
                 break;
             }
+            // A process that is killed can't tell the end of its hold. The judge would take all of the hold for a gap.
+            if now / 100_000 != last / 100_000 {
+                println!("\n- {fence} {now}");
+            }
             last = now;
             if now >= end {
                 break;
