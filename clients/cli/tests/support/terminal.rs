@@ -57,9 +57,10 @@ impl Terminal {
 
     /// Changes its size, as a window does.
     pub fn resize(&self, columns: u16, rows: u16) {
+        // The screen comes first: the program draws for the new size at once, and later only what changes.
+        let [height, width] = [rows, columns].map(|size| NonZero::new(size).unwrap());
+        self.screen.lock().unwrap().screen_mut().set_size(height, width);
         self.pty.resize(pty_process::Size::new(rows, columns)).unwrap();
-        let [rows, columns] = [rows, columns].map(|size| NonZero::new(size).unwrap());
-        self.screen.lock().unwrap().screen_mut().set_size(rows, columns);
     }
 
     pub fn screen(&self) -> String {
