@@ -468,6 +468,11 @@ impl World {
             self.history.violations.push(format!("at {}: fence {fence} of {id} after {highest:?}", self.now));
         }
         let (any, writer) = self.highest[id];
+        if fence < writer && !client.is_excused() {
+            self.history
+                .violations
+                .push(format!("at {}: fence {fence} of {id} after its own {writer}", self.now));
+        }
         self.highest[id] = (any.max(fence), if writes { writer.max(fence) } else { writer });
     }
 
