@@ -174,7 +174,7 @@ async fn keys(servers: Result<Vec<Server>, Vote>, pattern: &str) -> Result<Vec<V
 fn field<T: FromRedisValue>(map: &Value, name: &str) -> Result<T, ParsingError> {
     let is_named = |key| String::from_redis_value_ref(key).is_ok_and(|key| key == name);
     let found = map.as_map_iter().and_then(|mut fields| fields.find(|(key, _)| is_named(key)));
-    T::from_redis_value_ref(found.ok_or_else(|| format!("an answer without {name}: {map:?}"))?.1)
+    T::from_redis_value_ref(found.ok_or_else(|| format!("an answer without {name}"))?.1)
 }
 
 impl FromRedisValue for LockInfo {
