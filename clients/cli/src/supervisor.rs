@@ -250,7 +250,7 @@ impl Supervisor {
         }
     }
 
-    /// The command no longer stands still: it runs, or it has ended.
+    /// The stopped command runs again, or it has ended.
     fn go_on(&mut self) {
         self.is_stopped = false;
         self.heed();

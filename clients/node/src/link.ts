@@ -133,7 +133,7 @@ export class Link {
   }
 
   /**
-   * A `waiting` connection is for one command that waits: whoever takes it gives it back, or closes it.
+   * A `waiting` connection is for one command that waits. The caller must give it back, or close it.
    * The `steady` one is shared by commands that must not be sent twice, and by leases that end with their connection.
    * Each database has its own. Without the number `known`, the database is taken that the program uses now.
    */

@@ -152,7 +152,7 @@ impl Engine {
         }
     }
 
-    /// A connection is made. With several nodes, one that brings votes knows its server.
+    /// A connection is open. `identity` names its server, if there are several nodes and the connection carries votes.
     pub(crate) fn opened(&mut self, connection: Id, node: usize, identity: Option<Identity>) {
         if identity.is_some() {
             // It would vote twice, and two clients could each find a majority.
