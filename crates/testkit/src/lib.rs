@@ -45,6 +45,7 @@ pub use cluster::{Cluster, slot_of};
 pub use history::{HistoryChecker, HoldId, Mode};
 pub use lock::{Holder, LockInfo};
 pub use module::{module_path, newest_module, variant};
+pub use port::Port;
 pub use process::heed_signals;
 pub use proxy::Proxy;
 pub use replication::{follow, promote, wait_in_sync};

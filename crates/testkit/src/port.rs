@@ -16,14 +16,19 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// A port that no other test process takes while this lives, also while its server is down.
 #[derive(Debug)]
-pub(crate) struct Port {
-    pub(crate) number: u16,
+pub struct Port {
+    /// Its number.
+    pub number: u16,
     /// Locked; the system lets go when the process ends, however it ends.
     _lock: File,
 }
 
 impl Port {
-    pub(crate) fn take() -> Port {
+    /// Takes one on which nothing listens.
+    ///
+    /// # Panics
+    /// When none is free.
+    pub fn take() -> Port {
         let user = rustix::process::getuid();
         let dir = std::env::temp_dir().join(format!("redislock-ports-{user}"));
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).expect("a folder for port locks");
