@@ -17,6 +17,7 @@ use crate::port::Port;
 use crate::process::{Process, spawn};
 use crate::reply::Reply;
 use crate::version::Version;
+use crate::wait::poll_until;
 
 /// What a server logs when the module has caught a panic of its own, or when it crashed itself.
 const BUGS: [&str; 2] = ["a bug in ", "BUG REPORT START"];
@@ -290,6 +291,8 @@ impl Server {
         if self.is_alive() {
             self.terminate();
         }
+        // A child that a killed server has just forked listens on the port until it first runs.
+        poll_until(Instant::now() + Duration::from_secs(5), || Client::try_connect(self.port()).is_err());
         self.launch()
     }
 

@@ -41,10 +41,12 @@ pub fn eventually<O: Outcome>(within: Duration, poll: impl FnMut() -> O) -> O::V
 
 pub(crate) fn poll_until<O: Outcome>(end: Instant, mut poll: impl FnMut() -> O) -> Option<O::Value> {
     loop {
+        // Read first: a thread that stands still until the end must look once more.
+        let is_last = Instant::now() >= end;
         if let Some(value) = poll().done() {
             return Some(value);
         }
-        if Instant::now() >= end {
+        if is_last {
             return None;
         }
         std::thread::sleep(Duration::from_millis(2));

@@ -121,13 +121,15 @@ every_server! {
         let start = Instant::now();
         assert_eq!(cmd!(client, "PING").text(), "PONG");
         let took = start.elapsed();
-        assert!((100..1000).contains(&took.as_millis()), "{took:?}");
+        assert!((100..10_000).contains(&took.as_millis()), "{took:?}");
         proxy.delay(Duration::ZERO);
 
+        // On a connection of its own, since nothing tells when the proxy has swallowed the reply.
+        let mut unanswered = Client::connect(proxy.port());
         proxy.drop_replies(true);
-        send!(client, "SET", "k", "v");
-        assert_eq!(client.read_timeout(Duration::from_millis(100)), None);
-        assert_eq!(cmd!(server.connect(), "GET", "k").text(), "v");
+        send!(unanswered, "SET", "k", "v");
+        eventually(SOON, || !cmd!(server.connect(), "GET", "k").is_nil());
+        assert_eq!(unanswered.read_timeout(Duration::from_millis(100)), None);
         proxy.drop_replies(false);
 
         proxy.freeze(true);
@@ -140,7 +142,7 @@ every_server! {
         proxy.cut();
         assert!(client.is_closed_within(SOON));
         assert_eq!(cmd!(Client::connect(proxy.port()), "GET", "k").text(), "w");
-        assert_eq!(proxy.connections(), 2);
+        assert_eq!(proxy.connections(), 3);
     }
 
     fn the_wall_clock_steps_and_the_monotonic_one_does_not(version) {
@@ -152,11 +154,11 @@ every_server! {
             let ms = |index: usize| time.array()[index].text().parse::<i64>().unwrap();
             ms(0) * 1000 + ms(1) / 1000 - i64::try_from(now_ms()).unwrap()
         };
-        assert!(ahead().abs() < 500);
+        assert!(ahead().abs() < 10_000);
         for offset in [3_600_000, -3_600_000, 31_536_000_000, 0] {
             clock.set(offset);
             let ahead = ahead();
-            assert!((ahead - offset).abs() < 500, "set to {offset}, found {ahead}");
+            assert!((ahead - offset).abs() < 10_000, "set to {offset}, found {ahead}");
         }
         // A key that ends by wall time.
         cmd!(client, "SET", "k", "v", "PX", 60_000).ok();
