@@ -1,6 +1,6 @@
 //! Locks that are deleted, moved, renamed, overwritten or reloaded while others wait for them.
 
-use crate::support::{SOON, is_silent, say};
+use crate::support::{SOON, ask, at_once, is_silent, say, short_native_ttl};
 use redislock_testkit::{
     Client, Server, cmd, eventually, every_server, holders, send, until_blocked, waiters,
 };
@@ -219,9 +219,8 @@ every_server! {
         a.close();
         assert!(d.read().int() > 0, "the tie has followed twice");
         // The deadline as well.
-        cmd!(control, "LOCK.ACQUIRE", "short", "S", 300).int();
-        cmd!(control, "RENAME", "short", "renamed").ok();
-        let mut e = waiter(&server, "renamed", "E");
+        at_once(&mut control, &["LOCK.ACQUIRE short S 300", "RENAME short renamed"]);
+        let mut e = ask(&server, "LOCK.ACQUIRE renamed E 60000 WAIT 0");
         assert!(e.read().int() > 0);
         assert_eq!(server.info("lock_panics"), "0");
     }
@@ -287,7 +286,7 @@ every_server! {
         let mut b = waiter(&server, "k", "B");
         assert_eq!(cmd!(control, "PERSIST", "k").int(), 1);
         eventually(SOON, || (1..=60_000).contains(&cmd!(control, "PTTL", "k").int()));
-        assert_eq!(cmd!(control, "PEXPIRE", "k", 1).int(), 1);
+        assert_eq!(cmd!(control, "PEXPIRE", "k", short_native_ttl(version)).int(), 1);
         eventually(SOON, || cmd!(control, "PTTL", "k").int() > 30_000);
         assert_eq!(cmd!(control, "EXPIRE", "k", 600).int(), 1);
         eventually(SOON, || cmd!(control, "PTTL", "k").int() <= 60_000);
@@ -323,8 +322,7 @@ every_server! {
 
 /// The dump of a lock whose lease is over by the time it is used.
 fn dump_of_a_short_lease(client: &mut Client) -> Vec<u8> {
-    cmd!(client, "LOCK.ACQUIRE", "brief", "O", 40).int();
-    let payload = dump(client, "brief");
-    std::thread::sleep(Duration::from_millis(60));
+    let payload = at_once(client, &["LOCK.ACQUIRE brief O 300", "DUMP brief"])[1].bytes().to_vec();
+    std::thread::sleep(Duration::from_millis(320));
     payload
 }

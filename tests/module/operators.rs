@@ -1,6 +1,6 @@
 //! What operators see: five incidents, each solved with at most two commands, and what is behind the answers.
 
-use crate::support::SOON;
+use crate::support::{SOON, expire_early};
 use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, send, until_waiting};
 
 const LONG: u64 = 3_000_000;
@@ -137,7 +137,7 @@ every_server! {
 
     /// 'It was granted twice': A lapsed, B was granted, and A came back late. The log has each of the three.
     fn why_two_believed_that_they_held_it(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).module_args(["log-wait", "60000"]).start();
         let (mut one, mut two) = (server.connect(), server.connect());
         let old = cmd!(one, "LOCK.ACQUIRE", "k", "A", 30).int();
         assert!(cmd!(two, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 10_000).int() > old);
@@ -162,7 +162,7 @@ every_server! {
 
     /// The connection of a SESSION lease is lost, somebody else is granted, and the first owner comes back.
     fn a_lost_connection_is_an_entry(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).module_args(["log-wait", "60000"]).start();
         let (mut one, mut two) = (server.connect(), server.connect());
         let fence = cmd!(one, "LOCK.ACQUIRE", "k", "A", LONG, "SESSION").int();
         drop(one);
@@ -224,12 +224,8 @@ every_server! {
         cmd!(waiter, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 60).nil();
         let waited = log(&mut client, "waited");
         assert_eq!((waited.len(), waited[0].field("waited").int(), waited[0].field("granted").int()), (1, 60, 0));
-        cmd!(client, "MULTI").ok();
-        cmd!(client, "PEXPIRE", "k", 1);
-        cmd!(client, "DEBUG", "SLEEP", "0.005");
-        cmd!(client, "EXISTS", "k");
-        cmd!(client, "EXEC").array();
-        assert_eq!(number(&server, "lock_restored"), 1);
+        expire_early(&mut client, version, "k");
+        eventually(SOON, || number(&server, "lock_restored") == 1);
         assert_eq!(log(&mut client, "restored")[0].field("how").text(), "expired");
         for _ in 0..5 {
             cmd!(waiter, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 60).nil();

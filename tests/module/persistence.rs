@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::SOON;
+use crate::support::{SOON, at_once, short_native_ttl};
 use redislock_testkit::{
     Builder, Client, Clock, Fsync, Holder, LockInfo, Server, Version, cmd, eventually, every_server, now_ms,
     promote, wait_in_sync,
@@ -50,7 +50,7 @@ fn make_locks(client: &mut Client) {
     // What is left of these is what counts.
     cmd!(client, "LOCK.ACQUIRE", "released", "A", 50_000).int();
     assert_eq!(cmd!(client, "LOCK.RELEASE", "released", "A").int(), 0);
-    cmd!(client, "LOCK.ACQUIRE", "renewed", "A", 1000).int();
+    cmd!(client, "LOCK.ACQUIRE", "renewed", "A", 20_000).int();
     cmd!(client, "LOCK.RENEW", "renewed", "A", 40_000).int();
     cmd!(client, "SET", "data", "v").ok();
 }
@@ -514,9 +514,8 @@ every_server! {
     fn b96_a_lease_that_ended_is_not_restored(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 100).int();
-        let payload = cmd!(client, "DUMP", "k").bytes().to_vec();
-        std::thread::sleep(Duration::from_millis(150));
+        let payload = at_once(&mut client, &["LOCK.ACQUIRE k A 300", "DUMP k"])[1].bytes().to_vec();
+        std::thread::sleep(Duration::from_millis(350));
         cmd!(client, "RESTORE", "k3", 0, &payload[..]).ok();
         cmd!(client, "LOCK.INFO", "k3").nil();
         cmd!(client, "LOCK.RENEW", "k3", "A", 50_000).nil();
@@ -615,11 +614,12 @@ every_server! {
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let before = cmd!(client, "DUMP", "k");
+        let short = short_native_ttl(version);
         let later = (now_ms() / 1000 + 3600).to_string();
         for line in [
             "EXPIRE k 3600".to_owned(),
             "EXPIRE k 1".to_owned(),
-            "PEXPIRE k 5".to_owned(),
+            format!("PEXPIRE k {short}"),
             "PERSIST k".to_owned(),
             format!("EXPIREAT k {later}"),
             format!("PEXPIREAT k {later}000"),
@@ -633,12 +633,12 @@ every_server! {
         }
         // As a part of a unit, too.
         cmd!(client, "MULTI").ok();
-        cmd!(client, "PEXPIRE", "k", 10);
+        cmd!(client, "PEXPIRE", "k", short);
         cmd!(client, "PERSIST", "k");
-        cmd!(client, "PEXPIRE", "k", 20);
+        cmd!(client, "PEXPIRE", "k", short);
         assert_eq!(cmd!(client, "EXEC").ints(), [1, 1, 1]);
-        cmd!(client, "EVAL", "return redis.call('PEXPIRE', KEYS[1], 20)", 1, "k").int();
-        std::thread::sleep(Duration::from_millis(50));
+        cmd!(client, "EVAL", "return redis.call('PEXPIRE', KEYS[1], ARGV[1])", 1, "k", short).int();
+        std::thread::sleep(Duration::from_millis(u64::from(short) + 30));
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), fence);
         server.kill9();
         server.restart();

@@ -1,6 +1,6 @@
 //! Locks that the server takes away while a lease in them runs come back, before anybody can see them free.
 
-use crate::support::SOON;
+use crate::support::{SOON, at_once, expire_early};
 use redislock_testkit::{
     Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, every_server,
     holders, now_ms, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
@@ -50,6 +50,15 @@ fn take_away(client: &mut Client) {
         cmd!(client, "EXISTS", "k").int();
     }
     cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
+}
+
+/// Takes the locks away, and again if a tick of the server has brought them back meanwhile.
+#[track_caller]
+fn until_all_are_away(client: &mut Client) {
+    eventually(SOON, || {
+        take_away(client);
+        cmd!(client, "DBSIZE").int() == 0
+    });
 }
 
 fn restored(server: &Server) -> i64 {
@@ -118,7 +127,7 @@ every_server! {
     fn an_evicted_lock_ends_also_after_a_restart(version) {
         let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let mut client = server.connect();
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 1_500).int();
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 4_000).int();
         cmd!(client, "LOCK.ACQUIRE", "other", "A", LONG).int();
         take_away(&mut client);
         eventually(SOON, || cmd!(client, "PTTL", "k").int() == -1);
@@ -130,21 +139,22 @@ every_server! {
 
     /// The wall clock leaps past the native TTL, by a little and by a lot.
     fn a_stepped_clock_ends_no_lease(version) {
-        for step in [5_000, 10 * HOUR, 1_000 * HOUR] {
+        for step in [61_000, 10 * HOUR, 1_000 * HOUR] {
             let clock = Clock::new();
             let server = Server::builder(version).clock(&clock).start();
             let replica = Server::builder(version).clock(&clock).replica_of(&server).start();
             let mut client = server.connect();
             let fences = take(&mut client, 10);
-            cmd!(client, "LOCK.ACQUIRE", "short", "S", 4_000).int();
+            cmd!(client, "LOCK.ACQUIRE", "short", "S", 60_000).int();
             wait_in_sync(&server, &replica);
             clock.step(step);
             assert_eq!(holders(&mut client, "short"), ["S"]);
             assert!(cmd!(client, "LOCK.ACQUIRE", "short", "thief", 1000).is_nil());
             assert_held(&mut client, &fences);
-            assert!(cmd!(client, "LOCK.RENEW", "short", "S", 4_000).int() > 0);
+            assert!(cmd!(client, "LOCK.RENEW", "short", "S", 60_000).int() > 0);
             wait_in_sync(&server, &replica);
             assert_held_on_replica(&replica, &fences);
+            cmd!(client, "LOCK.RENEW", "short", "S", 500).int();
             clock.step(-step);
             assert_held(&mut client, &fences);
             // It still ends when it should.
@@ -160,12 +170,8 @@ every_server! {
         let mut waiter = server.connect();
         send!(waiter, "LOCK.ACQUIRE", "lock0", "W", LONG, "WAIT", 0);
         until_waiting(&server, "lock0", 1);
-        for _ in 0..20 {
-            cmd!(client, "MULTI").ok();
-            cmd!(client, "PEXPIRE", "lock0", 1);
-            cmd!(client, "DEBUG", "SLEEP", "0.005");
-            cmd!(client, "EXISTS", "lock0");
-            cmd!(client, "EXEC").array();
+        for _ in 0..10 {
+            expire_early(&mut client, version, "lock0");
             assert_held(&mut client, &fences);
         }
         assert_eq!(waiters(&mut client, "lock0"), ["W"]);
@@ -235,7 +241,7 @@ every_server! {
         let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let mut client = server.connect();
         for n in 0..50 {
-            cmd!(client, "LOCK.ACQUIRE", format!("short{n}"), "A", 2_000).int();
+            cmd!(client, "LOCK.ACQUIRE", format!("short{n}"), "A", 4_000).int();
         }
         fill(&mut client);
         assert!(restored(&server) > 0);
@@ -256,13 +262,7 @@ every_server! {
             cmd!(client, "CONFIG", "SET", "maxmemory", 1).ok();
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
         }
-        // What comes during the first command is read at once.
-        send!(client, "DEBUG", "SLEEP", "0.1");
-        send!(client, "CONFIG", "SET", "maxmemory", 1);
-        send!(client, "FAILOVER");
-        for _ in 0..3 {
-            client.read().ok();
-        }
+        at_once(&mut client, &["CONFIG SET maxmemory 1", "FAILOVER"]);
         eventually(SOON, || new.info("role") == "master");
         assert!(restored(&old) > 0);
         assert_held(&mut new.connect(), &fences);
@@ -276,8 +276,7 @@ every_server! {
             let server = if way == "a new AOF" { settings.aof(Fsync::Always) } else { settings.save() }.start();
             let mut client = server.connect();
             let fences = take(&mut client, 20);
-            take_away(&mut client);
-            assert_eq!(cmd!(client, "DBSIZE").int(), 0);
+            until_all_are_away(&mut client);
             match way {
                 "a replica" => {
                     let replica = Server::builder(version).replica_of(&server).start();
@@ -321,8 +320,7 @@ every_server! {
         let mut client = old.connect();
         let fences = take(&mut client, 20);
         wait_in_sync(&old, &new);
-        take_away(&mut client);
-        assert_eq!(cmd!(client, "DBSIZE").int(), 0);
+        until_all_are_away(&mut client);
         cmd!(client, "FAILOVER").ok();
         eventually(SOON, || new.info("role") == "master" && old.info("role") == "slave");
         wait_in_sync(&new, &old);
@@ -377,12 +375,14 @@ every_server! {
         let replica = Server::builder(version).replica_of(&replica_of).start();
         let mut client = replica_of.connect();
         eventually(SOON, || !cmd!(client, "SET", "data", "v").is_error());
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 3_000).int();
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", LONG).int();
         let mut waiter = replica_of.connect();
         send!(waiter, "LOCK.ACQUIRE", "k", "W", LONG, "WAIT", 0);
         until_waiting(&replica_of, "k", 1);
+        cmd!(client, "LOCK.RENEW", "k", "A", 3_000).int();
         replica.kill9();
-        eventually(SOON, || cmd!(client, "SET", "data", "v").error_code() == "NOREPLICAS");
+        eventually(SOON, || cmd!(client, "SET", "data", "v").is_error());
+        assert_eq!(cmd!(client, "SET", "data", "v").error_code(), "NOREPLICAS");
         assert_eq!(waiter.read_timeout(Duration::from_millis(3_500)), None);
         replica.restart();
         assert!(waiter.read().int() > 0);
@@ -411,9 +411,9 @@ fn restore_under_valgrind(version: Version) {
     cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
     for n in 0..60 {
         // Less would be over before so slow a server looks at it, and then it deletes the key.
-        cmd!(client, "PEXPIRE", format!("lock{n}"), 50).int();
+        cmd!(client, "PEXPIRE", format!("lock{n}"), 1_000).int();
     }
-    std::thread::sleep(Duration::from_millis(200));
+    std::thread::sleep(Duration::from_millis(1_200));
     assert_held(&mut client, &fences);
     cmd!(client, "SWAPDB", 0, 1).ok();
     cmd!(client, "SELECT", 1).ok();

@@ -1,23 +1,11 @@
 //! A node of a cluster touches the keys of the slots that it serves, and while a command runs, of that command's slot
 //! only: newer servers look for every key there. What is owed elsewhere is done right after it.
 
-use crate::support::SOON;
+use crate::support::{SOON, at_once};
 use redislock_testkit::{
-    Client, Cluster, Reply, Version, cmd, eventually, every_server, holders, send, slot_of, until_blocked,
+    Client, Cluster, Version, cmd, eventually, every_server, holders, send, slot_of, until_blocked,
     until_waiting,
 };
-
-/// Sends several commands in one piece, so that nothing comes between them; returns the answers.
-fn at_once(client: &mut Client, lines: &[String]) -> Vec<Reply> {
-    let mut batch = Vec::new();
-    for line in lines {
-        let words: Vec<_> = line.split(' ').collect();
-        batch.extend(format!("*{}\r\n", words.len()).bytes());
-        words.iter().for_each(|word| batch.extend(format!("${}\r\n{word}\r\n", word.len()).bytes()));
-    }
-    client.send_raw(&batch);
-    lines.iter().map(|_| client.read()).collect()
-}
 
 /// Every key of the node lies in its own slot.
 fn is_in_order(cluster: &Cluster, node: usize, keys: &[&str]) {

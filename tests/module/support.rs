@@ -1,6 +1,6 @@
 //! What the tests of several subjects have in common.
 
-use redislock_testkit::{Client, Reply, Server, until_waiting, waiters};
+use redislock_testkit::{Client, Reply, Server, Version, cmd, until_waiting, waiters};
 use std::time::Duration;
 
 /// How long something may take that usually happens at once.
@@ -9,6 +9,49 @@ pub(crate) const SOON: Duration = Duration::from_secs(20);
 /// Sends words that are parted by spaces.
 pub(crate) fn say(client: &mut Client, line: &str) -> Reply {
     client.cmd(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Sends several commands in one piece. The server runs them with nothing in between, not even a timer.
+pub(crate) fn send_at_once(client: &mut Client, lines: &[impl AsRef<str>]) {
+    let piece: String = lines.iter().flat_map(|line| [line.as_ref(), "\r\n"]).collect();
+    client.send_raw(piece.as_bytes());
+}
+
+/// As [`send_at_once`], and returns the answers, of which none may be an error.
+#[track_caller]
+pub(crate) fn at_once(client: &mut Client, lines: &[impl AsRef<str>]) -> Vec<Reply> {
+    send_at_once(client, lines);
+    let replies: Vec<_> = lines.iter().map(|_| client.read()).collect();
+    assert!(!replies.iter().any(Reply::is_error), "{replies:?}");
+    replies
+}
+
+/// A short time for PEXPIRE. Before 7.2 that command reads the clock twice, and deletes the key if the time is over at the
+/// second reading.
+pub(crate) fn short_native_ttl(version: Version) -> u32 {
+    if version.release() < (7, 2) { 200 } else { 1 }
+}
+
+/// Gives a key a native TTL that is over before the module can set it right.
+#[track_caller]
+pub(crate) fn expire_early(client: &mut Client, version: Version, key: &str) {
+    let ttl = short_native_ttl(version);
+    cmd!(client, "MULTI").ok();
+    cmd!(client, "PEXPIRE", key, ttl);
+    cmd!(client, "DEBUG", "SLEEP", f64::from(ttl + 4) / 1000.0);
+    cmd!(client, "EXISTS", key);
+    cmd!(client, "EXEC").array();
+}
+
+/// Sends a request, and returns its connection when the server has run it. Unlike with [`wait`], this wait or another
+/// one may be over by then.
+#[track_caller]
+pub(crate) fn ask(server: &Server, line: &str) -> Client {
+    let mut client = server.connect();
+    // The server writes the first answer when it has run both.
+    send_at_once(&mut client, &["PING", line]);
+    assert_eq!(client.read().text(), "PONG");
+    client
 }
 
 /// Sends a request that has to wait, and returns the connection on which it does.
