@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{SOON, say};
+use crate::support::{SOON, at_once, say};
 use redislock_testkit::{
     Client, Holder, LockInfo, Reply, Server, cmd, eventually, every_server, module_path, raw, send,
 };
@@ -435,13 +435,15 @@ every_server! {
     fn b87_watch_sees_the_end_of_a_lease_and_a_hand_over(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 50).int();
-        let expired = watched(&server, &mut client, "k", |_| std::thread::sleep(Duration::from_millis(80)));
+        // The watch must begin before the lease ends.
+        at_once(&mut client, &["LOCK.ACQUIRE k A 300", "WATCH k"]);
+        let expired = watched(&server, &mut client, "k", |_| std::thread::sleep(Duration::from_millis(330)));
         assert!(expired);
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 300).int();
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let mut waiter = server.connect();
         send!(waiter, "LOCK.ACQUIRE", "k", "B", 50_000, "WAIT", 0);
         eventually(SOON, || server.info("lock_waiters") == "1");
+        at_once(&mut client, &["LOCK.RENEW k A 300", "WATCH k"]);
         let handed_over = watched(&server, &mut client, "k", |_| {
             waiter.read().int();
         });
@@ -607,16 +609,17 @@ every_server! {
     }
 
     fn settings_are_arguments_of_loadmodule(version) {
-        let server = Server::builder(version).module_args(["max-ttl", "1000", "MAX-WAITERS", "1"]).start();
+        let server = Server::builder(version).module_args(["max-ttl", "50000", "MAX-WAITERS", "1"]).start();
         let mut client = server.connect();
-        let reply = cmd!(client, "LOCK.ACQUIRE", "k", "A", 1001);
-        assert_eq!(reply.error(), "ERR ttl must be between 1 and 1000 milliseconds");
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000).int();
+        let reply = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_001);
+        assert_eq!(reply.error(), "ERR ttl must be between 1 and 50000 milliseconds");
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let mut waiter = server.connect();
         send!(waiter, "LOCK.ACQUIRE", "k", "B", 1000, "WAIT", 0);
         eventually(SOON, || server.info("lock_waiters") == "1");
         let reply = cmd!(client, "LOCK.ACQUIRE", "k", "C", 1000, "WAIT", 0);
         assert_eq!(reply.error_code(), "QUEUEFULL");
+        cmd!(client, "LOCK.RELEASE", "k", "A").int();
         waiter.read().int();
     }
 

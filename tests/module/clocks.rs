@@ -7,7 +7,7 @@ const HOUR: i64 = 3_600_000;
 
 #[track_caller]
 fn waiter(server: &Server, key: &str, owner: &str, wait: u64) -> Client {
-    crate::support::wait(server, key, &format!("LOCK.ACQUIRE {key} {owner} 60000 WAIT {wait}"))
+    crate::support::ask(server, &format!("LOCK.ACQUIRE {key} {owner} 60000 WAIT {wait}"))
 }
 
 /// Reads an answer, and asserts that it did not come before this much time. A millisecond is the server's to round.
@@ -45,6 +45,7 @@ every_server! {
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         cmd!(control, "LOCK.ACQUIRE", "long", "A", 60_000).int();
         let mut b = waiter(&server, "k", "B", 0);
+        let asked = Instant::now();
         let mut gives_up = waiter(&server, "long", "G", 900);
         let began = Instant::now();
         cmd!(control, "LOCK.RENEW", "k", "A", 600).int();
@@ -52,7 +53,7 @@ every_server! {
         let next = answer_after(&mut b, began, 600).int();
         assert!(next > fence, "fences rise, though the clock they come from went back");
         fence = next;
-        answer_after(&mut gives_up, began, 600).nil();
+        answer_after(&mut gives_up, asked, 900).nil();
         // The lease that ran through the step is as long as it was, and shows it.
         let left = cmd!(control, "LOCK.INFO", "long").field("holders").array()[0].field("ttl").int();
         assert!((1..60_000).contains(&left), "{left}");

@@ -176,7 +176,7 @@ fn move_slots_under_load(version: Version, moves: usize) {
             });
             cluster.finish_migration(slot, from, (from + 1 + n % 2) % 3);
             let before = done.load(Ordering::Relaxed);
-            eventually(SOON, || done.load(Ordering::Relaxed) > before + 3);
+            eventually(SOON, || done.load(Ordering::Relaxed) > before + 4);
         }
         drop(stopper);
     });
@@ -318,7 +318,8 @@ every_server! {
         eventually(SOON, || {
             // The nodes may drop the message while they still make their links.
             if asked.elapsed() > Duration::from_secs(3) {
-                cmd!(replica.connect(), "CLUSTER", "FAILOVER").ok();
+                let reply = cmd!(replica.connect(), "CLUSTER", "FAILOVER");
+                assert!(!reply.is_error() || replica.info("role") == "master", "{reply:?}");
                 asked = Instant::now();
             }
             replica.info("role") == "master"

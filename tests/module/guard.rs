@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::stream::{Stream, appended};
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Client, Cluster, Fsync, LockInfo, Reply, Server, Version, cmd, eventually, every_server, until_waiting,
-    wait_in_sync,
+    Client, Cluster, Fsync, LockInfo, Port, Reply, Server, Version, cmd, eventually, every_server,
+    until_waiting, wait_in_sync,
 };
 
 /// A line, guarded by owner A and key `k`.
@@ -123,11 +123,13 @@ every_server! {
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         cmd!(client, "SET", "data", "v").ok();
         let id = client.client_id();
+        let nobody = Port::take();
+        let [replicaof, slaveof] = ["REPLICAOF", "SLAVEOF"].map(|name| format!("{name} 127.0.0.1 {}", nobody.number));
         for line in [
             "MULTI", "EXEC", "DISCARD", "WATCH k", "UNWATCH", "SUBSCRIBE x", "PSUBSCRIBE x", "MONITOR", "SYNC",
             "PSYNC ? -1", "EVAL return(1) 0", "FCALL f 0", "SCRIPT FLUSH", "FUNCTION FLUSH", "AUTH secret",
             "HELLO 3", "RESET", "QUIT", "CLIENT SETNAME x", "CLIENT REPLY OFF", "SHUTDOWN NOSAVE", "DEBUG SLEEP 0",
-            "CONFIG SET maxmemory 1", "REPLICAOF 127.0.0.1 1", "SLAVEOF 127.0.0.1 1", "FAILOVER", "SAVE", "BGSAVE",
+            "CONFIG SET maxmemory 1", &replicaof, &slaveof, "FAILOVER", "SAVE", "BGSAVE",
             "BGREWRITEAOF", "MODULE LIST", "ACL SETUSER x", "SLOWLOG RESET", "LATENCY RESET", "PFSELFTEST",
             "LOCK.GUARD k A SET data x", "lock.guard k A lock.guard k A SET data x",
         ] {

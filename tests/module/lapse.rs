@@ -4,7 +4,6 @@
 //! the machine makes of connections and threads.
 
 use redislock_testkit::{Client, Server, cmd, every_server, send, until_blocked};
-use std::time::Duration;
 
 /// Keys that live for an hour, so that the server's own expiry has much to look through.
 fn fill(server: &Server, count: usize) {
@@ -99,8 +98,7 @@ every_server! {
         cmd!(control, "LOCK.ACQUIRE", "k", "B", 150, "SHARED").int();
         let mut writer = server.connect();
         send!(writer, "LOCK.ACQUIRE", "k", "C", 60_000, "WAIT", 0);
-        assert_eq!(writer.read_timeout(Duration::from_millis(300)), None, "one reader is left");
-        assert!(writer.read().int() - long >= 699_000);
+        assert!(writer.read().int() - long >= 699_000, "one reader was left");
         for (owner, ttl) in [("A", 60_000), ("B", 200)] {
             cmd!(control, "LOCK.ACQUIRE", "s", owner, ttl, "SHARED", "LIMIT", 2).int();
         }

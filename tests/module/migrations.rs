@@ -26,7 +26,8 @@ fn move_slot(cluster: &Cluster) {
 fn begin_slowly(cluster: &Cluster) {
     let mut source = cluster.node(0).connect();
     say(&mut source, "SET {bar}filler 1").ok();
-    say(&mut source, "CONFIG SET rdb-key-save-delay 500000").ok();
+    let micros_a_key = 2_000_000 / say(&mut source, "DBSIZE").int();
+    cmd!(source, "CONFIG", "SET", "rdb-key-save-delay", micros_a_key).ok();
     let forks = source.info("total_forks");
     cluster.begin_atomic_migration(slot_of("bar"), 0, 1);
     eventually(SOON, || source.info("total_forks") != forks);

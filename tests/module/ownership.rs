@@ -185,7 +185,7 @@ every_server! {
             "LOCK.FENCE k A 5",
             "LOCK.REENTER k A 10 SHARED",
             "LOCK.DOWNGRADE k A",
-            "LOCK.ACQUIRE k B 100 SHARED",
+            "LOCK.ACQUIRE k B 20000 SHARED",
             "LOCK.RELEASE k B",
         ] {
             let reply = client.cmd(&command.split(' ').collect::<Vec<_>>());

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Client, Server, Version, cmd, eventually, every_server, send, variant};
+use redislock_testkit::{Client, Port, Server, Version, cmd, eventually, every_server, send, variant};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -110,7 +110,8 @@ fn use_everything(server: &Server, callback: &str) {
         // Some servers call it only when the replica has answered, and INFO shows it as online before that.
         eventually(SOON, || server.log().contains("a bug in replica, caught"));
     }
-    for line in ["FLUSHALL", "REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"] {
+    let nobody = Port::take();
+    for line in ["FLUSHALL", &format!("REPLICAOF 127.0.0.1 {}", nobody.number), "REPLICAOF NO ONE"] {
         say(&mut client, line);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{SOON, say};
+use crate::support::{SOON, at_once, say};
 use redislock_testkit::{
     Client, Fsync, Holder, LockInfo, Proxy, Reply, Server, Version, cmd, eventually, every_server, follow,
     now_ms, promote, send, wait_in_sync,
@@ -394,6 +394,11 @@ every_server! {
                 })
                 .collect();
             thread::sleep(Duration::from_millis(300));
+            // With more grants than hammers, one of them has seen a fence.
+            let end = Instant::now() + SOON;
+            while stat(&primary, "lock_grants") <= (held.len() + hammers.len()) as i64 && Instant::now() < end {
+                thread::sleep(Duration::from_millis(10));
+            }
             primary.kill9();
             stop.store(true, Ordering::Relaxed);
             hammers.into_iter().map(|hammer| hammer.join().unwrap()).max().unwrap()
@@ -464,8 +469,7 @@ every_server! {
         wait_in_sync(&primary, &replica);
         proxy.delay_replies(Duration::from_millis(1500));
         let before = Instant::now();
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000).int();
-        cmd!(client, "LOCK.RENEW", "k", "A", 4000).int();
+        at_once(&mut client, &["LOCK.ACQUIRE k A 1000", "LOCK.RENEW k A 4000"])[1].int();
         let after = Instant::now();
         let mut other = replica.connect();
         eventually(SOON, || LockInfo::of(&mut other, "k").is_some());

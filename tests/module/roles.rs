@@ -1,15 +1,15 @@
 //! Hand-offs while a server changes its role, or would take no write.
 
 use crate::stream::Stream;
-use crate::support::{SOON, is_silent_for, waiter};
+use crate::support::{SOON, ask, at_once, is_silent_for, send_at_once, waiter};
 use redislock_testkit::{
-    Client, Fsync, Server, cmd, eventually, every_server, follow, holders, promote, send, until_blocked,
+    Client, Fsync, Server, cmd, eventually, every_server, follow, holders, now_ms, promote, until_blocked,
     wait_in_sync,
 };
 use std::time::{Duration, Instant};
 
 /// Everything that may become due by itself: a lease that ends by time, one whose connection closes, one whose key is
-/// deleted by its native TTL; each with a waiter behind it. What is due by then comes about within 300 ms.
+/// deleted by its native TTL; each with a waiter behind it. [`run_out`] lets the leases end.
 struct Due {
     session: Option<Client>,
     line: Vec<Client>,
@@ -30,10 +30,6 @@ impl Due {
         }
         let keys = ["tied", "lapse", "lapse2", "shared"];
         let line = keys.map(|key| waiter(server, key, "B")).into();
-        // They have lined up: now let time run.
-        for (key, owner) in [("lapse", "A"), ("lapse2", "A"), ("shared", "R1"), ("shared", "R2")] {
-            assert!(cmd!(control, "LOCK.RENEW", key, owner, 250).int() > 0);
-        }
         Self { session: Some(session), line }
     }
 
@@ -54,6 +50,19 @@ impl Due {
     fn all_is_handed_on(&mut self) {
         self.line.iter_mut().for_each(|client| assert!(client.read().int() > 0));
     }
+}
+
+const LAST_RENEWALS: [&str; 4] = [
+    "LOCK.RENEW lapse A 250",
+    "LOCK.RENEW lapse2 A 250",
+    "LOCK.RENEW shared R1 250",
+    "LOCK.RENEW shared R2 250",
+];
+
+/// Lets the leases of [`Due`] end in 250 ms. The server runs these commands before it can hand one of them on.
+#[track_caller]
+fn run_out(control: &mut Client, commands: &[&str]) {
+    at_once(control, &[&LAST_RENEWALS, commands].concat());
 }
 
 /// The number in a field of INFO.
@@ -125,7 +134,7 @@ every_server! {
         promote(&one);
         let mut client = one.connect();
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "N", 300).int(), new);
-        let mut next = waiter(&one, "k", "M");
+        let mut next = ask(&one, "LOCK.ACQUIRE k M 60000 WAIT 0");
         assert!(next.read().int() > new);
         assert_eq!(one.info("lock_panics"), "0");
         until_blocked(&one, 0);
@@ -160,6 +169,7 @@ every_server! {
         wait_in_sync(&one, &two);
         let mut due = Due::begin(&one);
         let mut control = one.connect();
+        run_out(&mut control, &[]);
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         wait_in_sync(&one, &two);
         due.close();
@@ -190,8 +200,7 @@ every_server! {
         // A replica that says nothing can't take over, and the failover waits for it.
         two.stop_signal();
         let mut control = one.connect();
-        cmd!(control, "SET", "unheard", 1).ok();
-        cmd!(control, "FAILOVER").ok();
+        run_out(&mut control, &["SET unheard 1", "FAILOVER"]);
         due.close();
         due.nothing_is_handed_on(400);
         cmd!(control, "FAILOVER", "ABORT").ok();
@@ -228,15 +237,18 @@ every_server! {
             let mut due = Due::begin(&server);
             let mut control = server.connect();
             let time = if unpause { 60_000 } else { 700 };
-            cmd!(control, "CLIENT", "PAUSE", time, mode).ok();
+            let paused = now_ms() as i64;
+            run_out(&mut control, &[&format!("CLIENT PAUSE {time} {mode}")]);
             due.close();
-            let paused = Instant::now();
-            due.nothing_is_handed_on(450);
             if unpause {
+                due.nothing_is_handed_on(450);
                 cmd!(control, "CLIENT", "UNPAUSE").ok();
             }
-            due.all_is_handed_on();
-            assert!(unpause || paused.elapsed() > Duration::from_millis(600), "handed on in the pause");
+            for client in &mut due.line {
+                // A fence is the time of its grant, in microseconds.
+                let after = client.read().int() / 1000 - paused;
+                assert!(unpause || after > 600, "handed on in the pause, after {after} ms");
+            }
             cmd!(control, "FLUSHALL").ok();
         }
         wait_in_sync(&server, &replica);
@@ -247,24 +259,19 @@ every_server! {
     fn waits_end_while_clients_are_paused(version) {
         let server = Server::start(version);
         let mut control = server.connect();
-        cmd!(control, "LOCK.ACQUIRE", "k", "A", 100).int();
-        let mut b = server.connect();
-        send!(b, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 250);
-        let mut c = waiter(&server, "k", "C");
-        cmd!(control, "CLIENT", "PAUSE", 60_000, "WRITE").ok();
+        cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
+        let mut b = ask(&server, "LOCK.ACQUIRE k B 60000 WAIT 250");
+        let mut c = ask(&server, "LOCK.ACQUIRE k C 60000 WAIT 0");
+        at_once(&mut control, &["LOCK.RENEW k A 100", "CLIENT PAUSE 60000 WRITE"]);
         let cycles = server.connect().info("eventloop_cycles");
-        let answer = b.read();
-        // It may have been served before the pause began, on a slow machine.
-        assert!(answer.is_nil() || answer.int() > 0, "{answer:?}");
+        b.read().nil();
         is_silent_for(&mut c, 500);
         if let Some(before) = cycles {
             let cycles = number(&server, "eventloop_cycles") - before.parse::<i64>().expect("a number");
             assert!(cycles < 5_000, "the server spins: {cycles} turns");
         }
         cmd!(control, "CLIENT", "UNPAUSE").ok();
-        if answer.is_nil() {
-            assert!(c.read().int() > 0);
-        }
+        assert!(c.read().int() > 0);
     }
 
     /// With fewer good replicas than asked for, nothing is handed on until there are enough.
@@ -272,7 +279,7 @@ every_server! {
         let server = Server::start(version);
         let mut due = Due::begin(&server);
         let mut control = server.connect();
-        cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 1).ok();
+        run_out(&mut control, &["CONFIG SET min-replicas-to-write 1"]);
         due.close();
         due.nothing_is_handed_on(450);
         assert_eq!(cmd!(control, "LOCK.RELEASE", "tied", "A").error_code(), "NOREPLICAS");
@@ -283,7 +290,7 @@ every_server! {
         // And by the setting.
         cmd!(control, "FLUSHALL").ok();
         let mut due = Due::begin(&server);
-        cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 2).ok();
+        run_out(&mut control, &["CONFIG SET min-replicas-to-write 2"]);
         due.close();
         due.nothing_is_handed_on(400);
         cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 0).ok();
@@ -305,6 +312,8 @@ every_server! {
         let mut due = Due::begin(&server);
         std::fs::create_dir(&in_the_way).expect("a folder");
         save(&mut control, "err");
+        cmd!(control, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no").ok();
+        run_out(&mut control, &["CONFIG SET stop-writes-on-bgsave-error yes"]);
         due.close();
         due.nothing_is_handed_on(450);
         assert_eq!(cmd!(control, "LOCK.ACQUIRE", "other", "A", 1_000).error_code(), "MISCONF");
@@ -318,6 +327,7 @@ every_server! {
         let mut due = Due::begin(&server);
         save(&mut control, "err");
         cmd!(control, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no").ok();
+        run_out(&mut control, &[]);
         due.close();
         due.all_is_handed_on();
     }
@@ -331,8 +341,9 @@ every_server! {
         let mut control = server.connect();
         // From 7.0 on the server waits for a replica that lags, with writes paused.
         replica.stop_signal();
-        cmd!(control, "SET", "unheard", 1).ok();
-        send!(control, "SHUTDOWN", "SAVE");
+        send_at_once(&mut control, &[&LAST_RENEWALS[..], &["SET unheard 1", "SHUTDOWN SAVE"]].concat());
+        // The first answer comes when the shutdown has begun. Redis 6.2 ends without it.
+        assert!(control.try_read().is_ok() || version.is_redis_6());
         due.close();
         if !version.is_redis_6() {
             let granted = due.line.iter_mut().filter_map(|client| {
@@ -347,7 +358,7 @@ every_server! {
         server.restart();
         let mut control = server.connect();
         for key in ["lapse", "lapse2", "shared"] {
-            assert_eq!(holders(&mut control, key), [""; 0]);
+            eventually(SOON, || holders(&mut control, key).is_empty());
         }
         assert_eq!(cmd!(control, "GET", "unheard").text(), "1");
     }
@@ -363,8 +374,8 @@ every_server! {
         };
         cmd!(control, "LOCK.ACQUIRE", "lapse", "A", 60_000).int();
         let mut b = waiter(&server, "lapse", "B");
-        cmd!(control, "LOCK.RENEW", "lapse", "A", 100).int();
         stream.take();
+        cmd!(control, "LOCK.RENEW", "lapse", "A", 100).int();
         assert!(b.read().int() > 0);
         let told = records(stream.told());
         // Its native TTL may have ended it first, and said so by itself. If that was early, it came back until its end.
@@ -415,6 +426,7 @@ every_server! {
         let replica = Server::builder(version).replica_of(&server).start();
         wait_in_sync(&server, &replica);
         let mut due = Due::begin(&server);
+        run_out(&mut server.connect(), &[]);
         due.close();
         let fences: Vec<i64> = due.line.iter_mut().map(|client| client.read().int()).collect();
         wait_in_sync(&server, &replica);

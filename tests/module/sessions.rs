@@ -33,15 +33,15 @@ every_server! {
         let mut control = server.connect();
         // A process whose connection is all it has: bash, which can talk to a socket.
         let script = format!(
-            "exec 3<>/dev/tcp/127.0.0.1/{}; printf 'LOCK.ACQUIRE k A 60000 SESSION\\r\\n' >&3; read -r reply <&3; sleep 600 & wait",
+            "exec 3<>/dev/tcp/127.0.0.1/{}; printf 'LOCK.ACQUIRE k A 60000 SESSION\\r\\n' >&3; read -r reply <&3; exec sleep 600",
             server.port()
         );
         let mut holder = Command::new("bash").args(["-c", &script]).stdin(Stdio::null()).spawn().expect("bash");
         eventually(SOON, || holders(&mut control, "k") == ["A"]);
         let mut next = waiter(&server, "k", "B");
         assert_eq!(next.read_timeout(Duration::from_millis(60)), None);
-        // The sleeper has inherited the connection, so that both must go.
-        kill_family(&mut holder);
+        holder.kill().expect("it runs");
+        holder.wait().expect("it has ended");
         assert!(next.read().int() > 0);
         assert_eq!(holders(&mut control, "k"), ["B"]);
     }
@@ -254,18 +254,4 @@ every_server! {
         std::thread::sleep(Duration::from_millis(50));
         assert_eq!(holders(&mut control, "k"), ["A"]);
     }
-}
-
-/// Kills a process and its children, with SIGKILL.
-fn kill_family(parent: &mut std::process::Child) {
-    let pid = parent.id();
-    let children = Command::new("ps").args(["-o", "pid=", "--ppid", &pid.to_string()]).output().expect("ps");
-    let children = String::from_utf8_lossy(&children.stdout).into_owned();
-    parent.kill().expect("it runs");
-    let kill: Vec<&str> = children.split_whitespace().collect();
-    if !kill.is_empty() {
-        let killed = Command::new("kill").arg("-9").args(&kill).status();
-        assert!(killed.expect("kill").success());
-    }
-    parent.wait().expect("it ended");
 }

@@ -19,8 +19,7 @@ every_server! {
     fn b18_a_shorter_reader_leaves_a_longer_one_alone(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        let start = Instant::now();
-        cmd!(client, "LOCK.ACQUIRE", "k", "A", 1500, "SHARED").int();
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED").int();
         {
             let mut b = server.connect();
             cmd!(b, "LOCK.ACQUIRE", "k", "B", 200, "SHARED").int();
@@ -30,8 +29,10 @@ every_server! {
         eventually(SOON, || holders(&mut client, "k") == ["A"]);
         cmd!(client, "LOCK.ACQUIRE", "k", "D", 1000).nil();
         cmd!(client, "LOCK.RENEW", "k", "B", 1000).nil();
+        let start = Instant::now();
+        cmd!(client, "LOCK.RENEW", "k", "A", 500).int();
         assert!(writer.read().int() > 0);
-        assert!(start.elapsed() >= Duration::from_millis(1500), "A was protected until its own deadline");
+        assert!(start.elapsed() >= Duration::from_millis(500), "A was protected until its own deadline");
         cmd!(client, "LOCK.RENEW", "k", "A", 1000).nil();
     }
 
@@ -248,7 +249,8 @@ every_server! {
                 scope.spawn(move || {
                     let owner = format!("owner {n}");
                     for round in 0.. {
-                        if Instant::now() >= stop {
+                        // A slow machine gets more time for its grants.
+                        if Instant::now() >= stop && history.len() > 100 {
                             return;
                         }
                         let writes = (round + n) % 4 == 0;
@@ -266,7 +268,6 @@ every_server! {
             }
         });
         history.check();
-        assert!(history.len() > 100, "{} grants", history.len());
         cmd!(server.connect(), "LOCK.INFO", "k").nil();
     }
 
@@ -320,9 +321,8 @@ every_server! {
     fn an_upgrade_whose_shared_lease_ends_gets_null(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        for ending in ["time", "LOCK.RELEASE k A", "LOCK.BREAK k A", "LOCK.RELEASE k A ALL"] {
-            let ttl = if ending == "time" { 300 } else { 50_000 };
-            cmd!(client, "LOCK.ACQUIRE", "k", "A", ttl, "SHARED").int();
+        for ending in ["LOCK.RENEW k A 50", "LOCK.RELEASE k A", "LOCK.BREAK k A", "LOCK.RELEASE k A ALL"] {
+            cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED").int();
             cmd!(client, "LOCK.ACQUIRE", "k", "B", 50_000, "SHARED").int();
             let mut upgrade = server.connect();
             send!(upgrade, "LOCK.REENTER", "k", "A", 50_000, "WAIT", 0);
@@ -330,9 +330,7 @@ every_server! {
             let mut reader = server.connect();
             send!(reader, "LOCK.ACQUIRE", "k", "C", 50_000, "SHARED", "WAIT", 0);
             until_blocked(&server, 2);
-            if ending != "time" {
-                assert!(!say(&mut client, ending).is_error(), "{ending}");
-            }
+            assert!(!say(&mut client, ending).is_error(), "{ending}");
             upgrade.read().nil();
             reader.read().int();
             assert_eq!(holders(&mut client, "k"), ["B", "C"], "{ending}");
@@ -407,16 +405,20 @@ every_server! {
             let owners = ["A", "B", "C"].map(|owner| format!("{owner}{round}"));
             for owner in &owners {
                 let mut holder = server.connect();
-                assert!(take(&mut holder, owner, 1000).int() > 0);
+                assert!(take(&mut holder, owner, 50_000).int() > 0);
                 holder.close_hard();
             }
             take(&mut client, "D", 1000).nil();
             server.kill9();
             server.restart();
             let mut client = server.connect();
-            let held = LockInfo::of(&mut client, "k").map_or(0, |info| info.holders.len());
-            let free = (0..3).filter(|n| !take(&mut client, &format!("E{n}"), 1000).is_nil()).count();
-            assert_eq!(held.min(3) + free, 3, "a permit is held or free");
+            take(&mut client, "E", 1000).nil();
+            for owner in &owners {
+                cmd!(client, "LOCK.RENEW", "k", owner, 500).int();
+            }
+            server.kill9();
+            server.restart();
+            let mut client = server.connect();
             eventually(SOON, || cmd!(client, "EXISTS", "k").int() == 0);
             let all = ["X", "Y", "Z"].map(|owner| take(&mut client, owner, 50_000).int());
             assert!(all.is_sorted());
@@ -573,8 +575,7 @@ every_server! {
         let mut client = server.connect();
         for ending in ["release", "lapse", "close", "delete"] {
             let mut holder = server.connect();
-            let ttl = if ending == "lapse" { 700 } else { 50_000 };
-            cmd!(holder, "LOCK.ACQUIRE", "k", "A", ttl, "SESSION").int();
+            cmd!(holder, "LOCK.ACQUIRE", "k", "A", 50_000, "SESSION").int();
             let mut readers = ["B", "C"].map(|owner| {
                 wait(&server, "k", &format!("LOCK.ACQUIRE k {owner} 50000 SHARED LIMIT 2 WAIT 0"))
             });
@@ -584,7 +585,7 @@ every_server! {
                 "release" => assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 0),
                 "delete" => assert_eq!(cmd!(client, "DEL", "k").int(), 1),
                 "close" => holder.close(),
-                _ => {}
+                _ => assert!(cmd!(holder, "LOCK.RENEW", "k", "A", 100).int() > 0),
             }
             for reader in &mut readers {
                 reader.read().int();
@@ -601,6 +602,8 @@ every_server! {
                 if ending != "lapse" {
                     return text;
                 }
+                // The renewal comes first, on Redis 6.2 as a unit.
+                let text = text.trim_start_matches("MULTI\nk: A alone x1\nEXEC\n").trim_start_matches("k: A alone x1\n");
                 let text = text.replace("k: A gone\nMULTI", "MULTI\nk: A gone");
                 // Where the server's clock is a millisecond ahead, the key expires before the lease ends. The lock then
                 // comes back until its end, and is handed on after that.
@@ -616,12 +619,15 @@ every_server! {
     fn leases_of_a_semaphore_end_one_by_one(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        for (owner, ttl) in [("A", 600), ("B", 300), ("C", 50_000)] {
-            cmd!(client, "LOCK.ACQUIRE", "k", owner, ttl, "SHARED", "LIMIT", 3).int();
+        for owner in ["A", "B", "C"] {
+            cmd!(client, "LOCK.ACQUIRE", "k", owner, 50_000, "SHARED", "LIMIT", 3).int();
         }
         let mut d = wait(&server, "k", "LOCK.ACQUIRE k D 50000 SHARED LIMIT 3 WAIT 0");
         let mut e = wait(&server, "k", "LOCK.ACQUIRE k E 50000 SHARED LIMIT 3 WAIT 0");
         let mut f = wait(&server, "k", "LOCK.ACQUIRE k F 50000 SHARED LIMIT 3 WAIT 0");
+        for (owner, ttl) in [("A", 600), ("B", 300)] {
+            cmd!(client, "LOCK.RENEW", "k", owner, ttl).int();
+        }
         let first = d.read().int();
         let second = e.read().int();
         assert!(second > first);

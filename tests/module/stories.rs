@@ -2,7 +2,7 @@
 //!
 //! They are read from the core's own tests (`crates/core/src/engine/tests/stories`; `story.rs` beside it says how a
 //! story is written), so that one text drives both. Time passes by itself on a real server: a millisecond of a story
-//! is a second here, and stories in which the clock is moved stay with the core, as do those that speak of what only
+//! is a minute here, and stories in which the clock is moved stay with the core, as do those that speak of what only
 //! it can see. A limit is shown of a lock as a whole, not of each holder.
 
 use std::collections::BTreeMap;
@@ -83,13 +83,16 @@ fn parse(word: &str) -> (u32, &str) {
     (db.parse().expect("a number of a database"), name)
 }
 
-fn thousandfold(word: &str) -> String {
-    format!("{word}000")
+/// The real milliseconds for one of a story. A whole story is played in less.
+const SCALE: i64 = 60_000;
+
+fn scaled(word: &str) -> String {
+    (word.parse::<i64>().expect("a time") * SCALE).to_string()
 }
 
 impl Stage {
     fn new(version: Version) -> Self {
-        let server = Server::builder(version).module_args(["max-ttl", "31536000000"]).start();
+        let server = Server::builder(version).module_args(["max-ttl", "31536000000000"]).start();
         let (control, stream) = (server.connect(), Stream::of(&server));
         Self {
             server,
@@ -126,7 +129,7 @@ impl Stage {
             ["look", at] => return vec![self.look(at)],
             ["stream"] => {
                 // As below, Redis 6.2 may be a few milliseconds late.
-                let end = Instant::now() + Duration::from_secs(1);
+                let end = Instant::now() + SOON;
                 let mut seen = Vec::new();
                 loop {
                     seen.extend(self.stream.take().iter().filter_map(subject));
@@ -138,7 +141,7 @@ impl Stage {
             }
             ["tied"] => {
                 // Redis 6.2 may run the module's timers a few milliseconds late, and they count the ties anew.
-                let end = Instant::now() + Duration::from_secs(1);
+                let end = Instant::now() + SOON;
                 loop {
                     let tied = vec![self.server.info("lock_sessions")];
                     if tied == expected || Instant::now() > end {
@@ -187,14 +190,14 @@ impl Stage {
                     let limit = words.next().expect("a limit");
                     options.extend([
                         "WAIT".to_owned(),
-                        if limit == "ever" { "0".to_owned() } else { thousandfold(limit) },
+                        if limit == "ever" { "0".to_owned() } else { scaled(limit) },
                     ]);
                 }
                 "hold" | "limit" => {
                     options.extend([word.to_owned(), words.next().expect("a number").to_owned()])
                 }
                 "shared" | "all" => options.push(word.to_owned()),
-                ttl => options.push(thousandfold(ttl)),
+                ttl => options.push(scaled(ttl)),
             }
         }
         let (db, _) = parse(step[2].split(',').next().expect("a key"));
@@ -374,7 +377,7 @@ impl Stage {
             if info.as_ref().is_some_and(|info| info.mode == "exclusive") { "alone" } else { "shared" };
         let held = info.iter().flat_map(|info| &info.holders).map(|holder| {
             let owner = String::from_utf8_lossy(&holder.owner);
-            let left = (holder.ttl + 999) / 1000;
+            let left = (holder.ttl + SCALE - 1) / SCALE;
             let tied = if holder.session { " tied" } else { "" };
             format!(
                 "{owner} {mode} x{} {} for {left}{tied}",

@@ -1,6 +1,6 @@
 //! Requests that wait in the server: order, answers, ends.
 
-use crate::support::{SOON, is_silent};
+use crate::support::{SOON, at_once, is_silent};
 use redislock_testkit::{
     Client, Proxy, Reply, Server, Version, cmd, eventually, every_server, holders, raw, send, until_blocked,
     until_waiting, waiters,
@@ -135,7 +135,7 @@ every_server! {
     fn b26_live_waiters_stay_in_line(version) {
         let server = Server::start(version);
         let mut control = server.connect();
-        cmd!(control, "LOCK.ACQUIRE", "k", "T1", 150);
+        cmd!(control, "LOCK.ACQUIRE", "k", "T1", 10_000);
         let mut line: Vec<Client> =
             (2..=5).map(|n| waiter(&server, "k", &format!("T{n}"), 60_000, 600_000)).collect();
         for _ in 0..30 {
@@ -195,10 +195,10 @@ every_server! {
         proxy.drop_requests(true);
         proxy.drop_replies(true);
         drop(ghost);
-        cmd!(control, "LOCK.RELEASE", "k", "A");
-        assert_eq!(holders(&mut control, "k"), ["B"]);
-        let phantom = cmd!(control, "LOCK.INFO", "k").field("holders").array()[0].field("fence").int();
-        assert!(next.read().int() > phantom);
+        let replies = at_once(&mut control, &["LOCK.RELEASE k A", "LOCK.INFO k"]);
+        let phantom = &replies[1].field("holders").array()[0];
+        assert_eq!(phantom.field("owner").text(), "B");
+        assert!(next.read().int() > phantom.field("fence").int());
         assert_eq!(holders(&mut control, "k"), ["C"]);
     }
 
@@ -448,22 +448,23 @@ every_server! {
     fn b87_watch_notices_hand_over_and_lapse(version) {
         let server = Server::start(version);
         let (mut control, mut watcher) = (server.connect(), server.connect());
-        let mut try_after = |event: &mut dyn FnMut()| {
-            cmd!(watcher, "WATCH", "k").ok();
+        let mut try_after = |watch: &[&str], event: &mut dyn FnMut()| {
+            at_once(&mut watcher, watch);
             event();
             cmd!(watcher, "MULTI").ok();
             cmd!(watcher, "PING");
             cmd!(watcher, "EXEC").is_nil()
         };
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
-        let mut b = waiter(&server, "k", "B", 300, 0);
-        assert!(!try_after(&mut || {}), "nothing happened");
-        assert!(try_after(&mut || {
+        let mut b = waiter(&server, "k", "B", 60_000, 0);
+        assert!(!try_after(&["WATCH k"], &mut || {}), "nothing happened");
+        assert!(try_after(&["WATCH k"], &mut || {
             cmd!(control, "LOCK.RELEASE", "k", "A");
             assert!(b.read().int() > 0);
         }));
         let mut c = waiter(&server, "k", "C", 60_000, 0);
-        assert!(try_after(&mut || assert!(c.read().int() > 0)), "it lapsed, and was handed on");
+        let watch = ["LOCK.RENEW k B 300", "WATCH k"];
+        assert!(try_after(&watch, &mut || assert!(c.read().int() > 0)), "it lapsed, and was handed on");
     }
 
     /// CLIENT UNBLOCK ends a wait, in both its forms.
@@ -607,7 +608,7 @@ every_server! {
 
     /// The server's `timeout` for idle connections spares those that wait.
     fn waiters_are_not_idle(version) {
-        let server = Server::builder(version).config("timeout", 1).start();
+        let server = Server::builder(version).config("timeout", 2).start();
         let mut control = server.connect();
         let mut idle = server.connect();
         assert_eq!(cmd!(idle, "PING").text(), "PONG");
@@ -681,9 +682,10 @@ every_server! {
         send!(b, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 0);
         until_waiting(&server, "k", 1);
         cmd!(control, "SET", "cached", 1).ok();
-        is_silent(&mut b);
-        let pushes = b.take_pushes();
-        assert!(format!("{pushes:?}").contains("cached"), "{pushes:?}");
+        eventually(SOON, || {
+            is_silent(&mut b);
+            format!("{:?}", b.take_pushes()).contains("cached")
+        });
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(b.read().int() > 0);
         assert_eq!(cmd!(b, "PING").text(), "PONG");
