@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 import socket
 import subprocess
 import tempfile
@@ -21,12 +22,18 @@ NODE = ROOT / "target/clients-node/installed"
 VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 
 
+def free_port():
+    """One of this suite's own. A port that the system chooses may go to another program before the server has it."""
+    while True:
+        port = random.randrange(10_900, 10_950)
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+
+
 @contextlib.contextmanager
 def serve(version, *settings):
     """A server whose module has these settings. Yields a client that knows its port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    port = free_port()
     with tempfile.TemporaryDirectory(prefix="redislock-") as folder:
         binary = str(SERVERS / version / "redis-server")
         options = ["--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder]

@@ -62,12 +62,13 @@ func withModule() string {
 var ports atomic.Int64
 
 // startServer tries ports until the server gets one. They are low, since a cluster also needs the port 10,000 above.
+// Each suite has its own ports. Another one may need a port again on which nothing listens now.
 func startServer(t *testing.T, settings string, flags ...string) *server {
 	name, _, _ := strings.Cut(cmp.Or(os.Getenv("REDISLOCK_SERVERS"), "default"), ",")
 	program := filepath.Join(cmp.Or(os.Getenv("REDISLOCK_SERVERS_DIR"), "../../../target/servers"), name, "redis-server")
 	var log strings.Builder
 	for range 20 {
-		folder, port := t.TempDir(), 12000+(os.Getpid()*100+int(ports.Add(1)))%10000
+		folder, port := t.TempDir(), 10800+(os.Getpid()+int(ports.Add(1)))%100
 		file := filepath.Join(folder, "redis.conf")
 		ok(t, os.WriteFile(file, fmt.Appendf(nil, "bind 127.0.0.1\nport %d\ndir %q\nunixsocket socket\n%s", port, folder, settings), 0o600))
 		command := exec.CommandContext(t.Context(), program, append([]string{file}, flags...)...)

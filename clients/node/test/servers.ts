@@ -63,8 +63,8 @@ export const start = (...moduleSettings: string[]): Promise<Server> =>
 
 /** A server with these lines as its configuration. */
 export async function run(...lines: string[]): Promise<Server> {
-  // The bus of a cluster is 10,000 higher, and still below the ports that the system hands out.
-  const port = randomInt(10_000, 22_000);
+  // Each suite has its own ports. Another one may need a port again on which nothing listens now.
+  const port = randomInt(10_400, 10_600);
   const cwd = mkdtempSync("server-");
   writeFileSync(`${cwd}/conf`, [`port ${port}`, "bind 127.0.0.1", ...lines].join("\n"));
   const server = spawn(program, lines[0]?.startsWith("sentinel") ? ["conf", "--sentinel"] : ["conf"], { cwd });

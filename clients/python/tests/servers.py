@@ -1,12 +1,11 @@
 """Real servers with the module, on loopback."""
 
 import os
-import random
-import socket
+import re
 import subprocess
 import tempfile
 import time
-from contextlib import suppress
+from itertools import cycle
 from pathlib import Path
 
 import redis
@@ -15,16 +14,9 @@ ROOT = Path(__file__).resolve().parents[3]
 MODULE = Path(os.environ.get("REDISLOCK_MODULE", ROOT / "target/release/libredislock.so")).resolve()
 SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", ROOT / "target/servers")).resolve()
 VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
-
-
-def free_port() -> int:
-    """Below the ports of outgoing connections. The bus of a cluster takes the port that is 10,000 higher."""
-    while True:
-        port = random.randrange(11000, 21000)
-        with suppress(OSError), socket.socket() as probe, socket.socket() as bus:
-            probe.bind(("127.0.0.1", port))
-            bus.bind(("127.0.0.1", port + 10000))
-            return port
+# Each suite has its own ports, and so has each worker: clients still call a server that a test has killed.
+FIRST_PORT = 10_000 + int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % 4 * 100
+PORTS = cycle(range(FIRST_PORT, FIRST_PORT + 100))
 
 
 class Server:
@@ -32,29 +24,34 @@ class Server:
 
     def __init__(self, version: str, *options: str, sentinel: str = "", module: bool = True):
         self.version = version
-        self.port = free_port()
-        self.url = f"redis://127.0.0.1:{self.port}"
         self._options = (*options, "--loadmodule", MODULE) if module and not sentinel else options
         self._sentinel = sentinel
 
     def __enter__(self) -> "Server":
         self._folder = tempfile.TemporaryDirectory(prefix="redislock-")
+        log = Path(self._folder.name, "log")
+        while not self._launch(log):
+            assert "Address already in use" in log.read_text(), f"{self.version} does not start:\n{log.read_text()}"
+        self.url = f"redis://127.0.0.1:{self.port}"
+        # For looking and setting up, beside the clients under test.
+        self.admin = redis.Redis(port=self.port, decode_responses=True, retry=None)
+        return self
+
+    def _launch(self, log: Path) -> bool:
+        """False if the server has ended. Only its log can tell: another server may answer on the port."""
+        self.port = next(PORTS)
         config = Path(self._folder.name, "server.conf")
         config.write_text(f"port {self.port}\nbind 127.0.0.1\ndir {self._folder.name}\n{self._sentinel}")
         command = [SERVERS / self.version / "redis-server", config, *self._options]
         command += ["--sentinel"] if self._sentinel else ["--save", ""]
-        self.process = subprocess.Popen([str(word) for word in command], stdout=subprocess.DEVNULL)
-        # For looking and setting up, beside the clients under test.
-        self.admin = redis.Redis(port=self.port, decode_responses=True, retry=None)
-        end = time.monotonic() + 30
-        while time.monotonic() < end and self.process.poll() is None:
-            try:
-                self.admin.ping()
-                return self
-            except redis.ConnectionError:
-                time.sleep(0.01)
-        self.__exit__()
-        raise RuntimeError(f"{self.version} does not start")
+        with log.open("w") as output:
+            self.process = subprocess.Popen([str(word) for word in command], stdout=output)
+        try:
+            until(lambda: self.process.poll() is not None or re.search(r"Ready to accept|\+monitor", log.read_text()))
+        except BaseException:
+            self.process.kill()
+            raise
+        return self.process.poll() is None
 
     def __exit__(self, *_: object) -> None:
         self.admin.close()

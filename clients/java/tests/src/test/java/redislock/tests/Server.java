@@ -38,7 +38,8 @@ final class Server implements AutoCloseable {
 
     /** False if the server ended: another program may have the port, or the cluster's port 10,000 above it. */
     private boolean launch(String settings) throws Exception {
-        port = ThreadLocalRandom.current().nextInt(10_000, 20_000);
+        // Each suite has its own ports. Another one may need a port again on which nothing listens now.
+        port = ThreadLocalRandom.current().nextInt(10_600, 10_800);
         Files.writeString(folder.resolve("conf"), "bind 127.0.0.1\nsave \"\"\nport " + port + "\n" + settings + "\n");
         var command = new ArrayList<>(List.of(System.getProperty("server"), "conf"));
         if (settings.startsWith("sentinel")) command.add("--sentinel");
