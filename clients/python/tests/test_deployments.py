@@ -22,6 +22,9 @@ def cluster():
     """Two nodes, of which the first has all slots."""
     first, second = (Server(VERSIONS[0], "--cluster-enabled", "yes") for _ in range(2))
     with first, second:
+        # While both claim a slot that moves, the one with the higher epoch gets it.
+        first.admin.execute_command("CLUSTER SET-CONFIG-EPOCH", 1)
+        second.admin.execute_command("CLUSTER SET-CONFIG-EPOCH", 2)
         first.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
         first.admin.execute_command("CLUSTER MEET", "127.0.0.1", second.port)
         for node in (first, second):
@@ -86,7 +89,7 @@ def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkey
     second.admin.execute_command("CLUSTER REPLICATE", first.admin.execute_command("CLUSTER MYID"))
     # The client learns of a replica only after the replica has got something.
     first.admin.config_set("repl-ping-replica-period", 1)
-    until(lambda: str(second.port) in str(first.admin.execute_command("CLUSTER SLOTS")))
+    until(lambda: second.admin.execute_command("CLUSTER MYID") in str(first.admin.execute_command("CLUSTER SLOTS")))
     lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42")
     front.do(lock.acquire())
     until(lambda: second.admin.dbsize() == 1)
