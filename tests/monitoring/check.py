@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import random
 import re
 import socket
 import subprocess
@@ -22,12 +23,14 @@ PLACES = 2  # in the lines of each server
 SELECTOR = re.compile(r"\bredis_\w+(?:\{[^}]*\})?")
 # What Grafana puts into the expressions of the dashboard: all servers, and a time that holds several looks.
 VARIABLES = {', instance=~"$instance"': "", '{instance=~"$instance"}': "", "$__rate_interval": "1m"}
+# This suite's own. A port that the system chooses may come twice, or go to another program before ours has it.
+PORTS = random.sample(range(10_950, 11_000), 50)
 
 
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    while True:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", PORTS.pop())) as probe:
+            return probe.getsockname()[1]
 
 
 def until(condition, what, seconds=60):
@@ -115,7 +118,8 @@ def prometheus(running, folder, targets):
 
 
 def instances(ask, expression):
-    """The servers that an expression has a value for."""
+    """The servers that an expression had a value for lately. A look that takes over a second leaves a gap."""
+    expression = f"last_over_time(({expression})[5m:250ms])"
     return {result["metric"].get("instance") for result in ask("query", query=expression)["result"]}
 
 
