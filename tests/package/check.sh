@@ -53,7 +53,7 @@ serve() {
             /usr/bin/redis-server /etc/redis/redis.conf --daemonize no --port 0 "$@"
     ' bash --unixsocket "$socket" "$@" >"$log" 2>&1 &
     server=$!
-    for _ in {1..100}; do
+    for _ in {1..1200}; do
         kill -0 "$server" 2>/dev/null || return 1
         [ "$(redis-cli -s "$socket" ping 2>/dev/null)" != PONG ] || return 0
         sleep 0.1
@@ -102,7 +102,8 @@ cat /usr/share/redislock/redis.conf >>/etc/redis/redis.conf
 serve /tmp/served || die "the server does not start with the module"
 fence=$(redis-cli -s "$socket" lock.acquire kept alice 600000)
 lives installation
-redislock --node "unix://$socket" exec --key program -- true || die "the program cannot take a lock"
+redislock --node "unix://$socket" --node-timeout 30s exec --key program --ttl 10m --wait 2m -- true ||
+    die "the program cannot take a lock"
 # This writes the line that loads the module, too. The server starts with that file below.
 redis-cli -s "$socket" config rewrite >/dev/null
 

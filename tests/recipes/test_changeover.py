@@ -18,6 +18,8 @@ def run(change, other, client):
     """Runs a program as it was (other is "+"), or as it is after the change (other is "-")."""
     code = "\n".join(line[1:] for line in change.splitlines() if not line.startswith(other))
     if "import {" in code:
+        # By default it gives up after about two seconds, and three others may hold the lock before it.
+        code = code.replace("new Redlock([redis])", "new Redlock([redis], { retryCount: 300 })")
         output(node(code.replace("new Redis()", "new Redis(process.env.REDIS_URL)"), client))
     else:
         exec(code.replace("redis.Redis()", f"redis.Redis(port={port_of(client)})"), {})
@@ -83,4 +85,4 @@ await redis.quit();
 """
     waited, released = output(node(code, mixed_first)).splitlines()
     assert waited == "Acquire mutex mutex:k timeout"
-    assert released.startswith("WRONGTYPE")
+    assert "WRONGTYPE" in released

@@ -62,7 +62,8 @@ def contend(client, contender, lock):
 
 def run_program(client, contender):
     for _ in range(TURNS):
-        command = [PROGRAM, "exec", "--key", KEY, "--wait", "forever", "--", "sh", "-c", PROGRAM_TURN, contender]
+        options = ["--key", KEY, "--wait", "forever", "--node-timeout", "5s"]
+        command = [PROGRAM, "exec", *options, "--", "sh", "-c", PROGRAM_TURN, contender]
         output(start(command, client))
 
 

@@ -51,12 +51,16 @@ $second = new ServerLock($send, 'k');
 assert($first->acquire());
 $redis->setOption(Redis::OPT_READ_TIMEOUT, 0.2);
 try {
-    $second->acquire(10_000);
+    $second->acquire(600_000);
     assert(false);
 } catch (RedisException) {
 }
 $redis->setOption(Redis::OPT_READ_TIMEOUT, 15);
-assert($send('LOCK.WAITERS', 'k') === [] && $first->release());
+// The server may serve the new connection before it sees the end of the old one.
+for ($end = time() + 10; $send('LOCK.WAITERS', 'k') !== []; usleep(10_000)) {
+    assert(time() < $end);
+}
+assert($first->release());
 """
     php(LOCK + PHPREDIS + code, mixed_first)
 
