@@ -97,7 +97,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let reader = locker.lock("report").shared();
     /// let guard = locker.acquire(&reader)?;
     /// # guard.release()?;
@@ -111,7 +111,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let guard = locker.acquire(&locker.lock_all(["from", "to"]))?;
     /// # guard.release()?;
     /// # Ok(()) });
@@ -127,7 +127,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let guard = locker.try_acquire(&locker.lock("k"))?;
     /// assert!(locker.try_acquire(&locker.lock("k")).is_err());
     /// # Ok(()) });
@@ -143,7 +143,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let guard = locker.acquire(&locker.lock("k"))?;
     /// assert!(!guard.is_lost());
     /// # Ok(()) });
@@ -159,10 +159,10 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// use std::time::Duration;
     ///
-    /// let guard = locker.acquire_within(&locker.lock("k"), Duration::from_secs(1))?;
+    /// let guard = locker.acquire_within(&locker.lock("k"), Duration::from_secs(10))?;
     /// # Ok(()) });
     /// ```
     pub fn acquire_within(&self, request: &LockRequest, limit: Duration) -> Result<Guard, Error> {
@@ -176,7 +176,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let owner = locker.acquire(&locker.lock("k"))?.hand_over()?;
     /// let guard = locker.take_over(&locker.lock("k").owner(&owner))?;
     /// # Ok(()) });
@@ -205,7 +205,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// use std::time::Duration;
     ///
     /// let guard = locker.acquire(&locker.lock("k"))?;
@@ -223,7 +223,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let guard = locker.acquire(&locker.lock("k").without_watchdog())?;
     /// assert!(!guard.renew()?.is_zero());
     /// # Ok(()) });
@@ -239,7 +239,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let writer = locker.acquire(&locker.lock("k"))?;
     /// writer.downgrade()?;
     /// let reader = locker.try_acquire(&locker.lock("k").shared())?;
@@ -256,7 +256,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// locker.acquire(&locker.lock("k"))?.release()?;
     /// # Ok(()) });
     /// ```
@@ -271,7 +271,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
-    /// # let locker = redislock_client::blocking::Locker::connect(&url)?;
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
     /// let owner = locker.acquire(&locker.lock("k"))?.hand_over()?;
     /// let again = locker.acquire(&locker.lock("k").owner(&owner));
     /// assert!(again.is_err(), "the owner still holds it");

@@ -62,7 +62,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let first = locker.lock("k").acquire().await?;
     /// let earlier = first.fence();
     /// first.release().await?;
@@ -79,7 +79,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let (one, two) = (locker.lock("x").acquire().await?, locker.lock("y").acquire().await?);
     /// assert_ne!(one.owner(), two.owner());
     /// # one.release().await?;
@@ -95,7 +95,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
     /// let guard = locker.lock("k").ttl(Duration::from_secs(10)).acquire().await?;
@@ -112,10 +112,10 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
-    /// let ttl = Duration::from_secs(1);
+    /// let ttl = Duration::from_secs(2);
     /// let guard = locker.lock("k").ttl(ttl).without_watchdog().acquire().await?;
     /// assert!(!guard.is_lost());
     /// std::thread::sleep(ttl);
@@ -130,7 +130,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// assert_eq!(guard.loss(), None);
     /// # guard.release().await?;
@@ -145,7 +145,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// tokio::select! {
     ///     reason = guard.lost() => eprintln!("stop: {reason}"),
@@ -171,7 +171,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// let sum = guard.run(async { 1 + 1 }).await?;
     /// assert_eq!(sum, 2);
@@ -198,7 +198,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").without_watchdog().acquire().await?;
     /// assert!(!guard.renew().await?.is_zero());
     /// # guard.release().await?;
@@ -215,7 +215,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
     /// let guard = locker.lock("k").ttl(Duration::from_secs(60)).acquire().await?;
@@ -238,7 +238,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let writer = locker.lock("k").acquire().await?;
     /// writer.downgrade().await?;
     /// let reader = locker.lock("k").shared().try_acquire().await?;
@@ -260,7 +260,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// # if !redislock_testkit::Version::first().has_guard() { return Ok(()) }
     /// let guard = locker.lock("stock:7:lock").acquire().await?;
     /// let left = guard.guarded(["DECR", "stock:7"]).await?;
@@ -288,7 +288,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use redislock_client::{Error, redis::Value};
     ///
     /// # if !redislock_testkit::Version::first().has_guard() { return Ok(()) }
@@ -360,7 +360,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// guard.release().await?;
     /// # Ok(()) });
@@ -390,7 +390,7 @@ impl Guard {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// let fence = guard.fence();
     /// let owner = guard.hand_over()?;

@@ -69,7 +69,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// let (_, seen) = locker.info("k").await.remove(0);
     /// let seen = seen.expect("it answers").expect("it is held");
@@ -87,7 +87,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// assert_eq!(locker.waiters("k").await, [(url.trim_end_matches('/').to_owned(), Ok(vec![]))]);
     /// # Ok(()) });
     /// ```
@@ -101,7 +101,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("orders:1").acquire().await?;
     /// let (_, keys) = locker.list("orders:*").await.remove(0);
     /// assert_eq!(keys, Ok(vec![b"orders:1".to_vec()]));
@@ -124,7 +124,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// let revoked = locker.break_lock("k", Some(&guard.owner()), Some(guard.fence())).await?;
     /// assert_eq!(revoked[0].1, Ok(1));

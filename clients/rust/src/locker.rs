@@ -96,7 +96,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("invoice:7").acquire().await?;
     /// assert!(!guard.is_lost());
     /// # guard.release().await?;
@@ -111,7 +111,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let both = locker.lock_all(["from:1", "to:2"]).acquire().await?;
     /// assert!(locker.lock("to:2").try_acquire().await.is_err());
     /// both.release().await?;
@@ -131,7 +131,7 @@ impl Locker {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// drop(guard);
     /// locker.close().await;

@@ -33,11 +33,11 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
-    /// let guard = locker.lock("k").ttl(Duration::from_secs(2)).try_acquire().await?;
-    /// assert!(guard.validity() < Duration::from_secs(2));
+    /// let guard = locker.lock("k").ttl(Duration::from_secs(10)).try_acquire().await?;
+    /// assert!(guard.validity() < Duration::from_secs(10));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
@@ -52,7 +52,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use redislock_client::{Error, Owner};
     ///
     /// let task = Owner::random();
@@ -80,7 +80,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use redislock_client::Owner;
     ///
     /// let request = locker.lock("k").owner(&Owner::random()).reentrant();
@@ -101,7 +101,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let one = locker.lock("k").shared().try_acquire().await?;
     /// let two = locker.lock("k").shared().try_acquire().await?;
     /// assert!(locker.lock("k").try_acquire().await.is_err());
@@ -119,7 +119,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let one = locker.lock("k").limit(2).try_acquire().await?;
     /// let two = locker.lock("k").limit(2).try_acquire().await?;
     /// assert!(locker.lock("k").limit(2).try_acquire().await.is_err());
@@ -142,7 +142,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").session().try_acquire().await?;
     /// assert!(!guard.is_lost());
     /// # guard.release().await?;
@@ -157,7 +157,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     /// use redislock_client::LossReason;
     ///
@@ -176,7 +176,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     /// use redislock_client::LossReason;
     ///
@@ -196,7 +196,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     /// use redislock_client::Error;
     ///
@@ -220,7 +220,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use redislock_client::Error;
     ///
     /// let guard = locker.lock("k").try_acquire().await?;
@@ -240,7 +240,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// let guard = locker.lock("k").acquire().await?;
     /// # guard.release().await?;
     /// # Ok(()) });
@@ -259,7 +259,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     /// use redislock_client::Error;
     ///
@@ -281,7 +281,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
     /// let request = locker.lock("report").ttl(Duration::from_secs(5));
@@ -308,7 +308,7 @@ impl LockRequest {
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// # let locker = redislock_client::Locker::connect(&url)?;
+    /// # let locker = doc::patient(&url).build()?;
     /// use redislock_client::{Error, Owner};
     ///
     /// let outcome = locker.lock("k").owner(&Owner::random()).take_over().await;

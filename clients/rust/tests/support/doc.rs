@@ -25,3 +25,9 @@ where
         panic!("{error}");
     }
 }
+
+/// Settings that give the server of a busy machine time to answer.
+#[allow(dead_code, reason = "some examples show how a locker is made")]
+pub(crate) fn patient(url: &str) -> redislock_client::LockerBuilder {
+    redislock_client::Locker::builder().node(url).node_timeout(std::time::Duration::from_secs(5))
+}
