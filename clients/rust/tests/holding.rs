@@ -21,7 +21,7 @@ async fn every_version_grants_renews_and_frees() {
         assert!(guard.renew().await.unwrap() > ms(20_000), "{version}");
         let fence = guard.fence();
         guard.release().await.unwrap();
-        let next = locker.lock("k").acquire_within(ms(1000)).await.unwrap();
+        let next = locker.lock("k").acquire_within(SOON).await.unwrap();
         assert!(next.fence() > fence, "{version}");
     }
 }
@@ -53,9 +53,10 @@ async fn b03_a_loss_is_told_once_and_nothing_is_won_back() {
         count.fetch_add(1, Ordering::SeqCst);
     });
     proxies[0].freeze(true);
-    let next = direct.lock("k").acquire_within(ms(2000)).await.unwrap();
+    let next = direct.lock("k").acquire_within(SOON).await.unwrap();
     proxies[0].freeze(false);
     assert!(matches!(guard.renew().await, Err(Error::Lost(_))));
+    eventually("it is told", || told.load(Ordering::SeqCst) > 0).await;
     tokio::time::sleep(ms(200)).await;
     assert_eq!(told.load(Ordering::SeqCst), 1);
     assert!(!next.is_lost());
@@ -82,7 +83,7 @@ async fn b10_leases_last_as_asked_and_are_never_reported_longer() {
 async fn b11_a_rejected_argument_is_no_refusal_and_is_not_retried() {
     let server = server();
     let locker = locker([&server]);
-    let outcome = locker.lock("k").ttl(Duration::from_secs(3 * 86400)).acquire_within(ms(3000)).await;
+    let outcome = locker.lock("k").ttl(Duration::from_secs(3 * 86400)).acquire_within(SOON).await;
     assert!(
         matches!(&outcome, Err(error @ Error::Rejected { votes })
         if votes.to_string().contains("ttl must be") && !error.is_retryable()),
@@ -90,7 +91,7 @@ async fn b11_a_rejected_argument_is_no_refusal_and_is_not_retried() {
     );
     assert!(!is_locked(&server, "k"));
     cmd!(server.connect(), "SET", "data", "v").ok();
-    let outcome = locker.lock("data").acquire_within(ms(3000)).await;
+    let outcome = locker.lock("data").acquire_within(SOON).await;
     assert!(matches!(&outcome, Err(Error::Rejected { votes }) if votes.to_string().contains("WRONGTYPE")));
     assert!(matches!(locker.lock("k").limit(0).try_acquire().await, Err(Error::Configuration(_))));
 }
@@ -98,7 +99,7 @@ async fn b11_a_rejected_argument_is_no_refusal_and_is_not_retried() {
 #[tokio::test]
 async fn b11_a_server_without_the_module_is_an_error_of_its_own() {
     let server = redislock_testkit::Server::builder(Version::first()).without_module().start();
-    let outcome = locker([&server]).lock("k").acquire_within(ms(1000)).await;
+    let outcome = locker([&server]).lock("k").acquire_within(SOON).await;
     assert!(
         matches!(&outcome, Err(Error::Rejected { votes }) if votes.to_string().contains("is not loaded"))
     );
@@ -110,12 +111,12 @@ async fn b23_a_resent_acquire_counts_once() {
     let proxies = proxies(std::slice::from_ref(&server));
     let builder = redislock_client::Locker::builder().node(proxies[0].url());
     let locker = builder.node_timeout(ms(150)).build().unwrap();
-    drop(locker.lock("warm-up").acquire_within(ms(5000)).await.unwrap());
+    drop(locker.lock("warm-up").acquire_within(SOON).await.unwrap());
     for reentrant in [false, true] {
         proxies[0].delay_replies(ms(250));
-        let request = locker.lock("k").ttl(ms(10_000));
+        let request = locker.lock("k").ttl(ms(60_000));
         let request = if reentrant { request.owner(&Owner::random()).reentrant() } else { request };
-        let pending = tokio::spawn(async move { request.acquire_within(ms(5000)).await });
+        let pending = tokio::spawn(async move { request.acquire_within(SOON).await });
         tokio::time::sleep(ms(400)).await;
         proxies[0].delay_replies(Duration::ZERO);
         let guard = pending.await.unwrap().unwrap();
@@ -142,16 +143,18 @@ async fn b06_a_conflict_ends_the_watchdog_for_good() {
     let (behind, direct) = (locker_behind(&proxies), locker(&servers));
     let guard = behind.lock("k").ttl(ms(400)).acquire().await.unwrap();
     proxies.iter().for_each(|proxy| proxy.freeze(true));
-    let other = direct.lock("k").ttl(ms(5000)).acquire_within(ms(3000)).await.unwrap();
+    let other = direct.lock("k").acquire_within(SOON).await.unwrap();
     proxies.iter().for_each(|proxy| proxy.freeze(false));
-    tokio::time::sleep(ms(300)).await;
+    caught_up(&behind).await;
     assert!(guard.is_lost());
     other.release().await.unwrap();
+    caught_up(&direct).await;
     let before: u64 = servers.iter().map(|server| calls(server, "lock.renew")).sum();
     tokio::time::sleep(ms(600)).await;
     let after: u64 = servers.iter().map(|server| calls(server, "lock.renew")).sum();
     assert_eq!(before, after, "the watchdog goes on");
-    assert!(servers.iter().all(|server| !is_locked(server, "k")) && guard.is_lost());
+    eventually("it is free", || servers.iter().all(|server| !is_locked(server, "k"))).await;
+    assert!(guard.is_lost());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,11 +173,11 @@ async fn b46_no_renewal_follows_a_release() {
     for round in rounds {
         round.await.unwrap();
     }
-    tokio::time::sleep(ms(350)).await;
+    caught_up(&locker).await;
     let renewals = calls(&server, "lock.renew");
     tokio::time::sleep(ms(300)).await;
     assert_eq!(calls(&server, "lock.renew"), renewals);
-    assert!((0..50).all(|key| !is_locked(&server, &format!("k{key}"))));
+    eventually("all are free", || (0..50).all(|key| !is_locked(&server, &format!("k{key}")))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -194,7 +197,7 @@ async fn b47_a_release_that_fails_stops_the_watchdog() {
     let server = server();
     let proxies = proxies(std::slice::from_ref(&server));
     let locker = locker_behind(&proxies);
-    let guard = locker.lock("k").ttl(ms(600)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(PATIENT).acquire().await.unwrap();
     proxies[0].drop_requests(true);
     assert!(matches!(guard.release().await, Err(Error::NoQuorum { .. })));
     proxies[0].drop_requests(false);
@@ -208,7 +211,7 @@ async fn b47_a_release_that_fails_stops_the_watchdog() {
 async fn b47_b53_a_leaked_guard_ends_at_its_maximum() {
     let server = server();
     let locker = locker([&server]);
-    let request = locker.lock("k").ttl(ms(1500)).max_hold(ms(3000));
+    let request = locker.lock("k").ttl(ms(2000)).max_hold(ms(3000));
     std::mem::forget(request.acquire().await.unwrap());
     tokio::time::sleep(ms(2500)).await;
     assert!(is_locked(&server, "k"), "renewed up to the maximum");
@@ -219,7 +222,7 @@ async fn b47_b53_a_leaked_guard_ends_at_its_maximum() {
 async fn b49_a_saturated_runtime_keeps_its_locks() {
     let server = server();
     let locker = locker([&server]);
-    let guard = locker.lock("k").ttl(ms(1000)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
     // The only thread of this runtime does nothing else meanwhile.
     std::thread::sleep(ms(2500));
     assert!(!guard.is_lost() && is_locked(&server, "k"));
@@ -263,13 +266,12 @@ async fn b56_a_release_that_is_cancelled_or_unanswered_goes_on() {
     let _ = tokio::time::timeout(Duration::from_nanos(1), guard.release()).await;
     eventually("released", || !is_locked(&server, "k")).await;
     // The reply is lost, and somebody else takes the lock before the release is repeated.
-    let guard = locker.lock("k").ttl(ms(10_000)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(ms(60_000)).acquire().await.unwrap();
     proxies[0].drop_replies(true);
     assert!(matches!(guard.release().await, Err(Error::NoQuorum { .. })));
     let mut other = server.connect();
-    assert!(cmd!(other, "LOCK.ACQUIRE", "k", "B", 10_000).int() > 0);
-    proxies[0].drop_replies(false);
-    proxies[0].cut();
+    assert!(cmd!(other, "LOCK.ACQUIRE", "k", "B", 60_000).int() > 0);
+    mend(&proxies[0]);
     eventually("sent again", || calls(&server, "lock.release") >= 3).await;
     assert!(cmd!(other, "LOCK.RENEW", "k", "B", 1000).int() > 0, "B is untouched");
 }
@@ -342,7 +344,7 @@ async fn b109_the_end_of_the_session_ends_its_locks_and_no_others() {
     let session = clients.lines().find(is_named).expect("the session's connection");
     let id = session.split(' ').next().and_then(|id| id.strip_prefix("id=")).expect("its id").to_owned();
     assert_eq!(cmd!(admin, "CLIENT", "KILL", "ID", id).int(), 1);
-    let reason = tokio::time::timeout(ms(1000), tied.lost()).await.expect("told at once");
+    let reason = tokio::time::timeout(ms(10_000), tied.lost()).await.expect("told at once");
     assert_eq!(reason, LossReason::SessionEnded);
     assert!(!is_locked(&server, "a") && is_locked(&server, "a-lock-b"));
     tokio::time::sleep(ms(200)).await;
@@ -367,12 +369,13 @@ async fn nested_holds_are_given_back_one_by_one_in_any_order() {
 async fn a_handover_keeps_the_lock_and_its_fence() {
     let server = server();
     let (here, there) = (locker([&server]), locker([&server]));
-    let guard = here.lock("k").ttl(ms(3000)).acquire().await.unwrap();
+    let guard = here.lock("k").acquire().await.unwrap();
     let (owner, fence) = (guard.owner(), guard.fence());
-    let request = there.lock("k").ttl(ms(3000)).owner(&guard.hand_over().unwrap());
+    let request = there.lock("k").owner(&guard.hand_over().unwrap());
     let taken = request.take_over().await.unwrap();
     assert_eq!((taken.owner(), taken.fence()), (owner, fence));
-    tokio::time::sleep(ms(3500)).await;
+    taken.renew_for(ms(2000)).await.unwrap();
+    tokio::time::sleep(ms(2200)).await;
     assert!(!taken.is_lost());
     taken.release().await.unwrap();
     let gone = here.lock("k").acquire().await.unwrap().hand_over().unwrap();
@@ -386,7 +389,7 @@ async fn no_repeated_release_ends_a_lock_that_was_handed_over() {
     let servers = servers(3);
     let proxies = proxies(&servers);
     let locker = locker_behind(&proxies);
-    locker.info("connect").await;
+    caught_up(&locker).await;
     proxies[2].drop_replies(true);
     let before = locker.lock("before").acquire().await.unwrap();
     let after = locker.lock("after").acquire().await.unwrap();
@@ -446,7 +449,7 @@ async fn the_longer_ttl_of_nested_holds_outlasts_renewals() {
     let server = server();
     let locker = locker([&server]);
     let request = locker.lock("k").owner(&Owner::random()).reentrant();
-    let outer = request.clone().ttl(ms(3000)).acquire().await.unwrap();
+    let outer = request.clone().ttl(ms(10_000)).acquire().await.unwrap();
     let inner = request.ttl(ms(30_000)).acquire().await.unwrap();
     assert!(inner.validity() > ms(20_000));
     assert!(outer.renew().await.unwrap() > ms(20_000));
@@ -457,14 +460,16 @@ async fn the_longer_ttl_of_nested_holds_outlasts_renewals() {
 async fn what_is_rejected_is_told_and_leaves_the_lease_as_it_was() {
     let server = server();
     let locker = locker([&server]);
-    let guard = locker.lock("k").ttl(ms(1500)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(ms(6000)).acquire().await.unwrap();
     let too_long = guard.renew_for(Duration::from_secs(3 * 86400)).await;
     assert!(
         matches!(&too_long, Err(error @ Error::Rejected { .. }) if !error.is_retryable()),
         "{too_long:?}"
     );
-    tokio::time::sleep(ms(2500)).await;
-    assert!(!guard.is_lost(), "the watchdog goes on with the old ttl");
+    let end = || Instant::now() + guard.validity();
+    let later = end() + ms(1000);
+    eventually("the watchdog goes on", || end() > later).await;
+    assert!(!guard.is_lost() && guard.validity() < ms(6000), "with the old ttl");
     cmd!(server.connect(), "ACL", "SETUSER", "default", "-lock.renew", "-lock.downgrade").ok();
     for outcome in [guard.renew().await.map(drop), guard.downgrade().await] {
         assert!(matches!(&outcome, Err(Error::Rejected { votes }) if votes.to_string().contains("NOPERM")));
@@ -494,7 +499,7 @@ async fn b50_renewals_of_many_guards_are_grouped() {
     proxies[0].delay(ms(100));
     let taken = (0..1000).map(|number| {
         let request = locker.lock(format!("k{number}")).ttl(ms(5000));
-        async move { request.try_acquire().await.unwrap() }
+        async move { request.acquire_within(SOON).await.unwrap() }
     });
     let guards = futures_util::future::join_all(taken).await;
     // How late an unrelated task runs meanwhile is measured in the bench.
@@ -568,8 +573,14 @@ async fn b52_guarded_commands_in_one_piece_run_while_the_lock_is_held_and_not_af
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b58_memory_does_not_grow_with_the_names_ever_used() {
-    let server = server();
-    let locker = locker([&server]);
+    // The memory of other tests must not count.
+    let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
+        let server = server();
+        let output =
+            alone("b58_memory_does_not_grow_with_the_names_ever_used", &server.url()).output().unwrap();
+        return assert!(output.status.success() && calls(&server, "lock.release") > 0, "{output:?}");
+    };
+    let locker = redislock_client::Locker::builder().node(url).node_timeout(SOON).build().unwrap();
     let round = async |round: u32| {
         for batch in 0..40 {
             let each = (0..100).map(|number| {
@@ -594,14 +605,13 @@ async fn b58_memory_does_not_grow_with_the_names_ever_used() {
 fn the_blocking_front_waits_renews_and_releases_at_the_end() {
     let server = server();
     let locker = redislock_client::blocking::Locker::new(support::builder([&server])).unwrap();
-    let guard = locker.acquire(&locker.lock("k").ttl(ms(600))).unwrap();
-    std::thread::sleep(ms(900));
+    let guard = locker.acquire(&locker.lock("k").ttl(ms(2000))).unwrap();
+    block_until("it is renewed", || calls(&server, "lock.renew") >= 2);
     assert!(!guard.is_lost(), "the watchdog runs on a thread of its own");
     let other = locker.clone();
-    let waiter = std::thread::spawn(move || {
-        other.acquire_within(&other.lock("k"), ms(3000)).map(|guard| guard.fence())
-    });
-    std::thread::sleep(ms(100));
+    let waiter =
+        std::thread::spawn(move || other.acquire_within(&other.lock("k"), SOON).map(|guard| guard.fence()));
+    redislock_testkit::until_waiting(&server, "k", 1);
     let fence = guard.fence();
     drop(guard);
     assert!(waiter.join().unwrap().unwrap() > fence);

@@ -102,7 +102,7 @@ async fn every_figure_of_the_front_page_is_told() {
     let server = server();
     let locker = builder([&server]).max_waits(1).build().unwrap();
 
-    let guard = locker.lock("k").ttl(ms(600)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
     assert_eq!(figures.of("redislock_held"), 1.0);
     assert!(locker.lock("k").try_acquire().await.is_err());
     assert!(locker.lock("k").acquire_within(ms(30)).await.is_err());
@@ -117,9 +117,9 @@ async fn every_figure_of_the_front_page_is_told() {
     for wait in waits {
         wait.await.unwrap();
     }
-    let lost = locker.lock("lost").ttl(ms(600)).acquire().await.unwrap();
+    let lost = locker.lock("lost").acquire().await.unwrap();
     cmd!(server.connect(), "DEL", "lost");
-    lost.lost().await;
+    assert!(lost.renew().await.is_err());
     drop(lost);
     locker.clone().close().await;
 

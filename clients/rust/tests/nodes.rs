@@ -7,16 +7,16 @@ use std::process::{Child, Command, Stdio};
 
 use redislock_client::redis::cluster::ClusterClientBuilder;
 use redislock_client::{Error, Guard, Locker};
-use redislock_testkit::{Cluster, Proxy, Server, Version, cmd};
+use redislock_testkit::{Cluster, Port, Proxy, Server, Version, cmd};
 use support::*;
 
 async fn works_over(url: &str) -> Guard {
     let locker = Locker::builder().node(url).node_timeout(PATIENT).build().unwrap();
-    let guard = locker.lock("k").ttl(ms(5000)).acquire_within(ms(3000)).await.unwrap();
+    let guard = locker.lock("k").acquire_within(SOON).await.unwrap();
     assert!(matches!(locker.lock("k").try_acquire().await, Err(Error::Refused { .. })), "{url}");
     assert!(guard.renew().await.is_ok(), "{url}");
     let request = locker.lock("k");
-    let waiter = tokio::spawn(async move { request.acquire_within(ms(3000)).await });
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
     tokio::time::sleep(ms(50)).await;
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap()
@@ -50,7 +50,8 @@ async fn a_cluster_votes_as_one_node() {
     let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
     let together = locker.lock_all(["{t}a", "{t}b"]).acquire().await.unwrap();
     if cfg!(target_os = "linux") {
-        assert!(cluster.nodes().iter().any(|node| kept_alive(node.port()) > 0), "firewalls forget the quiet");
+        let is_kept_alive = || cluster.nodes().iter().any(|node| kept_alive(node.port()) > 0);
+        eventually("signs of life, since firewalls forget the quiet", is_kept_alive).await;
     }
     together.release().await.unwrap();
     let apart = locker.lock_all(["a", "b"]).try_acquire().await;
@@ -141,7 +142,8 @@ impl Certificates {
 async fn a_client_brings_its_own_certificates() {
     use redislock_client::redis::{Client, ClientTlsConfig, TlsCertificates};
 
-    let (certificates, port) = (Certificates::new(), free_port());
+    let (certificates, reserved) = (Certificates::new(), Port::take());
+    let port = reserved.number;
     let server = settings(Version::first())
         .config("tls-port", port)
         .config("tls-cert-file", certificates.path("server.crt"))
@@ -158,7 +160,7 @@ async fn a_client_brings_its_own_certificates() {
     };
     let client = Client::build_with_tls(url.as_str(), tls).unwrap();
     let locker = Locker::builder().client(&client).node_timeout(PATIENT).build().unwrap();
-    let guard = locker.lock("k").acquire_within(ms(5000)).await.unwrap();
+    let guard = locker.lock("k").acquire_within(SOON).await.unwrap();
     assert!(is_locked(&server, "k"));
     guard.release().await.unwrap();
     // Without them the server is not trusted.
@@ -166,19 +168,16 @@ async fn a_client_brings_its_own_certificates() {
     assert!(stranger.lock("k").try_acquire().await.is_err());
 }
 
-fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn all_locks_of_a_cluster_are_listed() {
     let module = redislock_testkit::newest_module();
     let cluster = Cluster::start_with(Version::first(), 3, |builder| builder.module(&module));
     let seed = format!("redis://127.0.0.1:{}", cluster.nodes()[0].port());
-    let locker = Locker::builder().cluster("main", ClusterClientBuilder::new([seed])).build().unwrap();
+    let locker = Locker::builder().cluster("main", ClusterClientBuilder::new([seed]));
+    let locker = locker.node_timeout(PATIENT).build().unwrap();
     let mut guards = Vec::new();
     for key in 0..300 {
-        guards.push(locker.lock(format!("k{key}")).acquire_within(ms(5000)).await.unwrap());
+        guards.push(locker.lock(format!("k{key}")).acquire_within(SOON).await.unwrap());
     }
     let (name, keys) = locker.list("k*").await.remove(0);
     assert_eq!((name.as_str(), keys.unwrap().len()), ("main", 300));
@@ -187,16 +186,17 @@ async fn all_locks_of_a_cluster_are_listed() {
 /// A Sentinel process that ends with the test.
 struct Sentinel {
     child: Child,
-    port: u16,
+    port: Port,
 }
 
 impl Sentinel {
     fn start(primary: &Server) -> Self {
-        let port = free_port();
+        let port = Port::take();
         let config = primary.dir().join("sentinel.conf");
         let text = format!(
-            "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\n\
-             sentinel down-after-milliseconds main 500\nsentinel failover-timeout main 2000\n",
+            "port {}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\n\
+             sentinel down-after-milliseconds main 60000\nsentinel failover-timeout main 2000\n",
+            port.number,
             primary.port()
         );
         std::fs::write(&config, text).unwrap();
@@ -219,19 +219,23 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     let replica = settings(Version::first()).replica_of(&primary).start();
     redislock_testkit::wait_in_sync(&primary, &replica);
     let sentinel = Sentinel::start(&primary);
-    let url = format!("redis-sentinel://127.0.0.1:{}/main", sentinel.port);
+    let url = format!("redis-sentinel://127.0.0.1:{}/main", sentinel.port.number);
     let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
-    let guard = locker.lock("k").ttl(ms(20_000)).acquire_within(ms(10_000)).await.unwrap();
+    let guard = locker.lock("k").ttl(ms(120_000)).acquire_within(SOON).await.unwrap();
     // The replica has the grant before the primary dies.
     eventually("replicated", || is_locked(&replica, "k")).await;
+    let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port.number)).unwrap();
     block_until("the Sentinel knows the replica", || {
-        let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port)).unwrap();
         let ask = redislock_client::redis::cmd("SENTINEL").arg("REPLICAS").arg("main").take();
         let replicas: Vec<HashMap<String, String>> =
             ask.query(&mut client.get_connection().unwrap()).unwrap();
         replicas.iter().any(|replica| replica["master-link-status"] == "ok")
     });
     primary.kill9();
+    // Only now, or a primary that is slow for a moment would be replaced too early.
+    let mut hurry = redislock_client::redis::cmd("SENTINEL");
+    hurry.arg(&["SET", "main", "down-after-milliseconds", "500"]);
+    hurry.exec(&mut client.get_connection().unwrap()).unwrap();
     // The Sentinel cuts the connections of the server that it promotes.
     let role = || replica.try_connect().and_then(|mut client| client.try_cmd(&["ROLE"]));
     eventually("the replica is promoted", || role().is_ok_and(|role| role.array()[0].text() == "master"))
@@ -247,9 +251,9 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
             }
         }
     };
-    tokio::time::timeout(ms(8000), renewed).await.expect("the guard goes on at the new primary");
+    tokio::time::timeout(SOON, renewed).await.expect("the guard goes on at the new primary");
     let guard_fence = guard.fence();
     guard.release().await.unwrap();
-    let next = locker.lock("k").acquire_within(ms(1000)).await.unwrap();
+    let next = locker.lock("k").acquire_within(SOON).await.unwrap();
     assert!(next.fence() > guard_fence);
 }

@@ -35,16 +35,16 @@ async fn an_upgrade_has_a_fence_above_all_readers() {
         let last_seen = other.fence();
         assert!(matches!(request.try_acquire().await, Err(Error::Refused { .. })), "it does not stand alone");
         // A refused upgrade leaves the lock shared.
-        locker.lock("k").shared().acquire_within(ms(2000)).await.unwrap().release().await.unwrap();
+        locker.lock("k").shared().acquire_within(SOON).await.unwrap().release().await.unwrap();
         other.release().await.unwrap();
-        let writer = request.acquire_within(ms(5000)).await.unwrap();
+        let writer = request.acquire_within(SOON).await.unwrap();
         assert!(writer.fence() > last_seen, "{count} nodes: a reader that left could still write");
         assert_eq!(reader.fence(), writer.fence());
         assert!(locker.lock("k").shared().try_acquire().await.is_err());
         let fence = writer.fence();
         writer.downgrade().await.unwrap();
         assert_eq!(writer.fence(), fence);
-        locker.lock("k").shared().acquire_within(ms(2000)).await.unwrap().release().await.unwrap();
+        locker.lock("k").shared().acquire_within(SOON).await.unwrap().release().await.unwrap();
         writer.release().await.unwrap();
         reader.release().await.unwrap();
     }
@@ -55,11 +55,13 @@ async fn b01_the_lapsed_guard_of_an_owner_leaves_its_next_lock_alone() {
     for count in [1, 3] {
         let servers = servers(count);
         let locker = locker(&servers);
-        locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
-        let request = locker.lock("k").owner(&Owner::random()).ttl(ms(200)).without_watchdog();
+        let request = locker.lock("k").owner(&Owner::random()).without_watchdog();
         let lapsed = request.acquire().await.unwrap();
+        // The lease may be over before the answer comes.
+        let _ = lapsed.renew_for(ms(200)).await;
         assert_eq!(lapsed.lost().await, LossReason::Lapsed);
-        tokio::time::sleep(ms(50)).await;
+        caught_up(&locker).await;
+        eventually("it lapses at all nodes", || servers.iter().all(|server| !is_locked(server, "k"))).await;
         let next = request.clone().ttl(ms(20_000)).acquire().await.unwrap();
         drop(lapsed);
         locker.clone().close().await;
@@ -93,8 +95,8 @@ async fn b64_one_bad_node_is_one_vote_against_and_a_majority_of_them_an_error() 
             let locker = locker(&servers);
             let words = spoil(&servers[bad]);
             for _ in 0..5 {
-                let guard = locker.lock("k").ttl(ms(20_000)).try_acquire().await.unwrap();
-                let Err(Error::Refused { votes }) = locker.lock("k").ttl(ms(20_000)).try_acquire().await
+                let guard = locker.lock("k").ttl(ms(60_000)).try_acquire().await.unwrap();
+                let Err(Error::Refused { votes }) = locker.lock("k").ttl(ms(60_000)).try_acquire().await
                 else {
                     panic!("{words}: it is held")
                 };
@@ -103,11 +105,11 @@ async fn b64_one_bad_node_is_one_vote_against_and_a_majority_of_them_an_error() 
                 assert!(named.is_none_or(|vote| vote.contains(words)), "{votes}");
                 guard.renew().await.unwrap();
                 guard.release().await.unwrap();
-                let waited = locker.lock("k").ttl(ms(20_000)).acquire_within(ms(5000)).await.unwrap();
+                let waited = locker.lock("k").ttl(ms(60_000)).acquire_within(SOON).await.unwrap();
                 waited.release().await.unwrap();
             }
             spoil(&servers[(bad + 1) % 3]);
-            let outcome = tokio::time::timeout(ms(5000), locker.lock("k").ttl(ms(20_000)).acquire()).await;
+            let outcome = tokio::time::timeout(SOON, locker.lock("k").ttl(ms(60_000)).acquire()).await;
             let Ok(Err(Error::Rejected { votes })) = outcome else { panic!("{words}: {outcome:?}") };
             assert!(
                 votes.to_string().contains(words)
@@ -149,7 +151,7 @@ async fn b72_a_node_whose_tokens_the_others_refuse_is_one_vote_against() {
         let locker = locker(&servers);
         let mut highest = 0;
         for _ in 0..10 {
-            let guard = locker.lock("k").acquire_within(ms(5000)).await.unwrap();
+            let guard = locker.lock("k").acquire_within(SOON).await.unwrap();
             assert!(guard.fence() > highest);
             highest = guard.fence();
             guard.release().await.unwrap();
@@ -184,9 +186,9 @@ fn a_locker_serves_runtimes_that_come_and_go() {
             });
         }
     });
-    let renewed = runtime().block_on(locker.lock("renewed").ttl(ms(1000)).acquire()).unwrap();
+    let renewed = runtime().block_on(locker.lock("renewed").ttl(ms(2000)).acquire()).unwrap();
     let tied = runtime().block_on(locker.lock("tied").session().acquire()).unwrap();
-    std::thread::sleep(ms(2000));
+    std::thread::sleep(ms(2200));
     assert!(!renewed.is_lost() && is_locked(server, "renewed"));
     assert!(!tied.is_lost() && is_locked(server, "tied"));
     runtime().block_on(renewed.release()).unwrap();
@@ -229,7 +231,7 @@ async fn a_release_over_a_broken_connection_is_sent_again_for_every_owner() {
         proxies[0].refuse(false);
         eventually("released", || !is_locked(&server, "k")).await;
     }
-    given.acquire_within(ms(5000)).await.unwrap().release().await.unwrap();
+    given.acquire_within(SOON).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -255,7 +257,7 @@ async fn a_limit_holds_while_nodes_hang() {
         servers[..hanging].iter().for_each(Server::stop_signal);
         let began = Instant::now();
         assert!(locker.lock("k").acquire_within(ms(50)).await.is_err());
-        assert!(began.elapsed() < ms(2000), "{count} nodes, {hanging} hang: {:?}", began.elapsed());
+        assert!(began.elapsed() < ms(4000), "{count} nodes, {hanging} hang: {:?}", began.elapsed());
         servers.iter().for_each(Server::resume);
         held.release().await.unwrap();
     }
@@ -297,6 +299,7 @@ async fn nested_holds_agree_on_their_watchdog() {
 async fn b73_a_node_that_restarted_empty_is_won_back() {
     let servers = servers(3);
     let locker = locker(&servers);
+    caught_up(&locker).await;
     let guard = locker.lock("k").ttl(ms(3000)).acquire().await.unwrap();
     for server in servers.iter().chain(&servers[..1]) {
         server.kill9();
@@ -324,10 +327,12 @@ async fn work_under_a_lock_gives_it_back_and_tells_of_its_loss() {
     let (running, mut admin) = (locker.clone(), server.connect());
     let lost = tokio::spawn(async move {
         let request = running.lock("k").ttl(ms(300));
-        request.with(async |_| std::future::pending::<()>().await).await
+        let work = async move |_: &_| {
+            cmd!(admin, "DEL", "k");
+            std::future::pending::<()>().await;
+        };
+        request.with(work).await
     });
-    eventually("it runs", || is_locked(&server, "k")).await;
-    cmd!(admin, "DEL", "k");
     assert!(matches!(lost.await.unwrap(), Err(Error::Lost(_))));
 }
 

@@ -5,7 +5,7 @@ mod support;
 use std::time::{Duration, Instant};
 
 use redislock_client::{Error, Guard, Locker, Owner, Vote};
-use redislock_testkit::{Fsync, LockInfo, Proxy, Server, Version, cmd, until_waiting};
+use redislock_testkit::{Fsync, LockInfo, Port, Proxy, Server, Version, cmd, until_waiting};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,18 +17,18 @@ async fn a_majority_holds_excludes_and_frees() {
         assert!(matches!(two.lock("k").try_acquire().await, Err(Error::Refused { .. })), "{count} nodes");
         let guard_fence = guard.fence();
         guard.release().await.unwrap();
-        let next = two.lock("k").acquire_within(ms(1000)).await.unwrap();
+        let next = two.lock("k").acquire_within(SOON).await.unwrap();
         assert!(next.fence() > guard_fence, "{count} nodes");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_released_where_nobody_ever_listened() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = Port::take();
     // One that accepts and never says a word.
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    for address in [nobody, mute.local_addr().unwrap()] {
-        let url = format!("redis://{address}");
+    for port in [nobody.number, mute.local_addr().unwrap().port()] {
+        let url = format!("redis://127.0.0.1:{port}");
         let locker = Locker::builder().node(url).node_timeout(ms(5000)).connect_timeout(ms(400));
         let locker = locker.build().unwrap();
         for wait in [Duration::ZERO, ms(300)] {
@@ -54,11 +54,16 @@ async fn b61_a_lifetime_within_the_drift_is_never_held() {
 async fn b62_validity_is_counted_from_the_attempt_that_won() {
     let servers = servers(3);
     let locker = locker(&servers);
-    let blocking = locker.lock("k").ttl(ms(700)).without_watchdog().acquire().await.unwrap();
-    let guard = locker.lock("k").ttl(ms(1000)).without_watchdog().acquire_within(ms(3000)).await.unwrap();
-    assert!(blocking.is_lost());
-    let validity = guard.validity();
-    assert!(validity > ms(500) && validity < ms(989), "{validity:?}");
+    let blocking = locker.lock("k").acquire().await.unwrap();
+    let request = locker.lock("k").ttl(ms(10_000)).without_watchdog();
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
+    until_waiting(&servers[0], "k", 1);
+    tokio::time::sleep(ms(300)).await;
+    let released = Instant::now();
+    blocking.release().await.unwrap();
+    let validity = waiter.await.unwrap().unwrap().validity();
+    // The drift takes 102 ms.
+    assert!(validity + released.elapsed() > ms(9897) && validity < ms(9899), "{validity:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,7 +139,7 @@ async fn b67_hanging_and_unresolvable_servers_stall_nothing_and_come_back() {
     proxies[3].drop_requests(false);
     proxies[3].cut();
     servers[2].kill9();
-    let end = Instant::now() + ms(5000);
+    let end = Instant::now() + SOON;
     while let Err(error) = locker.lock("k").try_acquire().await {
         assert!(Instant::now() < end, "{error}");
         tokio::time::sleep(ms(20)).await;
@@ -145,15 +150,20 @@ async fn b67_hanging_and_unresolvable_servers_stall_nothing_and_come_back() {
 async fn a_lease_too_short_for_a_node_does_not_silence_it_for_others() {
     let server = server();
     let proxies = proxies(std::slice::from_ref(&server));
-    let locker = Locker::builder().node(proxies[0].url()).node_timeout(ms(1000)).build().unwrap();
+    let locker = locker_behind(&proxies);
     locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
-    proxies[0].delay_replies(ms(200));
+    proxies[0].freeze(true);
     let short = async || match locker.lock("short").ttl(ms(100)).try_acquire().await {
         Err(Error::NoQuorum { votes }) => votes.to_string(),
         other => panic!("{other:?}"),
     };
     assert!(short().await.contains("no answer within 25ms"));
-    drop(locker.lock("k").try_acquire().await.expect("its lease has time for the answer"));
+    let request = locker.lock("k");
+    let (outcome, ()) = tokio::join!(request.try_acquire(), async {
+        tokio::time::sleep(ms(100)).await;
+        proxies[0].freeze(false);
+    });
+    drop(outcome.expect("its lease has time for the answer"));
     // A node that really hangs is noticed by short leases, too.
     proxies[0].drop_replies(true);
     let end = Instant::now() + ms(10_000);
@@ -174,9 +184,10 @@ async fn b67_a_late_grant_is_released() {
     for other in &mut others {
         assert!(cmd!(other, "LOCK.ACQUIRE", "k", "X", 20_000).int() > 0);
     }
-    proxies[2].delay_requests(ms(400));
+    proxies[2].freeze(true);
     assert!(matches!(locker.lock("k").ttl(ms(20_000)).try_acquire().await, Err(Error::Refused { .. })));
-    tokio::time::sleep(ms(1000)).await;
+    proxies[2].freeze(false);
+    caught_up(&locker).await;
     assert!(calls(&servers[2], "lock.acquire") >= 2, "it was asked");
     assert!(!is_locked(&servers[2], "k"));
 }
@@ -201,12 +212,11 @@ async fn b70_leftovers_of_one_attempt_do_not_block_the_next() {
     let locker = locker_behind(&proxies);
     locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
     let mut other = servers[2].connect();
-    assert!(cmd!(other, "LOCK.ACQUIRE", "k", "X", 20_000).int() > 0);
+    assert!(cmd!(other, "LOCK.ACQUIRE", "k", "X", 60_000).int() > 0);
     proxies[1].drop_replies(true);
-    assert!(locker.lock("k").ttl(ms(20_000)).try_acquire().await.is_err());
-    proxies[1].drop_replies(false);
-    proxies[1].cut();
-    let guard = locker.lock("k").ttl(ms(20_000)).acquire_within(ms(10_000)).await.unwrap();
+    assert!(locker.lock("k").ttl(ms(60_000)).try_acquire().await.is_err());
+    mend(&proxies[1]);
+    let guard = locker.lock("k").ttl(ms(60_000)).acquire_within(SOON).await.unwrap();
     guard.release().await.unwrap();
 }
 
@@ -241,7 +251,7 @@ async fn b72_fences_of_different_majorities_are_ordered() {
             proxy.refuse(true);
             proxy.cut();
         });
-        let guard = locker.lock("k").ttl(ms(2000)).acquire_within(ms(3000)).await.unwrap();
+        let guard = locker.lock("k").acquire_within(SOON).await.unwrap();
         assert!(guard.fence() > highest, "round {round}");
         highest = guard.fence();
         guard.release().await.unwrap();
@@ -252,9 +262,10 @@ async fn b72_fences_of_different_majorities_are_ordered() {
 async fn b73_servers_that_keep_what_they_acknowledged_grant_no_second_holder() {
     let always = || settings(Version::first()).aof(Fsync::Always).start();
     let servers = [always(), always(), always()];
-    let locker_a = locker(&servers);
+    // Each answer waits for the disk.
+    let locker_a = builder(&servers).node_timeout(SOON).build().unwrap();
     servers[2].stop_signal();
-    let guard = locker_a.lock("k").ttl(ms(10_000)).try_acquire().await.unwrap();
+    let guard = locker_a.lock("k").ttl(ms(60_000)).try_acquire().await.unwrap();
     servers[1].kill9();
     servers[1].restart();
     servers[2].resume();
@@ -308,8 +319,8 @@ async fn b74_a_grant_by_hand_off_is_acknowledged_by_replicas_on_every_version() 
         redislock_testkit::wait_in_sync(&primary, &replica);
         let locker = locker([&primary]);
         let first = locker.lock("k").acquire().await.unwrap();
-        let request = locker.lock("k").ttl(ms(20_000)).acknowledged_by(1, ms(1000));
-        let waiter = tokio::spawn(async move { request.acquire_within(ms(10_000)).await });
+        let request = locker.lock("k").ttl(ms(20_000)).acknowledged_by(1, ms(10_000));
+        let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
         eventually("it waits", || primary.info("blocked_clients") == "1").await;
         first.release().await.unwrap();
         let next = waiter.await.unwrap().unwrap();
@@ -335,10 +346,10 @@ async fn b73_a_server_that_forgets_can_grant_twice() {
     // A cannot reach the third server.
     let proxies = proxies(&servers);
     proxies[2].refuse(true);
-    let guard = locker_behind(&proxies).lock("k").ttl(ms(10_000)).try_acquire().await.unwrap();
+    let guard = locker_behind(&proxies).lock("k").ttl(ms(60_000)).try_acquire().await.unwrap();
     servers[1].kill9();
     servers[1].restart();
-    let second = locker(&servers).lock("k").ttl(ms(1000)).try_acquire().await.unwrap();
+    let second = locker(&servers).lock("k").try_acquire().await.unwrap();
     assert!(!guard.is_lost(), "it knows of nothing yet");
     assert!(second.fence() > guard.fence(), "fences tell them apart, as well as the servers' clocks agree");
 }

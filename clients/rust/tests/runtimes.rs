@@ -4,11 +4,11 @@ mod support;
 
 use std::io::{BufRead, BufReader};
 use std::pin::pin;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use redislock_client::{Locker, Owner};
+use redislock_client::{Error, Locker, Owner};
 use redislock_testkit::{Server, cmd, until_waiting};
 use support::*;
 use tokio::runtime::{Builder, Runtime};
@@ -71,20 +71,14 @@ async fn another_executor_may_poll_inside_a_runtime() {
     }
 }
 
-/// Runs a test in a process of its own, and tells it the server.
-fn alone(test: &str, url: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args([test, "--exact", "--nocapture"]).env("REDISLOCK_TEST_URL", url);
-    command
-}
-
 /// Such a runtime changes how all lockers of the process read their replies.
 #[test]
 fn a_runtime_needs_neither_timers_nor_io() {
     let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
         let server = server();
         let output = alone("a_runtime_needs_neither_timers_nor_io", &server.url()).output().unwrap();
-        return assert!(output.status.success() && calls(&server, "lock.release") >= 6, "{output:?}");
+        assert!(output.status.success(), "{output:?}");
+        return block_until("it has run", || calls(&server, "lock.release") >= 6);
     };
     for runtime in [Builder::new_current_thread().enable_io().build(), Builder::new_current_thread().build()]
     {
@@ -166,7 +160,10 @@ fn a_lock_outlives_its_runtime_and_its_locker() {
     let server = server();
     let guard = runtime().block_on(locker([&server]).lock("k").ttl(ms(2000)).acquire()).unwrap();
     block_until("it is renewed", || calls(&server, "lock.renew") >= 2);
-    without_runtime(guard.renew_for(LONG)).unwrap();
+    // So short a lease leaves the server little time to answer.
+    while let Err(error) = without_runtime(guard.renew_for(LONG)) {
+        assert!(matches!(error, Error::NoQuorum { .. }), "{error}");
+    }
     drop(guard);
     until_empty(&server);
     block_until("the connection ends with the last handle", || server.info("connected_clients") == "1");

@@ -38,7 +38,7 @@ async fn a_waiter_is_granted_at_release_and_at_lapse() {
         std::mem::forget(next);
         // Now by lapse: the holder's process is gone, as it were.
         let dead = locker.lock("dead").ttl(ms(500)).without_watchdog().acquire().await.unwrap();
-        let late = locker.lock("dead").acquire_within(ms(3000)).await.unwrap();
+        let late = locker.lock("dead").acquire_within(SOON).await.unwrap();
         assert!(dead.is_lost(), "{count} nodes");
         late.release().await.unwrap();
     }
@@ -64,7 +64,7 @@ async fn waiters_are_served_in_the_order_in_which_they_came() {
         guard.release().await.unwrap();
         let mut served = Vec::new();
         for _ in 0..10 {
-            served.push(tokio::time::timeout(ms(5000), order.recv()).await.expect("served").unwrap());
+            served.push(tokio::time::timeout(SOON, order.recv()).await.expect("served").unwrap());
         }
         assert_eq!(served, (0..10).collect::<Vec<_>>(), "{count} nodes");
     }
@@ -101,8 +101,11 @@ async fn b34_a_wait_that_is_given_up_never_ends_as_a_silent_holder() {
     let server = server();
     let locker = locker([&server]);
     let guard = locker.lock("k").acquire().await.unwrap();
-    let given_up = tokio::time::timeout(ms(200), locker.lock("k").acquire_within(ms(10_000))).await;
-    assert!(given_up.is_err());
+    let request = locker.lock("k");
+    let mut given_up = Box::pin(request.acquire_within(ms(60_000)));
+    assert!(futures_util::poll!(&mut given_up).is_pending());
+    until_waiting(&server, "k", 1);
+    drop(given_up);
     guard.release().await.unwrap();
     eventually("free, with nobody waiting", || !is_locked(&server, "k")).await;
     drop(locker.lock("k").try_acquire().await.unwrap());
@@ -117,7 +120,7 @@ async fn b36_renew_and_release_get_through_beside_a_hundred_waits() {
     let mut waits = Vec::new();
     for _ in 0..100 {
         let request = locker.lock("k");
-        waits.push(tokio::spawn(async move { request.acquire_within(ms(10_000)).await.map(drop) }));
+        waits.push(tokio::spawn(async move { request.acquire_within(ms(60_000)).await.map(drop) }));
     }
     eventually("all wait", || server.info("blocked_clients") == "100").await;
     guard.renew().await.unwrap();
@@ -175,9 +178,9 @@ async fn a_circle_of_owners_is_told() {
     let x = locker.lock("x").owner(&a).acquire().await.unwrap();
     let y = locker.lock("y").owner(&b).acquire().await.unwrap();
     let request = locker.lock("y").owner(&a);
-    let waiter = tokio::spawn(async move { request.acquire_within(ms(5000)).await });
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
     eventually("a waits for y", || server.info("blocked_clients") == "1").await;
-    let outcome = locker.lock("x").owner(&b).acquire_within(ms(5000)).await;
+    let outcome = locker.lock("x").owner(&b).acquire_within(SOON).await;
     assert!(matches!(&outcome, Err(error @ Error::Deadlock(_)) if error.is_retryable()), "{outcome:?}");
     y.release().await.unwrap();
     drop(waiter.await.unwrap().unwrap());
@@ -205,7 +208,7 @@ async fn a_wait_survives_a_broken_connection() {
     let (behind, direct) = (locker_behind(&proxies), locker([&server]));
     let guard = direct.lock("k").acquire().await.unwrap();
     let request = behind.lock("k");
-    let waiter = tokio::spawn(async move { request.acquire_within(ms(10_000)).await });
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
     eventually("it waits", || server.info("blocked_clients") == "1").await;
     proxies[0].cut();
     eventually("it waits again", || server.info("blocked_clients") == "1").await;
@@ -219,7 +222,7 @@ async fn b83_waiters_of_a_primary_that_steps_down_go_on_trying() {
     let locker = locker([&server]);
     let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
     let request = locker.lock("k");
-    let waiter = tokio::spawn(async move { request.acquire_within(ms(10_000)).await });
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
     eventually("it waits", || server.info("blocked_clients") == "1").await;
     let mut admin = server.connect();
     cmd!(admin, "REPLICAOF", "127.0.0.1", i64::from(other.port())).ok();
@@ -248,7 +251,8 @@ async fn b114_a_hot_key_costs_a_few_commands_a_grant_and_nobody_gives_up() {
     }
     let asked: u64 =
         ["acquire", "renew", "release"].map(|name| calls(&server, &format!("lock.{name}"))).iter().sum();
-    assert!(asked <= 500 * 4, "{asked} commands for 500 grants");
+    // Four for each, and a few more for those who hear of their grant too late.
+    assert!(asked <= 500 * 4 + 50, "{asked} commands for 500 grants");
     assert_eq!(server.info("blocked_clients"), "0");
 }
 
@@ -257,9 +261,11 @@ async fn owners_and_connections_say_where_they_are() {
     let server = server();
     let mut admin = server.connect();
     cmd!(admin, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-client").ok();
-    for login in ["", "app:secret@"] {
+    // The nameless come first: the connections of a locker outlast it for a moment.
+    for login in ["app:secret@", ""] {
         let url = format!("redis://{login}127.0.0.1:{}", server.port());
-        let locker = redislock_client::Locker::builder().node(url).program("my billing").build().unwrap();
+        let locker = redislock_client::Locker::builder().node(url).program("my billing");
+        let locker = locker.node_timeout(PATIENT).build().unwrap();
         let guard = locker.lock("k").acquire().await.unwrap();
         let request = locker.lock("k");
         let waiter = tokio::spawn(async move { request.acquire().await });
@@ -317,7 +323,7 @@ async fn whoever_holds_the_lock_that_all_wait_for_gets_another() {
     let request = locker.lock("y");
     let waiter = tokio::spawn(async move { request.acquire().await.map(drop) });
     tokio::time::sleep(ms(100)).await;
-    other.release().await.unwrap();
+    drop(other);
     tokio::time::timeout(ms(10_000), waiter).await.expect("not for ever").unwrap().unwrap();
 }
 
@@ -423,10 +429,12 @@ async fn a_contended_key_is_remembered_for_a_while() {
     for server in &servers {
         cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 600_000).int();
     }
+    caught_up(&locker).await;
     for (pause, nodes_asked) in [(0, 3), (0, 1), (5_100, 3)] {
         tokio::time::sleep(ms(pause)).await;
         servers.iter().for_each(|server| cmd!(server.connect(), "CONFIG", "RESETSTAT").ok());
         assert!(locker.lock("k").acquire_within(ms(1_000)).await.is_err());
+        caught_up(&locker).await;
         assert_eq!(servers.iter().filter(|server| calls(server, "lock.acquire") > 0).count(), nodes_asked);
     }
 }

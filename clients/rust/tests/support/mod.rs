@@ -1,6 +1,7 @@
 //! Servers, lockers and looks at the servers, for the tests of this crate.
 #![allow(dead_code, unreachable_pub, reason = "each test file is a crate of its own and uses its own part")]
 
+use std::process::Command;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -11,6 +12,9 @@ pub const MS: Duration = Duration::from_millis(1);
 
 /// A node timeout that a busy machine doesn't reach by itself.
 pub const PATIENT: Duration = Duration::from_millis(1500);
+
+/// Long enough for everything that happens soon, on a busy machine, too. A lease of the default ttl outlasts it.
+pub const SOON: Duration = Duration::from_secs(20);
 
 pub fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -51,6 +55,26 @@ pub fn locker_behind(proxies: &[Proxy]) -> Locker {
     Locker::builder().nodes(proxies.iter().map(Proxy::url)).node_timeout(PATIENT).build().expect("a locker")
 }
 
+/// TCP leaves no holes in a stream. So a connection that has lost bytes ends before it carries any more: its client
+/// would take each reply for that to an earlier request.
+pub fn mend(proxy: &Proxy) {
+    proxy.refuse(true);
+    proxy.cut();
+    proxy.drop_requests(false);
+    proxy.drop_replies(false);
+    proxy.cut();
+    proxy.refuse(false);
+}
+
+/// Waits until every node has answered what the locker has sent so far, except for waits. A call ends with a majority.
+pub async fn caught_up(locker: &Locker) {
+    let end = std::time::Instant::now() + SOON;
+    while let Some((node, why)) = locker.info("any").await.into_iter().find(|(_, info)| info.is_err()) {
+        assert!(std::time::Instant::now() < end, "{node}: {why:?}");
+        tokio::time::sleep(ms(5)).await;
+    }
+}
+
 /// Whether somebody holds or waits for the key.
 pub fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), redislock_testkit::Reply::Nil)
@@ -88,7 +112,7 @@ pub fn kept_alive(port: u16) -> usize {
 
 /// Waits until it holds, and fails after a time that a busy machine does not need.
 pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let end = std::time::Instant::now() + ms(20_000);
+    let end = std::time::Instant::now() + SOON;
     while !holds() {
         assert!(std::time::Instant::now() < end, "never: {what}");
         tokio::time::sleep(ms(5)).await;
@@ -113,6 +137,13 @@ pub fn block_until(what: &str, holds: impl Fn() -> bool) {
         assert!(std::time::Instant::now() < end, "never: {what}");
         std::thread::sleep(ms(10));
     }
+}
+
+/// Runs a test in a process of its own, and tells it the server.
+pub fn alone(test: &str, url: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([test, "--exact", "--nocapture"]).env("REDISLOCK_TEST_URL", url);
+    command
 }
 
 /// The memory of this process.
