@@ -73,7 +73,8 @@ const FAULTS: [(&str, &[&str]); 9] = [
     ("timeout", &["CONFIG SET timeout 300"]),
     ("keepalive", &["CONFIG SET tcp-keepalive 0"]),
     ("keepalive", &["CONFIG SET tcp-keepalive 300"]),
-    ("clients", &["CONFIG SET maxclients 12"]),
+    // Twelve are used. The rest is for connections whose end the server has not seen yet.
+    ("clients", &["CONFIG SET maxclients 15"]),
     ("access", &["ACL SETUSER app on >secret ~* +@all -@admin"]),
 ];
 
@@ -250,7 +251,7 @@ fn the_primary_is_found_through_sentinels() {
         (good(Version::first()).config("timeout", 60).start(), good(Version::first()).start());
     follow(&replica, &primary);
     wait_in_sync(&primary, &replica);
-    let sentinel = Server::builder(Version::first()).sentinel_of(&primary).start();
+    let sentinel = sentinel(&primary);
     let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
     let found = doctor(&[&url], &[]);
     assert_eq!(found.rules(), ["replicas", "timeout"]);

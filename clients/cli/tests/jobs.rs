@@ -135,7 +135,9 @@ fn ctrl_c_reaches_the_command_once_and_ends_a_loop_of_the_shell() {
     let (dir, server) = (tempdir().unwrap(), server());
     let terminal = Terminal::new(&server, dir.path());
     terminal.enter(&format!("redislock exec --key k -- sh -c 'trap \"echo caught\" INT; {UNTIL_END}'"));
-    number_in(dir.path(), "command");
+    let command = number_in(dir.path(), "command");
+    // A shell that gets the signal just before it blocks runs its trap only afterwards.
+    wait_until("the command blocks", || state(command) == Some('S'));
     terminal.press("\x03");
     terminal.wait_for("caught");
     std::fs::write(dir.path().join("end"), "now\n").unwrap();
@@ -258,7 +260,8 @@ fn a_command_whose_lock_is_not_renewed_is_told_while_it_still_has_the_lock() {
     let (dir, server) = (tempdir().unwrap(), server());
     let look = format!("{} info k >seen; exit", env!("CARGO_BIN_EXE_redislock"));
     let script = format!("trap '{look}' TERM; {UNTIL_END}");
-    let mut program = exec(&[&server], &["--ttl", "6s", "--grace", "1s", "--owner", "A"], &script);
+    // It is told a sixth of the ttl before the end, and has to look within that time.
+    let mut program = exec(&[&server], &["--ttl", "12s", "--grace", "5s", "--owner", "A"], &script);
     let mut program = program.env("REDISLOCK_NODES", server.url()).current_dir(&dir).spawn().unwrap();
     let command = number_in(dir.path(), "command");
     signal(program.id(), "STOP");

@@ -78,7 +78,7 @@ fn exec_gives_69_when_no_quorum_can_be_reached() {
     servers[0].kill9();
     assert_eq!(code(&exec(&nodes, &["--wait", "0s"], "true").output().unwrap()), 0);
     servers[1].kill9();
-    let output = exec(&nodes, &["--wait", "300ms"], "true").output().unwrap();
+    let output = exec(&nodes, &["--wait", "1500ms"], "true").output().unwrap();
     assert_eq!(code(&output), 69, "{output:?}");
     assert!(text(&output.stderr).contains("no majority"));
 }

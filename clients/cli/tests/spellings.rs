@@ -2,7 +2,7 @@
 
 mod support;
 
-use redislock_testkit::{Cluster, Proxy, Server, Version, cmd};
+use redislock_testkit::{Cluster, Proxy, Version, cmd};
 use support::*;
 
 #[test]
@@ -68,7 +68,7 @@ fn an_ipv6_address_is_shown_with_brackets() {
 #[test]
 fn sentinels_and_clusters_have_several_hosts() {
     let primary = server();
-    let sentinels = [(); 2].map(|()| Server::builder(Version::first()).sentinel_of(&primary).start());
+    let sentinels = [(); 2].map(|()| sentinel(&primary));
     let cluster = Cluster::start_with(Version::first(), 2, |_| settings().cluster());
     sentinels[0].kill9();
     for node in [

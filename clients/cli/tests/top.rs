@@ -88,8 +88,8 @@ fn a_server_without_the_module_is_named() {
 }
 
 /// Says afterwards how it ended, and whether the terminal is as it was.
-const TOP: &str = "before=$(stty -g); (echo $BASHPID > pid; exec redislock top); echo \"status $?\"; \
-    [ \"$before\" = \"$(stty -g)\" ] && echo restored";
+const TOP: &str = "before=$(stty -g); (echo $BASHPID > pid; exec redislock --node-timeout 5s top); \
+    echo \"status $?\"; [ \"$before\" = \"$(stty -g)\" ] && echo restored";
 
 /// The view at a terminal, when it shows the first answers.
 fn open(server: &Server, dir: &std::path::Path) -> Terminal {

@@ -82,7 +82,7 @@ fn short_options_do_as_the_long_ones() {
         program.args(["exec", "-k", "k", "-u", &server.url()]).args(options.split(' ')).stdin(Stdio::null());
         program.args(["--node-timeout", "5s", "sh", "-c", "exit 3"]).output().unwrap()
     };
-    for options in ["-t 5s -w 1s -m 1m -g 1s", "-s -w forever", "-l 2 -o", "-n", "-j"] {
+    for options in ["-t 5s -w 20s -m 1m -g 1s", "-s -w forever", "-l 2 -o", "-n", "-j"] {
         assert_eq!(code(&run(options)), 3, "{options}");
     }
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);

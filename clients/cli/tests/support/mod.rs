@@ -34,6 +34,12 @@ pub fn servers(count: usize) -> Vec<Server> {
     (0..count).map(|_| server()).collect()
 }
 
+/// A Sentinel that does not take a slow primary for a dead one.
+pub fn sentinel(primary: &Server) -> Server {
+    let settings = Server::builder(Version::first()).sentinel_of(primary);
+    settings.config("sentinel down-after-milliseconds", "primary 60000").start()
+}
+
 /// Whether somebody holds or waits for the key.
 pub fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), Reply::Nil)

@@ -40,8 +40,8 @@ impl Terminal {
             }
         });
         terminal.wait_for("ready> ");
-        // What is typed would pass for an answer.
-        terminal.enter("stty -echo");
+        // What is typed would pass for an answer. The server of a busy machine needs time.
+        terminal.enter("stty -echo; alias redislock='redislock --node-timeout 5s'");
         terminal.wait_for("ready> ");
         terminal
     }
