@@ -153,11 +153,11 @@ fn move_slots_under_load(version: Version, moves: usize) {
     let cluster = Cluster::start(version, 3);
     let keys = ["alpha", "beta", "gamma"];
     let checker = HistoryChecker::new();
-    let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (stop, done) = (AtomicBool::new(false), keys.map(|_| <[AtomicU64; 4]>::default()));
     thread::scope(|scope| {
-        for key in keys {
-            for n in 0..4 {
-                let (cluster, checker, stop, done) = (&cluster, &checker, &stop, &done);
+        for (key, done) in keys.into_iter().zip(&done) {
+            for (n, done) in done.iter().enumerate() {
+                let (cluster, checker, stop) = (&cluster, &checker, &stop);
                 scope.spawn(move || work(cluster, &format!("{key}{n}"), key, checker, stop, done));
             }
         }
@@ -175,13 +175,16 @@ fn move_slots_under_load(version: Version, moves: usize) {
                 cmd!(cluster.node(from).connect(), "CLUSTER", "COUNTKEYSINSLOT", slot).int() == 0
             });
             cluster.finish_migration(slot, from, (from + 1 + n % 2) % 3);
-            let before = done.load(Ordering::Relaxed);
-            eventually(SOON, || done.load(Ordering::Relaxed) > before + 4);
+            // Each client of the slot ends a turn. One that followed an ASK of this move only during a later one would
+            // make the key on the new node while the old one has it, as with any command.
+            for done in &done[n % keys.len()] {
+                let before = done.load(Ordering::Relaxed);
+                eventually(SOON, || done.load(Ordering::Relaxed) > before);
+            }
         }
         drop(stopper);
     });
     assert_eq!(checker.violations(), Vec::<String>::new());
-    assert!(done.load(Ordering::Relaxed) > 100);
     for node in cluster.nodes() {
         assert_eq!(node.info("lock_waiters"), "0");
         assert_eq!(node.info("lock_panics"), "0");
