@@ -1,4 +1,5 @@
 import { codeOf } from "./errors.js";
+import { type Node, ownReply } from "./replies.js";
 import { slotOf } from "./slot.js";
 
 export type Arg = string | Buffer;
@@ -149,13 +150,12 @@ function ioredis(client: IoRedis): Driver {
   };
 }
 
-interface NodeRedis {
+interface NodeRedis extends Node {
   isOpen: boolean;
   options?: { socket?: object; name?: string };
   _keyPrefix?: Arg;
   slots?: { master: object }[];
   nodeClient(node: object): Promise<NodeRedis>;
-  sendCommand(...args: unknown[]): Promise<unknown>;
   duplicate(options: object): NodeRedis;
   connect(): Promise<unknown>;
   destroy(): void;
@@ -167,17 +167,21 @@ function nodeRedis(client: NodeRedis): Driver {
   const isCluster = "nodeClient" in client;
   // Replies come as the server sends them, whatever types the program has asked for.
   const send = (to: NodeRedis, command: Arg[]): Promise<unknown> => to.sendCommand(command, { typeMapping: {} });
+  const home = async (key: Arg): Promise<NodeRedis | undefined> => {
+    if (!isCluster) return client;
+    const shard = client.slots?.[slotOf(key)];
+    return shard && client.nodeClient(shard.master);
+  };
   return {
     prefix: client._keyPrefix ?? "",
     isOpen: () => client.isOpen,
     interruptions: () => 0, // it never sends anything twice
-    send: (key, command) =>
-      isCluster ? client.sendCommand(key, false, command, { typeMapping: {} }) : send(client, command),
-    async home(key) {
-      if (!isCluster) return client;
-      const shard = client.slots?.[slotOf(key)];
-      return shard && client.nodeClient(shard.master);
+    send(key, command) {
+      if (!isCluster) return ownReply(client, () => send(client, command));
+      const route = () => client.sendCommand(key, false, command, { typeMapping: {} });
+      return home(key).then((node) => (node ? ownReply(node, route) : route()));
     },
+    home,
     database: () => undefined,
     connect(home, database, closed) {
       const connection = (home as NodeRedis).duplicate({
