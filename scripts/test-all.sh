@@ -41,21 +41,25 @@ builds() {
 # Tests on servers wait more than they compute, so three groups run side by side. Those with the shortest leases get the
 # processor first.
 start() { # GROUP NICENESS
-    (renice --priority "$2" --pid "$BASHPID" >/dev/null || true; "$1") 2>&1 | sed --unbuffered "s/^/$1: /"
+    (renice --priority "$2" --pid "$BASHPID" >/dev/null || true; "$1") 2>&1 |
+        sed --unbuffered "s/^/$1: /" | tee "target/test-all-$1.log"
 }
 
 run --jobs 2 build variants
 run doc
+mkdir -p target
 declare -A groups
 # Without job control, jobs in the background ignore SIGINT, and so do the programs that tests send it to.
 set -m
 start languages 4 </dev/null & groups[languages]=$!
 start builds 19 </dev/null & groups[builds]=$!
-rust </dev/null & groups[rust]=$!
+start rust 0 </dev/null & groups[rust]=$!
 trap 'kill -- "${groups[@]/#/-}"' INT TERM
 set +m
 failed=
 for group in "${!groups[@]}"; do wait "${groups[$group]}" || failed+=" $group"; done
+# The other groups have written on since a failure, so its report comes once more, without backtraces.
+for group in $failed; do grep -vE '^\w+: +([0-9]+: |at )' "target/test-all-$group.log" | tail -n 60; done
 [[ -z $failed ]] || { echo "test-all: FAILED:$failed" >&2 && exit 1; }
 
 left_out=$(scripts/servers.sh left-out)

@@ -20,6 +20,10 @@ LONG = 600_000
 _numbers = itertools.count(1)
 
 
+class MayBeLate(AssertionError):
+    """A failure that a correct client can have when the machine stalls: it gave up, or it was too slow."""
+
+
 class Order(asyncio.Future[str]):
     """An order that was sent. Its result is the answer."""
 
@@ -28,7 +32,9 @@ class Order(asyncio.Future[str]):
     async def answers(self, *expected: str, within: float = BOUND) -> str:
         await asyncio.wait([self], timeout=within)
         answer = self.result() if self.done() else "no answer"
-        assert answer.partition(" ")[0] in expected, f"expected {' or '.join(expected)}, got {answer}"
+        if (word := answer.partition(" ")[0]) not in expected:
+            failure = AssertionError if word in ("granted", "ok") else MayBeLate
+            raise failure(f"expected {' or '.join(expected)}, got {answer}")
         return answer
 
 
@@ -87,7 +93,8 @@ async def until(look: Callable[[], Awaitable[Any]], wanted: Callable[[Any], obje
     began = time.monotonic()
     while not wanted(seen := await look()):
         waited = time.monotonic() - began
-        assert waited < within, f"after {within} s the server still shows {seen}"
+        if waited >= within:
+            raise MayBeLate(f"after {within} s the server still shows {seen}")
         await asyncio.sleep(min(0.02 + waited / 4, 1))
 
 

@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import itertools
 import os
 import resource
 import subprocess
@@ -13,7 +14,7 @@ from pathlib import Path
 
 from scenarios import SCENARIOS
 from server import start
-from stage import BOUND, Driver, Stage, drive
+from stage import BOUND, Driver, MayBeLate, Stage, drive
 
 HERE = Path(__file__).resolve().parent
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
@@ -44,9 +45,11 @@ async def play(name: str, driver: Driver, server: str, port: int, again: bool = 
         frames = traceback.extract_tb((error.__cause__ or error).__traceback__)
         places = [f"scenarios.py:{it.lineno}: {it.line}" for it in frames if it.filename.endswith("scenarios.py")]
         report = "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
+        if again or not isinstance(error, MayBeLate | TimeoutError):
+            return report
     # A correct client may time out in a stall, which is noted a little later. No other failure gets a second chance.
     await asyncio.sleep(1)
-    if again or not any(stall > stage.began for stall in stalls):
+    if not any(stall > stage.began for stall in stalls):
         return report
     print(f"AGAIN, because the machine stalled: {report}")
     return await play(name, driver, server, port, again=True)
@@ -66,15 +69,13 @@ async def play_in_one_process(command: str, names: list[str], server: str, port:
         return [report for report in await asyncio.gather(*plays) if report]
 
 
-async def judge(driver: str, command: str, names: list[str], server: str) -> bool:
+async def judge(driver: str, command: str, names: list[str], server: str) -> list[str]:
     groups = [[name for name in names if SCENARIOS[name].alone == alone] for alone in (False, True)]
     async with start(server) as port:
         results = await asyncio.gather(*(play_in_one_process(command, it, server, port) for it in groups if it))
     reports = [report for result in results for report in result]
-    for report in reports:
-        print(f"FAILED {driver}: {report}")
     print(f"{driver} on {server}: {len(names) - len(reports)} of {len(names)} scenarios pass", flush=True)
-    return not reports
+    return [f"FAILED {driver} on {server}: {report}" for report in reports]
 
 
 def build(language: str) -> dict[str, str]:
@@ -102,7 +103,10 @@ async def main() -> bool:
     for server in os.environ.get("REDISLOCK_SERVERS", "default").split(","):
         results += await asyncio.gather(*(judge(*driver, names, server) for driver in drivers.items()))
     noting.cancel()
-    return all(results)
+    # At the end, where a reader of a long log looks first.
+    for report in itertools.chain(*results):
+        print(report)
+    return not any(results)
 
 
 if __name__ == "__main__":

@@ -19,8 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             [id, "connect", port] => {
                 let builder = Locker::builder().node(format!("redis://127.0.0.1:{port}"));
                 let locker = builder.node_timeout(Duration::from_secs(5)).build()?;
-                // A locker connects at its first request.
-                answer(id, locker.with(port, async |_| ()).await);
+                tokio::spawn(connect(id.to_owned(), locker.lock(port)));
                 lockers.insert(port.to_owned(), locker);
             }
             [id, "acquire", port, key, ttl, wait, ref options @ ..] => {
@@ -50,6 +49,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     Ok(())
+}
+
+/// A locker connects at its first request.
+async fn connect(id: String, request: LockRequest) {
+    answer(&id, async { request.acquire().await?.release().await }.await);
 }
 
 async fn acquire(id: String, request: LockRequest, wait: Duration, mut orders: Orders) {
