@@ -97,7 +97,7 @@ fn blocking_acquire_within() {
         let locker = redislock_client::blocking::Locker::connect(&url)?;
         use std::time::Duration;
 
-        let guard = locker.acquire_within(&locker.lock("k"), Duration::from_secs(20))?;
+        let guard = locker.acquire_within(&locker.lock("k"), Duration::from_secs(1))?;
         Ok(())
     });
 }
