@@ -10,8 +10,8 @@ use rustix::fs::{FlockOperation, flock};
 
 /// Below the ports that the system gives to outgoing connections, and so is the cluster bus at 10000 above.
 const FIRST: u32 = 11_000;
-/// With more, one port could be the cluster bus of another.
-const COUNT: u32 = 10_000;
+/// The suites of other languages have the ports from 10000 to 10999, and their cluster buses begin at 20000.
+const COUNT: u32 = 9_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
