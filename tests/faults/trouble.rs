@@ -60,8 +60,8 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         Kind::HalfOpen => {
             link.drop_replies(true);
             rest();
-            link.cut();
             link.drop_replies(false);
+            link.cut();
         }
         Kind::Partition => {
             let others = || stage.links.iter().enumerate().filter(|(index, _)| *index != any);

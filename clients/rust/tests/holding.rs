@@ -200,8 +200,7 @@ async fn b47_a_release_that_fails_stops_the_watchdog() {
     let guard = locker.lock("k").ttl(PATIENT).acquire().await.unwrap();
     proxies[0].drop_requests(true);
     assert!(matches!(guard.release().await, Err(Error::NoQuorum { .. })));
-    proxies[0].drop_requests(false);
-    proxies[0].cut();
+    mend(&proxies[0]);
     let renewals = calls(&server, "lock.renew");
     eventually("gone within the ttl", || !is_locked(&server, "k")).await;
     assert_eq!(calls(&server, "lock.renew"), renewals);
@@ -397,9 +396,7 @@ async fn no_repeated_release_ends_a_lock_that_was_handed_over() {
     block_until("the third has granted", || is_locked(&servers[2], "released"));
     before.hand_over().unwrap();
     drop(released);
-    proxies[2].cut();
-    proxies[2].drop_replies(false);
-    proxies[2].cut();
+    mend(&proxies[2]);
     locker.clone().close().await;
     after.hand_over().unwrap();
     block_until("releases are repeated", || calls(&servers[2], "lock.release") >= 4);

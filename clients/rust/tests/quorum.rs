@@ -136,8 +136,7 @@ async fn b67_hanging_and_unresolvable_servers_stall_nothing_and_come_back() {
         let work = request.with(async |guard| guard.renew().await.unwrap());
         tokio::time::timeout(ms(30_000), work).await.expect("nobody waits for the node timeout").unwrap();
     }
-    proxies[3].drop_requests(false);
-    proxies[3].cut();
+    mend(&proxies[3]);
     servers[2].kill9();
     let end = Instant::now() + SOON;
     while let Err(error) = locker.lock("k").try_acquire().await {

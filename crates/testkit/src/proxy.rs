@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// A proxy on loopback in front of a server. Its controls act on open connections too.
+/// A direction of a connection that has swallowed something carries nothing more.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -196,6 +197,8 @@ fn read_all(mut from: TcpStream, chunks: &mpsc::Sender<Chunk>) {
 }
 
 fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared, direction: &Direction) {
+    // TCP leaves no holes in a stream. After one, a client would take each reply for that to an earlier request.
+    let mut has_lost = false;
     for (came, bytes) in chunks {
         let due = |now: Instant| {
             let delay = Duration::from_micros(direction.delay_us.load(Ordering::SeqCst));
@@ -212,7 +215,8 @@ fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared,
             // In small steps, since the controls may change meanwhile.
             thread::sleep(left.clamp(Duration::from_micros(100), Duration::from_millis(1)));
         }
-        if direction.drops.load(Ordering::SeqCst) {
+        has_lost |= direction.drops.load(Ordering::SeqCst);
+        if has_lost {
             continue;
         }
         if bytes.is_empty() || to.write_all(&bytes).is_err() {

@@ -131,6 +131,11 @@ every_server! {
         eventually(SOON, || !cmd!(server.connect(), "GET", "k").is_nil());
         assert_eq!(unanswered.read_timeout(Duration::from_millis(100)), None);
         proxy.drop_replies(false);
+        // The first reply may still come. The second one never comes without it.
+        send!(unanswered, "PING");
+        if let Some(first) = unanswered.read_timeout(Duration::from_millis(100)) {
+            first.ok();
+        }
 
         proxy.freeze(true);
         send!(client, "SET", "k", "w");

@@ -55,15 +55,11 @@ pub fn locker_behind(proxies: &[Proxy]) -> Locker {
     Locker::builder().nodes(proxies.iter().map(Proxy::url)).node_timeout(PATIENT).build().expect("a locker")
 }
 
-/// TCP leaves no holes in a stream. So a connection that has lost bytes ends before it carries any more: its client
-/// would take each reply for that to an earlier request.
+/// Ends the loss of bytes, and the connections that had it.
 pub fn mend(proxy: &Proxy) {
-    proxy.refuse(true);
-    proxy.cut();
     proxy.drop_requests(false);
     proxy.drop_replies(false);
     proxy.cut();
-    proxy.refuse(false);
 }
 
 /// Waits until every node has answered what the locker has sent so far, except for waits. A call ends with a majority.
