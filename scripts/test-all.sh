@@ -28,7 +28,7 @@ rust() {
 }
 
 languages() {
-    run java go clients recipes monitoring SERVER="${main:-$first}"
+    run java go recipes monitoring SERVER="${main:-$first}"
     run clients-planted containers
     for server in $further; do run python node SERVER="$server"; done
 }
@@ -61,6 +61,9 @@ for group in "${!groups[@]}"; do wait "${groups[$group]}" || failed+=" $group"; 
 # The other groups have written on since a failure, so its report comes once more, without backtraces.
 for group in $failed; do grep -vE '^\w+: +([0-9]+: |at )' "target/test-all-$group.log" | tail -n 60; done
 [[ -z $failed ]] || { echo "test-all: FAILED:$failed" >&2 && exit 1; }
+trap - INT TERM
+# Alone: beside the Rust tests its proxies can stand still for seconds, and correct clients then time out.
+run clients SERVER="${main:-$first}"
 
 left_out=$(scripts/servers.sh left-out)
 echo "test-all: passed after $SECONDS s. Servers left out: ${left_out:-none}"
