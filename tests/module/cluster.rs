@@ -175,8 +175,8 @@ fn move_slots_under_load(version: Version, moves: usize) {
                 cmd!(cluster.node(from).connect(), "CLUSTER", "COUNTKEYSINSLOT", slot).int() == 0
             });
             cluster.finish_migration(slot, from, (from + 1 + n % 2) % 3);
-            // Each client of the slot ends a turn. One that followed an ASK of this move only during a later one would
-            // make the key on the new node while the old one has it, as with any command.
+            // Wait until each client of the slot has finished with one more lock. Otherwise a client could follow an
+            // old ASK during the next move. Then two nodes would have the key, as with SET NX.
             for done in &done[n % keys.len()] {
                 let before = done.load(Ordering::Relaxed);
                 eventually(SOON, || done.load(Ordering::Relaxed) > before);
