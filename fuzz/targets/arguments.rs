@@ -85,6 +85,7 @@ mod ffi {
         pub(crate) fn reply_map(self, _: usize) {}
         pub(crate) fn reply_bytes(self, _: &[u8]) {}
         pub(crate) fn reply_null(self) {}
+        pub(crate) fn reply_status(self, _: &std::ffi::CStr) {}
         pub(crate) fn wrong_arity(self) {}
         pub(crate) fn reply_error(self, _: &str) {}
     }
@@ -107,7 +108,8 @@ mod server {
 /// A command that has all options.
 static SPEC: Spec = Spec {
     name: c"",
-    usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET]",
+    usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET] \
+            [VIA mailbox id] [HOLDING numowners owner [owner ...]] [CLOSE]",
     summary: c"",
     since: c"",
     complexity: c"",
@@ -138,6 +140,9 @@ fn read(kind: u8, args: &mut Args<'_>) -> Result<(), Error> {
     assert!(options.shared || options.limit.is_none());
     assert!(!options.all || options.hold.is_none());
     assert!(options.wait.is_none_or(|wait| wait < 1 << 53));
+    assert!(options.via.is_none_or(|via| (1..1 << 53).contains(&via.request) && !options.session));
+    assert!(options.holding.len() <= 64);
+    assert!(options.holding.iter().all(|owner| (1..=512).contains(&owner.len())));
     args.end()
 }
 

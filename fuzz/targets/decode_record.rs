@@ -2,15 +2,22 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redislock_core::record::{VERSION, decode_record, encode_record};
-use redislock_core::{Applied, Change, Engine, Offset};
+use redislock_core::record::{Timing, VERSION, decode_record, encode_record};
+use redislock_core::{Applied, Change, Engine, Millis, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(record) = decode_record(bytes, Offset(0)) else { return };
     let mut again = Vec::new();
     encode_record(&mut again, &record, Offset(0));
     assert_eq!(decode_record(&again, Offset(0)), Ok(record));
-    assert!(bytes[0] < VERSION || again == bytes, "a second encoding of the same record");
+    // The header has the time of sending, which is no part of the record.
+    assert!(bytes[0] < VERSION || again[9..] == bytes[9..], "a second encoding of the same record");
+    // What a replica writes into its own AOF can be read again.
+    for now in [0, 1 << 41, u64::MAX] {
+        let arrived = decode_record(bytes, Timing::transfer(Offset(0), Millis(now))).expect("the same bytes");
+        encode_record(&mut again, &arrived, Offset(0));
+        assert!(decode_record(&again, Offset(0)).is_ok());
+    }
     let mut engine = Engine::new(0);
     match (record.change, engine.apply(None, &record)) {
         (Change::Held(lease), Applied::Created(mut lock)) => {

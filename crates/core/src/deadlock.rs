@@ -5,15 +5,23 @@
 //! not matter, since no grant prevents another. An owner that still waits then is stuck forever. Waits that would be
 //! stuck are refused at once, so an asker that is stuck is part of a circle. The search returns the shortest one.
 //!
+//! A request can name other owners of its task. They can't release while it waits, so the search counts their leases
+//! as leases of the owner that waits.
+//!
+//! That simulation visits every waiter of every queue involved. Most requests are spared it: `shortcuts.rs` excludes a
+//! cycle without walking a queue.
+//!
 //! This is the usual reduction of a wait-for graph with k-of-n waits (Knapp, "Deadlock detection in distributed
 //! databases", ACM Computing Surveys 19(4), 1987, section on the AND-OR and k-out-of-n models), within one server.
+
+mod shortcuts;
 
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use crate::lock::{Limit, Lock, Mode};
 use crate::log::Stuck;
 use crate::owner::Owner;
-use crate::queue::Queue;
+use crate::queue::{Queue, Waiter};
 use crate::request::{User, WaiterId};
 use crate::time::Millis;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,8 +31,57 @@ use alloc::vec::Vec;
 /// How many holders and waiters one search may visit. A search that needs more finds nothing.
 const VISITS_MAX: usize = 20_000;
 
-/// How many locks with several holders are looked at in any case.
-const FEW_LOCKS: usize = 32;
+/// The request whose wait may close a cycle.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker<'a> {
+    pub(crate) owner: &'a [u8],
+    /// Requests of other users are ignored.
+    pub(crate) user: User,
+    /// Other owners of its task.
+    pub(crate) holding: &'a [&'a [u8]],
+    /// The keys that it would wait for; none if it is in their queues already.
+    pub(crate) names: &'a [Key<'a>],
+    pub(crate) mode: Mode,
+}
+
+impl<'a> Asker<'a> {
+    /// A request that waits already. The queue knows its keys and its task.
+    pub(crate) fn queued(waiter: &'a Waiter) -> Self {
+        Self {
+            owner: waiter.owner.as_bytes(),
+            user: waiter.wait.user,
+            holding: &[],
+            names: &[],
+            mode: waiter.ask.mode,
+        }
+    }
+}
+
+/// A holder that can't release now.
+#[derive(Clone, Copy)]
+struct Holder<'a> {
+    owner: &'a [u8],
+    /// The owner whose wait keeps it from releasing: itself, or another owner of its task.
+    waiter: &'a [u8],
+    mode: Mode,
+}
+
+/// A lease in the simulation. The order puts the smallest limit first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Stand {
+    /// How many holders it allows.
+    limit: Limit,
+    /// The node that releases it when all its waits are granted.
+    node: usize,
+    /// `None` for the node's own lease. Otherwise a number that tells the leases of its task apart.
+    of_task: Option<usize>,
+}
+
+impl Stand {
+    fn is_own_of(&self, node: usize) -> bool {
+        self.node == node && self.of_task.is_none()
+    }
+}
 
 /// The asker, or another owner that waits. The asker has index 0.
 struct Node<'a> {
@@ -32,8 +89,8 @@ struct Node<'a> {
     waits: Vec<usize>,
     /// How many of its waits are not granted yet.
     pending: usize,
-    /// The lines whose key it holds, and how many holders it allows there.
-    stands: Vec<(usize, Limit)>,
+    /// Its leases, each with the queue of its key.
+    stands: Vec<(usize, Stand)>,
 }
 
 /// One waiting request.
@@ -49,8 +106,7 @@ struct Wait {
 /// A key with its holders and waiters. Holders that wait for nothing count as released.
 struct Crowd<'a> {
     key: Key<'a>,
-    /// The holders, and how many each of them allows.
-    standing: BTreeSet<(Limit, usize)>,
+    standing: BTreeSet<Stand>,
     /// The waits for the key in their order. The first `served` of them are granted, or were found on the way back.
     line: Vec<usize>,
     served: usize,
@@ -76,6 +132,8 @@ struct Search<'a, K> {
     /// Requests of other users are ignored.
     user: User,
     asker: &'a [u8],
+    /// The other owners of the asker's task.
+    holding: Vec<&'a [u8]>,
     by_owner: BTreeMap<&'a [u8], usize>,
     nodes: Vec<Node<'a>>,
     by_id: BTreeMap<WaiterId, usize>,
@@ -86,23 +144,29 @@ struct Search<'a, K> {
     is_partial: bool,
 }
 
-/// Searches for the circle that this request would close if it waited for these keys; without keys, for a circle that
-/// its owner is part of already. Returns whether keys were out of reach, so that there may be a circle through them.
+/// Searches for the cycle that this request closes. Without one, returns whether keys were out of reach, so that there
+/// may be a cycle through them.
 pub(crate) fn search<'a, K: Keyspace>(
     queue: &'a Queue,
     keys: &'a mut K,
     now: Millis,
-    user: User,
-    asker: &'a [u8],
-    names: &'a [Key<'a>],
-    mode: Mode,
+    asker: Asker<'a>,
 ) -> Result<bool, Vec<Stuck>> {
+    let mut holding = asker.holding.to_vec();
+    if let Some(request) = queue.requests_of(asker.owner).find(|request| request.wait.user == asker.user) {
+        holding.extend(request.holding().iter().map(Owner::as_bytes));
+    }
+    holding.retain(|owner| *owner != asker.owner);
+    holding.sort_unstable();
+    holding.dedup();
+
     let mut search = Search {
         queue,
         keys,
         now,
-        user,
-        asker,
+        user: asker.user,
+        asker: asker.owner,
+        holding,
         by_owner: BTreeMap::new(),
         nodes: Vec::new(),
         by_id: BTreeMap::new(),
@@ -112,43 +176,19 @@ pub(crate) fn search<'a, K: Keyspace>(
         visits: 0,
         is_partial: false,
     };
-    if search.is_plain(names) || search.explore(names, mode).is_none() {
+
+    if search.excludes_cycle(asker.names) {
+        return Ok(search.is_partial);
+    }
+    if search.explore(asker.names, asker.mode).is_none() {
         return Ok(false);
     }
+
     search.play();
     search.circle().map_or(Ok(search.is_partial), Err)
 }
 
 impl<'a, K: Keyspace> Search<'a, K> {
-    /// Whether a simple reason excludes a circle: nobody waits for the asker, or its lines depend on no others.
-    fn is_plain(&mut self, names: &[Key<'_>]) -> bool {
-        let waiters = names.iter().map(|key| self.queue.waiting(*key)).sum();
-        self.queue.waiting_owner(self.asker).is_none()
-            && (!self.may_be_waited_for(FEW_LOCKS)
-                || names.iter().all(|key| self.is_clear(*key))
-                || !self.may_be_waited_for(waiters))
-    }
-
-    /// Whether somebody may wait for a key that the asker holds. Locks with several holders must be looked at for that.
-    /// If there are more than `most`, the answer is yes.
-    fn may_be_waited_for(&mut self, most: usize) -> bool {
-        let (queue, asker) = (self.queue, self.asker);
-        queue.is_waited_for(asker)
-            // The holder of a freed line may be another one than the queue knows.
-            || queue.freed_after(0).next().is_some()
-            || queue.crowded().nth(most).is_some()
-            || queue.crowded().any(|key| {
-                !self.keys.reaches(key) || self.lock(key).is_some_and(|lock| lock.get(asker).is_some())
-            })
-    }
-
-    /// Whether no holder waits, and no waiter waits for another key. Then all waiters are granted in turn.
-    fn is_clear(&mut self, key: Key<'_>) -> bool {
-        let asker = self.asker;
-        let are_free = |holders: Vec<(&[u8], Mode)>| holders.iter().all(|(owner, _)| *owner == asker);
-        !self.queue.is_entangled(key) && self.holders(key).is_some_and(are_free)
-    }
-
     fn lock(&mut self, key: Key<'_>) -> Option<&Lock> {
         let key = self.keys.open(key);
         self.keys.find(key).lock().map(|lock| &*lock)
@@ -193,9 +233,10 @@ impl<'a, K: Keyspace> Search<'a, K> {
         self.by_key.insert(key, line);
         let standing = BTreeSet::new();
         self.crowds.push(Crowd { key, standing, line: Vec::new(), served: 0, is_walked: false });
-        for (owner, mode) in self.holders(key)? {
-            let node = self.node(owner);
-            self.stand(line, node, mode.limit());
+        for (index, holder) in self.holders(key)?.into_iter().enumerate() {
+            let node = self.node(holder.waiter);
+            let of_task = (holder.owner != holder.waiter).then_some(index);
+            self.stand(line, Stand { limit: holder.mode.limit(), node, of_task });
         }
         for (id, waiter) in self.queue.waiters(key) {
             self.visit(1)?;
@@ -220,25 +261,42 @@ impl<'a, K: Keyspace> Search<'a, K> {
             || self.lock(key).and_then(|lock| lock.get(owner)).is_some_and(|lease| lease.runs(now))
     }
 
-    /// The holders of a key that wait, and the asker if it holds the key.
-    fn holders(&mut self, key: Key<'_>) -> Option<Vec<(&'a [u8], Mode)>> {
-        let (queue, now, user, asker) = (self.queue, self.now, self.user, self.asker);
+    /// The holders of a key that can't release now: those that wait, those of a task that waits, and those of the asker.
+    fn holders(&mut self, key: Key<'_>) -> Option<Vec<Holder<'a>>> {
         if !self.keys.reaches(key) {
             self.is_partial = true;
             return Some(Vec::new());
         }
-        let Some(lock) = self.lock(key) else { return Some(Vec::new()) };
-        // The shorter list is searched: the holders, or all that wait.
-        let steps = lock.len().min(queue.places());
-        let owners: Vec<&Owner> = if steps == lock.len() {
-            lock.iter().filter_map(|(owner, _)| queue.waiting_owner(owner.as_bytes())).collect()
+
+        let (queue, now, user, asker) = (self.queue, self.now, self.user, self.asker);
+        let key = self.keys.open(key);
+        let Some(lock) = self.keys.find(key).lock() else { return Some(Vec::new()) };
+
+        // The shorter list is searched: the holders, or all owners that are blocked.
+        let steps = lock.len().min(queue.blocked_count());
+        let blocked = |owner: &Owner| queue.blocked_owner(owner.as_bytes(), user);
+        let mut others: Vec<(&Owner, &Owner)> = if steps == lock.len() {
+            lock.iter().filter_map(|(owner, _)| blocked(owner)).collect()
         } else {
-            queue.waiting_owners().collect()
+            queue.blocked_owners().filter_map(blocked).collect()
         };
-        let waits = |owner: &&[u8]| *owner != asker && queue.waits_for(owner, user);
-        let owners = owners.into_iter().map(Owner::as_bytes).filter(waits).chain([asker]);
-        let mode = |owner| Some((owner, lock.get(owner).filter(|lease| lease.runs(now))?.mode));
-        let holders = owners.filter_map(mode).collect();
+        others.sort_unstable();
+        others.dedup();
+
+        let others = others
+            .into_iter()
+            .map(|(owner, waiter)| (owner.as_bytes(), waiter.as_bytes()))
+            .filter(|(owner, _)| *owner != asker && self.holding.binary_search(owner).is_err());
+        let of_asker = self.holding.iter().copied().chain([asker]).map(|owner| (owner, asker));
+
+        let holders = others
+            .chain(of_asker)
+            .filter_map(|(owner, waiter)| {
+                let lease = lock.get(owner).filter(|lease| lease.runs(now))?;
+                Some(Holder { owner, waiter, mode: lease.mode })
+            })
+            .collect();
+
         self.visit(steps)?;
         Some(holders)
     }
@@ -264,9 +322,9 @@ impl<'a, K: Keyspace> Search<'a, K> {
         wait
     }
 
-    fn stand(&mut self, line: usize, node: usize, limit: Limit) {
-        self.crowds[line].standing.insert((limit, node));
-        self.nodes[node].stands.push((line, limit));
+    fn stand(&mut self, line: usize, stand: Stand) {
+        self.crowds[line].standing.insert(stand);
+        self.nodes[stand.node].stands.push((line, stand));
     }
 
     /// Grants and releases until nothing changes.
@@ -293,14 +351,14 @@ impl<'a, K: Keyspace> Search<'a, K> {
         for (line, _) in core::mem::take(places) {
             self.crowds[line].served += 1;
             if let Some(limit) = limit {
-                self.stand(line, node, limit);
+                self.stand(line, Stand { limit, node, of_task: None });
             }
             open.push(line);
         }
         self.nodes[node].pending -= 1;
         if self.nodes[node].pending == 0 {
-            for (line, limit) in core::mem::take(&mut self.nodes[node].stands) {
-                self.crowds[line].standing.remove(&(limit, node));
+            for (line, stand) in core::mem::take(&mut self.nodes[node].stands) {
+                self.crowds[line].standing.remove(&stand);
                 open.push(line);
             }
         }
@@ -351,8 +409,8 @@ impl<'a, K: Keyspace> Search<'a, K> {
                 let link = |next, is_held| Link { node, next, line, is_held };
                 let crowd = &mut self.crowds[line];
                 if !crowd.is_walked && limit.is_some_and(|limit| !crowd.admits(node, limit)) {
-                    let others = crowd.standing.iter().filter(|(_, other)| *other != node);
-                    blockers.extend(others.map(|(_, other)| link(*other, true)));
+                    let others = crowd.standing.iter().filter(|stand| !stand.is_own_of(node));
+                    blockers.extend(others.map(|stand| link(stand.node, true)));
                     // If this node is the asker, it was filtered out, so later nodes must visit these holders again.
                     crowd.is_walked = node != 0;
                 }
@@ -368,7 +426,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
 impl Crowd<'_> {
     /// Whether the holders admit this node. An upgrader is one of them, and must be alone.
     fn admits(&self, node: usize, limit: Limit) -> bool {
-        let least = self.standing.first().map_or(limit, |(least, _)| limit.min(*least));
-        least.allows(self.standing.len() + 1) || self.standing.iter().all(|(_, holder)| *holder == node)
+        let least = self.standing.first().map_or(limit, |least| limit.min(least.limit));
+        least.allows(self.standing.len() + 1) || self.standing.iter().all(|stand| stand.is_own_of(node))
     }
 }

@@ -6,7 +6,9 @@
 //!
 //! - [`Lock`]: the holders of one key. The server stores it.
 //! - [`Queue`]: the waiters. They are in memory only.
+//! - [`Mailboxes`]: the outcomes of requests that wait without blocking their connection.
 //! - [`Transaction`]: requests, and what they change. It works on an [`Engine`].
+//! - [`quorum`]: when a primary with replicas may answer, so that no failover gives two holders.
 //! - [`record`]: locks as bytes, for RDB, DUMP, replicas and the AOF.
 
 #![no_std]
@@ -24,8 +26,10 @@ mod key;
 mod keyspace;
 mod lock;
 mod log;
+mod mailbox;
 mod owner;
 mod queue;
+pub mod quorum;
 pub mod record;
 mod request;
 mod session;
@@ -35,14 +39,18 @@ pub use durations::Durations;
 #[cfg(any(test, feature = "model"))]
 #[doc(hidden)]
 pub use engine::Life;
-pub use engine::{Applied, Engine, Note, Stats, Transaction};
+pub use engine::{Acquired, Provisional, Shortening};
+pub use engine::{Applied, Deferred, Delivery, Engine, Leases, Note, Outcome, Stats, Transaction};
 pub use fence::{Counter, Fence};
 pub use key::{Db, Key, KeyBuf};
 pub use keyspace::{Event, Found, KeyId, Keyspace};
 pub use lock::{Change, HOLDS_MAX, Holds, Lease, Limit, Lock, Mode};
 pub use log::{Contact, Entry, Incident, Late, Log, Means, Stuck, Trouble};
+pub use mailbox::{Address, MailboxId, Mailboxes, READ_MAX, Read, RequestId};
 pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queue, Waiter};
-pub use request::{Answer, Ask, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId};
+pub use request::{
+    Answer, Ask, Caller, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId,
+};
 pub use session::Client;
 pub use time::{Millis, Now, Offset, Ttl};

@@ -7,7 +7,7 @@ use crate::owner::Owner;
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The same trouble with the same key and owner within this time is one entry, in milliseconds.
@@ -201,6 +201,9 @@ pub struct Log {
     entries: BTreeMap<u64, Entry>,
     /// The newest entry of each subject.
     latest: BTreeMap<Subject, u64>,
+    /// The entries of restored locks. They come by the thousand when the server is out of memory, so only as many are
+    /// kept as can be shown.
+    restored: BTreeSet<u64>,
     changes: u64,
     ids: u64,
     /// Those whose connections nobody has looked up.
@@ -209,8 +212,16 @@ pub struct Log {
 
 impl Default for Log {
     fn default() -> Self {
-        let (entries, latest, fresh) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        Self { max_len: 128, long_wait: Some(1_000), entries, latest, changes: 0, ids: 0, fresh }
+        Self {
+            max_len: 128,
+            long_wait: Some(1_000),
+            entries: BTreeMap::new(),
+            latest: BTreeMap::new(),
+            restored: BTreeSet::new(),
+            changes: 0,
+            ids: 0,
+            fresh: Vec::new(),
+        }
     }
 }
 
@@ -224,6 +235,7 @@ impl Log {
     pub fn reset(&mut self) {
         self.entries.clear();
         self.latest.clear();
+        self.restored.clear();
         self.fresh.clear();
     }
 
@@ -238,18 +250,29 @@ impl Log {
         self.changes += 1;
         let last = self.latest.insert(incident.subject(), self.changes);
         let is_recent = |last: &u64| self.entries.get(last).is_some_and(|entry| now.since(entry.at) < SAME);
-        let (id, count) = match last.filter(is_recent).and_then(|last| self.entries.remove(&last)) {
+        let (id, count) = match last.filter(is_recent).and_then(|last| self.remove(last)) {
             Some(same) => (same.id, same.count + 1),
             None => {
                 self.ids += 1;
                 (self.ids, 1)
             }
         };
+        if matches!(incident.trouble, Trouble::Restored { .. }) {
+            self.restored.insert(self.changes);
+        }
         let entry = Entry { id, count, at: now, incident, contacts: Vec::new() };
         self.entries.insert(self.changes, entry);
         self.fresh.push(self.changes);
-        while self.entries.len() > self.max_len.max(KEPT) {
-            self.drop_oldest();
+
+        while self.restored.len() > self.max_len
+            && let Some(&oldest) = self.restored.first()
+        {
+            self.remove(oldest);
+        }
+        while self.entries.len() > self.max_len.max(KEPT)
+            && let Some((&oldest, _)) = self.entries.first_key_value()
+        {
+            self.remove(oldest);
         }
     }
 
@@ -259,13 +282,15 @@ impl Log {
         self.add(lease.deadline, Incident::of_lease(key, owner, lease, trouble));
     }
 
-    fn drop_oldest(&mut self) {
-        if let Some((change, entry)) = self.entries.pop_first() {
-            let subject = entry.incident.subject();
-            if self.latest.get(&subject) == Some(&change) {
-                self.latest.remove(&subject);
-            }
+    fn remove(&mut self, change: u64) -> Option<Entry> {
+        self.restored.remove(&change);
+        let entry = self.entries.remove(&change)?;
+
+        let subject = entry.incident.subject();
+        if self.latest.get(&subject) == Some(&change) {
+            self.latest.remove(&subject);
         }
+        Some(entry)
     }
 
     /// The last time that a lease of this owner ended under it, if that is still known.
@@ -301,6 +326,24 @@ mod tests {
         lapse(&mut log, &[b'k'; NAME_MAX]);
         lapse(&mut log, &[b'k'; NAME_MAX + 1]);
         assert_eq!(log.iter().count(), 1);
+    }
+
+    #[test]
+    fn restored_locks_take_little_memory_and_displace_no_lapse() {
+        let mut log = Log::default();
+        let key = |name: &[u8]| Key { db: crate::key::Db(0), name }.to_buf();
+        let owner = Owner::checked(b"A");
+        lapse(&mut log, b"k");
+
+        for number in 0..2 * KEPT {
+            let trouble = Trouble::Restored { is_evicted: true };
+            let key = key(&number.to_be_bytes());
+            log.add(Millis(0), Incident { key, owner: owner.clone(), fence: None, client: None, trouble });
+        }
+
+        assert_eq!(log.iter().count(), log.max_len);
+        assert_eq!((log.entries.len(), log.latest.len()), (log.max_len + 1, log.max_len + 1));
+        assert!(log.ended(&key(b"k"), &owner).is_some());
     }
 
     #[test]

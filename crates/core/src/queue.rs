@@ -13,10 +13,12 @@ use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use positions::Positions;
 use slab::Slab;
 
 #[cfg(test)]
 mod audit;
+mod positions;
 
 /// A request that waits.
 #[derive(Debug)]
@@ -37,12 +39,24 @@ pub struct Waiter {
     lines: Vec<LineId>,
     /// The index of the line that stopped it last time.
     stopped: usize,
+    /// Other owners of the same task, which can't release while this request waits.
+    holding: Box<[Owner]>,
 }
 
 impl Waiter {
     /// Whether the owner is a shared holder that waits for the exclusive mode.
     pub(crate) fn is_upgrade(&self) -> bool {
         self.place == 0
+    }
+
+    /// The other owners of its task.
+    pub(crate) fn holding(&self) -> &[Owner] {
+        &self.holding
+    }
+
+    /// How many keys it waits for.
+    pub(crate) fn key_count(&self) -> usize {
+        self.lines.len()
     }
 }
 
@@ -55,8 +69,8 @@ struct Line {
     key: KeyBuf,
     /// The waiters, by their places.
     waiters: BTreeSet<(u64, usize)>,
-    /// How many of its waiters have owners that also wait in other lines.
-    entangled: usize,
+    /// Those of its waiters whose owners also wait for other keys.
+    entangled: BTreeSet<usize>,
     /// The line must be looked at. Lines that are freed later have higher numbers.
     freed: Option<u64>,
     /// When the next lease of the lock ends.
@@ -74,9 +88,11 @@ pub struct Queue {
     lines: Slab<Line>,
     by_key: BTreeMap<Db, BTreeMap<Box<[u8]>, LineId>>,
     /// The lines of each owner, and its waiter there.
-    by_owner: BTreeMap<Owner, BTreeMap<LineId, usize>>,
+    by_owner: BTreeMap<Owner, Positions>,
     /// The lines whose key has a lock, by its only holder, or by `None` for several.
     by_holder: BTreeMap<Option<Owner>, BTreeSet<LineId>>,
+    /// The owners that a waiter has named as part of its task, each with that waiter.
+    by_holding: BTreeSet<(Owner, usize)>,
     timeouts: BTreeSet<(Millis, usize)>,
     freed: BTreeSet<(u64, LineId)>,
     dues: BTreeSet<(Millis, LineId)>,
@@ -162,34 +178,53 @@ impl Queue {
     }
 
     pub(crate) fn lines_of_owner(&self, owner: &[u8]) -> impl Iterator<Item = LineId> {
-        self.by_owner.get(owner).into_iter().flat_map(|lines| lines.keys().copied())
+        self.by_owner.get(owner).into_iter().flat_map(Positions::iter).map(|(line, _)| line)
     }
 
     /// The request of an owner in this line. There is one at most.
     pub(crate) fn own(&self, owner: &[u8], line: LineId) -> Option<WaiterId> {
-        let index = self.by_owner.get(owner)?.get(&line)?;
-        Some(self.entry(*index).0)
+        let index = self.by_owner.get(owner)?.get(line)?;
+        Some(self.entry(index).0)
     }
 
-    /// The queue's own copy of this name, if the owner waits.
-    pub(crate) fn waiting_owner(&self, owner: &[u8]) -> Option<&Owner> {
-        self.by_owner.get_key_value(owner).map(|(owner, _)| owner)
+    /// The requests of an owner, once for each of their keys.
+    pub(crate) fn requests_of(&self, owner: &[u8]) -> impl Iterator<Item = &Waiter> {
+        let positions = self.by_owner.get(owner).into_iter().flat_map(Positions::iter);
+        positions.map(|(_, index)| &self.waiters[index])
     }
 
-    /// Whether an owner waits with a request of this user.
-    pub(crate) fn waits_for(&self, owner: &[u8], user: User) -> bool {
-        let mut waiters = self.by_owner.get(owner).into_iter().flat_map(BTreeMap::values);
-        waiters.any(|index| self.waiters[*index].wait.user == user)
+    /// Whether a request of this user keeps an owner from releasing its locks, and which: its own, or one that has named
+    /// it as part of its task. Returns the queue's copy of the name, and the owner of that request.
+    pub(crate) fn blocked_owner(&self, owner: &[u8], user: User) -> Option<(&Owner, &Owner)> {
+        if let Some(own) = self.requests_of(owner).find(|waiter| waiter.wait.user == user) {
+            return Some((&own.owner, &own.owner));
+        }
+        if self.by_holding.is_empty() {
+            return None;
+        }
+
+        self.by_holding
+            .range((Owner::checked(owner), 0)..)
+            .take_while(|(named, _)| named.as_bytes() == owner)
+            .map(|(named, index)| (named, &self.waiters[*index]))
+            .find(|(_, waiter)| waiter.wait.user == user)
+            .map(|(named, waiter)| (named, &waiter.owner))
     }
 
-    /// Every owner that waits, once.
-    pub(crate) fn waiting_owners(&self) -> impl Iterator<Item = &Owner> {
-        self.by_owner.keys()
+    /// Every owner that waits, or that a waiter has named as part of its task. An owner may come more than once.
+    pub(crate) fn blocked_owners(&self) -> impl Iterator<Item = &Owner> {
+        self.by_owner.keys().chain(self.by_holding.iter().map(|(named, _)| named))
     }
 
-    /// Whether a waiter of this key has an owner that also waits for other keys.
-    pub(crate) fn is_entangled(&self, key: Key<'_>) -> bool {
-        self.line_of(key).is_some_and(|line| self.lines[line].entangled > 0)
+    /// How many [`blocked_owners`](Self::blocked_owners) there are at most.
+    pub(crate) fn blocked_count(&self) -> usize {
+        self.places + self.by_holding.len()
+    }
+
+    /// The waiters of this key whose owners also wait for other keys.
+    pub(crate) fn entangled(&self, key: Key<'_>) -> impl Iterator<Item = &Waiter> {
+        let indexes = self.line_of(key).into_iter().flat_map(|line| &self.lines[line].entangled);
+        indexes.map(|index| &self.waiters[*index])
     }
 
     /// Whether anybody waits for a lock whose only holder is this owner.
@@ -223,6 +258,11 @@ impl Queue {
 
 /// Adding and removing waiters.
 impl Queue {
+    /// An id that no waiter has, or will have.
+    pub(crate) fn unqueued_id(&mut self) -> WaiterId {
+        WaiterId { index: u32::MAX, number: self.next_number() }
+    }
+
     fn next_number(&mut self) -> u64 {
         self.number += 1;
         self.number
@@ -241,9 +281,15 @@ impl Queue {
         let (number, owner) = (self.next_number(), Owner::checked(owner));
         let place = if is_upgrade { 0 } else { number };
         let lines: Vec<LineId> = keys.iter().map(|key| self.line_for(*key)).collect();
-        self.entangles(&owner, &lines).into_iter().for_each(|line| self.lines[line].entangled += 1);
+
+        for (line, index) in self.entangles(&owner, &lines, self.waiters.vacant_key()) {
+            self.lines[line].entangled.insert(index);
+        }
         self.places += lines.len();
-        let waiter = Waiter { number, owner: owner.clone(), ask, since, wait, place, lines, stopped: 0 };
+
+        let holding = Box::default();
+        let waiter =
+            Waiter { number, owner: owner.clone(), ask, since, wait, place, lines, stopped: 0, holding };
         let index = self.waiters.insert(waiter);
         let own = self.by_owner.entry(owner).or_default();
         for line in &self.waiters[index].lines {
@@ -254,14 +300,35 @@ impl Queue {
         self.entry(index).0
     }
 
-    /// The lines in which a request has its owner wait in more than one. `by_owner` is without the request.
-    fn entangles(&self, owner: &Owner, lines: &[LineId]) -> Vec<LineId> {
+    /// Records the other owners of a waiter's task. Returns whether they differ from those that it had.
+    pub(crate) fn set_holding(&mut self, id: WaiterId, owners: &[&[u8]]) -> bool {
+        let index = id.index as usize;
+        let holding: Box<[Owner]> = owners.iter().map(|owner| Owner::checked(owner)).collect();
+
+        let old = core::mem::replace(&mut self.waiters[index].holding, holding);
+        let new = &self.waiters[index].holding;
+        if old == *new {
+            return false;
+        }
+
+        for owner in old {
+            self.by_holding.remove(&(owner, index));
+        }
+        self.by_holding.extend(new.iter().map(|owner| (owner.clone(), index)));
+        true
+    }
+
+    /// The positions that are entangled only because of the request with this index: its own, and that of its owner's
+    /// only other request. `by_owner` is without the request.
+    fn entangles(&self, owner: &Owner, lines: &[LineId], index: usize) -> Vec<(LineId, usize)> {
         let others = self.by_owner.get(owner);
         if others.is_none() && lines.len() == 1 {
             return Vec::new();
         }
-        let lone = others.filter(|others| others.len() == 1).into_iter().flat_map(BTreeMap::keys);
-        lines.iter().chain(lone).copied().collect()
+
+        let own = lines.iter().map(|line| (*line, index));
+        let lone = others.filter(|others| others.len() == 1).into_iter().flat_map(Positions::iter);
+        own.chain(lone).collect()
     }
 
     /// Puts a request in the place of an older one: the same owner asks for the same from another connection.
@@ -292,15 +359,20 @@ impl Queue {
             return false;
         }
         let index = id.index as usize;
-        let Waiter { owner, wait, place, lines, .. } = self.waiters.remove(index);
+        let Waiter { owner, wait, place, lines, holding, .. } = self.waiters.remove(index);
+        for named in holding {
+            self.by_holding.remove(&(named, index));
+        }
         if let Some(until) = wait.until {
             self.timeouts.remove(&(until, index));
         }
         match self.by_owner.get_mut(&owner) {
-            Some(own) if own.len() > lines.len() => lines.iter().for_each(|line| _ = own.remove(line)),
+            Some(own) if own.len() > lines.len() => lines.iter().for_each(|line| own.remove(*line)),
             _ => drop(self.by_owner.remove(&owner)),
         }
-        self.entangles(&owner, &lines).into_iter().for_each(|line| self.lines[line].entangled -= 1);
+        for (line, index) in self.entangles(&owner, &lines, index) {
+            self.lines[line].entangled.remove(&index);
+        }
         self.places -= lines.len();
         lines.into_iter().for_each(|line| self.leave(line, (place, index)));
         true

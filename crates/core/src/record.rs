@@ -4,15 +4,21 @@
 //! that a lease is tied to is not encoded, because it exists on one server only.
 //!
 //! ```text
-//! lock    = version:8 holders:32 holder*                       in the order of their owners
-//! record  = version:8 counter:64 (0:8 owner | 1:8 holder)
+//! lock    = header holders:32 holder*                          in the order of their owners
+//! record  = header counter:64 (0:8 owner | 1:8 holder)
+//! header  = version:8 sent:64
+//! sent    = the writer's time | 0 if the bytes are not meant for another server
 //! holder  = fence:64 deadline:64 since:64 holds:32 mode:32 owner
 //! owner   = length:16 byte*
 //! mode    = 0 exclusive | n shared with limit n | 2^32 - 1 shared without limit
 //! ```
 //!
-//! Two releases wrote version 1. The second one wrote the layout above. The first one wrote every number in as few
-//! bytes as it needs (LEB128), and had this holder:
+//! `sent` makes a lease independent of the difference between two wall clocks: see [`Timing`].
+//!
+//! Version 2 is the same without `sent`.
+//!
+//! Two releases wrote version 1. The second one wrote the layout of version 2. The first one wrote every number in as
+//! few bytes as it needs (LEB128), and had this holder:
 //!
 //! ```text
 //! holder  = owner mode holds fence deadline since
@@ -30,7 +36,56 @@ use core::fmt;
 mod tests;
 
 /// The version of the encoding that this build writes, and the newest that it reads.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
+
+/// The first version whose header has the writer's time.
+const FIRST_WITH_SENT: u8 = 3;
+
+/// The latest wall time that is encoded. Servers store times as signed numbers.
+const WALL_MAX: u64 = i64::MAX as u64;
+
+/// How the times in the bytes relate to this server's steady clock.
+///
+/// Stored bytes have deadlines in wall time, so a lease runs while its server is down. That would go wrong between two
+/// servers: a lease would lose as much as the receiver's clock is ahead. So the sender adds its own time, and the
+/// receiver gives each lease the time that it had left then. The lease grows by the delay of the transfer, and never
+/// shrinks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timing {
+    offset: Offset,
+    /// The present, if the bytes are on their way between two servers.
+    transfer: Option<Millis>,
+}
+
+impl Timing {
+    /// For bytes that are sent to another server at `now`, or arrive from one. An [`Offset`] alone stands for bytes
+    /// that are stored.
+    pub fn transfer(offset: Offset, now: Millis) -> Self {
+        Self { offset, transfer: Some(now) }
+    }
+
+    /// The wall time to write for a point on the steady clock.
+    fn to_wall(self, at: Millis) -> u64 {
+        self.offset.to_wall(at).min(WALL_MAX)
+    }
+
+    /// The offset between this server's steady clock and the times in bytes that were sent at this wall time.
+    fn offset_of(self, sent: u64) -> Offset {
+        match self.transfer {
+            // The present is rounded down to a millisecond, which must not shorten a lease.
+            Some(now) if sent > 0 => {
+                Offset(sent.cast_signed().saturating_sub_unsigned(now.0.saturating_add(1)))
+            }
+            _ => self.offset,
+        }
+    }
+}
+
+impl From<Offset> for Timing {
+    fn from(offset: Offset) -> Self {
+        Self { offset, transfer: None }
+    }
+}
 
 /// A change of one holder, for replicas and the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,11 +130,14 @@ impl fmt::Display for DecodeError {
 impl core::error::Error for DecodeError {}
 
 /// Encodes a lock.
-pub fn encode_lock(lock: &Lock, offset: Offset) -> Vec<u8> {
-    let mut out = alloc::vec![VERSION];
+pub fn encode_lock(lock: &Lock, timing: impl Into<Timing>) -> Vec<u8> {
+    let timing = timing.into();
+    let mut out = Vec::new();
+
+    put_header(&mut out, timing);
     out.extend(u32::try_from(lock.len()).unwrap_or(u32::MAX).to_le_bytes());
     for (owner, lease) in lock.iter() {
-        put_holder(&mut out, owner.as_bytes(), lease, offset);
+        put_holder(&mut out, owner.as_bytes(), lease, timing);
     }
     out
 }
@@ -88,8 +146,8 @@ pub fn encode_lock(lock: &Lock, offset: Offset) -> Vec<u8> {
 ///
 /// # Errors
 /// [`DecodeError`], for all bytes that no release writes.
-pub fn decode_lock(bytes: &[u8], offset: Offset) -> Result<Lock, DecodeError> {
-    decode(bytes, |cursor| read_lock(cursor, offset))
+pub fn decode_lock(bytes: &[u8], timing: impl Into<Timing>) -> Result<Lock, DecodeError> {
+    decode(bytes, timing.into(), read_lock)
 }
 
 fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError> {
@@ -118,24 +176,26 @@ fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError
 }
 
 /// Encodes a record into `out`, and removes what was there.
-pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, offset: Offset) {
-    let mut head = [VERSION; 10];
-    head[1..9].copy_from_slice(&record.counter.get().to_le_bytes());
-    head[9] = u8::from(record.change != Change::Gone);
+pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, timing: impl Into<Timing>) {
+    let timing = timing.into();
     out.clear();
-    out.extend(head);
+
+    put_header(out, timing);
+    out.extend(record.counter.get().to_le_bytes());
+    out.push(u8::from(record.change != Change::Gone));
+
     match &record.change {
         Change::Gone => put_owner(out, record.owner),
-        Change::Held(lease) => put_holder(out, record.owner, lease, offset),
+        Change::Held(lease) => put_holder(out, record.owner, lease, timing),
     }
 }
 
 /// Encodes a lock as records, one for each holder.
-pub fn encode_records(lock: &Lock, counter: Fence, offset: Offset) -> impl Iterator<Item = Vec<u8>> {
+pub fn encode_records(lock: &Lock, counter: Fence, timing: Timing) -> impl Iterator<Item = Vec<u8>> {
     lock.iter().map(move |(owner, lease)| {
         let mut bytes = Vec::new();
         let record = Record { counter, owner: owner.as_bytes(), change: Change::Held(*lease) };
-        encode_record(&mut bytes, &record, offset);
+        encode_record(&mut bytes, &record, timing);
         bytes
     })
 }
@@ -144,8 +204,8 @@ pub fn encode_records(lock: &Lock, counter: Fence, offset: Offset) -> impl Itera
 ///
 /// # Errors
 /// [`DecodeError`], for all bytes that no release writes.
-pub fn decode_record(bytes: &[u8], offset: Offset) -> Result<Record<'_>, DecodeError> {
-    decode(bytes, |cursor| read_record(cursor, offset))
+pub fn decode_record(bytes: &[u8], timing: impl Into<Timing>) -> Result<Record<'_>, DecodeError> {
+    decode(bytes, timing.into(), read_record)
 }
 
 fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, DecodeError> {
@@ -162,15 +222,23 @@ fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, Dec
     Ok(Record { counter, owner, change })
 }
 
-fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, offset: Offset) {
+fn put_header(out: &mut Vec<u8>, timing: Timing) {
+    let sent = timing.transfer.map_or(0, |now| timing.to_wall(now));
+
+    let mut header = [VERSION; 9];
+    header[1..].copy_from_slice(&sent.to_le_bytes());
+    out.extend(header);
+}
+
+fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, timing: Timing) {
     let mode = match lease.mode {
         Mode::Exclusive => 0,
         Mode::Shared(limit) => limit.get().unwrap_or(u32::MAX),
     };
     let mut numbers = [0; 32];
     numbers[..8].copy_from_slice(&lease.fence.get().to_le_bytes());
-    numbers[8..16].copy_from_slice(&offset.to_wall(lease.deadline).to_le_bytes());
-    numbers[16..24].copy_from_slice(&offset.to_wall(lease.since).to_le_bytes());
+    numbers[8..16].copy_from_slice(&timing.to_wall(lease.deadline).to_le_bytes());
+    numbers[16..24].copy_from_slice(&timing.to_wall(lease.since).to_le_bytes());
     numbers[24..28].copy_from_slice(&lease.holds.get().to_le_bytes());
     numbers[28..].copy_from_slice(&mode.to_le_bytes());
     out.extend(numbers);
@@ -188,14 +256,21 @@ fn put_owner(out: &mut Vec<u8>, owner: &[u8]) {
 /// number of holders is too high. But a record of the second release can fit the variable layout by chance.
 fn decode<'a, T>(
     bytes: &'a [u8],
-    read: impl Fn(Cursor<'a>) -> Result<T, DecodeError>,
+    timing: Timing,
+    read: impl Fn(Cursor<'a>, Offset) -> Result<T, DecodeError>,
 ) -> Result<T, DecodeError> {
     let (version, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
-    let read = |layout| read(Cursor { rest, layout });
+    let without_sent = |layout| read(Cursor { rest, layout }, timing.offset);
+
     match *version {
         0 => Err(DecodeError::Invalid("version")),
-        1 => read(Layout::Fixed).or_else(|error| read(Layout::Variable).map_err(|_| error)),
-        2..=VERSION => read(Layout::Fixed),
+        1 => without_sent(Layout::Fixed).or_else(|error| without_sent(Layout::Variable).map_err(|_| error)),
+        2 => without_sent(Layout::Fixed),
+        FIRST_WITH_SENT..=VERSION => {
+            let mut cursor = Cursor { rest, layout: Layout::Fixed };
+            let sent = cursor.wall_time("time of sending")?;
+            read(cursor, timing.offset_of(sent))
+        }
         newer => Err(DecodeError::Version(newer)),
     }
 }
@@ -252,11 +327,9 @@ impl<'a> Cursor<'a> {
         Fence::new(self.number::<8>()?).ok_or(DecodeError::Invalid(field))
     }
 
-    /// A wall time. Servers store times as signed numbers.
-    fn time(&mut self, offset: Offset, field: &'static str) -> Result<Millis, DecodeError> {
+    fn wall_time(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         let wall = self.number::<8>()?;
-        i64::try_from(wall).map_err(|_| DecodeError::Invalid(field))?;
-        Ok(offset.to_steady(wall))
+        if wall <= WALL_MAX { Ok(wall) } else { Err(DecodeError::Invalid(field)) }
     }
 
     fn holds(&mut self) -> Result<Holds, DecodeError> {
@@ -280,8 +353,8 @@ impl<'a> Cursor<'a> {
             Layout::Fixed => None,
         };
         let fence = self.fence("fence")?;
-        let deadline = self.time(offset, "deadline")?;
-        let since = self.time(offset, "start of the lease")?;
+        let deadline = offset.to_steady(self.wall_time("deadline")?);
+        let since = offset.to_steady(self.wall_time("start of the lease")?);
         let (holds, mode, owner) = match front {
             Some((owner, mode, holds)) => (holds, mode, owner),
             None => (self.holds()?, self.mode()?, self.owner()?),

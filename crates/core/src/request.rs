@@ -3,6 +3,7 @@
 use crate::fence::Fence;
 use crate::key::KeyBuf;
 use crate::lock::{Holds, Limit, Mode};
+use crate::mailbox::Address;
 use crate::owner::Owner;
 use crate::session::Client;
 use crate::time::{Millis, Ttl};
@@ -42,6 +43,15 @@ pub struct Wait {
     pub user: User,
 }
 
+/// What a request that may wait says about its sender.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Caller<'a> {
+    /// Where the outcome goes; `None` if the connection blocks until then.
+    pub address: Option<Address>,
+    /// Other owners of the same task, which can't release their locks while this request waits.
+    pub holding: &'a [&'a [u8]],
+}
+
 /// A number for an ACL user of the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct User(pub u64);
@@ -73,6 +83,8 @@ pub enum Answer {
     Refused,
     /// The request waits. A [`Decision`] answers it later.
     Queued(WaiterId),
+    /// A request with this address was queued before, and nothing has changed. The mailbox has its outcome.
+    Repeated,
 }
 
 /// What a granted request gets.
@@ -110,6 +122,10 @@ pub enum Fault {
     Foreign,
     /// The server may have lost grants, and makes no new holder for this many milliseconds.
     Quarantine(u64),
+    /// No majority of the servers confirms grants and renewals.
+    NoMajority,
+    /// More replicas are connected than the settings say.
+    TooManyReplicas,
     /// The owner already waits for the key, with a different request.
     Waits,
     /// These owners would wait for one another: each for the next, and the last for the first, which has sent the
@@ -121,6 +137,15 @@ pub enum Fault {
     Ahead(Fence),
     /// No fencing tokens are left.
     Exhausted,
+    /// This server has no such mailbox for this user.
+    NoMailbox,
+    /// A read acknowledges outcomes that were never sent.
+    Cursor {
+        /// The highest cursor that a reply has had.
+        highest: u64,
+    },
+    /// The request was granted, but the lease ended before a read fetched the outcome.
+    LeaseEnded,
 }
 
 /// The answer to a waiter.
@@ -134,6 +159,8 @@ pub struct Decision {
     pub form: Form,
     /// After a grant: the owner and the keys, in case the grant must be undone because the client is gone.
     pub granted: Option<(Owner, Vec<KeyBuf>)>,
+    /// Where grants wait for the replicas: the end of the lease that they are asked to confirm.
+    pub confirmed_until: Option<Millis>,
 }
 
 /// How a wait ends.

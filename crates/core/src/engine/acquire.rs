@@ -3,13 +3,13 @@
 use super::judgement::{Judgement, Plan};
 use super::state::Note;
 use super::transaction::Transaction;
-use crate::deadlock;
+use crate::deadlock::{self, Asker};
 use crate::key::Key;
 use crate::keyspace::{KeyId, Keyspace};
 use crate::lock::Mode;
 use crate::log::Stuck;
 use crate::owner::Owner;
-use crate::request::{Answer, Ask, Fault, User, Verdict, Wait, WaiterId};
+use crate::request::{Answer, Ask, Caller, Fault, Verdict, Wait, WaiterId};
 use alloc::vec;
 use smallvec::SmallVec;
 
@@ -28,15 +28,48 @@ impl<K: Keyspace> Transaction<'_, K> {
         ask: &Ask,
         wait: Option<Wait>,
     ) -> Result<Answer, Fault> {
-        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_on_and_open(*name)).collect();
-        let judgement = self.judge(names, &keys, owner, ask)?;
-        let quarantine = self.engine.quarantine.map_or(0, |until| until.since(self.now.at));
-        if quarantine > 0 && !matches!(judgement, Judgement::Grant(Plan::Nest(_)) | Judgement::Refuse) {
-            return Err(Fault::Quarantine(quarantine));
+        self.acquire_for(Caller::default(), names, owner, ask, wait)
+    }
+
+    /// As [`acquire`](Self::acquire), for a caller that has a mailbox or holds locks under other owners.
+    ///
+    /// # Errors
+    /// A [`Fault`]. Nothing has changed then.
+    pub fn acquire_for(
+        &mut self,
+        caller: Caller<'_>,
+        names: &[Key<'_>],
+        owner: &[u8],
+        ask: &Ask,
+        wait: Option<Wait>,
+    ) -> Result<Answer, Fault> {
+        if caller.address.is_some_and(|address| self.engine.mailboxes.is_repeat(address)) {
+            return Ok(Answer::Repeated);
         }
-        match (judgement, wait) {
+
+        // Opening a key may hand off another one of them, so all are opened first.
+        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_on_and_open(*name)).collect();
+        for key in &keys {
+            self.show_to_owner(*key, owner);
+        }
+
+        let judged = self.judge(names, &keys, owner, ask);
+        match (self.check_quarantine(ask, judged)?, wait) {
             (Judgement::Grant(plan), _) => self.grant(&keys, owner, ask, plan).map(Answer::Granted),
-            (Judgement::Wait, Some(wait)) => self.enqueue(names, &keys, owner, ask, wait).map(Answer::Queued),
+            (Judgement::Wait, Some(wait)) => {
+                let mailboxes = &self.engine.mailboxes;
+                if caller.address.is_some_and(|address| !mailboxes.exists(address.mailbox, address.user)) {
+                    return Err(Fault::NoMailbox);
+                }
+
+                let asker = Asker { owner, user: wait.user, holding: caller.holding, names, mode: ask.mode };
+                let waiter = self.enqueue(asker, &keys, ask, wait)?;
+
+                if let Some(address) = caller.address {
+                    self.engine.mailboxes.expect(waiter, address);
+                }
+                Ok(Answer::Queued(waiter))
+            }
             _ => {
                 self.engine.stats.refusals += 1;
                 Ok(Answer::Refused)
@@ -67,27 +100,44 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     fn enqueue(
         &mut self,
-        names: &[Key<'_>],
+        asker: Asker<'_>,
         keys: &[KeyId],
-        owner: &[u8],
         ask: &Ask,
         wait: Wait,
     ) -> Result<WaiterId, Fault> {
-        if let Some(own) = self.own_request(names, owner, ask.mode)? {
+        let Asker { names, owner, .. } = asker;
+        let own_request = self.own_request(names, owner, ask.mode)?;
+
+        // A request that takes over a position needs no new one. But each takeover may leave an outcome in a mailbox,
+        // so those count, too.
+        let outcomes = self.engine.mailboxes.outcomes();
+        let needed = match own_request {
+            Some(_) => outcomes,
+            None => outcomes + self.engine.queue.places() + names.len(),
+        };
+        if needed > self.engine.max_waiters {
+            return Err(Fault::QueueFull);
+        }
+
+        if let Some(own) = own_request {
             self.engine.decide(own, Verdict::Replaced);
             let new = self.engine.queue.replace(own, *ask, wait);
-            // A circle may still be looked for.
+            let has_other_task = self.engine.queue.set_holding(new, asker.holding);
+
+            // The search for a cycle may still be to come, and other owners of the task need a new one.
             if let Some(note) = self.engine.notes.iter_mut().find(|note| **note == Note::Circle(own)) {
                 *note = Note::Circle(new);
+            } else if has_other_task {
+                self.engine.note(Note::Circle(new));
             }
             return Ok(new);
         }
-        if self.engine.queue.places() + names.len() > self.engine.max_waiters {
-            return Err(Fault::QueueFull);
-        }
+
         let is_upgrade = self.lease_at(keys[0], owner)?.is_some();
-        let is_hidden = self.check_circle(names, owner, ask, wait.user, is_upgrade)?;
+        let is_hidden = self.check_circle(asker, ask, is_upgrade)?;
+
         let id = self.engine.queue.push(names, owner, *ask, is_upgrade, self.now.at, wait);
+        self.engine.queue.set_holding(id, asker.holding);
         if is_hidden {
             self.engine.note(Note::Circle(id));
         }
@@ -111,14 +161,8 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Refuses a wait that would close a circle. Returns whether there may be one at keys that are out of reach.
-    fn check_circle(
-        &mut self,
-        names: &[Key<'_>],
-        owner: &[u8],
-        ask: &Ask,
-        user: User,
-        is_upgrade: bool,
-    ) -> Result<bool, Fault> {
+    fn check_circle(&mut self, asker: Asker<'_>, ask: &Ask, is_upgrade: bool) -> Result<bool, Fault> {
+        let Asker { names, owner, .. } = asker;
         let queue = &self.engine.queue;
         let first = queue.waiters(names[0]).next().map(|(_, first)| first);
         let found = match first.filter(|first| is_upgrade && first.is_upgrade()) {
@@ -132,7 +176,7 @@ impl<K: Keyspace> Transaction<'_, K> {
                     stuck(rival.owner.clone(), rival.ask.client),
                 ])
             }
-            None => deadlock::search(queue, self.keys, self.now.at, user, owner, names, ask.mode),
+            None => deadlock::search(queue, self.keys, self.now.at, asker),
         };
         found.map_err(|circle| self.deadlock(circle, ask.client))
     }

@@ -18,7 +18,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`].
     pub fn lease(&mut self, name: Key<'_>, owner: &[u8]) -> Result<Option<Lease>, Fault> {
-        let key = self.hand_on_and_open(name);
+        let key = self.open_for(name, owner);
         self.lease_at(key, owner)
     }
 
@@ -34,7 +34,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         ttl: Ttl,
         client: Option<Client>,
     ) -> Result<Option<Fence>, Fault> {
-        let key = self.hand_on_and_open(name);
+        let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else {
             self.late(name, owner, Late::Renewal);
             return Ok(None);
@@ -50,7 +50,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Hold`] when the named hold is neither the last one nor the one before.
     pub fn release(&mut self, name: Key<'_>, owner: &[u8], portion: Portion) -> Result<Option<u32>, Fault> {
-        let key = self.hand_on_and_open(name);
+        let key = self.open_for(name, owner);
         let queue = &self.engine.queue;
         if portion == Portion::All
             && let Some(own) = queue.line_of(name).and_then(|line| queue.own(owner, line))
@@ -84,7 +84,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Ahead`] for a token above both the counter and what the clock allows.
     pub fn raise(&mut self, name: Key<'_>, owner: &[u8], token: Fence) -> Result<Option<Fence>, Fault> {
-        let key = self.hand_on_and_open(name);
+        let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
         let ceiling = self.engine.counter.ceiling(self.now.wall_micros);
         if token > ceiling {
@@ -103,7 +103,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// # Errors
     /// [`Fault::WrongType`].
     pub fn downgrade(&mut self, name: Key<'_>, owner: &[u8]) -> Result<Option<Fence>, Fault> {
-        let key = self.hand_on_and_open(name);
+        let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
         self.share(key, owner, old, Limit::NONE);
         Ok(Some(old.fence))
@@ -144,5 +144,12 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.engine.log.add(self.now.at, Incident::of_lease(name, owner, lease, trouble));
         }
         Ok(leases.len())
+    }
+
+    /// Opens a key for a request of this owner.
+    fn open_for(&mut self, name: Key<'_>, owner: &[u8]) -> KeyId {
+        let key = self.hand_on_and_open(name);
+        self.show_to_owner(key, owner);
+        key
     }
 }

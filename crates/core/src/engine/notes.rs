@@ -3,14 +3,13 @@
 
 use super::state::{Engine, Note};
 use super::transaction::Transaction;
-use crate::deadlock;
+use crate::deadlock::{self, Asker};
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::{Event, Keyspace};
 use crate::lock::Change;
 use crate::log::{Incident, Trouble};
 use crate::request::{Grant, Verdict, WaiterId};
 use crate::session::Client;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 impl Engine {
@@ -35,25 +34,27 @@ impl Engine {
             }
             Note::Arrived { key, ties } => {
                 for (owner, session) in ties {
-                    // The lock has just left another key, or the tie is from before a failover.
-                    let has_left = |key: &KeyBuf| self.notes.contains(&Note::Key(key.clone()));
-                    if self.ties.of_session(session).any(|(_, key, other)| *other == owner && has_left(key)) {
+                    // The lock has just left another key, which one of the last notes names. Otherwise the tie is from
+                    // before a failover.
+                    let was_tied_at = |note: &Note| match note {
+                        Note::Key(left) => self.ties.of(left.as_key(), owner.as_bytes()) == Some(session),
+                        _ => false,
+                    };
+                    if self.notes.iter().rev().any(was_tied_at) {
                         self.ties.tie(session, key.as_key(), owner.as_bytes());
                     }
                 }
                 self.note(Note::Key(key));
             }
             Note::Closed(session) if self.ties.of_session(session).next().is_none() => {}
-            Note::Mirror(_) | Note::Closed(_) | Note::Circle(_) | Note::Unheard { .. } => {
-                self.notes.push_back(note);
+            Note::Mirror(_) | Note::Closed(_) | Note::Circle(_) => self.notes.push_back(note),
+            Note::Unconfirmed { .. } | Note::Shorten { .. } => self.notes.push_back(note),
+            Note::Unheard { grant, .. } => {
+                if self.unshown.remove(&grant.fence) {
+                    self.notes.push_back(note);
+                }
             }
         }
-    }
-
-    /// The connections that have closed and have leases. Those are over, and the next transaction ends them.
-    pub fn closed(&self) -> BTreeSet<Client> {
-        let closed = |note: &Note| if let Note::Closed(client) = note { Some(*client) } else { None };
-        self.notes.iter().filter_map(closed).collect()
     }
 
     /// Two databases were swapped. Ties and notes go with the locks. Waiters stay in their database, where other locks
@@ -63,7 +64,9 @@ impl Engine {
         for note in &mut self.notes {
             match note {
                 Note::Key(key) | Note::Mirror(key) => key.swap(one, other),
-                Note::Unheard { keys, .. } => keys.iter_mut().for_each(|key| key.swap(one, other)),
+                Note::Unheard { keys, .. } | Note::Unconfirmed { keys, .. } => {
+                    keys.iter_mut().for_each(|key| key.swap(one, other));
+                }
                 _ => {}
             }
         }
@@ -88,8 +91,14 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Works off one note. Returns `false` if some of its keys are out of reach.
     fn work_off(&mut self, note: &Note) -> bool {
         match note {
-            Note::Key(key) | Note::Mirror(key) if !self.keys.reaches(key.as_key()) => return false,
-            Note::Unheard { keys, .. } if !keys.iter().all(|key| self.keys.reaches(key.as_key())) => {
+            Note::Key(key) | Note::Mirror(key) | Note::Shorten { key, .. }
+                if !self.keys.reaches(key.as_key()) =>
+            {
+                return false;
+            }
+            Note::Unheard { keys, .. } | Note::Unconfirmed { keys, .. }
+                if !keys.iter().all(|key| self.keys.reaches(key.as_key())) =>
+            {
                 return false;
             }
             Note::Key(key) => self.check_ties(key),
@@ -101,6 +110,12 @@ impl<K: Keyspace> Transaction<'_, K> {
                     self.take_back(key.as_key(), owner.as_bytes(), *grant);
                 }
             }
+            Note::Unconfirmed { keys, owner, grant } => {
+                for key in keys {
+                    self.take_back_unconfirmed(key.as_key(), owner.as_bytes(), *grant);
+                }
+            }
+            Note::Shorten { key, owner, shortening } => self.shorten(key, owner, *shortening),
             Note::Name(_) | Note::Database(_) | Note::Arrived { .. } => {}
         }
         true
@@ -155,16 +170,18 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn break_circle(&mut self, id: WaiterId) -> bool {
         let queue = &self.engine.queue;
         let Some(waiter) = queue.get(id) else { return true };
-        let (owner, ask, user) = (waiter.owner.as_bytes(), waiter.ask, waiter.wait.user);
-        let found = deadlock::search(queue, self.keys, self.now.at, user, owner, &[], ask.mode);
+        let client = waiter.ask.client;
+
+        let found = deadlock::search(queue, self.keys, self.now.at, Asker::queued(waiter));
         let Err(circle) = found else { return found == Ok(false) };
-        let fault = self.deadlock(circle, ask.client);
+
+        let fault = self.deadlock(circle, client);
         self.engine.dismiss(id, Verdict::Fault(fault), self.now.at);
         true
     }
 
     /// Undoes a grant, if the lease still has its token: takes one hold back, and after an upgrade the exclusive mode.
-    fn take_back(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
+    pub(super) fn take_back(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
         let key = self.keys.open(name);
         let Ok(Some(mut lease)) = self.lease_at(key, owner) else { return };
         if lease.fence != grant.fence {

@@ -1,18 +1,20 @@
 //! The state of a server's locks that is not in their keys.
 
+use super::provisional::Shortening;
 use crate::durations::Durations;
-use crate::fence::Counter;
+use crate::fence::{Counter, Fence};
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::Event;
 use crate::lock::{Change, Lease};
 use crate::log::{Incident, Late, Log, Trouble};
+use crate::mailbox::Mailboxes;
 use crate::owner::Owner;
 use crate::queue::Queue;
 use crate::request::{Decision, Grant, Verdict, WaiterId};
 use crate::session::{Client, Ties};
 use crate::time::Millis;
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 /// Counts since the module was loaded.
@@ -76,7 +78,8 @@ pub enum Note {
     Closed(Client),
     /// This wait may have closed a circle through keys that were out of reach.
     Circle(WaiterId),
-    /// A waiter was granted, but its client was gone before it got the answer. The grant must be undone.
+    /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has
+    /// shown it.
     Unheard {
         /// The keys.
         keys: Vec<KeyBuf>,
@@ -84,6 +87,24 @@ pub enum Note {
         owner: Owner,
         /// The grant.
         grant: Grant,
+    },
+    /// The replicas have not confirmed this grant, and its client gets an error. It must be undone.
+    Unconfirmed {
+        /// The keys.
+        keys: Vec<KeyBuf>,
+        /// The owner that got them.
+        owner: Owner,
+        /// The grant.
+        grant: Grant,
+    },
+    /// The replicas have confirmed a renewal that shortens this lease.
+    Shorten {
+        /// The key.
+        key: KeyBuf,
+        /// The holder.
+        owner: Owner,
+        /// The new end.
+        shortening: Shortening,
     },
 }
 
@@ -101,11 +122,17 @@ pub struct Engine {
     pub holds: Durations,
     /// What went wrong lately.
     pub log: Log,
-    /// How many places all lines may have together. Requests that wait already stay when it falls.
+    /// The limit for the positions in all queues and the unacknowledged outcomes together, and for the number of
+    /// mailboxes. Requests that wait already stay when it falls.
     pub max_waiters: usize,
     /// Until this time new holders are refused, since the server may have lost grants.
     pub quarantine: Option<Millis>,
     pub(super) queue: Queue,
+    pub(super) mailboxes: Mailboxes,
+    /// The tokens of the hand-offs that no reply has shown yet.
+    pub(super) unshown: BTreeSet<Fence>,
+    /// The holders whose latest request is a renewal that shortens the lease once the replicas have confirmed it.
+    pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) ties: Ties,
     pub(super) notes: VecDeque<Note>,
     pub(super) decisions: Vec<Decision>,
@@ -143,6 +170,11 @@ impl Engine {
     /// and has waiters behind it.
     pub fn has_work(&self, now: Millis) -> bool {
         !self.notes.is_empty() || self.queue.has_open(now)
+    }
+
+    /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
+    pub fn next_due(&self) -> Option<Millis> {
+        self.queue.next_due().into_iter().chain(self.mailboxes.next_due()).min()
     }
 
     /// Ends every wait whose time is over.
@@ -184,13 +216,20 @@ impl Engine {
     pub(super) fn decide(&mut self, id: WaiterId, verdict: Verdict) {
         if let Some(waiter) = self.queue.get(id) {
             let form = waiter.ask.form;
-            self.decisions.push(Decision { waiter: id, verdict, form, granted: None });
+            self.decisions.push(Decision { waiter: id, verdict, form, granted: None, confirmed_until: None });
         }
     }
 
-    /// Ends every wait with this answer, and forgets ties and notes, since another server decides from now on.
+    /// Ends every wait with this answer, and forgets mailboxes, sessions and notes, since another server decides from now
+    /// on.
     pub fn abdicate(&mut self, verdict: &Verdict, now: Millis) {
+        for mailbox in self.mailboxes.ids() {
+            self.end_mailbox(mailbox, now);
+        }
         self.dismiss_all(verdict, now);
+
+        self.unshown.clear();
+        self.shortenings.clear();
         self.notes.clear();
         self.ties.clear();
     }

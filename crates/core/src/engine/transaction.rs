@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::keyspace::{Event, Found, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Lock, Mode};
 use crate::queue::{LineId, Queue};
-use crate::request::{Ask, Decision, Fault, Grant, Verdict, WaiterId};
+use crate::request::{Ask, Decision, Fault, Form, Grant, Verdict, WaiterId};
 use crate::session::Client;
 use crate::time::{Millis, Now};
 use alloc::vec;
@@ -206,6 +206,31 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
+    /// During a quarantine, refuses all that a client could take for a new grant.
+    ///
+    /// The server may have lost a release and the grant after it. The earlier holder is then on record again, and a
+    /// nested hold or `HELD` would tell it that it has the lock. Only a request for hold 2 or higher shows that its
+    /// sender has not released.
+    pub(super) fn check_quarantine(
+        &self,
+        ask: &Ask,
+        judged: Result<Judgement, Fault>,
+    ) -> Result<Judgement, Fault> {
+        let time_left = self.engine.quarantine.map_or(0, |until| until.since(self.now.at));
+        if time_left == 0 {
+            return judged;
+        }
+
+        let continues_lease = matches!(ask.form, Form::Reenter { hold: Some(hold) } if hold > Holds::ONE);
+        match judged {
+            Ok(Judgement::Grant(Plan::Nest(_))) if continues_lease => judged,
+            Ok(Judgement::Grant(_) | Judgement::Wait) | Err(Fault::Held(_)) => {
+                Err(Fault::Quarantine(time_left))
+            }
+            Ok(Judgement::Refuse) | Err(_) => judged,
+        }
+    }
+
     pub(super) fn grant(
         &mut self,
         keys: &[KeyId],
@@ -305,12 +330,22 @@ impl<K: Keyspace> Transaction<'_, K> {
         let verdict = match self.grant(&keys, owner.as_bytes(), &ask, plan) {
             Ok(grant) => {
                 self.engine.stats.handoffs += 1;
+                // One more hold has no token of its own, and its owner may know the lease.
+                if !matches!(plan, Plan::Nest(_)) {
+                    self.engine.unshown.insert(grant.fence);
+                }
                 Verdict::Granted(grant)
             }
             Err(fault) => Verdict::Fault(fault),
         };
         let granted = Some((owner, names));
-        self.engine.decisions.push(Decision { waiter: id, verdict, form: ask.form, granted });
+        self.engine.decisions.push(Decision {
+            waiter: id,
+            verdict,
+            form: ask.form,
+            granted,
+            confirmed_until: None,
+        });
         true
     }
 
@@ -351,7 +386,8 @@ impl<K: Keyspace> Transaction<'_, K> {
             return Err(Some(Verdict::Refused));
         }
         let is_first = |queue: &Queue| queue.head(line).is_some_and(|(head, _)| head == id);
-        match self.judge_key(key, owner, &ask) {
+        let judged = self.judge_key(key, owner, &ask);
+        match self.check_quarantine(&ask, judged) {
             Err(fault) => Err(Some(Verdict::Fault(fault))),
             Ok(Judgement::Refuse) => Err(Some(Verdict::Refused)),
             // A waiter is granted only when it is the first in all of its lines.

@@ -105,22 +105,36 @@ fn first_holder(owner: &[u8], change: Change) -> Vec<u8> {
     bytes
 }
 
-/// A lock as the first release, the second one and this build write it.
-fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 3] {
-    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Held(*lease)));
-    let today = encode_lock(lock, Offset(0));
-    [
-        [vec![1], first_number(lock.len() as u64), holders.collect()].concat(),
-        [&[1], &today[1..]].concat(),
-        today,
-    ]
+/// Bytes of this build in the fixed layout of an earlier version, which has no time of sending.
+fn as_version(version: u8, today: &[u8]) -> Vec<u8> {
+    [&[version], &today[9..]].concat()
 }
 
-fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 3] {
+/// A lock as each release writes it, oldest first.
+fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 4] {
+    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Held(*lease)));
+    let first = [vec![1], first_number(lock.len() as u64), holders.collect()].concat();
+    let today = encode_lock(lock, Offset(0));
+
+    [first, as_version(1, &today), as_version(2, &today), today]
+}
+
+fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 4] {
     let head = [1, record.counter.get(), u64::from(record.change != Change::Gone)].map(first_number).concat();
+    let first = [head, first_holder(record.owner, record.change)].concat();
     let mut today = Vec::new();
     encode_record(&mut today, record, Offset(0));
-    [[head, first_holder(record.owner, record.change)].concat(), [&[1], &today[1..]].concat(), today]
+
+    [first, as_version(1, &today), as_version(2, &today), today]
+}
+
+/// The same bytes as they are stored: without the time of sending.
+fn unsent(bytes: &[u8]) -> Vec<u8> {
+    let mut bytes = bytes.to_vec();
+    if bytes[0] == VERSION {
+        bytes[1..9].fill(0);
+    }
+    bytes
 }
 
 fn in_layout(bytes: &[u8], layout: Layout) -> Cursor<'_> {
@@ -129,11 +143,11 @@ fn in_layout(bytes: &[u8], layout: Layout) -> Cursor<'_> {
 
 fn accepted_is_canonical(bytes: &[u8]) {
     if let Ok(lock) = decode_lock(bytes, Offset(0)) {
-        assert!(lock_in_all_formats(&lock).contains(&bytes.to_vec()));
+        assert!(lock_in_all_formats(&lock).contains(&unsent(bytes)));
         assert!(lock.len() == 1 || !lock.is_exclusive());
     }
     if let Ok(record) = decode_record(bytes, Offset(0)) {
-        assert!(record_in_all_formats(&record).contains(&bytes.to_vec()));
+        assert!(record_in_all_formats(&record).contains(&unsent(bytes)));
     }
 }
 
@@ -156,6 +170,34 @@ proptest! {
         let mut bytes = vec![1, 2, 3];
         encode_record(&mut bytes, &record, offset);
         prop_assert_eq!(decode_record(&bytes, offset), Ok(record));
+    }
+
+    /// The two servers have different steady clocks and different wall clocks.
+    #[test]
+    fn a_transfer_keeps_the_time_that_is_left(lease in lease(), left in 0..1_000_000_000_u64, arrival in time(), here in offset(), there in offset()) {
+        let lease = Lease { since: Millis(lease.deadline.0 - 2 * left), ..lease };
+        let sending = Timing::transfer(here, Millis(lease.deadline.0 - left));
+        let receiving = Timing::transfer(there, arrival);
+        let arrived = Lease { deadline: Millis(arrival.0 + 1 + left), since: Millis(arrival.0 + 1 - left), ..lease };
+
+        let bytes = encode_lock(&Lock::new(Owner::checked(b"A"), lease), sending);
+        prop_assert_eq!(decode_lock(&bytes, receiving), Ok(Lock::new(Owner::checked(b"A"), arrived)));
+
+        let mut bytes = Vec::new();
+        let record = Record { counter: lease.fence, owner: b"A", change: Change::Held(lease) };
+        encode_record(&mut bytes, &record, sending);
+        prop_assert_eq!(decode_record(&bytes, receiving), Ok(Record { change: Change::Held(arrived), ..record }));
+    }
+
+    /// The AOF has the same records as a replica, and an earlier release sends no time.
+    #[test]
+    fn wall_time_counts_unless_both_sides_transfer(lock in lock(), now in time(), here in offset()) {
+        let sent = encode_lock(&lock, Timing::transfer(here, now));
+        prop_assert_eq!(&decode_lock(&sent, here).unwrap(), &lock);
+
+        for stored in lock_in_all_formats(&lock) {
+            prop_assert_eq!(&decode_lock(&stored, Timing::transfer(Offset(0), now)).unwrap(), &lock);
+        }
     }
 
     #[test]
@@ -192,7 +234,7 @@ proptest! {
 
     #[test]
     fn bytes_of_our_version_are_refused_or_canonical(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..32)) {
-        let mut versioned = vec![VERSION];
+        let mut versioned = vec![VERSION, 1, 0, 0, 0, 0, 0, 0, 0];
         versioned.extend(bytes);
         accepted_is_canonical(&versioned);
     }
@@ -230,14 +272,16 @@ fn holder(fence: u64, deadline: u64, since: u64, holds: u32, mode: u32, owner: &
 }
 
 fn lock_of(holders: &[Vec<u8>]) -> Vec<u8> {
-    [&[2, holders.len() as u8, 0, 0, 0], &holders.concat()[..]].concat()
+    [&[3, 0, 0, 0, 0, 0, 0, 0, 0, holders.len() as u8, 0, 0, 0], &holders.concat()[..]].concat()
 }
 
 #[test]
-fn the_encoding_of_version_2_stays_as_it_is() {
+fn the_encoding_of_version_3_stays_as_it_is() {
     let lock = Lock::new(Owner::checked(b"A"), lease_of(Mode::Exclusive));
     let bytes = [
-        [2, 1, 0, 0, 0].as_slice(),   // version, holders
+        [3].as_slice(),               // version
+        &[7, 0, 0, 0, 0, 0, 0, 0],    // sent
+        &[1, 0, 0, 0],                // holders
         &[0x2c, 1, 0, 0, 0, 0, 0, 0], // fence
         &[8, 0, 0, 0, 0, 0, 0, 0],    // deadline
         &[6, 0, 0, 0, 0, 0, 0, 0],    // start
@@ -245,7 +289,7 @@ fn the_encoding_of_version_2_stays_as_it_is() {
         &[0, 0, 0, 0],                // mode
         &[1, 0, b'A'],                // owner
     ];
-    assert_eq!(encode_lock(&lock, Offset(1)), bytes.concat());
+    assert_eq!(encode_lock(&lock, Timing::transfer(Offset(1), Millis(6))), bytes.concat());
     let mut lock = Lock::new(Owner::checked(b"B"), lease_of(Mode::Shared(Limit::NONE)));
     lock.set(b"A", lease_of(Mode::Shared(Limit::new(3).unwrap())));
     let holders = [holder(300, 7, 5, 1, 3, b"A"), holder(300, 7, 5, 1, u32::MAX, b"B")];
@@ -253,14 +297,14 @@ fn the_encoding_of_version_2_stays_as_it_is() {
     let mut bytes = Vec::new();
     let record = Record { counter: Fence::new(2).unwrap(), owner: b"A", change: Change::Gone };
     encode_record(&mut bytes, &record, Offset(0));
-    assert_eq!(bytes, [2, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
+    assert_eq!(bytes, [3, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
 }
 
 #[test]
 fn a_newer_version_is_named() {
-    let refused = decode_lock(&[3, 1, 1, b'A'], Offset(0)).unwrap_err();
-    assert_eq!(refused, DecodeError::Version(3));
-    assert_eq!(refused.to_string(), "encoding version 3 is newer than 2, the newest that this build reads");
+    let refused = decode_lock(&[4, 1, 1, b'A'], Offset(0)).unwrap_err();
+    assert_eq!(refused, DecodeError::Version(4));
+    assert_eq!(refused.to_string(), "encoding version 4 is newer than 3, the newest that this build reads");
     assert_eq!(decode_record(&[7], Offset(0)), Err(DecodeError::Version(7)));
 }
 
@@ -269,6 +313,7 @@ fn what_no_build_writes_is_refused() {
     let refused = |bytes: &[u8]| decode_lock(bytes, Offset(0)).unwrap_err();
     assert_eq!(refused(&[]), DecodeError::Truncated);
     assert_eq!(refused(&[0, 1]), DecodeError::Invalid("version"));
+    assert_eq!(refused(&[3, 0, 0, 0, 0, 0, 0, 0, 0x80]), DecodeError::Invalid("time of sending"));
     assert_eq!(refused(&lock_of(&[])), DecodeError::Invalid("holders: there are none"));
     let one = |holder: Vec<u8>| refused(&lock_of(&[holder]));
     assert_eq!(one(holder(1, 7, 5, 1, 0, b"")), DecodeError::Invalid("owner"));
@@ -295,7 +340,7 @@ fn what_no_build_writes_is_refused() {
 fn a_record_that_fits_both_layouts_is_of_the_second_release() {
     let counter = Fence::new(0x0006_6368_2009_0005).unwrap();
     let record = Record { counter, owner: b"A", change: Change::Gone };
-    let [_, second, _] = record_in_all_formats(&record);
+    let [_, second, ..] = record_in_all_formats(&record);
     assert!(read_record(in_layout(&second, Layout::Variable), Offset(0)).is_ok());
     assert_eq!(decode_record(&second, Offset(0)), Ok(record));
 }

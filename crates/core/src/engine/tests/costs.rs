@@ -223,3 +223,27 @@ fn a_request_while_leases_at_other_keys_are_over() {
         cost
     });
 }
+
+/// Workers hold permits of a semaphore that has a waiter, and all queue for a lock whose holder waits for a third one.
+/// A search that walked their queue would give up before it has looked at the third key.
+#[test]
+fn queue_with_a_permit_behind_a_holder_that_waits() {
+    let (semaphore, lock, third) = (0..1, 1..2, 2..3);
+    let workers = 25_000;
+    let mut server = Server::new();
+
+    server.mode = Mode::Shared(Limit::NONE);
+    (0..workers).for_each(|number| server.hold(&owner(number), semaphore.clone()));
+    server.mode = Mode::Exclusive;
+    server.wait("writer", semaphore);
+    server.hold("last", third.clone());
+    server.hold("holder", lock.clone());
+    server.wait("holder", third);
+
+    (0..10).for_each(|number| server.wait(&owner(number), lock.clone()));
+    let early = server.cost(|server| server.wait(&owner(10), lock.clone()));
+    (11..workers - 1).for_each(|number| server.wait(&owner(number), lock.clone()));
+    let last = server.cost(|server| server.wait(&owner(workers - 1), lock.clone()));
+
+    assert_eq!(early, last);
+}

@@ -19,6 +19,8 @@ mod deadlocks;
 #[cfg(test)]
 mod expect;
 #[cfg(test)]
+mod mailboxes;
+#[cfg(test)]
 mod properties;
 #[cfg(test)]
 mod replay;
@@ -30,5 +32,7 @@ mod stories;
 mod story;
 #[cfg(test)]
 mod strangers;
+#[cfg(test)]
+mod tasks;
 
 pub use life::Life;

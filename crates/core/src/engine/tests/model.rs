@@ -77,6 +77,8 @@ pub(super) struct Model {
     pub(super) foreign: BTreeSet<u8>,
     pub(super) told: Vec<(usize, Said)>,
     pub(super) max_waiters: usize,
+    /// The hand-offs whose owner has sent no request about one of their keys since.
+    pub(super) unshown: BTreeSet<usize>,
     ids: usize,
     grants: usize,
 }
@@ -136,7 +138,12 @@ impl Model {
             let waiting = self.line.remove(index);
             let said = match decision {
                 Err(said) => said,
-                Ok(judged) => self.carry_out(&waiting.wish, &judged),
+                Ok(judged) => {
+                    let before = self.grants;
+                    let said = self.carry_out(&waiting.wish, &judged);
+                    self.unshown.extend(before + 1..=self.grants);
+                    said
+                }
             };
             self.told.push((waiting.id, said));
         }
@@ -253,7 +260,16 @@ impl Model {
         }
     }
 
+    fn show(&mut self, key: u8, owner: u8) {
+        if let Some(grant) = self.holder(key, owner).map(|holder| holder.grant) {
+            self.unshown.remove(&grant);
+        }
+    }
+
     pub(super) fn ask(&mut self, wish: &Wish) -> Said {
+        for key in &wish.keys {
+            self.show(*key, wish.owner);
+        }
         let judged = match self.judge(wish, true) {
             Err(why) => return Said::Wrong(why),
             Ok(judged) => judged,
@@ -328,6 +344,7 @@ impl Model {
     }
 
     pub(super) fn renew(&mut self, key: u8, owner: u8, ttl: u64, session: Option<u8>) -> Said {
+        self.show(key, owner);
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
@@ -339,6 +356,7 @@ impl Model {
     }
 
     pub(super) fn release(&mut self, key: u8, owner: u8, part: Part) -> Said {
+        self.show(key, owner);
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
@@ -362,6 +380,7 @@ impl Model {
     }
 
     pub(super) fn raise(&mut self, key: u8, owner: u8, token: u64, too_far: bool) -> Said {
+        self.show(key, owner);
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
@@ -374,6 +393,7 @@ impl Model {
     }
 
     pub(super) fn downgrade(&mut self, key: u8, owner: u8) -> Said {
+        self.show(key, owner);
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }

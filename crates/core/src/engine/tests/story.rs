@@ -28,7 +28,9 @@ use crate::keyspace::Event;
 use crate::lock::{Holds, Limit, Mode};
 use crate::log::{Entry, Incident, Means, Stuck, Trouble};
 use crate::owner::Owner;
-use crate::request::{Answer, Ask, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId};
+use crate::request::{
+    Answer, Ask, Caller, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId,
+};
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
 use std::collections::BTreeMap;
@@ -101,6 +103,10 @@ fn fault(fault: &Fault) -> String {
         Fault::QueueFull => "QUEUEFULL".into(),
         Fault::Ahead(ceiling) => format!("AHEAD of {}", fence(*ceiling)),
         Fault::Exhausted => "EXHAUSTED".into(),
+        Fault::NoMajority | Fault::TooManyReplicas => "NOREPLICAS".into(),
+        Fault::NoMailbox => "NOMAILBOX".into(),
+        Fault::Cursor { highest } => format!("CURSOR above {highest}"),
+        Fault::LeaseEnded => "LEASEENDED".into(),
     }
 }
 
@@ -234,7 +240,15 @@ impl Stage {
                     until: (wait != "ever").then(|| Millis(now.at.0 + number(wait))),
                     user: User(0),
                 });
-                match transact(engine, memory, now, |step| step.acquire(&keys, name, &ask, wait)) {
+                let holding: Vec<&[u8]> = after("holding")
+                    .into_iter()
+                    .flat_map(|owners| owners.split(','))
+                    .map(str::as_bytes)
+                    .collect();
+                let caller = Caller { address: None, holding: &holding };
+                match transact(engine, memory, now, |step| step.acquire_for(caller, &keys, name, &ask, wait))
+                {
+                    Ok(Answer::Repeated) => "repeated".into(),
                     Ok(Answer::Granted(given)) => grant(given),
                     Ok(Answer::Refused) => "null".into(),
                     Ok(Answer::Queued(waiter)) => {

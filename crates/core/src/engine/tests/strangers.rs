@@ -179,7 +179,7 @@ fn a_lock_of_somebody_unknown_is_waited_for() {
 #[test]
 fn in_quarantine_holders_go_on_and_nobody_comes() {
     let mut server = Server::new();
-    let reenter = Form::Reenter { hold: None };
+    let reenter = Form::Reenter { hold: crate::lock::Holds::new(2) };
     assert!(matches!(server.acquire(0, b"A", None), Ok(Answer::Granted(_))));
     server.engine.quarantine = Some(Millis(1_050));
     assert_eq!(server.acquire(1, b"B", None), Err(Fault::Quarantine(50)));

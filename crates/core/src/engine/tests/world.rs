@@ -23,6 +23,8 @@ struct HandOff {
     keys: Vec<u8>,
     owner: u8,
     grant: Grant,
+    /// The model's number for the grant.
+    number: usize,
 }
 
 #[cfg_attr(test, derive(Clone))]
@@ -145,11 +147,12 @@ impl World {
             line.push(std::format!("{:?} {left:?} {}", waiting.wish, waiting.upgrade));
         }
         let mut untold = Vec::new();
-        for HandOff { keys, owner, grant } in &self.hand_offs {
+        for HandOff { keys, owner, grant, number } in &self.hand_offs {
             let stands =
                 |key: &u8| self.model.holder(*key, *owner).is_some_and(|h| h.fence == grant.fence.get());
             untold.push(std::format!(
-                "{keys:?} {owner} {:?} {:?}",
+                "{keys:?} {owner} {} {:?} {:?}",
+                self.model.unshown.contains(number),
                 keys.iter().map(stands).collect::<Vec<_>>(),
                 grant.upgraded
             ));
@@ -310,11 +313,13 @@ impl World {
             }
             Op::Untold { nth } => {
                 let Some(index) = nth.checked_rem(self.hand_offs.len()) else { return };
-                let HandOff { keys, owner, grant } = self.hand_offs.remove(index);
+                let HandOff { keys, owner, grant, number } = self.hand_offs.remove(index);
                 let names = keys.iter().map(|key| key_buf(*key)).collect();
                 let name = Owner::new(&owner_name(owner)).unwrap();
                 self.engine.note(Note::Unheard { keys: names, owner: name, grant });
-                self.model.take_back(&keys, owner, grant.fence.get(), grant.upgraded.map(limit));
+                if self.model.unshown.remove(&number) {
+                    self.model.take_back(&keys, owner, grant.fence.get(), grant.upgraded.map(limit));
+                }
             }
             Op::Drain | Op::Pass { .. } => {}
         }
@@ -455,7 +460,7 @@ impl World {
                     assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
                     self.model.reveal(*number, grant.fence.get());
                     let (owner, keys) = self.asked[&id].clone();
-                    self.hand_offs.push(HandOff { keys, owner, grant: *grant });
+                    self.hand_offs.push(HandOff { keys, owner, grant: *grant, number: *number });
                     self.hand_offs.drain(..self.hand_offs.len().saturating_sub(4));
                     self.tally.hand_offs += 1;
                 }
@@ -639,9 +644,14 @@ fn why(fault: &Fault) -> Why {
         Fault::Ahead(_) => Why::Ahead,
         Fault::HoldsFull
         | Fault::Exhausted
+        | Fault::NoMajority
+        | Fault::TooManyReplicas
         | Fault::Elsewhere
         | Fault::ClusterDown
         | Fault::Foreign
+        | Fault::NoMailbox
+        | Fault::Cursor { .. }
+        | Fault::LeaseEnded
         | Fault::Quarantine(_) => {
             panic!("not in a world as small as this: {fault:?}")
         }

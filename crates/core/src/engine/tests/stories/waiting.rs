@@ -182,14 +182,14 @@ fn a_grant_that_could_not_be_told_takes_back_nothing_else() {
 }
 
 #[test]
-fn a_grant_that_could_not_be_told_takes_back_one_hold() {
+fn a_grant_that_could_not_be_told_stays_when_another_reply_has_shown_it() {
     check(
         "A acquire k 100            -> #1
          B reenter k 100 wait ever  -> waits
          A release k                -> 0, B: #2
          B reenter k 100            -> x2 #2
          untold B
-         look k                     -> B alone x1 #2 for 100",
+         look k                     -> B alone x2 #2 for 100",
     );
 }
 

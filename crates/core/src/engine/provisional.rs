@@ -1,0 +1,269 @@
+//! Grants and renewals whose replies wait for the replicas, and may still become errors.
+//!
+//! An error tells the client that nothing has changed. So a provisional request does nothing that could end a lease
+//! earlier than its holder believes: a renewal shortens its lease only when it is confirmed, and a failure unbinds the
+//! leases that the request has bound to its connection. A longer lease harms nobody, and stays.
+
+use super::reads::{Leases, shortest_lease};
+use super::state::{Engine, Note};
+use super::transaction::Transaction;
+use crate::fence::Fence;
+use crate::key::{Key, KeyBuf};
+use crate::keyspace::{Event, Keyspace};
+use crate::lock::{Change, Lease};
+use crate::owner::Owner;
+use crate::request::{Answer, Ask, Caller, Decision, Fault, Form, Grant, Verdict, Wait, WaiterId};
+use crate::session::Client;
+use crate::time::{Millis, Ttl};
+use alloc::vec::Vec;
+
+/// What is left to do for a request when the replicas have confirmed it, or have failed to.
+#[derive(Debug, Default)]
+pub struct Provisional {
+    /// Whether the request has added a hold, which a failure takes back.
+    has_added_hold: bool,
+    /// The leases that were held before the request, and that it has bound to a connection.
+    bound: Vec<(KeyBuf, Owner)>,
+    /// The leases that are to become shorter.
+    shortened: Vec<(KeyBuf, Owner, Shortening)>,
+    /// When the lease of a hand-off ends. Its waiter can't know that, unlike a client that is granted at once.
+    hand_off_ends: Option<Millis>,
+}
+
+impl Provisional {
+    /// Whether this is a hand-off whose lease has expired while it waited. The next waiter may have the lock by now.
+    pub fn has_expired(&self, now: Millis) -> bool {
+        self.hand_off_ends.is_some_and(|end| end <= now)
+    }
+}
+
+/// The end that a renewal has asked for, while the lease keeps its later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortening {
+    renewal: WaiterId,
+    fence: Fence,
+    deadline: Millis,
+}
+
+/// The answer to a request for a lock, on a primary that waits for its replicas.
+#[derive(Debug)]
+pub enum Acquired {
+    /// It tells the client of no lock, and may be sent at once.
+    Plain(Answer),
+    /// It is a grant or `HELD`. The request counts as a waiter that has this decision.
+    Provisional(Decision, Provisional),
+}
+
+impl<K: Keyspace> Transaction<'_, K> {
+    /// As [`acquire_for`](Self::acquire_for), on a primary that waits for its replicas.
+    ///
+    /// # Errors
+    /// A [`Fault`] other than [`Fault::Held`]. Nothing has changed then.
+    pub fn acquire_provisionally(
+        &mut self,
+        caller: Caller<'_>,
+        names: &[Key<'_>],
+        owner: &[u8],
+        ask: &Ask,
+        wait: Option<Wait>,
+    ) -> Result<Acquired, Fault> {
+        // Even the request for a free lock leaves an outcome.
+        if let Some(address) = caller.address.filter(|address| !self.engine.mailboxes.is_repeat(*address)) {
+            if !self.engine.mailboxes.exists(address.mailbox, address.user) {
+                return Err(Fault::NoMailbox);
+            }
+            if self.engine.mailboxes.outcomes() >= self.engine.max_waiters {
+                return Err(Fault::QueueFull);
+            }
+        }
+
+        // Only LOCK.REENTER can change a lease that exists, and it has one key.
+        let before = if ask.form == Form::Acquire { None } else { self.lease(names[0], owner)? };
+
+        let (verdict, provisional) = match self.acquire_for(caller, names, owner, ask, wait) {
+            Ok(Answer::Granted(grant)) => {
+                (Verdict::Granted(grant), self.after_grant(names[0], owner, ask, grant, before))
+            }
+            Err(held @ Fault::Held(_)) => (Verdict::Fault(held), Provisional::default()),
+            other => return other.map(Acquired::Plain),
+        };
+
+        let waiter = self.engine.new_waiter_id();
+        if let Some(address) = caller.address {
+            self.engine.mailboxes.expect(waiter, address);
+        }
+
+        let is_granted = matches!(verdict, Verdict::Granted(_));
+        let keys = || names.iter().map(|name| name.to_buf()).collect();
+        let decision = Decision {
+            waiter,
+            verdict,
+            form: ask.form,
+            granted: is_granted.then(|| (Owner::checked(owner), keys())),
+            confirmed_until: Some(self.now.at.after(ask.ttl)),
+        };
+
+        Ok(Acquired::Provisional(decision, provisional))
+    }
+
+    fn after_grant(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        ask: &Ask,
+        grant: Grant,
+        before: Option<Lease>,
+    ) -> Provisional {
+        let mut provisional = Provisional {
+            has_added_hold: before.is_none_or(|before| before.holds != grant.holds),
+            ..Provisional::default()
+        };
+
+        if before.is_none_or(|before| before.fence != grant.fence) {
+            self.engine.unshown.insert(grant.fence);
+        }
+        if let Some(before) = before {
+            self.extend(name, owner, before, ask.client, &mut provisional);
+        }
+
+        provisional
+    }
+
+    /// As [`renew`](Self::renew), on a primary that waits for its replicas.
+    ///
+    /// # Errors
+    /// [`Fault::WrongType`].
+    pub fn renew_provisionally(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        ttl: Ttl,
+        client: Option<Client>,
+        provisional: &mut Provisional,
+    ) -> Result<Option<Fence>, Fault> {
+        let Some(before) = self.lease(name, owner)? else { return self.renew(name, owner, ttl, client) };
+        self.extend(name, owner, before, client, provisional);
+
+        let deadline = self.now.at.after(ttl);
+        if deadline < before.deadline {
+            let renewal = self.engine.new_waiter_id();
+            let shortening = Shortening { renewal, fence: before.fence, deadline };
+
+            self.engine.shortenings.insert((name.to_buf(), Owner::checked(owner)), shortening);
+            provisional.shortened.push((name.to_buf(), Owner::checked(owner), shortening));
+        }
+
+        let time_left = Ttl::new(before.deadline.since(self.now.at));
+        self.renew(name, owner, time_left.map_or(ttl, |time_left| time_left.max(ttl)), client)
+    }
+
+    /// A request promises a holder more time. An earlier renewal must not take that away when it is confirmed.
+    fn extend(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        before: Lease,
+        client: Option<Client>,
+        provisional: &mut Provisional,
+    ) {
+        let holder = || (name.to_buf(), Owner::checked(owner));
+
+        if !self.engine.shortenings.is_empty() {
+            self.engine.shortenings.remove(&holder());
+        }
+        if client.is_some_and(Client::is_tied) && client != before.client {
+            provisional.bound.push(holder());
+        }
+    }
+
+    /// Carries out a confirmed shortening, unless a later request has replaced it.
+    pub(super) fn shorten(&mut self, name: &KeyBuf, owner: &Owner, shortening: Shortening) {
+        if !self.engine.take_shortening(name, owner, shortening) {
+            return;
+        }
+
+        let key = self.keys.open(name.as_key());
+        let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes()) else { return };
+
+        let deadline = shortening.deadline.max(Millis(self.now.at.0 + 1));
+        if lease.fence == shortening.fence && deadline < lease.deadline {
+            self.write(key, owner.as_bytes(), Change::Held(Lease { deadline, ..lease }), Event::Renewed);
+        }
+    }
+
+    /// Takes back the hold of a grant that has failed, unless its owner has given it back already.
+    pub(super) fn take_back_unconfirmed(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
+        let key = self.keys.open(name);
+
+        if matches!(self.lease_at(key, owner), Ok(Some(lease)) if lease.holds == grant.holds) {
+            self.take_back(name, owner, grant);
+        }
+    }
+}
+
+impl Engine {
+    /// An id for a request that is in no queue, and whose answer comes later.
+    pub fn new_waiter_id(&mut self) -> WaiterId {
+        self.queue.unqueued_id()
+    }
+
+    /// Makes the answer to a waiter provisional. `None` if it tells of no lock, and may be sent at once.
+    pub fn make_provisional(
+        &self,
+        decision: &mut Decision,
+        now: Millis,
+        mut leases: impl Leases,
+    ) -> Option<Provisional> {
+        let grant = match decision.verdict {
+            Verdict::Granted(grant) => grant,
+            Verdict::Fault(Fault::Held(_)) => return Some(Provisional::default()),
+            _ => return None,
+        };
+
+        let lease = shortest_lease(decision, grant, &mut leases);
+        decision.confirmed_until = Some(lease.map_or(now, |lease| lease.deadline));
+
+        // An upgrade may have bound the shared lease that it began with.
+        let upgraded = decision.granted.as_ref().filter(|_| grant.upgraded.is_some());
+        Some(Provisional {
+            has_added_hold: self.unshown.contains(&grant.fence),
+            bound: upgraded.map(|(owner, keys)| (keys[0].clone(), owner.clone())).into_iter().collect(),
+            shortened: Vec::new(),
+            hand_off_ends: decision.confirmed_until,
+        })
+    }
+
+    /// The replicas have confirmed a request.
+    pub fn confirm(&mut self, provisional: Provisional) {
+        for (key, owner, shortening) in provisional.shortened {
+            self.note(Note::Shorten { key, owner, shortening });
+        }
+    }
+
+    /// The replicas have not confirmed a request. `decision` is the answer that it would have got, if it asked for a
+    /// lock. All requests after it must have failed before: their answers may have shown its grant.
+    pub fn fail(&mut self, provisional: Provisional, decision: Option<&mut Decision>, verdict: Verdict) {
+        for (key, owner) in &provisional.bound {
+            self.ties.untie(key.as_key(), owner.as_bytes());
+        }
+        for (key, owner, shortening) in &provisional.shortened {
+            self.take_shortening(key, owner, *shortening);
+        }
+
+        let Some(decision) = decision else { return };
+        let replaced = core::mem::replace(&mut decision.verdict, verdict);
+
+        if let (Verdict::Granted(grant), Some((owner, keys))) = (replaced, decision.granted.take())
+            && provisional.has_added_hold
+        {
+            self.unshown.remove(&grant.fence);
+            self.note(Note::Unconfirmed { keys, owner, grant });
+        }
+    }
+
+    /// Removes a shortening. Returns whether it was still the latest request for its lease.
+    fn take_shortening(&mut self, key: &KeyBuf, owner: &Owner, shortening: Shortening) -> bool {
+        let holder = (key.clone(), owner.clone());
+        self.shortenings.get(&holder) == Some(&shortening) && self.shortenings.remove(&holder).is_some()
+    }
+}

@@ -1,0 +1,50 @@
+//! Hand-offs that no reply has shown yet.
+//!
+//! A waiter may be gone when it is granted. Its lock would then be held for nobody, so the grant is undone. That is safe
+//! only while it is certain that no client knows of the grant. Once any reply has had its token, the lease runs to its
+//! end, even if that reply was lost.
+
+use super::state::{Engine, Note};
+use super::transaction::Transaction;
+use crate::fence::Fence;
+use crate::keyspace::{KeyId, Keyspace};
+use crate::request::{Decision, Fault, Verdict};
+
+impl Engine {
+    /// A reply shows the grant with this token. From now on it is never undone.
+    pub fn show(&mut self, fence: Fence) {
+        self.unshown.remove(&fence);
+    }
+
+    /// A waiter gets this answer.
+    pub fn show_verdict(&mut self, verdict: &Verdict) {
+        match verdict {
+            Verdict::Granted(grant) => self.show(grant.fence),
+            Verdict::Fault(Fault::Held(fence)) => self.show(*fence),
+            Verdict::Fault(_) | Verdict::Refused | Verdict::Replaced | Verdict::Unblocked => {}
+        }
+    }
+
+    /// Nobody will get this answer any more. If it is a grant that no reply has shown, the next transaction undoes it.
+    pub fn undo_unless_shown(&mut self, decision: Decision) {
+        let Decision { verdict: Verdict::Granted(grant), granted: Some((owner, keys)), .. } = decision else {
+            return;
+        };
+
+        self.note(Note::Unheard { keys, owner, grant });
+    }
+}
+
+impl<K: Keyspace> Transaction<'_, K> {
+    /// The owner has sent a request about this key, and the reply may tell it that it holds the lock.
+    pub(super) fn show_to_owner(&mut self, key: KeyId, owner: &[u8]) {
+        if self.engine.unshown.is_empty() {
+            return;
+        }
+
+        let lease = self.keys.find(key).lock().and_then(|lock| lock.get(owner));
+        if let Some(lease) = lease {
+            self.engine.show(lease.fence);
+        }
+    }
+}

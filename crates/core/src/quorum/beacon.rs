@@ -1,0 +1,76 @@
+//! What a primary tells its replicas about itself.
+
+use super::Settings;
+use alloc::format;
+use alloc::string::String;
+
+/// A message in the replication stream. It is text, so that MONITOR shows it, and a reader skips the fields that it does
+/// not know:
+///
+/// ```text
+/// beacon replicas=2 max-ttl=60000 complete=1 quarantine=0
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Beacon {
+    /// The primary's settings.
+    pub settings: Settings,
+    /// Whether the stream up to here has every confirmed lease that outlasts the quarantine, and no replica is unproven.
+    pub is_complete: bool,
+    /// What is left of the primary's quarantine, in milliseconds.
+    pub quarantine: u64,
+}
+
+impl Beacon {
+    /// The text for the replication stream.
+    pub fn encode(&self) -> String {
+        let Settings { replicas, max_ttl } = self.settings;
+        let complete = u8::from(self.is_complete);
+
+        format!(
+            "beacon replicas={replicas} max-ttl={max_ttl} complete={complete} quarantine={}",
+            self.quarantine
+        )
+    }
+
+    /// Reads a beacon; `None` for all other bytes.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(bytes.strip_prefix(b"beacon ")?).ok()?;
+
+        let field = |name: &str| {
+            let value = text.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))?;
+            value.parse::<u64>().ok()
+        };
+
+        Some(Self {
+            settings: Settings { replicas: field("replicas")?.try_into().ok()?, max_ttl: field("max-ttl")? },
+            is_complete: field("complete")? == 1,
+            quarantine: field("quarantine")?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BEACON: Beacon =
+        Beacon { settings: Settings { replicas: 2, max_ttl: 60_000 }, is_complete: true, quarantine: 17 };
+
+    #[test]
+    fn the_text_is_fixed_since_other_releases_read_it() {
+        let text = "beacon replicas=2 max-ttl=60000 complete=1 quarantine=17";
+
+        assert_eq!(BEACON.encode(), text);
+        assert_eq!(Beacon::decode(text.as_bytes()), Some(BEACON));
+    }
+
+    #[test]
+    fn unknown_fields_are_skipped_and_known_ones_are_needed() {
+        let newer = b"beacon replicas-seen=9 replicas=2 max-ttl=60000 complete=1 quarantine=17 epoch=4";
+        assert_eq!(Beacon::decode(newer), Some(BEACON));
+
+        assert_eq!(Beacon::decode(b"beacon replicas=2 max-ttl=60000 quarantine=17"), None);
+        assert_eq!(Beacon::decode(b"beacon replicas=2 max-ttl=-1 complete=1 quarantine=17"), None);
+        assert_eq!(Beacon::decode(b"\x03replicas=2 max-ttl=60000 complete=1 quarantine=17"), None);
+    }
+}

@@ -1,0 +1,153 @@
+//! No history gives two holders, every rule is needed for that, and the usual failovers cost no quarantine.
+
+mod search;
+mod world;
+
+use super::{Cause, Link, LinkState, REPLICAS_MAX, Refusal, Rule};
+use search::{Findings, exhaust, walk};
+use world::Step::{self, CatchUp, Close, Expire, Follow, Promote, Receive, Request, Restart, Wait};
+use world::World;
+
+/// `QUORUM_WALKS=1000000` searches longer.
+fn walks() -> u64 {
+    std::env::var("QUORUM_WALKS").map_or(4_000, |walks| walks.parse().unwrap())
+}
+
+fn assert_safe(findings: Findings) {
+    assert_eq!(findings.fault, None);
+    assert!(findings.answered > 1_000, "only {} grants were answered", findings.answered);
+}
+
+fn play(size: usize, without: Option<Rule>, steps: &[Step]) -> World {
+    let mut world = World::new(size, without);
+    steps.iter().for_each(|step| world.play(*step));
+    world
+}
+
+fn follow(replica: usize, primary: usize) -> Step {
+    Follow { replica, primary }
+}
+
+#[test]
+fn no_short_history_of_two_servers_has_two_holders() {
+    assert_safe(exhaust(2, 6, None));
+}
+
+#[test]
+fn no_short_history_of_three_servers_has_two_holders() {
+    assert_safe(exhaust(3, 5, None));
+}
+
+#[test]
+fn no_random_history_has_two_holders() {
+    for replicas in 1..=usize::from(REPLICAS_MAX) {
+        assert_safe(walk(replicas + 1, walks(), None));
+    }
+}
+
+#[test]
+fn without_any_one_rule_a_random_history_has_two_holders() {
+    let rules = [
+        Rule::Majority,
+        Rule::FullSyncIsNoVote,
+        Rule::QuarantineAfterFullSync,
+        Rule::PromotionNeedsBeacon,
+        Rule::QuarantineIsInherited,
+        Rule::FullSyncAfterStart,
+        Rule::NoFullSyncFromReplica,
+    ];
+
+    for rule in rules {
+        assert!(walk(3, walks(), Some(rule)).fault.is_some(), "nothing was found without {rule:?}");
+    }
+}
+
+/// The last rule matters only in histories that are too rare for a random walk.
+#[test]
+fn among_five_servers_a_vote_can_come_from_a_replica_that_has_forgotten() {
+    let steps = [
+        // Server 2 is promoted, and confirms a grant with 3 and 4.
+        &[Promote(2), follow(3, 2), follow(4, 2), CatchUp(3), CatchUp(4), Request(2), CatchUp(3), CatchUp(4)]
+            [..],
+        // The old primary makes 3 forget it. Server 1 does not hear of that, and is promoted.
+        &[Step::Pause(0), follow(3, 0), Receive(3, 0), Promote(1), follow(0, 1), follow(3, 1)],
+        &[CatchUp(0), CatchUp(3), Request(1), CatchUp(0), CatchUp(3)],
+    ]
+    .concat();
+
+    assert!(play(5, Some(Rule::FullSyncWhileUnproven), &steps).has_two_holders);
+    assert!(!play(5, None, &steps).has_two_holders);
+}
+
+#[test]
+fn a_grant_is_answered_when_a_majority_has_it() {
+    assert_eq!(play(5, None, &[Request(0), CatchUp(1)]).answered(), 0);
+    assert_eq!(play(5, None, &[Request(0), CatchUp(1), CatchUp(4)]).answered(), 1);
+}
+
+#[test]
+fn a_replica_that_has_everything_goes_on_with_its_first_majority() {
+    let mut world = play(3, None, &[Request(0), CatchUp(1), Promote(1)]);
+    assert_eq!(world.quorum(1).admit(world.now()), Err(Refusal::NoMajority));
+
+    world.play(follow(2, 1));
+    world.play(CatchUp(2));
+    assert_eq!(world.quorum(1).admit(world.now()), Ok(()));
+}
+
+#[test]
+fn the_promoted_one_of_two_grants_alone_until_the_other_is_back() {
+    let mut world = play(2, None, &[Request(0), Promote(1), Request(1)]);
+    assert_eq!(world.answered(), 1);
+
+    for step in [Restart { server: 0, from_dump: false, primary: Some(1) }, CatchUp(0), Request(1)] {
+        world.play(step);
+    }
+    assert_eq!(world.answered(), 1);
+
+    world.play(CatchUp(0));
+    assert_eq!(world.answered(), 2);
+}
+
+#[test]
+fn a_lagging_replica_that_is_promoted_waits_out_every_lease() {
+    let mut world = play(3, None, &[Request(0), CatchUp(2), Promote(1), follow(2, 1), CatchUp(2), Wait]);
+    assert_eq!(world.quorum(1).quarantine(world.now()), Some((60_601, Cause::FullSync)));
+
+    world.play(Expire);
+    assert_eq!(world.quorum(1).admit(world.now()), Ok(()));
+}
+
+#[test]
+fn the_restart_of_one_of_two_replicas_costs_no_quarantine() {
+    let restart = Restart { server: 2, from_dump: true, primary: Some(0) };
+    let world = play(3, None, &[restart, CatchUp(2), CatchUp(1), CatchUp(2), Close(1), Wait, Wait]);
+
+    assert_eq!(world.quorum(0).admit(world.now()), Ok(()));
+    assert_eq!(world.quorum(0).unproven(), 0);
+}
+
+#[test]
+fn after_a_timeout_requests_fail_at_once_until_a_majority_answers() {
+    let mut world = play(3, None, &[Request(0), Wait, Wait, Wait]);
+    assert_eq!(world.quorum(0).admit(world.now()), Err(Refusal::NoMajority));
+
+    world.play(CatchUp(1));
+    assert_eq!(world.quorum(0).admit(world.now()), Ok(()));
+    assert_eq!(world.answered(), 0, "the request that timed out stays failed");
+}
+
+#[test]
+fn a_surplus_replica_stops_grants_and_voids_the_beacon() {
+    let world = World::new(2, None);
+    let mut quorum = world.quorum(0).clone();
+    let link = |address, state| Link { address, state };
+
+    quorum.survey(&[link(b"a", LinkState::Online), link(b"b", LinkState::Online)], false);
+    assert_eq!(quorum.admit(world.now()), Err(Refusal::TooManyReplicas));
+    assert!(!quorum.take_beacon(world.now()).unwrap().is_complete);
+
+    quorum.survey(&[link(b"a", LinkState::Online), link(b"b", LinkState::Silent)], false);
+    assert_eq!(quorum.admit(world.now()), Ok(()));
+    assert!(quorum.take_beacon(world.now()).unwrap().is_complete);
+}

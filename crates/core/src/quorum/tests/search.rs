@@ -1,0 +1,167 @@
+//! Looks for two holders: in all short histories of small worlds, and in long random ones.
+
+use super::world::{Step, World};
+use crate::quorum::Rule;
+use core::hash::{Hash, Hasher};
+use std::collections::HashSet;
+use std::hash::DefaultHasher;
+use std::vec;
+use std::vec::Vec;
+
+/// What a search has found.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// Steps that end with two holders.
+    pub(super) fault: Option<Vec<Step>>,
+    /// How many grants were answered. A search without any would prove nothing.
+    pub(super) answered: usize,
+}
+
+/// Tries every sequence of up to `depth` moves. A move is a few steps that usually come together.
+pub(super) fn exhaust(size: usize, depth: usize, without: Option<Rule>) -> Findings {
+    let moves = moves(size);
+    let mut findings = Findings::default();
+    let mut seen = HashSet::new();
+    let mut frontier = vec![(World::new(size, without), Vec::new())];
+
+    for level in 1..=depth {
+        let mut next = Vec::new();
+
+        for (world, history) in &frontier {
+            for steps in &moves {
+                let mut world: World = world.clone();
+                let before = world.answered();
+                steps.iter().for_each(|step| world.play(*step));
+                findings.answered += world.answered() - before;
+
+                if world.has_two_holders {
+                    findings.fault = Some([history, &steps[..]].concat());
+                    return findings;
+                }
+
+                if level < depth && seen.insert(fingerprint(&world)) {
+                    next.push((world, [history, &steps[..]].concat()));
+                }
+            }
+        }
+
+        frontier = next;
+    }
+
+    findings
+}
+
+fn moves(size: usize) -> Vec<Vec<Step>> {
+    let mut moves = vec![vec![Step::Wait], vec![Step::Expire]];
+
+    for server in 0..size {
+        moves.push(vec![Step::Promote(server)]);
+        moves.push(vec![Step::Request(server)]);
+
+        for from_dump in [false, true] {
+            moves.push(vec![Step::Restart { server, from_dump, primary: None }]);
+        }
+
+        for primary in (0..size).filter(|primary| *primary != server) {
+            let follow = Step::Follow { replica: server, primary };
+            let catch_up = Step::CatchUp(server);
+
+            moves.push(vec![follow, Step::Receive(server, 0)]);
+            moves.push(vec![follow, catch_up, Step::Request(primary), catch_up]);
+            moves.push(vec![Step::Restart { server, from_dump: true, primary: Some(primary) }, catch_up]);
+        }
+    }
+
+    moves
+}
+
+fn fingerprint(world: &World) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    world.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Takes random walks, one for each seed.
+pub(super) fn walk(size: usize, seeds: u64, without: Option<Rule>) -> Findings {
+    let start = World::new(size, without);
+    let mut findings = Findings::default();
+
+    for seed in 0..seeds {
+        let mut dice = Dice(seed);
+        let mut world = start.clone();
+        let mut history = Vec::new();
+
+        while history.len() < 40 * size {
+            for step in dice.steps(size) {
+                history.push(step);
+                world.play(step);
+            }
+
+            if world.has_two_holders {
+                findings.fault = Some(history);
+                return findings;
+            }
+        }
+
+        findings.answered += world.answered();
+    }
+
+    findings
+}
+
+/// SplitMix64, so that a seed means the same walk for ever.
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+
+        (mixed >> 33) as usize % bound
+    }
+
+    fn steps(&mut self, size: usize) -> Vec<Step> {
+        let server = self.below(size);
+        let other = (server + 1 + self.below(size - 1)) % size;
+        let follow = Step::Follow { replica: server, primary: other };
+
+        match self.below(100) {
+            0..12 => vec![Step::Request(server)],
+            12..24 => vec![Step::CatchUp(server)],
+            24..27 => vec![Step::Connect(server)],
+            27..33 => vec![Step::Receive(server, self.below(3))],
+            33..37 => vec![Step::Acknowledge(server)],
+            37..39 => vec![Step::Cut(server)],
+            39..41 => vec![Step::Close(server)],
+            41..49 => vec![Step::Promote(server)],
+            49..54 => vec![follow],
+            54..64 => vec![follow, Step::Receive(server, self.below(2))],
+            64..80 => self.gather(server, size),
+            80..83 => vec![Step::Save(server)],
+            83..89 => {
+                let primary = (self.below(3) > 0).then_some(other);
+                vec![Step::Restart { server, from_dump: self.below(3) > 0, primary }]
+            }
+            89..90 => vec![Step::Pause(server)],
+            90..97 => vec![Step::Wait],
+            _ => vec![Step::Expire],
+        }
+    }
+
+    /// A majority follows one server, which is asked for the lock. Single steps would rarely lead there in larger worlds.
+    fn gather(&mut self, primary: usize, size: usize) -> Vec<Step> {
+        let mut replicas: Vec<usize> = (0..size).filter(|replica| *replica != primary).collect();
+        while replicas.len() > size / 2 {
+            replicas.swap_remove(self.below(replicas.len()));
+        }
+
+        let mut steps = vec![Step::Promote(primary)];
+        steps.extend(replicas.iter().map(|replica| Step::Follow { replica: *replica, primary }));
+        steps.extend(replicas.iter().map(|replica| Step::CatchUp(*replica)));
+        steps.push(Step::Request(primary));
+        steps.extend(replicas.iter().map(|replica| Step::CatchUp(*replica)));
+        steps
+    }
+}

@@ -1,0 +1,427 @@
+//! A model of servers that replicate as Redis does, each with a real [`Quorum`]. Anybody may promote, repoint, cut off
+//! or restart any of them at any time.
+//!
+//! All grants are for the same lock and last for `max-ttl`. A server that has a grant in its stream would respect it. So
+//! there are two holders when two running grants were answered, and neither server knew of the other one's.
+
+use crate::quorum::{Ack, Beacon, Link, LinkState, Quorum, Rule, Settings};
+use crate::time::Millis;
+use std::vec::Vec;
+
+const MAX_TTL: u64 = 60_000;
+
+/// A server's address is one byte: its index.
+static ADDRESSES: [u8; 8] = [0, 1, 2, 3, 4, 5, 6, 7];
+
+/// What can happen. The numbers are servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// A client asks for the lock.
+    Request(usize),
+    /// The replica connects, gets all of the stream and acknowledges it, until nothing is left to do.
+    CatchUp(usize),
+    /// The replica connects. In a full sync it has not loaded the snapshot yet.
+    Connect(usize),
+    /// The replica connects, loads the snapshot of a full sync, and gets this many entries. It acknowledges nothing.
+    Receive(usize, usize),
+    /// The replica acknowledges what it has.
+    Acknowledge(usize),
+    /// The replica's connection breaks, and its primary does not notice.
+    Cut(usize),
+    /// The replica's connection is closed at both ends.
+    Close(usize),
+    Promote(usize),
+    Follow {
+        replica: usize,
+        primary: usize,
+    },
+    Save(usize),
+    Restart {
+        server: usize,
+        from_dump: bool,
+        primary: Option<usize>,
+    },
+    /// CLIENT PAUSE begins or ends. A paused primary writes nothing, not even a beacon.
+    Pause(usize),
+    /// Some time passes, enough for a timeout of the rules.
+    Wait,
+    /// So much time passes that every lease and every quarantine is over.
+    Expire,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Entry {
+    Grant(usize),
+    Beacon(Beacon),
+}
+
+/// A replication stream. Its length is the offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Stream {
+    entries: Vec<Entry>,
+    /// The replication id.
+    id: u32,
+    /// The id before the last promotion, and up to which offset it holds.
+    previous: Option<(u32, usize)>,
+}
+
+impl Stream {
+    fn can_resume(&self, replica: &Self) -> bool {
+        let is_within = |(id, end)| replica.id == id && replica.entries.len() <= end;
+        is_within((self.id, self.entries.len())) || self.previous.is_some_and(is_within)
+    }
+
+    fn take_id(&mut self, id: u32) {
+        self.previous = Some((self.id, self.entries.len()));
+        self.id = id;
+    }
+}
+
+/// A replica's connection, at its primary's end.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Connection {
+    replica: usize,
+    /// What a full sync will load.
+    snapshot: Option<Stream>,
+    acknowledged: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Server {
+    quorum: Quorum<usize>,
+    stream: Stream,
+    dump: Stream,
+    primary: Option<usize>,
+    is_connected: bool,
+    is_paused: bool,
+    connections: Vec<Connection>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Grant {
+    ends: u64,
+    /// The grants that its server had.
+    known: Vec<usize>,
+    is_answered: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct World {
+    servers: Vec<Server>,
+    grants: Vec<Grant>,
+    now: u64,
+    last_id: u32,
+    without: Option<Rule>,
+    pub(super) has_two_holders: bool,
+}
+
+impl World {
+    /// Server 0 is the primary of the others. All are in sync and have a dump, and the first quarantine is over.
+    pub(super) fn new(size: usize, without: Option<Rule>) -> Self {
+        let mut world = Self {
+            servers: Vec::new(),
+            grants: Vec::new(),
+            now: 0,
+            last_id: 0,
+            without,
+            has_two_holders: false,
+        };
+
+        for index in 0..size {
+            let server = world.start(size, Stream::default(), (index > 0).then_some(0));
+            world.servers.push(server);
+        }
+
+        for replica in (0..4).flat_map(|_| 1..size) {
+            world.play(Step::CatchUp(replica));
+        }
+        world.play(Step::Expire);
+        for server in 0..size {
+            world.play(Step::Save(server));
+        }
+
+        world
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.servers.len()
+    }
+
+    pub(super) fn quorum(&self, server: usize) -> &Quorum<usize> {
+        &self.servers[server].quorum
+    }
+
+    pub(super) fn now(&self) -> Millis {
+        Millis(self.now)
+    }
+
+    /// How many grants were answered.
+    pub(super) fn answered(&self) -> usize {
+        self.grants.iter().filter(|grant| grant.is_answered).count()
+    }
+
+    pub(super) fn play(&mut self, step: Step) {
+        match step {
+            Step::Request(server) => self.request(server),
+            Step::CatchUp(replica) => self.catch_up(replica),
+            Step::Connect(replica) => _ = self.connect(replica),
+            Step::Receive(replica, count) => self.receive(replica, count),
+            Step::Acknowledge(replica) => self.acknowledge(replica),
+            Step::Cut(replica) => self.servers[replica].is_connected = false,
+            Step::Close(replica) => self.close(replica),
+            Step::Promote(server) => self.promote(server),
+            Step::Follow { replica, primary } => self.follow(replica, primary),
+            Step::Save(server) => self.servers[server].dump = self.servers[server].stream.clone(),
+            Step::Restart { server, from_dump, primary } => self.restart(server, from_dump, primary),
+            Step::Pause(server) => {
+                self.servers[server].is_paused ^= true;
+                self.work(server);
+            }
+            Step::Wait => self.pass(2_000),
+            Step::Expire => self.pass(2 * MAX_TTL),
+        }
+    }
+
+    fn new_id(&mut self) -> u32 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    fn start(&mut self, size: usize, dump: Stream, primary: Option<usize>) -> Server {
+        let settings = Settings { replicas: u8::try_from(size - 1).unwrap(), max_ttl: MAX_TTL };
+        let mut quorum = Quorum::new(settings, primary.is_none());
+        quorum.without = self.without;
+
+        let mut stream = dump.clone();
+        if primary.is_none() || dump.entries.is_empty() || quorum.needs_full_sync_after_start() {
+            stream.take_id(self.new_id());
+        }
+
+        Server {
+            quorum,
+            stream,
+            dump,
+            primary,
+            is_connected: false,
+            is_paused: false,
+            connections: Vec::new(),
+        }
+    }
+
+    fn restart(&mut self, server: usize, from_dump: bool, primary: Option<usize>) {
+        let dump = if from_dump { self.servers[server].dump.clone() } else { Stream::default() };
+
+        self.disconnect_replicas(server);
+        self.servers[server] = self.start(self.size(), dump, primary);
+        self.work(server);
+    }
+
+    fn promote(&mut self, index: usize) {
+        if self.servers[index].primary.is_none() {
+            return;
+        }
+
+        self.disconnect_replicas(index);
+        let id = self.new_id();
+
+        let server = &mut self.servers[index];
+        server.primary = None;
+        server.is_connected = false;
+        server.stream.take_id(id);
+        server.quorum.promoted();
+
+        self.work(index);
+    }
+
+    fn follow(&mut self, replica: usize, primary: usize) {
+        match self.servers[replica].primary {
+            Some(current) if current == primary => return,
+            Some(_) => {}
+            None => _ = self.servers[replica].quorum.demoted(),
+        }
+
+        if self.servers[replica].quorum.needs_full_sync_from_next_primary() {
+            let id = self.new_id();
+            self.servers[replica].stream.take_id(id);
+        }
+
+        self.servers[replica].primary = Some(primary);
+        self.servers[replica].is_connected = false;
+    }
+
+    fn disconnect_replicas(&mut self, primary: usize) {
+        self.servers[primary].connections.clear();
+
+        for server in self.servers.iter_mut().filter(|server| server.primary == Some(primary)) {
+            server.is_connected = false;
+        }
+    }
+
+    fn close(&mut self, replica: usize) {
+        self.servers[replica].is_connected = false;
+
+        for index in 0..self.size() {
+            self.servers[index].connections.retain(|connection| connection.replica != replica);
+            self.survey(index, false);
+        }
+    }
+
+    /// Returns the replica's primary, if it is connected to it.
+    fn connect(&mut self, replica: usize) -> Option<usize> {
+        let primary = self.servers[replica].primary?;
+        if self.servers[replica].is_connected {
+            return Some(primary);
+        }
+
+        let source = &self.servers[primary];
+        let is_partial = source.stream.can_resume(&self.servers[replica].stream);
+        let has_link = source.primary.is_none() || source.is_connected;
+        if !has_link || !(is_partial || source.quorum.may_give_full_sync()) {
+            return None;
+        }
+
+        let snapshot = (!is_partial).then(|| Stream { previous: None, ..source.stream.clone() });
+        let id = source.stream.id;
+        if is_partial && self.servers[replica].stream.id != id {
+            self.servers[replica].stream.take_id(id);
+            self.disconnect_replicas(replica);
+        }
+
+        // The primary may not have noticed the end of an earlier connection. One such is kept.
+        let connections = &mut self.servers[primary].connections;
+        if connections.iter().filter(|connection| connection.replica == replica).count() > 1 {
+            let oldest = connections.iter().position(|connection| connection.replica == replica).unwrap();
+            connections.remove(oldest);
+        }
+        connections.push(Connection { replica, snapshot, acknowledged: 0 });
+        self.servers[replica].is_connected = true;
+
+        self.survey(primary, !is_partial);
+        self.work(primary);
+        Some(primary)
+    }
+
+    fn connection(&mut self, replica: usize) -> Option<&mut Connection> {
+        let primary = self.servers[replica].primary.filter(|_| self.servers[replica].is_connected)?;
+        self.servers[primary].connections.iter_mut().rfind(|connection| connection.replica == replica)
+    }
+
+    fn receive(&mut self, replica: usize, count: usize) {
+        let Some(primary) = self.connect(replica) else { return };
+
+        if let Some(snapshot) = self.connection(replica).and_then(|connection| connection.snapshot.take()) {
+            self.servers[replica].quorum.loading();
+            self.servers[replica].dump = snapshot.clone();
+            self.servers[replica].stream = snapshot;
+            self.disconnect_replicas(replica);
+            self.survey(primary, false);
+        }
+
+        let offset = self.servers[replica].stream.entries.len();
+        let entries: Vec<Entry> =
+            self.servers[primary].stream.entries.iter().skip(offset).take(count).copied().collect();
+
+        for entry in entries {
+            self.servers[replica].stream.entries.push(entry);
+            if let Entry::Beacon(beacon) = entry {
+                self.servers[replica].quorum.hear(beacon, Millis(self.now));
+            }
+        }
+    }
+
+    fn acknowledge(&mut self, replica: usize) {
+        let Server { primary: Some(primary), ref stream, .. } = self.servers[replica] else { return };
+        let offset = stream.entries.len();
+
+        if let Some(connection) = self.connection(replica).filter(|connection| connection.snapshot.is_none())
+        {
+            connection.acknowledged = offset;
+            self.work(primary);
+        }
+    }
+
+    fn catch_up(&mut self, replica: usize) {
+        for _ in 0..3 {
+            self.receive(replica, usize::MAX);
+            self.acknowledge(replica);
+        }
+    }
+
+    fn request(&mut self, index: usize) {
+        let server = &mut self.servers[index];
+        if server.is_paused || server.quorum.admit(Millis(self.now)).is_err() {
+            return;
+        }
+
+        let grant_of = |entry: &Entry| if let Entry::Grant(grant) = entry { Some(*grant) } else { None };
+        let known = server.stream.entries.iter().filter_map(grant_of).collect();
+
+        server.stream.entries.push(Entry::Grant(self.grants.len()));
+        server.quorum.hold(self.grants.len());
+        self.grants.push(Grant { ends: self.now + MAX_TTL, known, is_answered: false });
+
+        self.work(index);
+    }
+
+    fn pass(&mut self, millis: u64) {
+        self.now += millis;
+
+        for server in 0..self.size() {
+            self.work(server);
+        }
+    }
+
+    fn survey(&mut self, index: usize, has_full_sync_begun: bool) {
+        let server = &mut self.servers[index];
+
+        let link = |connection: &Connection| Link {
+            address: address(connection.replica),
+            state: if connection.snapshot.is_some() { LinkState::Syncing } else { LinkState::Online },
+        };
+        let links: Vec<Link<'_>> = server.connections.iter().map(link).collect();
+
+        server.quorum.survey(&links, has_full_sync_begun);
+    }
+
+    /// What the module does in the event-loop iterations after an event.
+    fn work(&mut self, index: usize) {
+        let now = Millis(self.now);
+
+        while self.servers[index].quorum.has_work() {
+            let server = &mut self.servers[index];
+            let ack = |connection: &Connection| Ack {
+                address: address(connection.replica),
+                offset: connection.acknowledged as u64,
+            };
+            let acks: Vec<Ack<'_>> = server.connections.iter().map(ack).collect();
+
+            let round = server.quorum.round(now, server.stream.entries.len() as u64, &acks);
+            let beacon = if server.is_paused { None } else { server.quorum.take_beacon(now) };
+            server.stream.entries.extend(beacon.map(Entry::Beacon));
+
+            for grant in round.confirmed {
+                self.answer(grant);
+            }
+
+            if beacon.is_none() {
+                break;
+            }
+        }
+    }
+
+    fn answer(&mut self, index: usize) {
+        let grant = &self.grants[index];
+
+        let is_rival = |(other_index, other): (usize, &Grant)| {
+            let both_run = other.is_answered && other.ends > self.now && grant.ends > self.now;
+            both_run && !grant.known.contains(&other_index) && !other.known.contains(&index)
+        };
+
+        self.has_two_holders |= self.grants.iter().enumerate().any(is_rival);
+        self.grants[index].is_answered = true;
+    }
+}
+
+fn address(server: usize) -> &'static [u8] {
+    &ADDRESSES[server..=server]
+}
