@@ -119,3 +119,46 @@ groups:
           description: >-
             The module puts evicted locks back, which costs time and saves no memory. Set 'maxmemory-policy noeviction',
             and keep caches on another server.
+
+      - alert: RedislockNoMajority
+        expr: redis_script_values{key="lock_majority"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} grants and renews no locks, since no majority confirms them"
+          description: >-
+            Requests get the error NOREPLICAS, and every holder loses its lock. Too few replicas answer, or more are
+            connected than the setting replicas says. 'redislock doctor' tells which.
+
+      - alert: RedislockQuarantine
+        expr: redis_script_values{key="lock_quarantine"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is in quarantine for another {{ $value | humanize }} milliseconds"
+          description: >-
+            The primary may have lost grants, and grants nothing until they are over. lock_quarantine_cause in INFO says
+            why. If nobody can hold such a lock, as on a new installation, send LOCK.QUARANTINE END.
+
+      - alert: RedislockFailoverNotReady
+        expr: redis_script_values{key="lock_failover_ready"} == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A failover of the group of {{ $labels.instance }} would cause a quarantine"
+          description: >-
+            A replica is missing or still in a full sync, or the settings differ. Locks stay safe, but none would be
+            granted for max-ttl. 'redislock doctor' tells what is wrong.
+
+      - alert: RedislockSettingsDiffer
+        expr: redis_script_values{key="lock_settings_differ"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has other lock settings than its primary"
+          description: >-
+            A failover is safe only if replicas and max-ttl are the same on all servers of a group. The replica's log has
+            both values.

@@ -20,6 +20,9 @@ local info = redis.call('INFO', 'modules')
 add('lock_version', string.match(info, 'module:name=lock,ver=(%d+)') or '0')
 for name, value in string.gmatch(info, '(lock_[%w_]+):([^\r\n]*)') do
   add(name, value)
+  if name == 'lock_quarantine_cause' then
+    add(name .. '_' .. value, '1') -- a metric can't be a text
+  end
   for part, number in string.gmatch(value, '([%w_-]+)=([^,]+)') do
     add(name .. '_' .. string.gsub(part, '-', '_'), number)
     if part == 'count' then

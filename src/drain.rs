@@ -9,33 +9,34 @@ use crate::ffi::{Ctx, event_loop};
 use crate::keyspace::restore;
 use crate::server::writes::{self, Writes};
 use crate::server::{clock, import, quarantine};
-use crate::state;
 use crate::step::{Step, catch_up};
-use crate::waiting::{timers, unconfirmed};
+use crate::waiting::{iterations, timers};
+use crate::{majority, state};
 use redislock_core::{Engine, Fault, Millis, Now, Verdict};
 
 pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
     timers::fired(purpose);
-    unconfirmed::confirm();
-    if unconfirmed::end_watch() {
+    if iterations::end_watch() {
         timers::past_answers(true);
     }
+    majority::work(ctx);
     drain(ctx);
     timers::done();
 }
 
 /// Does what timers have missed. They run on wall time, so a clock that is set back delays them.
 pub(crate) fn overdue(ctx: Ctx<'_>) {
+    majority::work(ctx);
+
     let now = clock::now().0.at;
     let was_early = timers::resume();
     let is_due = was_early
         || state::borrow().is_some_and(|state| {
-            let is_over = state.engine.queue().next_due().is_some_and(|due| due <= now);
+            let is_over = state.engine.next_due().is_some_and(|due| due <= now);
             state.clients.has_due() || has_work(&state.engine, now) || is_over
         });
     if is_due && !timers::is_held_off(now) {
         timers::stop(ctx);
-        unconfirmed::confirm();
         drain(ctx);
     }
 }
@@ -85,9 +86,10 @@ fn drain(ctx: Ctx<'_>) {
     }
 }
 
-/// Ends the waits that are over, which writes nothing. Returns whether there is more to do.
+/// Ends the waits, reads and mailboxes that are over, which writes nothing. Returns whether there is more to do.
 fn must_write(now: Now) -> bool {
     let Some(mut state) = state::borrow() else { return false };
+    state.engine.expire_mailboxes(now.at);
     state.engine.end_hopeless_waits(now.at);
     has_work(&state.engine, now.at)
 }

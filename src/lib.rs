@@ -9,7 +9,9 @@
 //! - `callbacks`: everything that the server tells the module
 //! - `commands`: one file for each command
 //! - `drain`: what happens without a command: leases and waits that end, locks that are handed on
+//! - `majority`: with the setting `replicas`, asks the replicas to confirm grants
 //! - `step`: transactions of the core, with the server's keys and clients
+//! - `held`: answers that wait for that
 //! - `state`: what is not in the keys themselves
 //! - `journal`: what the module writes to the server's log
 //! - `waiting`: blocked clients and timers
@@ -22,8 +24,10 @@ mod callbacks;
 mod commands;
 mod drain;
 mod ffi;
+mod held;
 mod journal;
 mod keyspace;
+mod majority;
 mod reply;
 mod server;
 mod state;
@@ -50,7 +54,8 @@ fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
     took("the data type 'redislock'", data_type::register(ctx))?;
     commands::register(ctx)?;
     took("the settings", config::register(ctx, &settings::SETTINGS))?;
-    quarantine::begin(ctx, "a start");
+    majority::start(ctx)?;
+    quarantine::started(ctx);
     took("the INFO section", info::register(ctx))?;
     took("the event subscriptions", events::subscribe(ctx))?;
     journal::greet(ctx);

@@ -14,6 +14,8 @@ pub(crate) enum Reply {
     Grant(Grant, Form),
     Array(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
+    /// The outcome of the request will be in its mailbox.
+    Pending,
     /// Nothing here: the answer was written, or comes later.
     Sent,
 }
@@ -56,6 +58,7 @@ impl Reply {
                     value.send(ctx);
                 }
             }
+            Self::Pending => ctx.reply_status(c"PENDING"),
             Self::Sent => {}
         }
     }
@@ -69,16 +72,16 @@ pub(crate) fn send(ctx: Ctx<'_>, answer: Result<Reply, Error>) {
     }
 }
 
+/// The answer to a request whose position in the queue a newer one has taken.
+pub(crate) const REPLACED: &str =
+    "REPLACED the same owner asked again on another connection, which waits in this place";
+
 /// Answers a request that has waited.
 pub(crate) fn decision(ctx: Ctx<'_>, decision: &Decision) {
     let answer = match &decision.verdict {
         Verdict::Granted(grant) => Ok(Reply::Grant(*grant, decision.form)),
         Verdict::Refused => Ok(Reply::Null),
-        Verdict::Fault(fault) => Err(fault.clone().into()),
-        Verdict::Replaced => Err(Error::new(
-            "REPLACED the same owner asked again on another connection, which waits in this place",
-        )),
-        Verdict::Unblocked => Err(Error::new("UNBLOCKED this server is no longer the primary")),
+        other => Err(Error::of_verdict(other)),
     };
     send(ctx, answer);
 }
@@ -98,6 +101,15 @@ impl Error {
         "ERR another LOCK command runs: send this one when its events are published",
     ));
 
+    /// The error for a request that has ended without a grant or a refusal.
+    pub(crate) fn of_verdict(verdict: &Verdict) -> Self {
+        match verdict {
+            Verdict::Fault(fault) => fault.clone().into(),
+            Verdict::Replaced => Self::new(REPLACED),
+            _ => Self::new("UNBLOCKED this server is no longer the primary"),
+        }
+    }
+
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Text(text.into())
     }
@@ -105,32 +117,49 @@ impl Error {
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
-        Self::new(match fault {
-            Fault::Held(fence) => format!(
-                "HELD {} this owner holds the lock already: LOCK.REENTER nests, LOCK.RENEW confirms",
-                fence.get()
-            ),
-            Fault::Hold { has } => format!("ERR HOLD does not fit: this owner has {} holds", has.get()),
-            Fault::NotUpgraded => {
-                "ERR HOLD does not fit: this owner has that hold already, but shared".to_owned()
-            }
-            Fault::HoldsFull => format!("ERR hold count must be between 1 and {HOLDS_MAX}"),
-            Fault::WrongType | Fault::Foreign => {
-                "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
-            }
-            Fault::Elsewhere => "TRYAGAIN this node no longer serves the slot of the key".to_owned(),
-            Fault::Quarantine(left) => format!(
-                "QUARANTINE {left} milliseconds: this server may have forgotten grants, and makes no new holder"
-            ),
-            Fault::ClusterDown => "CLUSTERDOWN The cluster is down".to_owned(),
-            Fault::Waits => "ERR this owner waits for the key already, with a different request".to_owned(),
-            Fault::Deadlock(circle) => describe(&circle),
-            Fault::QueueFull => "QUEUEFULL the lines have as many places as max-waiters allows".to_owned(),
-            Fault::Ahead(most) => {
-                format!("ERR token must be at most {}, a day ahead of this server's clock", most.get())
-            }
-            Fault::Exhausted => "ERR fencing tokens exhausted".to_owned(),
-        })
+        Self::new(explain(fault))
+    }
+}
+
+/// The error message for a fault, with its code.
+pub(crate) fn explain(fault: Fault) -> String {
+    match fault {
+        Fault::Held(fence) => format!(
+            "HELD {} this owner holds the lock already: LOCK.REENTER nests, LOCK.RENEW confirms",
+            fence.get()
+        ),
+        Fault::Hold { has } => format!("ERR HOLD does not fit: this owner has {} holds", has.get()),
+        Fault::NotUpgraded => {
+            "ERR HOLD does not fit: this owner has that hold already, but shared".to_owned()
+        }
+        Fault::HoldsFull => format!("ERR hold count must be between 1 and {HOLDS_MAX}"),
+        Fault::WrongType | Fault::Foreign => {
+            "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
+        }
+        Fault::Elsewhere => "TRYAGAIN this node no longer serves the slot of the key".to_owned(),
+        Fault::Quarantine(left) => format!(
+            "QUARANTINE {left} milliseconds: this server may have forgotten grants, and makes no new holder"
+        ),
+        Fault::NoMajority => "NOREPLICAS too few replicas confirm grants and renewals".to_owned(),
+        Fault::TooManyReplicas => {
+            "NOREPLICAS more replicas are connected than the setting replicas says".to_owned()
+        }
+        Fault::ClusterDown => "CLUSTERDOWN The cluster is down".to_owned(),
+        Fault::Waits => "ERR this owner waits for the key already, with a different request".to_owned(),
+        Fault::Deadlock(circle) => describe(&circle),
+        Fault::QueueFull => "QUEUEFULL the lines have as many places as max-waiters allows".to_owned(),
+        Fault::Ahead(most) => {
+            format!("ERR token must be at most {}, a day ahead of this server's clock", most.get())
+        }
+        Fault::Exhausted => "ERR fencing tokens exhausted".to_owned(),
+        Fault::NoMailbox => {
+            "NOMAILBOX this server has no such mailbox for this user: create one with LOCK.NEXT NEW 0"
+                .to_owned()
+        }
+        Fault::Cursor { highest } => {
+            format!("ERR cursor must be at most {highest}, the last one that was sent")
+        }
+        Fault::LeaseEnded => "TRYAGAIN the lease ended before its grant was read".to_owned(),
     }
 }
 

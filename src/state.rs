@@ -3,10 +3,12 @@
 use crate::ffi::Ctx;
 use crate::ffi::detached;
 use crate::ffi::main_thread::MainThread;
-use crate::server::{clock, role};
-use crate::waiting::clients::Clients;
+use crate::held::Held;
+use crate::server::{clock, role, settings};
+use crate::waiting::clients::{Answer, Clients};
 use once_cell::sync::OnceCell;
-use redislock_core::Engine;
+use redislock_core::quorum::Quorum;
+use redislock_core::{Engine, Millis};
 use std::cell::RefMut;
 
 static STATE: OnceCell<MainThread<State>> = OnceCell::new();
@@ -15,6 +17,9 @@ static STATE: OnceCell<MainThread<State>> = OnceCell::new();
 pub(crate) struct State {
     pub(crate) engine: Engine,
     pub(crate) clients: Clients,
+    pub(crate) quorum: Quorum<Held>,
+    /// How many answers have become errors because the replicas did not confirm them.
+    pub(crate) unconfirmed: u64,
 }
 
 pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
@@ -23,8 +28,29 @@ pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
         return Err("the server gives no context for timers".to_owned());
     }
     role::start(ctx);
-    STATE.get_or_init(|| MainThread::new(State { engine: Engine::default(), clients: Clients::new(ctx) }));
+
+    let state = State {
+        engine: Engine::default(),
+        clients: Clients::new(ctx),
+        quorum: Quorum::new(settings::of_quorum(), role::is_primary()),
+        unconfirmed: 0,
+    };
+    STATE.get_or_init(|| MainThread::new(state));
     Ok(())
+}
+
+impl State {
+    /// Gives an answer to its mailbox or to its blocked client. A grant for a client that is gone is undone.
+    pub(crate) fn deliver(&mut self, answer: Answer, now: Millis) {
+        let unposted = match answer {
+            Answer::Decision(decision) => self.engine.post(decision, now).map(Answer::Decision),
+            other => Some(other),
+        };
+
+        if let Some(Answer::Decision(unheard)) = unposted.and_then(|answer| self.clients.decide(answer)) {
+            self.engine.undo_unless_shown(unheard);
+        }
+    }
 }
 
 /// The state, for as long as the guard lives. `None` while a transaction uses it: then another module, or a callback of

@@ -4,16 +4,20 @@
 //! last, because a module that receives one may send LOCK commands and change keys.
 
 use crate::ffi::{Ctx, Str};
+use crate::held::{Held, fault_of};
 use crate::journal;
 use crate::keyspace::departure::{self, Departure};
 use crate::keyspace::keys::Keys;
 use crate::keyspace::restore;
-use crate::reply::Error;
+use crate::reply::{Error, Reply};
 use crate::server::{clock, import, quarantine, role, settings, writes};
 use crate::state::{self, State};
+use crate::waiting::clients::{Answer, Subject};
 use crate::waiting::inbox::{self, Message};
-use crate::waiting::timers;
-use redislock_core::{Engine, Key, Keyspace, Means, Millis, Note, Now, WaiterId};
+use crate::waiting::{mailboxes, timers};
+use redislock_core::{
+    Decision, Engine, Key, Keyspace, Means, Millis, Note, Now, Provisional, Read, WaiterId,
+};
 use std::cell::RefMut;
 
 /// What a request asks: the core's transaction over the server's keys.
@@ -64,7 +68,7 @@ impl<'a> Step<'a> {
         state.engine.quarantine = quarantine::until();
         state.engine.log.max_len = usize::try_from(settings::LOG_MAX_LEN.get()).unwrap_or(usize::MAX);
         state.engine.log.long_wait = Some(settings::LOG_WAIT.get()).filter(|wait| *wait > 0);
-        Some(Self { ctx, state, keys: Keys::new(ctx, offset, named), now })
+        Some(Self { ctx, state, keys: Keys::new(ctx, now.at, offset, named), now })
     }
 
     pub(crate) fn request<T>(&mut self, request: impl FnOnce(&mut Locks<'_, 'a>) -> T) -> T {
@@ -77,6 +81,32 @@ impl<'a> Step<'a> {
     /// The engine itself, for what concerns no key.
     pub(crate) fn engine(&mut self) -> &mut Engine {
         &mut self.state.engine
+    }
+
+    /// The whole state, for what concerns no key.
+    pub(crate) fn state(&mut self) -> &mut State {
+        &mut self.state
+    }
+
+    /// With the setting `replicas`: whether a grant or a renewal may be made now.
+    pub(crate) fn admit(&self) -> Result<(), Error> {
+        self.state.quorum.admit(self.now.at).map_err(|refusal| fault_of(refusal).into())
+    }
+
+    /// Holds the answer to a request for a lock back, until the replicas have confirmed it.
+    pub(crate) fn hold_decision(&mut self, decision: Decision, provisional: Provisional) {
+        self.state.hold(Held { answer: Answer::Decision(decision), provisional }, self.now.at);
+    }
+
+    /// Blocks the caller, and sends this reply when the replicas have confirmed it.
+    pub(crate) fn hold_reply(&mut self, reply: Reply, provisional: Provisional) -> Result<Reply, Error> {
+        let id = self.state.engine.new_waiter_id();
+        if !self.block(id) {
+            return Err(Error::new("ERR the server can't block this client"));
+        }
+
+        self.state.hold(Held { answer: Answer::Reply(id, Ok(reply)), provisional }, self.now.at);
+        Ok(Reply::Sent)
     }
 
     /// Puts the locks back that the server has taken away. That only undoes a write of the server, so it is right even
@@ -97,11 +127,16 @@ impl<'a> Step<'a> {
 
     /// Blocks the caller, whose request waits. Returns whether that was possible; if not, the request is gone.
     pub(crate) fn block(&mut self, id: WaiterId) -> bool {
-        let blocked = self.state.clients.block(self.ctx, id);
+        let blocked = self.state.clients.block(self.ctx, Subject::Request(id));
         if !blocked {
             self.state.engine.forget(id, self.now.at);
         }
         blocked
+    }
+
+    /// Blocks the caller, whose read waits for an outcome. Returns whether that was possible.
+    pub(crate) fn block_read(&mut self, read: Read) -> bool {
+        self.state.clients.block(self.ctx, Subject::Read(read))
     }
 
     pub(crate) fn end(mut self) {
@@ -124,8 +159,25 @@ impl State {
         }
         self.engine.report_late();
         journal::introduce(&mut self.engine.log);
-        for decision in self.engine.take_decisions() {
-            self.clients.decide(decision);
+
+        for mut decision in self.engine.take_decisions() {
+            if settings::REPLICAS.is_on()
+                && let Some(provisional) =
+                    self.engine.make_provisional(&mut decision, now.at, mailboxes::lease_of)
+            {
+                self.hold(Held { answer: Answer::Decision(decision), provisional }, now.at);
+            } else {
+                self.deliver(Answer::Decision(decision), now.at);
+            }
+        }
+
+        self.wake_readers();
+    }
+
+    /// Answers the reads whose mailboxes have outcomes, or whose time is over.
+    pub(crate) fn wake_readers(&mut self) {
+        for read in self.engine.mailboxes_mut().take_woken() {
+            self.clients.decide(Answer::Read(read));
         }
     }
 
@@ -140,10 +192,20 @@ impl State {
                 return self.engine.restored(now, key.as_key(), &lock, is_evicted);
             }
             Message::Swapped(one, other) => return self.engine.swapped(one, other),
+            Message::Disconnected(connection) => {
+                if self.engine.mailboxes_mut().disconnected(connection, now) {
+                    // The drain sets the timer for the earlier expiry.
+                    timers::drain_before_sleep();
+                }
+                return;
+            }
+            Message::Unheard(decision) => return self.engine.undo_unless_shown(decision),
             Message::Gone(client) => self.clients.gone(client),
             Message::Answered(client) => self.clients.answered_otherwise(client),
         };
-        if let Some(id) = gone {
+
+        // A read without a client needs no clean-up: it sends nothing when it ends.
+        if let Some(Subject::Request(id)) = gone {
             self.engine.forget(id, now);
         }
     }

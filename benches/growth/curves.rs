@@ -15,6 +15,7 @@ const CROWD: &[usize] = &[0, 10, 100, 1_000, 5_000];
 /// A request names 1,024 keys at the most.
 const KEYS: &[usize] = &[1, 10, 100, 1_000];
 const OTHER_KEYS: &[usize] = &[0, 10, 100, 1_000];
+const LOCKS: &[usize] = &[1, 10, 100, 1_000, 5_000];
 const COLUMNS: [usize; 6] = [0, 1, 10, 100, 1_000, 5_000];
 
 /// The next point of a curve may cost a hundred times as much, which would be minutes.
@@ -33,9 +34,17 @@ pub(crate) fn table() -> Table {
         row_per_key("MACQUIRE of N keys that waits, sent again, per key", macquire_again),
         row("WAIT for a semaphore with N holders and N waiters", KEYS, wait_for_a_semaphore),
         row("WAIT behind a chain of N owners", CROWD, wait_behind_a_chain),
+        row(
+            "WAIT behind N waiters that hold permits of a semaphore with a waiter",
+            CROWD,
+            wait_behind_permits,
+        ),
         row("the end of a wait by its timeout, beside N waiters", CROWD, timeout),
         row("a lapse and its hand-off, beside N waiters", CROWD, lapse),
         row("an idle second in a cluster, with a waiter for N keys", OTHER_KEYS, idle_in_a_cluster),
+        row("an idle second after the eviction of N locks", LOCKS, idle_after_eviction),
+        row_per_lock("RENAME of a key with N SESSION holders, per holder", rename),
+        row_per_lock("loading a dump with N locks, per lock", load),
     ];
     Table { columns, rows }
 }
@@ -52,7 +61,12 @@ fn row_per_key(name: &'static str, cost: Measure) -> Row {
     Row { name, measure: Box::new(move || curve(KEYS, cost, |keys| keys as u64)) }
 }
 
-fn curve(sizes: &[usize], cost: Measure, parts: fn(usize) -> u64) -> Vec<String> {
+/// The cost of a command that works on many locks or holders, divided by their number.
+fn row_per_lock(name: &'static str, cost: Measure) -> Row {
+    Row { name, measure: Box::new(move || curve(LOCKS, |count| cost(count) / count as u64, |_| 1)) }
+}
+
+fn curve(sizes: &[usize], cost: impl Fn(usize) -> u64, parts: fn(usize) -> u64) -> Vec<String> {
     let mut points: Vec<(usize, u64)> = Vec::new();
     for &size in sizes {
         if points.last().is_none_or(|(_, cost)| *cost < TOO_MUCH) {
@@ -165,6 +179,25 @@ fn wait_behind_a_chain(length: usize) -> u64 {
     wait(&mut meter, words(&["LOCK.ACQUIRE", KEY, "asker", LONG]))
 }
 
+/// Each worker holds a permit for which somebody waits, and waits for a lock whose holder waits for another lock.
+fn wait_behind_permits(workers: usize) -> u64 {
+    let mut meter = Meter::start(|builder| builder);
+    let limit = (workers + 1).to_string();
+    let permit = |owner: &str| words(&["LOCK.ACQUIRE", "semaphore", owner, LONG, "SHARED", "LIMIT", &limit]);
+    let lock = |key: &str, owner: &str| words(&["LOCK.ACQUIRE", key, owner, LONG]);
+
+    let owners: Vec<_> = (0..workers).map(|n| format!("worker {n}")).collect();
+    for owner in owners.iter().map(String::as_str).chain(["asker"]) {
+        meter.control.cmd(&permit(owner)).int();
+    }
+    meter.control.cmd(&lock(KEY, "holder")).int();
+    meter.control.cmd(&lock("third", "other")).int();
+
+    let first = [permit("latecomer"), lock("third", "holder")];
+    let _waiters = waiters(&mut meter, first.into_iter().chain(owners.iter().map(|owner| lock(KEY, owner))));
+    wait(&mut meter, lock(KEY, "asker"))
+}
+
 /// What it costs to put a request into its line. Its connection ends each time, and the request with it.
 fn wait(meter: &mut Meter, request: Vec<String>) -> u64 {
     let request = [request, words(&["WAIT", "0"])].concat();
@@ -223,6 +256,55 @@ fn idle_in_a_cluster(count: usize) -> u64 {
     cmd!(meter.control, "LOCK.ACQUIRE", KEY, "A", LONG).int();
     let _waiter = (count > 0).then(|| waiter_for(&mut meter, &names(count), "B"));
     meter.idle_second()
+}
+
+/// The locks are older than the cache, which is written until it has filled its room twice.
+fn idle_after_eviction(count: usize) -> u64 {
+    let mut meter =
+        Meter::start(|builder| builder.config("maxmemory-policy", "allkeys-lru").config("hz", 10));
+    take_all(&mut meter, count);
+
+    let room = 200_000 + 100 * count;
+    let used: usize = meter.control.info("used_memory").and_then(|used| used.parse().ok()).expect("a size");
+    cmd!(meter.control, "CONFIG", "SET", "maxmemory", used + room).ok();
+
+    let value = "x".repeat(1_000);
+    for n in 0..2 * room / value.len() {
+        cmd!(meter.control, "SET", format!("cache {n}"), &value);
+    }
+    meter.idle_second()
+}
+
+/// One connection has all the leases, and the key is renamed back and forth.
+fn rename(holders: usize) -> u64 {
+    let mut meter = Meter::start(|builder| builder);
+    let keys = names(2);
+    for n in 0..holders {
+        cmd!(meter.control, "LOCK.ACQUIRE", KEY, format!("holder {n}"), LONG, "SHARED", "SESSION").int();
+    }
+
+    let act = |meter: &mut Meter, round: usize| {
+        cmd!(meter.control, "RENAME", &keys[round % 2], &keys[(round + 1) % 2]).ok();
+        // The module finishes its part in the same event-loop iteration.
+        meter.settle();
+    };
+    meter.cost(2, |_, round| round, act)
+}
+
+fn load(count: usize) -> u64 {
+    let mut meter = Meter::start(|builder| builder);
+    take_all(&mut meter, count);
+    cmd!(meter.control, "SAVE").ok();
+
+    // FLUSHALL would replace the dump.
+    let prepare = |meter: &mut Meter, _| cmd!(meter.control, "FLUSHDB").ok();
+    meter.cost(1, prepare, |meter, ()| cmd!(meter.control, "DEBUG", "RELOAD", "NOSAVE").ok())
+}
+
+fn take_all(meter: &mut Meter, count: usize) {
+    for key in names(count) {
+        cmd!(meter.control, "LOCK.ACQUIRE", key, "A", LONG).int();
+    }
 }
 
 /// The first of the names, and the key of what needs one only.

@@ -2,7 +2,8 @@
  *
  *     loadmodule listener.so lock.released LOCK.ACQUIRE other B 60000
  *
- * LISTENER.REPLIES answers how often it was called, and how many of the commands were answered with an error. */
+ * LISTENER.REPLIES answers how often it was called, and how many of the commands were answered with an error.
+ * LISTENER.CALL runs a command that is allowed to block, and answers the type of its reply. */
 
 #include <stddef.h>
 #include <string.h>
@@ -43,6 +44,14 @@ static int replies(Ctx *ctx, String **argv, int argc) {
     return AnswerNumber(ctx, errors);
 }
 
+static int call_that_may_block(Ctx *ctx, String **argv, int argc) {
+    Reply *reply = argc < 2 ? NULL : Call(ctx, StringText(argv[1], NULL), "!Kv", argv + 2, (size_t)argc - 2);
+    int type = reply ? ReplyType(reply) : -1;
+
+    if (reply) FreeReply(reply);
+    return AnswerNumber(ctx, type);
+}
+
 int RedisModule_OnLoad(Ctx *ctx, String **argv, int argc) {
     int (*find)(const char *, void *) = (int (*)(const char *, void *))((void **)ctx)[0];
     void (*set_attributes)(Ctx *, const char *, int, int);
@@ -66,5 +75,6 @@ int RedisModule_OnLoad(Ctx *ctx, String **argv, int argc) {
     event_name = CopyString(NULL, argv[0]);
     for (words = 0; words + 1 < (size_t)argc; words++) command[words] = CopyString(NULL, argv[words + 1]);
     if (Subscribe(ctx, EVENTS_OF_MODULES, heard) != OK) return ERR;
+    if (create_command(ctx, "listener.call", call_that_may_block, "write", 0, 0, 0) != OK) return ERR;
     return create_command(ctx, "listener.replies", replies, "readonly", 0, 0, 0);
 }

@@ -5,9 +5,10 @@ use crate::ffi::key::Content;
 use crate::ffi::string::decimal;
 use crate::ffi::{Ctx, OpenKey, Str};
 use crate::keyspace::{keys, restore};
-use crate::server::{clock, quarantine};
-use crate::{drain, state};
-use redislock_core::record::{DecodeError, Record, decode_record};
+use crate::server::{clock, quarantine, resync, role};
+use crate::{drain, journal, state};
+use redislock_core::quorum::Beacon;
+use redislock_core::record::{DecodeError, Record, Timing, decode_record, encode_record};
 use redislock_core::{Applied, Change, Key, Offset};
 
 pub(super) struct Apply;
@@ -33,15 +34,42 @@ impl Command for Apply {
         if !call.ctx.flags().is_replay() {
             return Err(Error::new("ERR LOCK.APPLY is internal: it is for replication and the AOF"));
         }
-        // No record begins with a digit.
+        if call.ctx.flags().is_replicated() {
+            resync::check(call.ctx);
+        }
+
+        // No record begins with a letter or a digit.
+        if let Some(beacon) = Beacon::decode(bytes.as_bytes()) {
+            return hear(call.ctx, beacon);
+        }
         if let Some(end) = decimal(bytes.as_bytes()) {
             quarantine::recorded(end);
             return Ok(Reply::Int(1));
         }
-        let offset = clock::now().1;
-        let record = decode_record(bytes.as_bytes(), offset).map_err(|error| refuse(call.ctx, &error))?;
+
+        let flags = call.ctx.flags();
+        let (now, offset) = clock::now();
+        let is_transfer = flags.is_replicated() && !flags.is_loading();
+        let timing = if is_transfer { Timing::transfer(offset, now.at) } else { offset.into() };
+
+        let record = decode_record(bytes.as_bytes(), timing).map_err(|error| refuse(call.ctx, &error))?;
         apply(call.ctx, name, &record, offset)
     }
+}
+
+/// Takes in what the primary says about itself. A node that imports a slot may get the beacon of that slot's primary.
+fn hear(ctx: Ctx<'_>, beacon: Beacon) -> Result<Reply, Error> {
+    if !role::is_primary() {
+        let mut state = state::borrow().ok_or(Error::BUSY)?;
+
+        if state.quorum.heard().is_none_or(|heard| heard.settings != beacon.settings) {
+            journal::compare_settings(ctx, beacon.settings);
+        }
+        state.quorum.hear(beacon, clock::now().0.at);
+        quarantine::hear(beacon);
+    }
+
+    Ok(Reply::Int(1))
 }
 
 /// A record can't be read. The server ignores errors of commands that come from its AOF or from another server, and would
@@ -86,15 +114,24 @@ pub(super) fn apply(
         Applied::Changed => {}
         Applied::Freed => keys::delete(&mut key),
     }
-    if let Content::Lock(lock) = key.content() {
-        let end = offset.to_wall(lock.last_millisecond());
-        key.expire_at(end);
-    }
+    key.mirror(offset);
     drop(key);
     ctx.signal_modified(name);
     if ctx.flags().is_replicated() {
-        // For this replica's own AOF. No server writes a module's command there by itself.
-        ctx.replicate_command();
+        pass_on(ctx, name, record);
     }
     Ok(Reply::Int(1))
+}
+
+/// Writes a record into this server's own AOF, and on a node that imports a slot also to its replicas. No server does
+/// that for a module's command by itself.
+fn pass_on(ctx: Ctx<'_>, name: Str<'_>, record: &Record<'_>) {
+    if record.change == Change::Gone {
+        return ctx.replicate_command();
+    }
+
+    // After a restart, the deadline is compared with this server's wall clock, and not with the sender's.
+    let mut bytes = Vec::new();
+    encode_record(&mut bytes, record, clock::timing(true));
+    ctx.replicate_record(name, &bytes);
 }

@@ -7,11 +7,14 @@ use crate::reply::{Error, excerpt};
 use crate::server::settings;
 use redislock_core::{Fence, HOLDS_MAX, Holds, Lease, Limit, Mode, OWNER_MAX, Owner, Ttl};
 
-/// The longest wait, in milliseconds: what every client's number type holds.
-const WAIT_MAX: u64 = (1 << 53) - 1;
+/// The greatest timeout, request id and cursor: what every client's number type holds.
+const NUMBER_MAX: u64 = (1 << 53) - 1;
 
 /// How many keys one request may name. Each may be a place in a line, and all are held at once.
 const KEYS_MAX: u64 = 1_024;
+
+/// How many other owners of its task a request may name. The deadlock search looks at each of them.
+const HOLDING_MAX: u64 = 64;
 
 /// A cursor over the arguments.
 pub(crate) struct Args<'a> {
@@ -65,6 +68,32 @@ impl<'a> Args<'a> {
         self.number(name, 0, Fence::MAX.get(), "", Fence::new)
     }
 
+    pub(crate) fn cursor(&mut self) -> Result<u64, Error> {
+        self.must_follow()?;
+        self.number("cursor", 0, NUMBER_MAX, "", Some)
+    }
+
+    /// The values of VIA.
+    fn via(&mut self) -> Result<Via<'a>, Error> {
+        if self.argv.len() - self.next < 2 {
+            return Err(Error::new("ERR option VIA needs a mailbox and an id"));
+        }
+
+        let mailbox = self.next().ok_or(Error::Arity)?.as_bytes();
+        let request = self.number("id", 1, NUMBER_MAX, "", Some)?;
+        Ok(Via { mailbox, request })
+    }
+
+    /// The values of HOLDING.
+    fn holding(&mut self) -> Result<Vec<&'a [u8]>, Error> {
+        let count = self.number("HOLDING", 1, HOLDING_MAX, " owners", |count| usize::try_from(count).ok())?;
+        if self.argv.len() - self.next < count {
+            return Err(Error::new(format!("ERR option HOLDING needs {count} owners")));
+        }
+
+        (0..count).map(|_| self.owner()).collect()
+    }
+
     fn count<T>(&mut self, name: &'static str, make: impl Fn(u32) -> Option<T>) -> Result<T, Error> {
         self.number(name, 1, HOLDS_MAX.into(), "", |count| u32::try_from(count).ok().and_then(make))
     }
@@ -112,7 +141,7 @@ impl<'a> Args<'a> {
     }
 
     /// The rest, as options of this command.
-    pub(crate) fn options(&mut self) -> Result<Options, Error> {
+    pub(crate) fn options(&mut self) -> Result<Options<'a>, Error> {
         let mut options = Options::default();
         let mut seen: Vec<&'static str> = Vec::new();
         while let Some(word) = self.next() {
@@ -126,12 +155,15 @@ impl<'a> Args<'a> {
             match name {
                 "SHARED" => options.shared = true,
                 "LIMIT" => options.limit = Some(self.count(name, Limit::new)?),
-                "WAIT" => options.wait = Some(self.number(name, 0, WAIT_MAX, " milliseconds", Some)?),
+                "WAIT" => options.wait = Some(self.number(name, 0, NUMBER_MAX, " milliseconds", Some)?),
                 "SESSION" => options.session = true,
                 "HOLD" => options.hold = Some(self.count(name, Holds::new)?),
                 "ALL" => options.all = true,
                 "COUNT" => options.count = Some(self.count(name, Some)?),
                 "RESET" => options.reset = true,
+                "VIA" => options.via = Some(self.via()?),
+                "HOLDING" => options.holding = self.holding()?,
+                "CLOSE" => options.close = true,
                 _ => return Err(unknown(word)),
             }
         }
@@ -143,6 +175,17 @@ impl<'a> Args<'a> {
         }
         if options.reset && options.count.is_some() {
             return Err(Error::new("ERR COUNT and RESET don't go together"));
+        }
+        if options.via.is_some() && options.session {
+            return Err(Error::new(
+                "ERR SESSION and VIA don't go together: send LOCK.RENEW with SESSION after the grant",
+            ));
+        }
+        if !options.holding.is_empty() && options.wait.is_none() {
+            return Err(Error::new("ERR HOLDING goes with WAIT"));
+        }
+        if options.close && options.wait.is_some() {
+            return Err(Error::new("ERR WAIT and CLOSE don't go together"));
         }
         Ok(options)
     }
@@ -162,7 +205,7 @@ fn unknown(option: &[u8]) -> Error {
 
 /// Options, in any order and letter case.
 #[derive(Debug, Default)]
-pub(crate) struct Options {
+pub(crate) struct Options<'a> {
     pub(crate) shared: bool,
     pub(crate) limit: Option<Limit>,
     pub(crate) wait: Option<u64>,
@@ -171,9 +214,19 @@ pub(crate) struct Options {
     pub(crate) all: bool,
     pub(crate) count: Option<u32>,
     pub(crate) reset: bool,
+    pub(crate) via: Option<Via<'a>>,
+    pub(crate) holding: Vec<&'a [u8]>,
+    pub(crate) close: bool,
 }
 
-impl Options {
+/// The values of the option VIA.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Via<'a> {
+    pub(crate) mailbox: &'a [u8],
+    pub(crate) request: u64,
+}
+
+impl Options<'_> {
     /// How many to show at most.
     pub(crate) fn most(&self, default: usize) -> usize {
         self.count.map_or(default, |count| usize::try_from(count).unwrap_or(usize::MAX))

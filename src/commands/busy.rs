@@ -4,6 +4,7 @@ use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use super::info::look;
 use crate::server::clock;
 use crate::state;
+use redislock_core::{Key, KeyBuf};
 
 pub(super) struct Busy;
 
@@ -28,13 +29,14 @@ impl Command for Busy {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let most = args.options()?.most(KEYS);
         let now = clock::now().0.at;
-        let state = state::borrow().ok_or(Error::BUSY)?;
+        let mut state = state::borrow().ok_or(Error::BUSY)?;
         let home = call.ctx.db();
         let mut lines = Vec::new();
-        for key in state.engine.queue().busiest(most) {
+        let busiest: Vec<KeyBuf> = state.engine.queue().busiest(most).into_iter().map(Key::to_buf).collect();
+        for key in busiest.iter().map(KeyBuf::as_key) {
             call.ctx.select(key.db);
             let holders =
-                look(call.ctx, &state.engine, key, now, HOLDERS).map_or(Vec::new(), |seen| seen.holders);
+                look(call.ctx, &mut state.engine, key, now, HOLDERS).map_or(Vec::new(), |seen| seen.holders);
             let mut waiters = state.engine.queue().waiters(key).map(|(_, waiter)| waiter);
             lines.push(Reply::Map(vec![
                 ("key", Reply::Bytes(key.name.into())),

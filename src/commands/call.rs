@@ -4,10 +4,13 @@ pub(super) use super::arguments::Args;
 pub(super) use crate::ffi::command_spec::{Access, Keys, Spec};
 pub(super) use crate::reply::{Error, Reply};
 
-use crate::ffi::command::Handler;
+use super::routing;
+use crate::ffi::command::{Handler, name_key};
+use crate::ffi::command_spec::{KeyLookup, KeyPosition};
 use crate::ffi::string::Argv;
 use crate::ffi::{Ctx, Str};
 use crate::reply;
+use crate::server::{key_lookup, role};
 use crate::step::{Locks, transact};
 use redislock_core::{Client, Db, Fault, Key};
 use smallvec::SmallVec;
@@ -20,10 +23,12 @@ pub(super) trait Command {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error>;
 
     /// Says where the keys are, for a command whose key positions depend on its arguments.
-    fn find_keys(ctx: Ctx<'_>, argv: Argv<'_>) {
+    fn find_keys(_ctx: Ctx<'_>, argv: Argv<'_>) -> Vec<KeyPosition> {
         let mut args = Args::new(argv, &Self::SPEC);
-        if args.keys().is_ok() {
-            (2..args.position()).for_each(|position| ctx.key_at(position));
+
+        match args.keys() {
+            Ok(_) => (2..args.position()).map(KeyPosition::at).collect(),
+            Err(_) => Vec::new(),
         }
     }
 }
@@ -32,7 +37,7 @@ impl<C: Command> Handler for C {
     fn call(ctx: Ctx<'_>, argv: Argv<'_>) {
         // A server that asks for keys may do so without a client, and then there is no database.
         if ctx.asks_for_keys() {
-            return C::find_keys(ctx, argv);
+            return C::find_keys(ctx, argv).into_iter().for_each(|key| name_key(ctx, key));
         }
         Call { ctx, db: ctx.db(), argv }.run::<C>();
     }
@@ -51,7 +56,23 @@ impl<'a> Call<'a> {
         if self.argv.len() < least || (!is_minimum && self.argv.len() > least) {
             return self.ctx.wrong_arity();
         }
-        reply::send(self.ctx, C::run(self, &mut Args::new(self.argv, &C::SPEC)));
+
+        let answer =
+            self.check_routing::<C>().and_then(|()| C::run(self, &mut Args::new(self.argv, &C::SPEC)));
+        reply::send(self.ctx, answer);
+    }
+
+    /// Makes the cluster's checks of the keys that the server may not have seen.
+    fn check_routing<C: Command>(&self) -> Result<(), Error> {
+        let is_needed =
+            C::SPEC.keys.are_movable() && role::is_cluster() && key_lookup::chosen() == KeyLookup::Specs;
+        if !is_needed {
+            return Ok(());
+        }
+
+        let positions = C::find_keys(self.ctx, self.argv);
+        let keys: Vec<_> = positions.iter().filter_map(|key| self.argv.get(key.index)).collect();
+        routing::check(self.ctx, &keys)
     }
 
     /// The key that an argument names, in the caller's database.

@@ -1,6 +1,7 @@
 //! LOCK.DOWNGRADE: from exclusive to shared.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
+use super::confirmed;
 
 pub(super) struct Downgrade;
 
@@ -18,6 +19,8 @@ impl Command for Downgrade {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (name, owner) = (args.key()?, args.owner()?);
+        confirmed::vouch_for(owner)?;
+
         let answer = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;
         Ok(Reply::fence(answer))
     }

@@ -1,6 +1,8 @@
 //! LOCK.FENCE: raise a holder's token, for coordinators over several servers.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
+use super::confirmed;
+use crate::server::settings;
 
 pub(super) struct SetFence;
 
@@ -19,6 +21,11 @@ impl Command for SetFence {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (name, owner, token) = (args.key()?, args.owner()?, args.fence("token")?);
+
+        if settings::REPLICAS.is_on() {
+            return confirmed::raise(call, name, owner, token);
+        }
+
         let answer = call.with_key(name, |locks, key| locks.raise(key, owner, token))?;
         Ok(Reply::fence(answer))
     }

@@ -1,8 +1,10 @@
 //! LOCK.GUARD: run a command only while its owner holds the lock.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
+use super::confirmed;
 use crate::ffi::Ctx;
-use crate::ffi::inner_call::{can_run_as_caller, is_admin, name_keys, run_as_caller};
+use crate::ffi::command_spec::KeyPosition;
+use crate::ffi::inner_call::{can_run_as_caller, guarded_keys, is_admin, run_as_caller};
 use crate::ffi::string::Argv;
 use crate::server::writes::{self, Writes};
 
@@ -26,7 +28,7 @@ impl Command for Guard {
         summary: c"Runs a command if, at this instant, the owner holds the lock; its reply is the reply.",
         since: c"0.1.0",
         complexity: c"O(1) and that of the command",
-        flags: c"write getkeys-api",
+        flags: c"write",
         categories: "write",
         keys: Keys::Guarded,
     };
@@ -48,6 +50,8 @@ impl Command for Guard {
         if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Err(Error::new("NOTHELD this owner does not hold the lock, and nothing was run"));
         }
+        confirmed::vouch_for(owner)?;
+
         let as_script = !is_inner(call.argv, &MAY_BLOCK) || writes::ask(call.ctx) != Writes::Taken;
         // The transaction is over: the inner command may be one of the module's own.
         run_as_caller(call.ctx, call.argv, INNER, as_script)
@@ -56,14 +60,18 @@ impl Command for Guard {
     }
 
     /// A guard within a guard has no keys to look for: it is refused. To look would go as deep as a caller likes.
-    fn find_keys(ctx: Ctx<'_>, argv: Argv<'_>) {
+    fn find_keys(ctx: Ctx<'_>, argv: Argv<'_>) -> Vec<KeyPosition> {
         // 6.2 asks before it knows that arguments are missing.
-        if argv.len() > 1 {
-            ctx.key_at(1);
+        if argv.len() < 2 {
+            return Vec::new();
         }
+
+        let mut keys = vec![KeyPosition::at(1)];
         if !is_inner(argv, &[NAME]) {
-            name_keys(ctx, argv, INNER);
+            keys.extend(guarded_keys(ctx, argv, INNER));
         }
+
+        keys
     }
 }
 

@@ -27,10 +27,10 @@ impl Command for Info {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let name = args.key()?;
         let key = call.key(name);
-        let state = state::borrow().ok_or(Error::BUSY)?;
+        let mut state = state::borrow().ok_or(Error::BUSY)?;
         let waiters = state.engine.queue().waiting(key);
         let Seen { mode, limit, holders } =
-            look(call.ctx, &state.engine, key, clock::now().0.at, usize::MAX)?;
+            look(call.ctx, &mut state.engine, key, clock::now().0.at, usize::MAX)?;
         if holders.is_empty() && waiters == 0 {
             return Ok(Reply::Null);
         }
@@ -48,10 +48,10 @@ pub(super) struct Seen {
     pub(super) holders: Vec<Reply>,
 }
 
-/// Looks at the lock of a key in the selected database, and at so many of its holders at most.
+/// Looks at the lock of a key in the selected database, and at so many of its holders at most. Their grants count as shown.
 pub(super) fn look(
     ctx: Ctx<'_>,
-    engine: &Engine,
+    engine: &mut Engine,
     key: Key<'_>,
     now: Millis,
     most: usize,
@@ -75,18 +75,21 @@ pub(super) fn look(
     };
     let mut seen = Seen { mode: "free", limit: None, holders: Vec::new() };
     // What has ended is not held, whatever still lies in memory.
-    let closed = engine.closed();
+    let deferred = engine.deferred();
     for (owner, lease) in lock
         .into_iter()
         .flat_map(Lock::iter)
-        .filter(|(_, lease)| lease.runs(now) && !lease.client.is_some_and(|client| closed.contains(&client)))
+        .filter_map(|(owner, lease)| Some((owner, deferred.apply(lease)?)))
+        .filter(|(_, lease)| lease.runs(now))
         .take(most)
     {
+        engine.show(lease.fence);
+
         seen.mode = mode_name(lease.mode);
         if let Mode::Shared(own) = lease.mode {
             seen.limit = seen.limit.into_iter().chain(own.get()).min();
         }
-        let is_tied = engine.tie(key, owner.as_bytes(), lease).is_some();
+        let is_tied = engine.tie(key, owner.as_bytes(), &lease).is_some();
         seen.holders.push(Reply::Map(vec![
             ("owner", Reply::Bytes(owner.as_bytes().into())),
             ("holds", Reply::int(lease.holds.get())),

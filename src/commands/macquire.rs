@@ -9,12 +9,12 @@ pub(super) struct MAcquire;
 impl Command for MAcquire {
     const SPEC: Spec = Spec {
         name: c"LOCK.MACQUIRE",
-        usage: "numkeys key [key ...] owner ttl [WAIT timeout] [SESSION]",
+        usage: "numkeys key [key ...] owner ttl [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
         summary:
             c"Takes several locks at once, all or none, under one fencing token; Null when one can't be had.",
         since: c"0.1.0",
         complexity: c"O(K) for K keys; O(K log N) with N waiting requests",
-        flags: c"write deny-oom getkeys-api",
+        flags: c"write deny-oom",
         categories: "write",
         keys: Keys::Counted(Access::Write),
     };

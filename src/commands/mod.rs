@@ -6,6 +6,7 @@ mod arguments;
 mod r#break;
 mod busy;
 mod call;
+mod confirmed;
 mod downgrade;
 mod fence;
 mod guard;
@@ -15,17 +16,22 @@ mod log;
 mod macquire;
 mod mrelease;
 mod mrenew;
+mod next;
+mod quarantine;
 mod reenter;
 mod release;
 mod renew;
+mod routing;
 mod take;
 mod waiters;
 
 use crate::ffi::Ctx;
 use crate::ffi::command;
+use crate::ffi::command_spec::KeyLookup;
+use crate::server::key_lookup;
 use call::{Command, Spec};
 
-type Create = fn(Ctx<'_>, &Spec) -> bool;
+type Create = fn(Ctx<'_>, &Spec, KeyLookup) -> bool;
 
 /// All commands, in the order of LOCK.HELP.
 static TABLE: &[(Create, &Spec)] = &[
@@ -37,6 +43,7 @@ static TABLE: &[(Create, &Spec)] = &[
     entry::<macquire::MAcquire>(),
     entry::<mrenew::MRenew>(),
     entry::<mrelease::MRelease>(),
+    entry::<next::Next>(),
     entry::<guard::Guard>(),
     entry::<fence::SetFence>(),
     entry::<info::Info>(),
@@ -44,6 +51,7 @@ static TABLE: &[(Create, &Spec)] = &[
     entry::<busy::Busy>(),
     entry::<log::ShowLog>(),
     entry::<r#break::Break>(),
+    entry::<quarantine::Quarantine>(),
     entry::<help::Help>(),
     entry::<apply::Apply>(),
 ];
@@ -56,8 +64,10 @@ pub(crate) fn register(ctx: Ctx<'_>) -> Result<(), String> {
     if !command::add_category(ctx) {
         return Err("the server refuses the ACL category".to_owned());
     }
+
+    let lookup = key_lookup::choose(ctx);
     for (create, spec) in TABLE {
-        if !create(ctx, spec) {
+        if !create(ctx, spec, lookup) {
             return Err(format!("the server refuses the command {}", spec.name.to_string_lossy()));
         }
     }

@@ -12,7 +12,7 @@ impl Command for MRelease {
         summary: c"Gives a hold of each of several keys back; the holds left or Null for each.",
         since: c"0.1.0",
         complexity: c"O(K) for K keys",
-        flags: c"write fast getkeys-api",
+        flags: c"write fast",
         categories: "write fast",
         keys: Keys::Counted(Access::Remove),
     };

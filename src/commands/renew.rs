@@ -1,6 +1,8 @@
 //! LOCK.RENEW: let a lease start anew.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
+use super::confirmed;
+use crate::server::settings;
 
 pub(super) struct Renew;
 
@@ -19,6 +21,11 @@ impl Command for Renew {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (name, owner, ttl) = (args.key()?, args.owner()?, args.ttl()?);
         let client = call.session(args.options()?.session)?;
+
+        if settings::REPLICAS.is_on() {
+            return confirmed::renew(call, &[name], owner, ttl, client, |fences| Reply::fence(fences[0]));
+        }
+
         let answer = call.with_key(name, |locks, key| locks.renew(key, owner, ttl, client))?;
         Ok(Reply::fence(answer))
     }

@@ -24,9 +24,9 @@ impl Command for Waiters {
         let key = call.key(args.key()?);
         let most = args.options()?.most(usize::MAX);
         let now = clock::now().0.at;
-        let state = state::borrow().ok_or(Error::BUSY)?;
+        let mut state = state::borrow().ok_or(Error::BUSY)?;
         // Data of another type at the key is an error. The lock of an old client is none.
-        look(call.ctx, &state.engine, key, now, 0)?;
+        look(call.ctx, &mut state.engine, key, now, 0)?;
         let waiters = state.engine.queue().waiters(key).take(most);
         let show = |(_, waiter): (WaiterId, &Waiter)| {
             Reply::Map(vec![

@@ -1,5 +1,6 @@
 //! All calls from the server to the module. The module implements them, so this folder need not import it.
 
+use super::command_filter::Filtered;
 use super::context::Ctx;
 use super::info::Field;
 use super::string::Str;
@@ -23,7 +24,7 @@ pub(crate) enum Purpose {
 }
 
 /// The module's part of each callback. It runs on the server's main thread or in a forked child.
-pub(crate) trait Callbacks: Sync {
+pub(crate) trait Callbacks: LoadProgress + Sync {
     /// A timer has fired.
     fn timer(&self, ctx: Ctx<'_>, purpose: Purpose);
     /// The server's tick, ten times a second by default.
@@ -33,8 +34,10 @@ pub(crate) trait Callbacks: Sync {
     fn before_sleep(&self, ctx: Ctx<'_>);
     /// The event loop has slept and begins a turn. Only called after `watch_turns`, too.
     fn after_sleep(&self);
-    /// A client's command will run next. Only called while a [`Filter`](super::command_filter::Filter) exists.
-    fn before_command(&self);
+    /// A command will run next. Only called while the [filter](super::command_filter::set_enabled) is enabled.
+    fn before_command(&self, command: Filtered<'_>);
+    /// CONFIG SET has changed settings. After an error, the server sets the previous values, and calls again.
+    fn configured(&self, ctx: Ctx<'_>) -> Result<(), String>;
 
     /// A keyspace event: a command for keys of every type, an expiry or an eviction.
     fn key_event(&self, ctx: Ctx<'_>, event: &[u8], key: Str<'_>);
@@ -49,8 +52,8 @@ pub(crate) trait Callbacks: Sync {
     /// Two databases were swapped.
     fn swapped(&self, one: Db, other: Db);
     /// A dump or the AOF will be loaded, and replaces all keys.
-    fn loading(&self);
-    /// It was loaded.
+    fn loading(&self, ctx: Ctx<'_>, is_aof: bool);
+    /// A dump or the AOF was loaded.
     fn loaded(&self, ctx: Ctx<'_>, is_aof: bool);
 
     /// A connection has closed.
@@ -66,8 +69,10 @@ pub(crate) trait Callbacks: Sync {
 
     /// This server has become the primary, or a replica.
     fn role_changed(&self, ctx: Ctx<'_>, is_primary: bool);
-    /// A replica of this server has everything, and gets the changes from now on.
-    fn replica_connected(&self, ctx: Ctx<'_>);
+    /// A replica of this server has everything and gets the changes from now on, or it has left.
+    fn replica_changed(&self, ctx: Ctx<'_>, is_online: bool);
+    /// This replica has everything, and gets the changes of its primary from now on.
+    fn linked(&self);
     /// The module's fields of INFO.
     fn info(&self) -> Vec<(&'static CStr, Field)>;
 
@@ -83,6 +88,14 @@ pub(crate) trait Callbacks: Sync {
     fn remembered(&self) -> Remembered;
     /// Takes that from a dump.
     fn load_remembered(&self, remembered: Remembered) -> Result<(), DecodeError>;
+}
+
+/// Moments near the end of a load. No key counts as expired yet, so each can still be opened.
+pub(crate) trait LoadProgress {
+    /// The last key of a dump was read.
+    fn keys_read(&self);
+    /// A replica has loaded a dump beside its old keys, and the new keys have taken their place.
+    fn swapped_in(&self);
 }
 
 /// What a dump has beside the keys.

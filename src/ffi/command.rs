@@ -1,8 +1,9 @@
 //! Registers commands: handler, flags, keys, ACL categories and documentation.
 
 use super::api::{is_ok, optional, required};
-use super::command_spec::{Access, Keys, Spec, is_fixed};
+use super::command_spec::{Access, KeyLookup, KeyPosition, Keys, Spec, is_fixed};
 use super::context::Ctx;
+use super::main_thread;
 use super::names::REDISLOCK_CATEGORY;
 use super::shield::shield;
 use super::string::Argv;
@@ -23,15 +24,31 @@ pub(crate) trait Handler {
     fn call(ctx: Ctx<'_>, args: Argv<'_>);
 }
 
+/// Names a key to a server that [asks for keys](Ctx::asks_for_keys).
+pub(crate) fn name_key(ctx: Ctx<'_>, key: KeyPosition) {
+    match (optional!(RedisModule_KeyAtPosWithFlags), key.flags, c_int::try_from(key.index)) {
+        // SAFETY: a living context.
+        (Some(name), Some(flags), Ok(index)) => unsafe { name(ctx.raw(), index, flags) },
+        _ => ctx.key_at(key.index),
+    }
+}
+
 /// Registers a command. Returns whether the server accepted it.
-pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec) -> bool {
+pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec, lookup: KeyLookup) -> bool {
     let (first, last, step) = match spec.keys {
         Keys::None => (0, 0, 0),
         Keys::First(_) | Keys::Guarded => (1, 1, 1),
-        // Only the first key. The server asks the command for the others.
+        // Only the first key. The server finds the others by the callback or the key specs.
         Keys::Counted(_) => (2, 2, 1),
     };
-    let (name, flags) = (spec.name.as_ptr(), spec.flags.as_ptr());
+
+    let mut flags = spec.flags.to_bytes().to_vec();
+    if spec.keys.are_movable() && lookup == KeyLookup::Callback {
+        flags.extend_from_slice(b" getkeys-api");
+    }
+    let flags = CString::new(flags).unwrap_or_default();
+
+    let (name, flags) = (spec.name.as_ptr(), flags.as_ptr());
     // SAFETY: a living context; the texts are copied.
     let status = unsafe {
         required!(RedisModule_CreateCommand)(ctx.raw(), name, Some(entry::<C>), flags, first, last, step)
@@ -49,7 +66,7 @@ pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec) -> bool {
     // SAFETY: the server copies what it is given.
     let categorized = optional!(RedisModule_SetCommandACLCategories)
         .is_none_or(|set| is_ok(unsafe { set(command, categories.as_ptr()) }));
-    categorized && describe(command, spec)
+    categorized && describe(command, spec, lookup)
 }
 
 unsafe extern "C" fn entry<C: Handler>(
@@ -60,6 +77,7 @@ unsafe extern "C" fn entry<C: Handler>(
     // SAFETY: the server's context and arguments for this callback.
     let (ctx, args) = unsafe { (Ctx::from_raw(ctx), Argv::from_raw(argv, argc)) };
     if !shield("a command", false, || {
+        main_thread::debug_assert_current();
         C::call(ctx, args);
         true
     }) {
@@ -76,11 +94,11 @@ static INFO_VERSION: raw::RedisModuleCommandInfoVersion = raw::RedisModuleComman
 };
 
 /// Sets what COMMAND INFO and COMMAND DOCS show, if the server supports that.
-fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec) -> bool {
+fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec, lookup: KeyLookup) -> bool {
     let Some(set) = optional!(RedisModule_SetCommandInfo) else { return true };
     let (words, is_minimum) = spec.words();
     let arity = c_int::try_from(words).unwrap_or(c_int::MAX);
-    let mut keys = key_specs(spec.keys);
+    let mut keys = key_specs(spec.keys, lookup);
     let mut arguments = Arguments::default();
     let info = raw::RedisModuleCommandInfo {
         version: &raw const INFO_VERSION,
@@ -98,33 +116,65 @@ fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec) -> bool {
 }
 
 /// The keys of a command, and zeros, which end the list.
-fn key_specs(keys: Keys) -> [raw::RedisModuleCommandKeySpec; 2] {
-    // SAFETY: a key spec of zeros is valid.
-    let mut specs: [raw::RedisModuleCommandKeySpec; 2] = unsafe { std::mem::zeroed() };
-    let spec = &mut specs[0];
-    let (access, incomplete) = match keys {
-        Keys::None => return specs,
-        Keys::First(access) | Keys::Counted(access) => (access, 0),
-        // The server asks the command for the other keys.
-        Keys::Guarded => (Access::Write, raw::REDISMODULE_CMD_KEY_INCOMPLETE),
+fn key_specs(keys: Keys, lookup: KeyLookup) -> Vec<raw::RedisModuleCommandKeySpec> {
+    let mut specs = match (keys, lookup) {
+        (Keys::None, _) => Vec::new(),
+        (Keys::First(access), _) => vec![one_key(1, key_flags(access))],
+        // An incomplete spec makes the server ask the command. Without the callback it would find no key at all.
+        (Keys::Guarded, KeyLookup::Callback) => {
+            vec![one_key(1, key_flags(Access::Write) | raw::REDISMODULE_CMD_KEY_INCOMPLETE)]
+        }
+        (Keys::Guarded, KeyLookup::Specs) => vec![one_key(1, key_flags(Access::Write))],
+        (Keys::Counted(access), KeyLookup::Callback) => vec![counted_keys(key_flags(access))],
+        // Most paths of a cluster route by fixed positions alone, and would run the command on any node. The second spec
+        // gives them the first key. NOT_KEY keeps ACL and COMMAND GETKEYS from counting that key twice.
+        (Keys::Counted(access), KeyLookup::Specs) => vec![
+            counted_keys(key_flags(access)),
+            one_key(2, key_flags(access) | raw::REDISMODULE_CMD_KEY_NOT_KEY),
+        ],
     };
-    let flags = match access {
+
+    specs.push(empty_key_spec());
+    specs
+}
+
+fn key_flags(access: Access) -> u32 {
+    match access {
         Access::Read => raw::REDISMODULE_CMD_KEY_RO | raw::REDISMODULE_CMD_KEY_ACCESS,
         Access::Write => raw::REDISMODULE_CMD_KEY_RW | raw::REDISMODULE_CMD_KEY_UPDATE,
         Access::Remove => raw::REDISMODULE_CMD_KEY_RW | raw::REDISMODULE_CMD_KEY_DELETE,
-    };
-    spec.flags = u64::from(flags | incomplete);
-    spec.begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_INDEX;
-    spec.bs.index.pos = 1;
-    if let Keys::Counted(_) = keys {
-        spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_KEYNUM;
-        spec.fk.keynum.firstkey = 1;
-        spec.fk.keynum.keystep = 1;
-    } else {
-        spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_RANGE;
-        spec.fk.range.keystep = 1;
     }
-    specs
+}
+
+/// The key at this position.
+fn one_key(position: c_int, flags: u32) -> raw::RedisModuleCommandKeySpec {
+    let mut spec = key_spec_from(position, flags);
+    spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_RANGE;
+    spec.fk.range.keystep = 1;
+    spec
+}
+
+/// As many keys as the first argument says, right after it.
+fn counted_keys(flags: u32) -> raw::RedisModuleCommandKeySpec {
+    let mut spec = key_spec_from(1, flags);
+    spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_KEYNUM;
+    spec.fk.keynum.firstkey = 1;
+    spec.fk.keynum.keystep = 1;
+    spec
+}
+
+/// A spec whose search begins at this position.
+fn key_spec_from(position: c_int, flags: u32) -> raw::RedisModuleCommandKeySpec {
+    let mut spec = empty_key_spec();
+    spec.flags = u64::from(flags);
+    spec.begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_INDEX;
+    spec.bs.index.pos = position;
+    spec
+}
+
+fn empty_key_spec() -> raw::RedisModuleCommandKeySpec {
+    // SAFETY: a key spec of zeros is valid.
+    unsafe { std::mem::zeroed() }
 }
 
 /// The arguments of a [usage text](Spec::usage), as the server reads them. They point to what is kept here.
@@ -135,7 +185,7 @@ struct Arguments {
 }
 
 /// The arguments that are numbers.
-const NUMBERS: [&str; 6] = ["numkeys", "ttl", "timeout", "n", "token", "fence"];
+const NUMBERS: [&str; 9] = ["numkeys", "numowners", "id", "cursor", "ttl", "timeout", "n", "token", "fence"];
 
 impl Arguments {
     /// What stands in a usage text between these separators, as a list that ends with zeros.

@@ -1,6 +1,6 @@
 //! The description of a command, for the server, COMMAND DOCS and LOCK.HELP.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, c_int};
 
 /// The description of a command.
 pub(crate) struct Spec {
@@ -60,6 +60,36 @@ pub(crate) enum Keys {
     Counted(Access),
     /// The first argument, and the keys of the guarded command.
     Guarded,
+}
+
+impl Keys {
+    /// Whether the positions of the keys depend on the arguments.
+    pub(crate) const fn are_movable(self) -> bool {
+        matches!(self, Self::Counted(_) | Self::Guarded)
+    }
+}
+
+/// How the server finds keys that [are movable](Keys::are_movable).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyLookup {
+    /// It asks the command (`getkeys-api`), and learns all of them.
+    Callback,
+    /// It reads the key specs. These don't cover a guarded command, and a cluster may route by the first key alone.
+    Specs,
+}
+
+/// An argument that is a key.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyPosition {
+    pub(crate) index: usize,
+    /// What the command does to the key, as the server has said of a guarded command. `None` stands for any access.
+    pub(super) flags: Option<c_int>,
+}
+
+impl KeyPosition {
+    pub(crate) fn at(index: usize) -> Self {
+        Self { index, flags: None }
+    }
 }
 
 /// What a command does to its keys.

@@ -1,7 +1,9 @@
 //! Settings for CONFIG, on servers that support it for modules.
 
-use super::api::{is_ok, optional};
+use super::api::{is_ok, optional, required};
+use super::callbacks::callbacks;
 use super::context::Ctx;
+use super::detached;
 use super::shield::shield;
 use redis_module::raw;
 use std::ffi::{CStr, c_char, c_int, c_longlong, c_void};
@@ -67,10 +69,10 @@ pub(crate) fn register(ctx: Ctx<'_>, settings: &[&'static Setting]) -> bool {
         is_ok(unsafe {
             match setting.kind {
                 Kind::Number { min, max } => {
-                    number(ctx, name, now, flags, min, max, Some(get), Some(set), None, data)
+                    number(ctx, name, now, flags, min, max, Some(get), Some(set), Some(apply), data)
                 }
                 Kind::Flag => {
-                    flag(ctx, name, now as c_int, flags, Some(get_flag), Some(set_flag), None, data)
+                    flag(ctx, name, now as c_int, flags, Some(get_flag), Some(set_flag), Some(apply), data)
                 }
             }
         })
@@ -94,6 +96,25 @@ unsafe extern "C" fn set(
         // SAFETY: the data that `register` gave.
         unsafe { &*data.cast::<Setting>() }.set(value);
         raw::REDISMODULE_OK as c_int
+    })
+}
+
+unsafe extern "C" fn apply(
+    _ctx: *mut raw::RedisModuleCtx,
+    _data: *mut c_void,
+    error: *mut *mut raw::RedisModuleString,
+) -> c_int {
+    shield("CONFIG SET", raw::REDISMODULE_ERR as c_int, || {
+        // The server's context for this callback has no client, so a command that is sent with it crashes the server.
+        let Err(why) = detached::with(|ctx| callbacks().configured(ctx)) else {
+            return raw::REDISMODULE_OK as c_int;
+        };
+
+        // SAFETY: the server's place for an error. It frees the string.
+        unsafe {
+            *error = required!(RedisModule_CreateString)(std::ptr::null_mut(), why.as_ptr().cast(), why.len())
+        };
+        raw::REDISMODULE_ERR as c_int
     })
 }
 

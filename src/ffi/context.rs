@@ -42,11 +42,16 @@ flags! {
     is_replay = REDISMODULE_CTX_FLAGS_REPLICATED | REDISMODULE_CTX_FLAGS_LOADING;
     /// Whether the command comes from this replica's primary.
     is_replicated = REDISMODULE_CTX_FLAGS_REPLICATED;
-    /// Whether the caller can't be blocked: a transaction, a script, or another module. Some servers crash or hang on
-    /// the attempt.
-    denies_blocking = REDISMODULE_CTX_FLAGS_DENY_BLOCKING | REDISMODULE_CTX_FLAGS_LUA | REDISMODULE_CTX_FLAGS_MULTI;
+    /// Whether the server forbids to block the caller. Some servers crash or hang on the attempt.
+    forbids_blocking = REDISMODULE_CTX_FLAGS_DENY_BLOCKING | REDISMODULE_CTX_FLAGS_LUA | REDISMODULE_CTX_FLAGS_MULTI;
     /// Whether the caller is a script or a function.
     is_script = REDISMODULE_CTX_FLAGS_LUA;
+    /// Whether this server writes an AOF.
+    has_aof = REDISMODULE_CTX_FLAGS_AOF;
+    /// Whether a forked child of this server runs.
+    has_child = REDISMODULE_CTX_FLAGS_ACTIVE_CHILD;
+    /// Whether this is a forked child, which writes a dump, an AOF or the snapshot of a slot.
+    is_child = REDISMODULE_CTX_FLAGS_IS_CHILD;
     /// Whether this server is a node of a cluster.
     is_cluster = REDISMODULE_CTX_FLAGS_CLUSTER;
 }
@@ -76,6 +81,12 @@ impl<'a> Ctx<'a> {
     /// The id of the caller's connection; `None` if the caller is not a connected client.
     pub(crate) fn connection(self) -> Option<u64> {
         Some(self.caller()).filter(|id| self.is_connected(*id))
+    }
+
+    /// Whether the caller must not be blocked: a transaction, a script, or another module. A module can allow its call to
+    /// block, but Valkey 9.1 crashes if it then aborts that call.
+    pub(crate) fn denies_blocking(self) -> bool {
+        self.flags().forbids_blocking() || self.connection().is_none()
     }
 
     /// Whether there is a connection with this id. This asks for its user, because on Valkey 9.1 `GetClientInfoById`
@@ -131,6 +142,12 @@ impl<'a> Ctx<'a> {
     pub(crate) fn db(self) -> Db {
         // SAFETY: a living context.
         Db(unsafe { required!(RedisModule_GetSelectedDb)(self.raw) }.unsigned_abs())
+    }
+
+    /// Whether the selected database has keys.
+    pub(crate) fn has_keys(self) -> bool {
+        // SAFETY: a living context.
+        unsafe { required!(RedisModule_DbSize)(self.raw) > 0 }
     }
 
     pub(crate) fn log(self, level: &CStr, text: &str) {

@@ -24,6 +24,14 @@ pub(crate) fn count() -> usize {
     LOCKS.load(Ordering::Relaxed)
 }
 
+/// The address of the lock that was last read from a dump. It is only compared, never followed.
+static LAST_LOADED: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether this is the very lock that was last read from a dump.
+pub(crate) fn is_last_loaded(lock: &Lock) -> bool {
+    std::ptr::from_ref(lock).addr() == LAST_LOADED.load(Ordering::Relaxed)
+}
+
 /// Makes a value of the type. The server will own it, and pass it to `free`.
 pub(super) fn value_of(lock: Lock) -> NonNull<Lock> {
     events::subscribe_to_keys();
@@ -48,7 +56,7 @@ pub(crate) fn register(ctx: Ctx<'_>) -> bool {
         free: Some(free),
         aux_load: Some(aux_load),
         aux_save: Some(aux_save),
-        aux_save_triggers: raw::REDISMODULE_AUX_BEFORE_RDB as c_int,
+        aux_save_triggers: (raw::REDISMODULE_AUX_BEFORE_RDB | raw::REDISMODULE_AUX_AFTER_RDB) as c_int,
         free_effort: Some(free_effort),
         unlink: Some(unlink),
         copy: None, // COPY is refused: a lease can't be at two keys
@@ -108,7 +116,11 @@ unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: c_int) -> *
         }
         let Some(bytes) = load_bytes(io) else { return null_mut() };
         match callbacks().load(key_of(io), &bytes) {
-            Ok(lock) => value_of(lock).as_ptr().cast(),
+            Ok(lock) => {
+                let value = value_of(lock);
+                LAST_LOADED.store(value.addr().get(), Ordering::Relaxed);
+                value.as_ptr().cast()
+            }
             Err(error) => {
                 log_io(io, &format!("redislock: a lock can't be read: {error}"));
                 null_mut()
@@ -238,14 +250,31 @@ unsafe extern "C" fn defrag(
     })
 }
 
-unsafe extern "C" fn aux_save(io: *mut raw::RedisModuleIO, _when: c_int) {
-    shield("aux_save", (), || save_remembered(io, &callbacks().remembered()));
+/// After its keys, a dump has a mark. It is the only way to be called when the last key is there and the load still runs.
+const AFTER_KEYS: c_int = raw::REDISMODULE_AUX_AFTER_RDB as c_int;
+
+fn save_mark(io: *mut raw::RedisModuleIO) {
+    // SAFETY: a living io.
+    unsafe { required!(RedisModule_SaveUnsigned)(io, 0) };
+}
+
+unsafe extern "C" fn aux_save(io: *mut raw::RedisModuleIO, when: c_int) {
+    shield("aux_save", (), || match when {
+        AFTER_KEYS => save_mark(io),
+        _ => save_remembered(io, &callbacks().remembered()),
+    });
 }
 
 /// If this writes nothing, newer servers do not mention the module in the dump, and it can be loaded without the
 /// module.
-unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, _when: c_int) {
+unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, when: c_int) {
     shield("aux_save", (), || {
+        if when == AFTER_KEYS {
+            if count() > 0 {
+                save_mark(io);
+            }
+            return;
+        }
         let remembered = callbacks().remembered();
         if remembered != Remembered::default() {
             save_remembered(io, &remembered);
@@ -266,10 +295,16 @@ fn save_remembered(io: *mut raw::RedisModuleIO, remembered: &Remembered) {
     }
 }
 
-unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, _when: c_int) -> c_int {
+unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, when: c_int) -> c_int {
     shield("aux_load", raw::REDISMODULE_ERR as c_int, || {
         if is_too_new(io, encoding) {
             return raw::REDISMODULE_ERR as c_int;
+        }
+        if when == AFTER_KEYS {
+            // SAFETY: a living io. The server notices by itself if it is broken.
+            unsafe { required!(RedisModule_LoadUnsigned)(io) };
+            callbacks().keys_read();
+            return raw::REDISMODULE_OK as c_int;
         }
         match callbacks().load_remembered(load_remembered(io, encoding)) {
             Ok(()) => raw::REDISMODULE_OK as c_int,

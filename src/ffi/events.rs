@@ -17,17 +17,23 @@ pub(crate) fn subscribe(ctx: Ctx<'_>) -> bool {
     let events = [
         raw::REDISMODULE_EVENT_REPLICATION_ROLE_CHANGED,
         raw::REDISMODULE_EVENT_REPLICA_CHANGE,
+        raw::REDISMODULE_EVENT_MASTER_LINK_CHANGE,
         raw::REDISMODULE_EVENT_FLUSHDB,
         raw::REDISMODULE_EVENT_LOADING,
         raw::REDISMODULE_EVENT_CLIENT_CHANGE,
         raw::REDISMODULE_EVENT_CRON_LOOP,
         raw::REDISMODULE_EVENT_SWAPDB,
     ];
-    events.into_iter().all(|id| {
+    let subscribe = |id| {
         let event = raw::RedisModuleEvent { id, dataver: 1 };
         // SAFETY: a living context; the callback is a function.
         is_ok(unsafe { required!(RedisModule_SubscribeToServerEvent)(ctx.raw(), event, Some(server_event)) })
-    })
+    };
+
+    // Redis 6.2 lacks this event, and needs none: it loads into the databases in use.
+    subscribe(raw::REDISMODULE_EVENT_REPL_ASYNC_LOAD);
+
+    events.into_iter().all(subscribe)
 }
 
 /// Subscribes to keyspace events of commands for keys of every type, of expiries and of evictions. From then on, each
@@ -77,6 +83,13 @@ unsafe extern "C" fn after_event(ctx: *mut raw::RedisModuleCtx, _data: *mut c_vo
 /// Whether the last load began with the AOF.
 static IS_AOF: AtomicBool = AtomicBool::new(false);
 
+static IS_FULL_SYNC: AtomicBool = AtomicBool::new(false);
+
+/// Whether the last load was of a dump from this replica's primary.
+pub(crate) fn is_full_sync() -> bool {
+    IS_FULL_SYNC.load(Ordering::Relaxed)
+}
+
 unsafe extern "C" fn server_event(
     ctx: *mut raw::RedisModuleCtx,
     event: raw::RedisModuleEvent,
@@ -89,8 +102,11 @@ unsafe extern "C" fn server_event(
         (raw::REDISMODULE_EVENT_REPLICATION_ROLE_CHANGED, _) => shield("role change", (), || {
             callbacks().role_changed(ctx, sub == raw::REDISMODULE_EVENT_REPLROLECHANGED_NOW_MASTER);
         }),
-        (raw::REDISMODULE_EVENT_REPLICA_CHANGE, raw::REDISMODULE_SUBEVENT_REPLICA_CHANGE_ONLINE) => {
-            shield("replica", (), || callbacks().replica_connected(ctx));
+        (raw::REDISMODULE_EVENT_REPLICA_CHANGE, _) => shield("replica", (), || {
+            callbacks().replica_changed(ctx, sub == raw::REDISMODULE_SUBEVENT_REPLICA_CHANGE_ONLINE);
+        }),
+        (raw::REDISMODULE_EVENT_MASTER_LINK_CHANGE, raw::REDISMODULE_SUBEVENT_MASTER_LINK_UP) => {
+            shield("link to the primary", (), || callbacks().linked());
         }
         (raw::REDISMODULE_EVENT_FLUSHDB, raw::REDISMODULE_SUBEVENT_FLUSHDB_END) => {
             shield("flush", (), || {
@@ -105,7 +121,11 @@ unsafe extern "C" fn server_event(
         ) => shield("loading", (), || callbacks().loaded(ctx, IS_AOF.load(Ordering::Relaxed))),
         (raw::REDISMODULE_EVENT_LOADING, _) => {
             IS_AOF.store(sub == raw::REDISMODULE_SUBEVENT_LOADING_AOF_START, Ordering::Relaxed);
-            shield("loading", (), || callbacks().loading());
+            IS_FULL_SYNC.store(sub == raw::REDISMODULE_SUBEVENT_LOADING_REPL_START, Ordering::Relaxed);
+            shield("loading", (), || callbacks().loading(ctx, IS_AOF.load(Ordering::Relaxed)));
+        }
+        (raw::REDISMODULE_EVENT_REPL_ASYNC_LOAD, raw::REDISMODULE_SUBEVENT_REPL_ASYNC_LOAD_COMPLETED) => {
+            shield("loading", (), || callbacks().swapped_in());
         }
         (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED) => {
             shield("closed connection", (), || {

@@ -10,6 +10,7 @@ use std::ffi::{CStr, CString, c_int};
 /// The value of a field.
 pub(crate) enum Field {
     Number(u64),
+    Text(&'static CStr),
     /// Named values on one line.
     Parts(Vec<(String, String)>),
 }
@@ -32,6 +33,12 @@ unsafe extern "C" fn info(ctx: *mut raw::RedisModuleInfoCtx, for_crash_report: c
                     Field::Number(number) => {
                         // SAFETY: the server's context for this callback; the name is copied.
                         unsafe { required!(RedisModule_InfoAddFieldULongLong)(ctx, name.as_ptr(), number) };
+                    }
+                    Field::Text(text) => {
+                        // SAFETY: the server's context for this callback; name and text are copied.
+                        unsafe {
+                            required!(RedisModule_InfoAddFieldCString)(ctx, name.as_ptr(), text.as_ptr())
+                        };
                     }
                     Field::Parts(parts) => add_parts(ctx, name, parts),
                 }

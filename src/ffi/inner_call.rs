@@ -1,6 +1,7 @@
 //! Commands that the module sends to the server.
 
 use super::api::{optional, required};
+use super::command_spec::KeyPosition;
 use super::context::Ctx;
 use super::main_thread::MainThread;
 use super::names::REDISLOCK_APPLY;
@@ -11,7 +12,7 @@ use std::io;
 use std::ptr::{NonNull, null_mut};
 
 /// The reply to a command that the module has sent.
-struct Answer(NonNull<raw::RedisModuleCallReply>);
+pub(crate) struct Answer(NonNull<raw::RedisModuleCallReply>);
 
 /// Sends a command. `None` if the server does not run it; then the last error of the system says why.
 macro_rules! call {
@@ -32,6 +33,10 @@ fn known(format: &CStr) -> &CStr {
 }
 
 impl Answer {
+    pub(super) fn raw(&self) -> *mut raw::RedisModuleCallReply {
+        self.0.as_ptr()
+    }
+
     /// The text of the reply, or of its element at this index.
     fn text(&self, element: Option<usize>) -> Option<String> {
         let mut len = 0;
@@ -74,10 +79,25 @@ impl Drop for Answer {
     }
 }
 
+/// Sends a command with up to three arguments. `None` if the server refuses it.
+pub(crate) fn send(ctx: Ctx<'_>, name: &CStr, words: &[&CStr]) -> Option<Answer> {
+    let format = [c"E", c"Ec", c"Ecc", c"Eccc"][words.len()];
+    let word = |index: usize| words.get(index).map_or(std::ptr::null(), |word| word.as_ptr());
+
+    accepted(call!(ctx, name, format, word(0), word(1), word(2))).ok()
+}
+
 /// Whether this node of a cluster serves the key. If not, the server refuses a command for it. An empty LOCK.APPLY
 /// touches no key, and `rename-command` can't take it away.
 pub(crate) fn serves(ctx: Ctx<'_>, key: Str<'_>) -> bool {
     accepted(call!(ctx, REDISLOCK_APPLY, c"Esc", key.raw(), c"".as_ptr())).is_ok()
+}
+
+/// Whether this node of a cluster would refuse a command for the key. This is a dry run, which MONITOR and the command
+/// statistics don't show. Only for Redis 7.2 and later, and Valkey.
+pub(crate) fn would_redirect(ctx: Ctx<'_>, key: Str<'_>) -> bool {
+    // A dry run that passes has no reply, or on Valkey 9.1 an empty one.
+    call!(ctx, REDISLOCK_APPLY, c"EDsc", key.raw(), c"".as_ptr()).is_some_and(|answer| answer.is_error())
 }
 
 /// Sends an empty LOCK.APPLY with the checks for scripts. The server checks it like any write, and it changes nothing.
@@ -104,6 +124,14 @@ pub(crate) fn cluster_is_up(ctx: Ctx<'_>) -> bool {
 /// A setting of the server from CONFIG GET; `None` if the server does not answer.
 pub(crate) fn server_setting(ctx: Ctx<'_>, name: &CStr) -> Option<String> {
     accepted(call!(ctx, c"CONFIG", c"Ecc", c"GET".as_ptr(), name.as_ptr())).ok()?.text(Some(1))
+}
+
+/// Whether the server says that `io-threads` can't be changed while it runs. The value that this tries is invalid, so it
+/// changes nothing on other servers either.
+pub(crate) fn io_threads_are_immutable(ctx: Ctx<'_>) -> bool {
+    let answer = call!(ctx, c"CONFIG", c"Eccc", c"SET".as_ptr(), c"io-threads".as_ptr(), c"0".as_ptr());
+
+    answer.and_then(|answer| answer.text(None)).is_some_and(|error| error.contains("immutable"))
 }
 
 /// Whether the server can run a command with the rights of the caller: from Redis 7.0 on. Such a server can also check
@@ -161,16 +189,15 @@ pub(crate) fn run_as_caller(ctx: Ctx<'_>, args: Argv<'_>, first: usize, as_scrip
     Ok(())
 }
 
-/// Names the positions of the keys of a guarded command, and what the command does to them.
-pub(crate) fn name_keys(ctx: Ctx<'_>, args: Argv<'_>, first: usize) {
+/// The keys of the guarded command that begins at `first`, and what it does to them.
+pub(crate) fn guarded_keys(ctx: Ctx<'_>, args: Argv<'_>, first: usize) -> Vec<KeyPosition> {
     let command = args.raw_from(first);
-    let Ok(count) = c_int::try_from(command.len()) else { return };
     // Redis 6.2 asks for keys before it checks the number of arguments.
-    if count == 0 {
-        return;
-    }
+    let Ok(count @ 1..) = c_int::try_from(command.len()) else { return Vec::new() };
     let argv = command.as_ptr().cast_mut();
-    let (mut found, mut flags) = (0, null_mut());
+    let mut found = 0;
+    let mut flags = null_mut();
+
     // SAFETY: a living context, and arguments that the calls only read. The lists have `found` elements, and are freed.
     unsafe {
         let positions =
@@ -179,17 +206,19 @@ pub(crate) fn name_keys(ctx: Ctx<'_>, args: Argv<'_>, first: usize) {
                 (None, Some(find)) => find(ctx.raw(), argv, count, &raw mut found),
                 (None, None) => null_mut(),
             };
-        for index in 0..usize::try_from(found).unwrap_or(0) {
-            let position = c_int::try_from(first).unwrap_or(0) + *positions.add(index);
-            match optional!(RedisModule_KeyAtPosWithFlags) {
-                Some(name) if !flags.is_null() => name(ctx.raw(), position, *flags.add(index)),
-                _ => required!(RedisModule_KeyAtPos)(ctx.raw(), position),
-            }
-        }
+
+        let key = |index| KeyPosition {
+            index: first + usize::try_from(*positions.add(index)).unwrap_or(0),
+            flags: (!flags.is_null()).then(|| *flags.add(index)),
+        };
+        let keys = (0..usize::try_from(found).unwrap_or(0)).map(key).collect();
+
         for list in [positions, flags] {
             if !list.is_null() {
                 required!(RedisModule_Free)(list.cast());
             }
         }
+
+        keys
     }
 }

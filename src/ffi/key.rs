@@ -6,9 +6,12 @@ use super::context::Ctx;
 use super::data_type;
 use super::string::Str;
 use redis_module::raw;
-use redislock_core::{Db, Lock};
+use redislock_core::{Db, Lock, Offset};
 use std::marker::PhantomData;
 use std::ptr::{NonNull, null_mut};
+
+/// Opens a key without side effects.
+const QUIET: u32 = raw::REDISMODULE_OPEN_KEY_NOTOUCH | raw::REDISMODULE_OPEN_KEY_NOEFFECTS;
 
 /// The value of an open key. `L` is a way to reach the lock.
 #[derive(Clone, Copy)]
@@ -16,6 +19,11 @@ pub(crate) enum Content<L> {
     Empty,
     Lock(L),
     Other,
+}
+
+/// Whether the server tells callbacks the database of a key. Redis 6.2 does not.
+pub(crate) fn server_tells_db() -> bool {
+    optional!(RedisModule_GetDbIdFromIO).is_some()
 }
 
 /// An open key. It is closed before the callback ends.
@@ -38,8 +46,12 @@ impl<'a> OpenKey<'a> {
 
     /// Opens a key to read it, without side effects: its time of last use stays, and it does not expire.
     pub(crate) fn for_peeking(ctx: Ctx<'a>, name: Str<'_>) -> Self {
-        let quiet = raw::REDISMODULE_OPEN_KEY_NOTOUCH | raw::REDISMODULE_OPEN_KEY_NOEFFECTS;
-        Self::open(ctx, name, raw::REDISMODULE_READ | quiet)
+        Self::open(ctx, name, raw::REDISMODULE_READ | QUIET)
+    }
+
+    /// Opens a key to change only its native TTL. Its time of last use stays.
+    pub(crate) fn for_ttl(ctx: Ctx<'a>, name: Str<'_>) -> Self {
+        Self::open(ctx, name, raw::REDISMODULE_READ | raw::REDISMODULE_WRITE | QUIET)
     }
 
     fn open(ctx: Ctx<'a>, name: Str<'_>, mode: u32) -> Self {
@@ -107,7 +119,8 @@ impl<'a> OpenKey<'a> {
 
     /// When the native TTL ends, as wall time in milliseconds since 1970; `None` without one.
     pub(crate) fn native_end(&self) -> Option<u64> {
-        if self.raw.is_null() {
+        // Redis 8 crashes if it is asked about an empty key.
+        if matches!(self.content, Content::Empty) {
             return None;
         }
         // SAFETY: an open key.
@@ -128,6 +141,16 @@ impl<'a> OpenKey<'a> {
         };
         // SAFETY: a key open for writing.
         unsafe { set(self.raw, i64::try_from(time).unwrap_or(i64::MAX)) };
+    }
+
+    /// Makes the native TTL of a lock end with its last lease. Other values stay as they are.
+    pub(crate) fn mirror(&mut self, offset: Offset) {
+        let Content::Lock(lock) = self.content() else { return };
+        let end = offset.to_wall(lock.last_millisecond());
+
+        if self.native_end() != Some(end) {
+            self.expire_at(end);
+        }
     }
 
     /// Closes the key before the handle is dropped. After that the handle shows an empty key.

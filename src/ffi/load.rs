@@ -2,6 +2,7 @@
 
 use super::api::{self, optional};
 use super::context::{Ctx, log_detached};
+use super::main_thread;
 use super::names::{REDISLOCK_MODULE, REDISLOCK_VERSION};
 use super::shield::shield;
 use super::string::Argv;
@@ -55,6 +56,7 @@ pub(crate) unsafe fn run(
     }
     let refused = raw::REDISMODULE_ERR as c_int;
     shield("load", refused, || {
+        main_thread::mark();
         if !api::is_complete() {
             log_detached("warning", "redislock is not loaded: it needs Redis 6.2.2 or later, or Valkey");
             return refused;

@@ -2,6 +2,7 @@
 //!
 //! - The server makes a [`Ctx`] for one callback. It is not used after that.
 //! - All callbacks hold the server's global lock. Only the `free` callback of the data type may run without it.
+//!   [`main_thread`] lists the threads.
 //! - A panic never reaches the server: every callback runs in [`shield`].
 //! - The server's calls reach the module through [`callbacks`], so nothing here imports the modules above.
 
@@ -15,6 +16,7 @@ pub(crate) mod command_spec;
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod data_type;
+pub(crate) mod default_user;
 pub(crate) mod detached;
 pub(crate) mod event_loop;
 pub(crate) mod events;
@@ -24,6 +26,7 @@ pub(crate) mod key;
 pub(crate) mod load;
 mod lookahead;
 pub(crate) mod main_thread;
+pub(crate) mod replication;
 pub(crate) mod shield;
 pub(crate) mod string;
 pub(crate) mod timer;

@@ -10,13 +10,13 @@
 #define REDISLOCK_MODULE "lock"
 
 /* The version, as MODULE LIST shows it: major * 10000 + minor * 100 + patch. */
-#define REDISLOCK_VERSION 200
+#define REDISLOCK_VERSION 300
 
 /* The data type, as TYPE shows it: nine characters, as Redis asks for. */
 #define REDISLOCK_TYPE "redislock"
 
 /* The version of the type's encoding in RDB files and DUMP payloads. */
-#define REDISLOCK_ENCODING 2
+#define REDISLOCK_ENCODING 3
 
 /* The command that carries records to replicas and into the AOF. */
 #define REDISLOCK_APPLY "LOCK.APPLY"

@@ -1,6 +1,7 @@
 //! The server's keys as one transaction sees them: opened once, closed together at the end.
 
 use super::events::Events;
+use super::loading;
 use super::restore::{self, Lost};
 use super::slots::slot_of;
 use crate::ffi::inner_call::serves;
@@ -11,8 +12,8 @@ use crate::ffi::{Ctx, OpenKey, Str};
 use crate::server::{clock, role, settings};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
-use redislock_core::record::{Record, encode_record, encode_records};
-use redislock_core::{Change, Db, Event, Fence, Found, Key, KeyBuf, KeyId, Keyspace, Lock, Offset};
+use redislock_core::record::{Record, Timing, encode_record, encode_records};
+use redislock_core::{Change, Db, Event, Fence, Found, Key, KeyBuf, KeyId, Keyspace, Lock, Millis, Offset};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -41,6 +42,8 @@ static RECORD: MainThread<Vec<u8>> = MainThread::new(Vec::new());
 pub(crate) struct Keys<'a> {
     ctx: Ctx<'a>,
     offset: Offset,
+    /// Of the records: they go to replicas, too.
+    timing: Timing,
     home: Db,
     selected: Cell<Db>,
     /// Where another value has taken the place of an evicted lock.
@@ -74,6 +77,8 @@ struct Open<'a> {
     /// Nobody holds the lock any more. Until the key is closed the value waits for its next holder: a hand-off is then
     /// one change of a value, and not the end of one key and the birth of another.
     is_vacant: bool,
+    /// When the lock ends, if it has no native TTL and the module watches for that.
+    watched: Option<Millis>,
     events: Events,
 }
 
@@ -85,12 +90,13 @@ impl Open<'_> {
 
 impl<'a> Keys<'a> {
     /// The keys for a transaction in this context. `named` are the keys of the command that runs, if one does.
-    pub(crate) fn new(ctx: Ctx<'a>, offset: Offset, named: &'a [Str<'a>]) -> Self {
+    pub(crate) fn new(ctx: Ctx<'a>, now: Millis, offset: Offset, named: &'a [Str<'a>]) -> Self {
         let home = ctx.db();
         let slot = named.first().filter(|_| role::is_cluster()).map(|name| slot_of(name.as_bytes()));
         Self {
             ctx,
             offset,
+            timing: Timing::transfer(offset, now),
             home,
             selected: Cell::new(home),
             replaced: Vec::new(),
@@ -150,6 +156,11 @@ impl<'a> Keys<'a> {
             && matches!(open.content(), Content::Empty)
             && !serves(self.ctx, name.as_str());
         let is_foreign = settings::FOREIGN_LOCKS.is_on() && open.is_foreign_lock();
+        let is_watched = restore::is_watching() && open.native_end().is_none();
+        let watched = match open.content() {
+            Content::Lock(lock) if is_watched => Some(lock.latest()),
+            _ => None,
+        };
         let mut open = Open {
             db: key.db,
             name,
@@ -158,6 +169,7 @@ impl<'a> Keys<'a> {
             is_foreign,
             is_changed: false,
             is_vacant: false,
+            watched,
             events: Events::default(),
         };
         if let Some(lost) = restore::take(key) {
@@ -184,7 +196,7 @@ impl<'a> Keys<'a> {
             return self.ctx.replicate_command();
         }
         let record = &mut *RECORD.borrow();
-        encode_record(record, &Record { counter: self.counter, owner, change }, self.offset);
+        encode_record(record, &Record { counter: self.counter, owner, change }, self.timing);
         self.ctx.replicate_record(open.name.as_str(), record);
     }
 
@@ -201,12 +213,30 @@ impl<'a> Keys<'a> {
         }
     }
 
+    /// Sends the records of all holders. After RESTORE, replicas and the AOF have only the payload, whose times may be
+    /// those of another clock.
+    fn record_holders(&mut self, key: KeyId) {
+        self.select(self.open[key.0].db);
+
+        let open = &mut self.open[key.0];
+        if let Content::Lock(lock) = open.key.content() {
+            for record in encode_records(lock, self.counter, self.timing) {
+                self.ctx.replicate_record(open.name.as_str(), &record);
+            }
+        }
+    }
+
     /// Gives replicas and the AOF the locks back that the server has taken away and that come back here later.
     pub(crate) fn record_lost(&mut self) {
         restore::record_later(|key, lock| {
             self.select(key.db);
             self.record_all(OwnedStr::new(key.name).as_str(), lock);
         });
+
+        if loading::has_work() {
+            loading::append_to_aof(self.ctx);
+            self.ctx.select(self.selected.get());
+        }
     }
 
     /// The receiver takes the counter from the fences of the holders. While a server hands over to another one, nothing may
@@ -215,7 +245,7 @@ impl<'a> Keys<'a> {
         if Ctx::must_not_replicate() {
             return;
         }
-        for record in encode_records(lock, Fence::default(), self.offset) {
+        for record in encode_records(lock, Fence::default(), self.timing) {
             self.ctx.replicate_record(name, &record);
         }
     }
@@ -226,8 +256,15 @@ impl<'a> Keys<'a> {
         let (end, latest) = (self.offset.to_wall(lock.last_millisecond()), lock.latest());
         open.key.put(lock);
         open.is_changed = true;
-        if is_evicted || end <= clock::wall_millis() {
-            restore::watch(open.as_key(), Some(latest));
+
+        let is_over = end <= clock::wall_millis();
+        if is_evicted || is_over {
+            restore::returned(open.as_key());
+        }
+
+        if is_over || (is_evicted && restore::ttl_invites_eviction(self.ctx)) {
+            restore::watch(open.as_key(), latest);
+            open.watched = Some(latest);
         } else {
             open.key.expire_at(end);
         }
@@ -304,7 +341,9 @@ impl Keyspace for Keys<'_> {
     fn record(&mut self, key: KeyId, owner: &[u8], change: Change, event: Event, counter: Fence) {
         let offset = self.offset;
         self.counter = counter;
-        if !self.open[key.0].is_vacant {
+        if event == Event::Mirrored {
+            self.record_holders(key);
+        } else if !self.open[key.0].is_vacant {
             self.write_record(key, owner, change);
         }
         let open = &mut self.open[key.0];
@@ -315,7 +354,9 @@ impl Keyspace for Keys<'_> {
                 let end = offset.to_wall(lock.last_millisecond());
                 open.key.expire_at(end);
             }
-            restore::watch(open.as_key(), None);
+            if let Some(end) = open.watched.take() {
+                restore::unwatch(open.as_key(), end);
+            }
         }
         open.is_changed |= event != Event::Mirrored;
         open.events.add(event);

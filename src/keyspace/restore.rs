@@ -6,19 +6,28 @@
 //! in the drain of the same turn. In the AOF and on replicas the server's own deletion then comes first, and the
 //! records of the lock after it.
 
+use super::deadlines::Deadlines;
+use super::loading;
+use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
 use crate::server::role;
+use hashbrown::HashTable;
 use redislock_core::{Db, Key, KeyBuf, Lock, Millis};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 static TAKEN: MainThread<Taken> = MainThread::new(Taken {
     lost: BTreeMap::new(),
     later: BTreeMap::new(),
     is_unrecorded: false,
-    untimed: BTreeMap::new(),
-    ends: BTreeSet::new(),
-    tick: 0,
+    untimed: Deadlines::new(),
+    returned: HashTable::new(),
+    ttl_invites_eviction: None,
 });
+
+/// How many locks without a native TTL are ended in one event-loop iteration.
+const BATCH: usize = 1_000;
 
 struct Taken {
     /// The locks that are to be put back.
@@ -28,17 +37,18 @@ struct Taken {
     later: BTreeMap<KeyBuf, Lost>,
     /// Whether one of them is not yet back on replicas and in the AOF.
     is_unrecorded: bool,
-    /// The locks that came back without a native TTL: their end, and the tick. The module watches for their end.
-    untimed: BTreeMap<KeyBuf, (Millis, u64)>,
-    ends: BTreeSet<(Millis, KeyBuf)>,
-    /// The server's ticks since the module was loaded.
-    tick: u64,
+    /// The locks that came back without a native TTL. The module watches for their end. An entry that is left over from a
+    /// lock that has gone only costs a look at its key.
+    untimed: Deadlines,
+    /// The hashes of the keys whose locks came back since the server's last tick, and may be taken again at once.
+    returned: HashTable<u64>,
+    /// What the server has said about its eviction policy since its last tick.
+    ttl_invites_eviction: Option<bool>,
 }
 
 /// A lock that is to be put back.
 pub(crate) struct Lost {
     pub(super) lock: Lock,
-    /// An evicted lock comes back without a native TTL: some policies evict only keys that have one.
     pub(super) is_evicted: bool,
     /// Replicas and the AOF have it back. They get it once more when it is back here: a replica, or a new AOF, may have
     /// been made from the keys in between.
@@ -48,7 +58,8 @@ pub(crate) struct Lost {
 /// The server has taken a lock away that must come back.
 pub(crate) fn taken(key: KeyBuf, lock: Lock, is_evicted: bool) {
     let taken = &mut *TAKEN.borrow();
-    let was_back = taken.untimed.get(&key).is_some_and(|(_, tick)| *tick == taken.tick);
+    let hash = hash(key.as_key());
+    let was_back = taken.returned.find(hash, |other| *other == hash).is_some();
     taken.is_unrecorded |= was_back;
     let lost = if was_back { &mut taken.later } else { &mut taken.lost };
     lost.insert(key, Lost { lock, is_evicted, is_recorded: false });
@@ -57,7 +68,7 @@ pub(crate) fn taken(key: KeyBuf, lock: Lock, is_evicted: bool) {
 /// Whether locks are to be put back, here or on replicas and in the AOF.
 pub(crate) fn has_lost() -> bool {
     let taken = TAKEN.borrow();
-    !taken.lost.is_empty() || taken.is_unrecorded
+    !taken.lost.is_empty() || taken.is_unrecorded || loading::has_work()
 }
 
 /// Whether locks are to be put back, or are over that have no native TTL.
@@ -67,7 +78,7 @@ pub(crate) fn has_work(now: Millis) -> bool {
 
 /// When the first lock without a native TTL ends. A replica ends none.
 pub(crate) fn next_due() -> Option<Millis> {
-    TAKEN.borrow().ends.first().map(|(end, _)| *end).filter(|_| role::is_primary())
+    TAKEN.borrow().untimed.iter().next().map(|(end, _)| end).filter(|_| role::is_primary())
 }
 
 /// The keys whose locks are to be put back. That happens when somebody opens them.
@@ -77,15 +88,7 @@ pub(crate) fn lost() -> Vec<KeyBuf> {
 
 /// The locks that are over and have no native TTL.
 pub(crate) fn ended(now: Millis) -> Vec<KeyBuf> {
-    let taken = &mut *TAKEN.borrow();
-    let mut keys = Vec::new();
-    while taken.ends.first().is_some_and(|(end, _)| *end <= now) {
-        if let Some((_, key)) = taken.ends.pop_first() {
-            taken.untimed.remove(&key);
-            keys.push(key);
-        }
-    }
-    keys
+    TAKEN.borrow().untimed.take_due(now, BATCH)
 }
 
 /// Hands out the locks that replicas and the AOF must have back now, though here they come later.
@@ -125,31 +128,52 @@ pub(crate) fn peek(key: Key<'_>) -> Option<Lock> {
     taken.lost.get(&key).or_else(|| taken.later.get(&key)).map(|lost| lost.lock.clone())
 }
 
-/// A lock has no native TTL and ends at this point; `None` when it has one now, or is gone.
-pub(crate) fn watch(key: Key<'_>, end: Option<Millis>) {
-    let taken = &mut *TAKEN.borrow();
-    if end.is_none() && taken.untimed.is_empty() {
-        return;
+/// Whether the server evicts only keys with a TTL. A lock without one is safe there. Under the other policies, it would
+/// gain nothing for the memory that it takes to [`watch`] it.
+pub(super) fn ttl_invites_eviction(ctx: Ctx<'_>) -> bool {
+    if let Some(known) = TAKEN.borrow().ttl_invites_eviction {
+        return known;
     }
-    let key = key.to_buf();
-    if let Some((old, _)) = taken.untimed.remove(&key) {
-        taken.ends.remove(&(old, key.clone()));
-    }
-    if let Some(end) = end {
-        taken.ends.insert((end, key.clone()));
-        taken.untimed.insert(key, (end, taken.tick));
+
+    // CONFIG may be renamed. A module reads INFO without a command.
+    let policy = ctx.server_info(c"memory", &[c"maxmemory_policy"]).pop().flatten();
+    let invites = policy.is_none_or(|policy| !policy.starts_with("allkeys"));
+    *TAKEN.borrow().ttl_invites_eviction.insert(invites)
+}
+
+/// A lock has come back. If the server takes it again before its next tick, it stays away until then.
+pub(super) fn returned(key: Key<'_>) {
+    let hash = hash(key);
+    TAKEN.borrow().returned.entry(hash, |other| *other == hash, |other| *other).or_insert(hash);
+}
+
+/// A lock has no native TTL, and ends at this point.
+pub(super) fn watch(key: Key<'_>, end: Millis) {
+    TAKEN.borrow().untimed.insert(end, key);
+}
+
+/// Whether any lock is watched.
+pub(super) fn is_watching() -> bool {
+    !TAKEN.borrow().untimed.is_empty()
+}
+
+/// A lock that was to end at this point has a native TTL again, or has left its key.
+pub(crate) fn unwatch(key: Key<'_>, end: Millis) {
+    if is_watching() {
+        TAKEN.borrow().untimed.remove(end, key);
     }
 }
 
-/// The keys whose locks are watched since they have no native TTL.
-pub(crate) fn untimed() -> Vec<KeyBuf> {
-    TAKEN.borrow().untimed.keys().cloned().collect()
+fn hash(key: Key<'_>) -> u64 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    HASHER.hash_one(key.name)
 }
 
 /// The locks that had to wait for the next tick of the server may come back now.
 pub(crate) fn end_delay() {
     let taken = &mut *TAKEN.borrow();
-    taken.tick += 1;
+    taken.returned = HashTable::new();
+    taken.ttl_invites_eviction = None;
     taken.lost.append(&mut taken.later);
 }
 
@@ -160,8 +184,7 @@ pub(crate) fn forget(db: Option<Db>) {
     taken.lost.retain(|key, _| stays(key));
     taken.later.retain(|key, _| stays(key));
     taken.is_unrecorded &= !taken.later.is_empty();
-    taken.untimed.retain(|key, _| stays(key));
-    taken.ends.retain(|(_, key)| stays(key));
+    taken.untimed.move_all(|other| db.is_some_and(|db| other != db).then_some(other));
 }
 
 pub(crate) fn swap(one: Db, other: Db) {
@@ -173,7 +196,5 @@ pub(crate) fn swap(one: Db, other: Db) {
     for lost in [&mut taken.lost, &mut taken.later] {
         *lost = std::mem::take(lost).into_iter().map(|(key, lost)| (moved(key), lost)).collect();
     }
-    taken.untimed =
-        std::mem::take(&mut taken.untimed).into_iter().map(|(key, end)| (moved(key), end)).collect();
-    taken.ends = taken.untimed.iter().map(|(key, (end, _))| (*end, key.clone())).collect();
+    taken.untimed.move_all(|db| Some(moved(KeyBuf { db, ..KeyBuf::default() }).db));
 }

@@ -6,6 +6,7 @@
 pub(crate) use crate::ffi::clock::wall_millis;
 
 use once_cell::sync::OnceCell;
+use redislock_core::record::Timing;
 use redislock_core::{Millis, Now, Offset};
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -74,6 +75,12 @@ pub(crate) fn now() -> (Now, Offset) {
         }
     }
     (Now { at, wall_micros: u64::try_from(wall).unwrap_or(0) }, Offset(offset))
+}
+
+/// The timing of bytes that are written or read now: for a transfer between two servers, or for storage.
+pub(crate) fn timing(is_transfer: bool) -> Timing {
+    let (now, offset) = now();
+    if is_transfer { Timing::transfer(offset, now.at) } else { offset.into() }
 }
 
 /// Whether the wall clock was set back a moment ago. The server may then expire a key whose TTL still runs.

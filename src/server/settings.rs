@@ -1,18 +1,30 @@
 //! Settings: arguments of `loadmodule` on every server, and CONFIG where the server knows settings of modules.
 
+use super::role;
 use crate::ffi::config::{Kind, Setting};
 use crate::ffi::string::{Argv, decimal};
+use redislock_core::quorum::{self, REPLICAS_MAX};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A thousand years: far beyond any lease, and far from where a time would overflow.
 const TTL_BOUND: i64 = 31_536_000_000_000;
 
+/// A day.
+const DEFAULT_MAX_TTL: i64 = 86_400_000;
+
+/// With more replicas, one may need a full sync when it gets a new primary, and a cluster has no way to force that.
+const REPLICAS_MAX_IN_CLUSTER: u64 = 3;
+
 /// The longest lease that can be asked for, in milliseconds.
 pub(crate) static MAX_TTL: Setting =
-    Setting::new(c"max-ttl", Kind::Number { min: 1, max: TTL_BOUND }, 86_400_000);
+    Setting::new(c"max-ttl", Kind::Number { min: 1, max: TTL_BOUND }, DEFAULT_MAX_TTL);
 
-/// How many places there may be in the lines of the whole server.
+/// Whether `max-ttl` is among the arguments of `loadmodule`. CONFIG does not tell its default from the same value.
+static IS_MAX_TTL_AN_ARGUMENT: AtomicBool = AtomicBool::new(false);
+
+/// How many positions in queues and unacknowledged outcomes there may be in the whole server.
 pub(crate) static MAX_WAITERS: Setting =
-    Setting::new(c"max-waiters", Kind::Number { min: 0, max: 1_000_000 }, 10_000);
+    Setting::new(c"max-waiters", Kind::Number { min: 0, max: 1_000_000 }, 100_000);
 
 /// Whether a server that may have forgotten grants makes no new holder for a while.
 pub(crate) static QUARANTINE: Setting = Setting::new(c"quarantine", Kind::Flag, 0);
@@ -28,8 +40,39 @@ pub(crate) static LOG_MAX_LEN: Setting =
 pub(crate) static LOG_WAIT: Setting =
     Setting::new(c"log-wait", Kind::Number { min: 0, max: TTL_BOUND }, 1_000);
 
-pub(crate) static SETTINGS: [&Setting; 6] =
-    [&MAX_TTL, &MAX_WAITERS, &QUARANTINE, &FOREIGN_LOCKS, &LOG_MAX_LEN, &LOG_WAIT];
+/// How many replicas the primary has, of which enough must confirm each grant and renewal; 0 to wait for none.
+pub(crate) static REPLICAS: Setting =
+    Setting::new(c"replicas", Kind::Number { min: 0, max: REPLICAS_MAX as i64 }, 0);
+
+pub(crate) static SETTINGS: [&Setting; 7] =
+    [&MAX_TTL, &MAX_WAITERS, &QUARANTINE, &FOREIGN_LOCKS, &LOG_MAX_LEN, &LOG_WAIT, &REPLICAS];
+
+/// The settings that a primary and its replicas must share.
+pub(crate) fn of_quorum() -> quorum::Settings {
+    quorum::Settings {
+        replicas: u8::try_from(REPLICAS.get()).unwrap_or(REPLICAS_MAX),
+        max_ttl: MAX_TTL.get(),
+    }
+}
+
+/// Checks what the range of each setting can't.
+pub(crate) fn check_together() -> Result<(), String> {
+    let is_max_ttl_chosen =
+        IS_MAX_TTL_AN_ARGUMENT.load(Ordering::Relaxed) || MAX_TTL.get() != DEFAULT_MAX_TTL.unsigned_abs();
+
+    if REPLICAS.is_on() && !is_max_ttl_chosen {
+        return Err(
+            "setting 'replicas' needs 'max-ttl', for example 60000: a primary that may have lost grants \
+                    grants nothing for that long, which by default is a day"
+                .to_owned(),
+        );
+    }
+    if role::is_cluster() && REPLICAS.get() > REPLICAS_MAX_IN_CLUSTER {
+        return Err(format!("setting 'replicas' must be at most {REPLICAS_MAX_IN_CLUSTER} in a cluster"));
+    }
+
+    Ok(())
+}
 
 /// Reads the arguments of `loadmodule`: names and values in turn. All are checked before any is set.
 pub(crate) fn read_arguments(args: Argv<'_>) -> Result<(), String> {
@@ -46,6 +89,9 @@ pub(crate) fn read_arguments(args: Argv<'_>) -> Result<(), String> {
         chosen.push((setting, read_value(&name, setting.kind, &value)?));
     }
     chosen.iter().for_each(|(setting, value)| setting.set(*value));
+
+    let has_max_ttl = chosen.iter().any(|(setting, _)| setting.name == MAX_TTL.name);
+    IS_MAX_TTL_AN_ARGUMENT.store(has_max_ttl, Ordering::Relaxed);
     Ok(())
 }
 

@@ -1,30 +1,49 @@
-//! Clients that wait: from the moment when they block to the one answer that each gets.
+//! Blocked clients: from the moment when they block to the one answer that each gets.
 //!
 //! ```text
-//!               waiting ------ decided ------ told ------ done
-//!                  |              |                        |
-//!                  |              |                        +-- its connection closed before it heard
-//!                  |              +-- its connection closed
-//!                  +-- gone: closed, or answered by the server (CLIENT UNBLOCK)
+//! blocked ------> decided ------> answered ------> done
+//!    |               |
+//!    |               +-- its connection closed: a grant is undone
+//!    +-- gone: closed, or answered by the server (CLIENT UNBLOCK)
 //! ```
 //!
-//! A command only decides what a waiter is answered. Its client is unblocked at the end of the turn of the event loop,
+//! A command only decides that a client is answered. The client is unblocked at the end of the event-loop iteration,
 //! right before the server looks at it: when CLIENT UNBLOCK finds a client that is unblocked already, that client never
 //! gets an answer. Each client is unblocked exactly once, whatever happened.
 
 use crate::ffi::Ctx;
 use crate::ffi::callbacks::Blocked;
-use redislock_core::{Decision, Grant, Note, Verdict, WaiterId};
+use crate::reply::{Error, Reply};
+use redislock_core::{Decision, Read, WaiterId};
 use std::collections::BTreeMap;
 
-/// All clients that wait, or were answered a moment ago.
+/// What a client is blocked on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    /// A request that waits for a lock, or for the replicas.
+    Request(WaiterId),
+    /// LOCK.NEXT.
+    Read(Read),
+}
+
+/// What a client is answered.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    Decision(Decision),
+    /// The reply to a holder's request, which has waited for the replicas.
+    Reply(WaiterId, Result<Reply, Error>),
+    /// The outcomes that the mailbox has when the reply is written.
+    Read(Read),
+}
+
+/// All clients that are blocked, or were answered a moment ago.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
-    waiting: BTreeMap<WaiterId, Blocked>,
-    ids: BTreeMap<Blocked, WaiterId>,
-    /// The answers, until the server is done with their clients.
-    decided: BTreeMap<Blocked, (Decision, Told)>,
-    /// Clients to be unblocked at the end of this turn, in the order of their answers.
+    waiting: BTreeMap<Subject, Blocked>,
+    subjects: BTreeMap<Blocked, Subject>,
+    /// The answers, until they are written or their clients are gone.
+    decided: BTreeMap<Blocked, Answer>,
+    /// Clients to be unblocked at the end of this iteration, in the order of their answers.
     due: Vec<Blocked>,
     /// Clients that the server has answered itself, to be unblocked then, too.
     answered_otherwise: Vec<Blocked>,
@@ -32,41 +51,33 @@ pub(crate) struct Clients {
     may_unblock: bool,
 }
 
-/// Whether an answer was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
-    NotYet,
-    /// For this connection, where there was one.
-    To(Option<u64>),
-}
-
-/// What became of a grant when the server was done with its client.
-pub(crate) enum End {
-    /// It was written for this connection. If that closes at once, the note says what to take back.
-    Told(u64, Note),
-    /// The connection was gone before.
-    Unheard(Note),
-}
-
 impl Clients {
     pub(crate) fn new(ctx: Ctx<'_>) -> Self {
         Self { may_unblock: !crashes_on_unblock(ctx), ..Self::default() }
     }
 
-    /// Blocks the caller until its waiter is answered. Returns whether it could be blocked.
-    pub(crate) fn block(&mut self, ctx: Ctx<'_>, id: WaiterId) -> bool {
+    /// Blocks the caller until it has an answer. Returns whether it could be blocked.
+    pub(crate) fn block(&mut self, ctx: Ctx<'_>, subject: Subject) -> bool {
         let Some(client) = Blocked::block(ctx, self.may_unblock) else { return false };
-        self.waiting.insert(id, client);
-        self.ids.insert(client, id);
+
+        self.waiting.insert(subject, client);
+        self.subjects.insert(client, subject);
         true
     }
 
-    /// Takes in what a waiter is answered.
-    pub(crate) fn decide(&mut self, decision: Decision) {
-        let Some(client) = self.waiting.remove(&decision.waiter) else { return };
-        self.ids.remove(&client);
-        self.decided.insert(client, (decision, Told::NotYet));
+    /// Keeps an answer for its client. Returns the answer if that client is gone.
+    pub(crate) fn decide(&mut self, answer: Answer) -> Option<Answer> {
+        let subject = match &answer {
+            Answer::Decision(decision) => Subject::Request(decision.waiter),
+            Answer::Reply(id, _) => Subject::Request(*id),
+            Answer::Read(read) => Subject::Read(*read),
+        };
+        let Some(client) = self.waiting.remove(&subject) else { return Some(answer) };
+
+        self.subjects.remove(&client);
+        self.decided.insert(client, answer);
         self.due.push(client);
+        None
     }
 
     /// Whether clients are to be unblocked at the end of this turn.
@@ -80,45 +91,33 @@ impl Clients {
         self.answered_otherwise.drain(..).for_each(Blocked::unblock_silently);
     }
 
-    /// The answer for a client that the server asks about, where one was decided. It counts as told to this connection.
-    pub(crate) fn tell(&mut self, client: Blocked, connection: Option<u64>) -> Option<&Decision> {
-        let (decision, told) = self.decided.get_mut(&client)?;
-        *told = Told::To(connection);
-        Some(decision)
+    /// Takes out the answer that was decided for a client.
+    pub(crate) fn take_answer(&mut self, client: Blocked) -> Option<Answer> {
+        self.decided.remove(&client)
     }
 
-    /// The server is done with a client. Returns what became of its grant, if it was one.
-    pub(crate) fn done(&mut self, client: Blocked) -> Option<End> {
-        let (decision, told) = self.decided.remove(&client)?;
-        let Decision { verdict: Verdict::Granted(grant), granted: Some((owner, keys)), .. } = decision else {
-            return None;
-        };
-        let note = |grant: Grant| Note::Unheard { keys, owner, grant };
-        match told {
-            Told::NotYet => Some(End::Unheard(note(grant))),
-            Told::To(connection) => connection.map(|connection| End::Told(connection, note(grant))),
-        }
-    }
+    /// The connection of a client has closed. Returns what it was blocked on, unless its answer was decided before.
+    pub(crate) fn gone(&mut self, client: Blocked) -> Option<Subject> {
+        let subject = self.forget(client)?;
 
-    /// The connection of a client has closed. Returns its waiter, unless its answer was decided before.
-    pub(crate) fn gone(&mut self, client: Blocked) -> Option<WaiterId> {
-        let id = self.forget(client)?;
         // The server asks for this. It also wakes an event loop that is about to sleep.
         client.unblock_silently();
-        Some(id)
+        Some(subject)
     }
 
-    /// The server answers a client itself. Returns its waiter.
-    pub(crate) fn answered_otherwise(&mut self, client: Blocked) -> Option<WaiterId> {
-        let id = self.forget(client)?;
+    /// The server answers a client itself. Returns what it was blocked on.
+    pub(crate) fn answered_otherwise(&mut self, client: Blocked) -> Option<Subject> {
+        let subject = self.forget(client)?;
+
         self.answered_otherwise.push(client);
-        Some(id)
+        Some(subject)
     }
 
-    fn forget(&mut self, client: Blocked) -> Option<WaiterId> {
-        let id = self.ids.remove(&client)?;
-        self.waiting.remove(&id);
-        Some(id)
+    fn forget(&mut self, client: Blocked) -> Option<Subject> {
+        let subject = self.subjects.remove(&client)?;
+
+        self.waiting.remove(&subject);
+        Some(subject)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::ffi::callbacks::Blocked;
 use crate::ffi::main_thread::MainThread;
-use redislock_core::{Db, KeyBuf, Lock, Means, Note};
+use redislock_core::{Client, Db, Decision, KeyBuf, Lock, Means, Note};
 
 static INBOX: MainThread<Vec<Message>> = MainThread::new(Vec::new());
 
@@ -16,6 +16,10 @@ pub(crate) enum Message {
     Restored { key: KeyBuf, lock: Lock, is_evicted: bool },
     /// Two databases have changed places.
     Swapped(Db, Db),
+    /// A connection has closed, which may have read a mailbox.
+    Disconnected(Client),
+    /// A waiter's connection closed before this answer was written.
+    Unheard(Decision),
     /// The connection of a blocked client has closed.
     Gone(Blocked),
     /// The server has answered a blocked client itself.

@@ -4,5 +4,6 @@
 
 pub(crate) mod clients;
 pub(crate) mod inbox;
+pub(crate) mod iterations;
+pub(crate) mod mailboxes;
 pub(crate) mod timers;
-pub(crate) mod unconfirmed;

@@ -10,7 +10,7 @@ use crate::ffi::{Ctx, detached, event_loop};
 use crate::keyspace::restore;
 use crate::server::clock;
 use crate::waiting::clients::Clients;
-use crate::waiting::unconfirmed;
+use crate::waiting::iterations;
 use redislock_core::{Engine, Millis};
 
 static TIMERS: MainThread<Timers> = MainThread::new(Timers {
@@ -85,18 +85,13 @@ pub(crate) fn drain_before_sleep() {
     }
 }
 
-/// Calls for a drain in the next turn of the event loop. A timer that is set while a timer runs may take until the next
-/// millisecond, and delays those behind it. So both are set anew.
-pub(crate) fn drain_next_turn() {
-    let mut timers = TIMERS.borrow();
-    detached::with(|ctx| {
-        timers.start_turn(ctx, false);
-        if let Some((timer, due)) = timers.deadline.take() {
-            timer.stop(ctx);
-            let left = due.since(clock::now().0.at);
-            timers.deadline = Some((Timer::start(ctx, Purpose::Deadline, left), due));
-        }
-    });
+/// As [`drain_before_sleep`], for what happens with every command: the event loop is woken only where it has to be.
+pub(crate) fn drain_promptly() {
+    if iterations::watch() && TIMERS.borrow().is_past_answers {
+        drain_before_sleep();
+    } else {
+        drain_this_turn();
+    }
 }
 
 /// Sees to it that there is a drain when something is next to be done, and that waiters are answered in this turn.
@@ -106,7 +101,7 @@ pub(crate) fn set(engine: &Engine, clients: &Clients, now: Millis) {
     }
     let mut due = match engine.has_work(now) || restore::has_work(now) {
         true => Some(now),
-        false => engine.queue().next_due().into_iter().chain(restore::next_due()).min(),
+        false => engine.next_due().into_iter().chain(restore::next_due()).min(),
     };
     if engine.ties() > 0 && !event_loop::can_wake() {
         let look = Millis(now.0 + LOOK);
@@ -122,7 +117,7 @@ pub(crate) fn set(engine: &Engine, clients: &Clients, now: Millis) {
 
 /// Waiters are answered when the event loop says that it is about to sleep, or by a timer where it says nothing.
 fn answer_this_turn() {
-    if !unconfirmed::watch() {
+    if !iterations::watch() {
         drain_this_turn();
     } else if TIMERS.borrow().is_past_answers {
         event_loop::wake();

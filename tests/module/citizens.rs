@@ -11,7 +11,7 @@ use redislock_testkit::{
 type Listed = (&'static str, i64, &'static [&'static str], i64, &'static [&'static str]);
 
 /// Every command.
-const COMMANDS: [Listed; 17] = [
+const COMMANDS: [Listed; 19] = [
     ("lock.acquire", -4, &["write", "denyoom"], 1, &["@write"]),
     ("lock.reenter", -4, &["write", "denyoom"], 1, &["@write"]),
     ("lock.renew", -4, &["write", "fast"], 1, &["@write", "@fast"]),
@@ -20,6 +20,7 @@ const COMMANDS: [Listed; 17] = [
     ("lock.macquire", -5, &["write", "denyoom", "movablekeys"], 2, &["@write"]),
     ("lock.mrenew", -5, &["write", "fast", "movablekeys"], 2, &["@write", "@fast"]),
     ("lock.mrelease", -4, &["write", "fast", "movablekeys"], 2, &["@write", "@fast"]),
+    ("lock.next", -3, &["noscript"], 0, &["@write"]),
     ("lock.guard", -4, &["write", "movablekeys"], 1, &["@write"]),
     ("lock.fence", 4, &["write", "fast"], 1, &["@write", "@fast"]),
     ("lock.info", 2, &["readonly"], 1, &["@read"]),
@@ -27,6 +28,7 @@ const COMMANDS: [Listed; 17] = [
     ("lock.busy", -1, &["readonly", "admin"], 0, &["@read", "@admin", "@dangerous"]),
     ("lock.log", -1, &["readonly", "admin"], 0, &["@read", "@admin", "@dangerous"]),
     ("lock.break", -2, &["write"], 1, &["@write", "@dangerous"]),
+    ("lock.quarantine", 2, &["admin", "noscript"], 0, &["@write", "@admin", "@dangerous"]),
     ("lock.help", 1, &["fast"], 0, &["@fast"]),
     ("lock.apply", 3, &["write", "fast"], 1, &["@write", "@fast"]),
 ];
@@ -82,14 +84,16 @@ every_server! {
             // 6.2 checks no arity for modules, which do it themselves.
             assert_eq!(info[1].int(), if version.is_redis_6() { -1 } else { arity }, "{name}");
             let has = names(&info[2]);
-            for flag in flags {
+            // Without the callback, the only key of a guard that the server knows has a fixed position.
+            let is_fixed = name == "lock.guard" && !version.knows_guarded_keys();
+            for flag in flags.iter().filter(|flag| !(is_fixed && **flag == "movablekeys")) {
                 assert!(has.contains(&(*flag).to_owned()), "{name} lacks the flag {flag}: {has:?}");
             }
             for flag in ["denyoom", "readonly", "write", "fast", "movablekeys", "admin", "noscript"] {
                 assert!(flags.contains(&flag) || !has.contains(&flag.to_owned()), "{name} has the flag {flag}");
             }
             // Where keys are counted, newer servers say no more than that they can be asked for.
-            let counted = first == 2 && !version.is_redis_6();
+            let counted = first == 2 && !version.is_redis_6() && version.knows_guarded_keys();
             assert_eq!(info[3].int(), if counted { 0 } else { first }, "{name}");
             if version.has_acl_categories() {
                 let mut wanted: Vec<_> = categories.iter().map(|category| (*category).to_owned()).collect();
@@ -135,14 +139,18 @@ every_server! {
             for part in ["summary", "complexity", "since"] {
                 assert!(!doc.field(part).text().is_empty(), "{name}: {part}");
             }
-            let is_later = ["LOCK.BUSY", "LOCK.LOG"].contains(&&*name.to_uppercase());
-            assert_eq!(doc.field("since").text(), if is_later { "0.2.0" } else { "0.1.0" }, "{name}");
+            let since = match name {
+                "lock.busy" | "lock.log" => "0.2.0",
+                "lock.next" | "lock.quarantine" => "0.3.0",
+                _ => "0.1.0",
+            };
+            assert_eq!(doc.field("since").text(), since, "{name}");
             assert_eq!(doc.field("module").text(), "lock");
         }
         let reply = docs(&mut client, "lock.reenter");
         let arguments = reply.field("LOCK.REENTER").field("arguments").array().to_vec();
         let named: Vec<_> = arguments.iter().map(|argument| argument.field("name").text()).collect();
-        assert_eq!(named, ["key", "owner", "ttl", "shared", "timeout", "session", "n"]);
+        assert_eq!(named, ["key", "owner", "ttl", "shared", "timeout", "session", "n", "via", "holding"]);
         assert_eq!(arguments[0].field("type").text(), "key");
         assert_eq!(arguments[4].field("token").text(), "WAIT");
         let sharing = arguments[3].field("arguments").array();
@@ -173,7 +181,7 @@ every_server! {
             let reply = say(&mut client, &format!("COMMAND GETKEYS {line}"));
             assert_eq!(reply.texts().join(" "), keys, "{line}");
         }
-        if version.has_guard() {
+        if version.has_guard() && version.knows_guarded_keys() {
             let reply = say(&mut client, "COMMAND GETKEYS LOCK.GUARD k A MSET x 1 y 2");
             assert_eq!(names(&reply), ["k", "x", "y"]);
         }
@@ -184,14 +192,15 @@ every_server! {
         let reply = cmd!(server.connect(), "LOCK.HELP");
         let text = reply.texts().join("\n");
         for usage in [
-            "LOCK.ACQUIRE key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION]",
-            "LOCK.REENTER key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n]",
+            "LOCK.ACQUIRE key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
+            "LOCK.REENTER key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
             "LOCK.RENEW key owner ttl [SESSION]",
             "LOCK.RELEASE key owner [HOLD n | ALL]",
             "LOCK.DOWNGRADE key owner",
-            "LOCK.MACQUIRE numkeys key [key ...] owner ttl [WAIT timeout] [SESSION]",
+            "LOCK.MACQUIRE numkeys key [key ...] owner ttl [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
             "LOCK.MRENEW numkeys key [key ...] owner ttl [SESSION]",
             "LOCK.MRELEASE numkeys key [key ...] owner",
+            "LOCK.NEXT mailbox cursor [WAIT timeout | CLOSE]",
             "LOCK.GUARD key owner command [arg ...]",
             "LOCK.FENCE key owner token",
             "LOCK.INFO key",
@@ -651,9 +660,9 @@ every_server! {
             return;
         }
         let get = |client: &mut Client, name: &str| cmd!(client, "CONFIG", "GET", name).field(name).text().to_owned();
-        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 6);
+        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 7);
         assert_eq!(get(&mut client, "lock.max-ttl"), "5000");
-        assert_eq!(get(&mut client, "lock.max-waiters"), "10000");
+        assert_eq!(get(&mut client, "lock.max-waiters"), "100000");
         cmd!(client, "CONFIG", "SET", "lock.max-ttl", 7000, "lock.max-waiters", 3).ok();
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", 7000).int() > 0);
         assert!(cmd!(client, "LOCK.ACQUIRE", "k2", "A", 7001).error().contains("between 1 and 7000"));
@@ -695,7 +704,7 @@ every_server! {
         let mut client = server.connect();
         let list = cmd!(client, "MODULE", "LIST");
         let ours: Vec<_> = list.array().iter().filter(|module| module.field("name").text() == "lock").collect();
-        assert_eq!((ours.len(), ours[0].field("ver").int()), (1, 200));
+        assert_eq!((ours.len(), ours[0].field("ver").int()), (1, 300));
         let copy = server.dir().join("copy.so");
         std::fs::copy(module_path(), &copy).unwrap();
         let load = |client: &mut Client| {

@@ -2,8 +2,8 @@
 
 use crate::support::waiter;
 use redislock_testkit::{
-    Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, every_server, holders,
-    send, slot_of, until_waiting,
+    Builder, Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, every_server,
+    holders, send, slot_of, until_waiting,
 };
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -123,8 +123,8 @@ fn work(
 }
 
 /// Another node of the cluster, as a replica of one of its primaries.
-fn add_replica(cluster: &Cluster, version: Version, primary: usize) -> Server {
-    let replica = Server::builder(version).cluster().start();
+pub(crate) fn add_replica(cluster: &Cluster, settings: Builder, primary: usize) -> Server {
+    let replica = settings.cluster().start();
     let mut client = replica.connect();
     cmd!(client, "CLUSTER", "MEET", "127.0.0.1", cluster.node(primary).port()).ok();
     let id = cmd!(cluster.node(primary).connect(), "CLUSTER", "MYID").text().to_owned();
@@ -309,7 +309,7 @@ every_server! {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let old = cluster.node(home);
-        let replica = add_replica(&cluster, version, home);
+        let replica = add_replica(&cluster, Server::builder(version), home);
         let mut control = old.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         let tag = "{k}2";
@@ -345,7 +345,7 @@ every_server! {
     fn a_killed_primary_is_replaced(version) {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
-        let replica = add_replica(&cluster, version, home);
+        let replica = add_replica(&cluster, Server::builder(version), home);
         let fence = cmd!(cluster.node(home).connect(), "LOCK.ACQUIRE", "k", "A", 60_000).int();
         redislock_testkit::wait_in_sync(cluster.node(home), &replica);
         cluster.node(home).kill9();

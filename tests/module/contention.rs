@@ -147,7 +147,7 @@ every_server! {
 
     /// The same while the server's own benchmark takes the same keys, and others.
     fn one_holder_under_redis_benchmark(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).default_user_on().start();
         let (key, owner) = ("key-__rand_int__", "bench-__rand_int__");
         let mut hammers = [
             hammer(&server, 10_000, "1000000000", &["LOCK.ACQUIRE", "key-0", owner, "1"]),

@@ -257,8 +257,13 @@ every_server! {
         }
         cmd!(user, "MULTI").ok();
         assert_eq!(guarded(&mut user, "SET data v").text(), "QUEUED");
-        assert_eq!(guarded(&mut user, "SET other w").error_code(), "NOPERM");
-        assert_eq!(cmd!(user, "EXEC").error_code(), "EXECABORT");
+        if version.knows_guarded_keys() {
+            assert_eq!(guarded(&mut user, "SET other w").error_code(), "NOPERM");
+            assert_eq!(cmd!(user, "EXEC").error_code(), "EXECABORT");
+        } else {
+            assert_eq!(guarded(&mut user, "SET other w").text(), "QUEUED");
+            assert_eq!(cmd!(user, "EXEC").array()[1].error_code(), "NOPERM");
+        }
         // A user who may send the guard, but loses what it guards.
         say(&mut client, "ACL SETUSER u -set").ok();
         assert_eq!(guarded(&mut user, "SET data w").error_code(), "NOPERM");
@@ -291,6 +296,7 @@ every_server! {
         ] {
             let line: Vec<&str> = line.split(' ').collect();
             let reply = client.cmd(&[&["COMMAND", "GETKEYS", "LOCK.GUARD", "k", "A"], &line[..]].concat());
+            let keys = if version.knows_guarded_keys() { keys } else { &keys[..1] };
             assert_eq!(reply.texts(), keys, "{line:?}");
         }
         cmd!(client, "EXISTS", "k").int();

@@ -119,7 +119,7 @@ every_server! {
             say(&mut old, take).int();
             if !version.has_atomic_migration() {
                 cluster.begin_migration(slot_of("bar"), 0, 1);
-                assert!(cmd!(old, "MIGRATE", "127.0.0.1", new.port(), "bar", 0, 10_000).is_error());
+                assert!(new.migrate_here(&mut old, "bar").is_error());
             } else {
                 if !is_record {
                     cluster.begin_atomic_migration(slot_of("bar"), 0, 1);

@@ -2,7 +2,7 @@
 
 use crate::support::{SOON, ask, at_once, is_silent, say, short_native_ttl};
 use redislock_testkit::{
-    Client, Server, cmd, eventually, every_server, holders, send, until_blocked, waiters,
+    Client, Server, Version, cmd, eventually, every_server, holders, send, until_blocked, waiters,
 };
 use std::time::Duration;
 
@@ -325,4 +325,34 @@ fn dump_of_a_short_lease(client: &mut Client) -> Vec<u8> {
     let payload = at_once(client, &["LOCK.ACQUIRE brief O 300", "DUMP brief"])[1].bytes().to_vec();
     std::thread::sleep(Duration::from_millis(320));
     payload
+}
+
+/// The instructions that RENAME takes for each of so many shared holders on one connection.
+fn rename_costs(version: Version, count: u64) -> u64 {
+    let server = Server::builder(version).callgrind().start();
+    let mut client = server.connect();
+    client.set_patience(6 * SOON);
+    let takes: Vec<_> =
+        (0..count).map(|n| format!("LOCK.ACQUIRE k owner{n} 600000 SHARED SESSION")).collect();
+    at_once(&mut client, &takes);
+
+    server.count_instructions();
+    let before = server.instructions();
+    cmd!(client, "RENAME", "k", "l").ok();
+    // A LOCK command finishes what RENAME has left to do.
+    cmd!(client, "LOCK.RENEW", "l", "owner0", 600_000).int();
+    let cost = server.instructions() - before;
+
+    drop(client);
+    eventually(6 * SOON, || server.info("lock_held") == "0");
+    cost / count
+}
+
+#[test]
+#[ignore = "slow: run by `make valgrind`"]
+fn valgrind_rename_is_linear_in_the_session_holders() {
+    redislock_testkit::on_every_server(|version| {
+        let [few, many] = [200, 2_000].map(|count| rename_costs(version, count));
+        assert!(many < 2 * few, "{few} instructions for each of 200 holders, {many} for each of 2,000");
+    });
 }

@@ -62,6 +62,18 @@ every_server! {
         assert_eq!(holders(&mut client, "k"), ["B"]);
     }
 
+    /// From Redis 7.2 on, a module can allow its call to block. Older servers refuse such a call.
+    fn wait_has_no_effect_in_a_call_from_another_module(version) {
+        let (refused, integer, null) = (-1, 2, 4);
+        let server = Server::builder(version).listener("no-event", "PING").start();
+        let mut client = server.connect();
+
+        let types = ["A", "B"].map(|owner| cmd!(client, "LISTENER.CALL", "LOCK.ACQUIRE", "k", owner, 60_000, "WAIT", 0).int());
+
+        assert_eq!(types, if version.release() >= (7, 2) { [integer, null] } else { [refused; 2] });
+        assert_eq!(server.info("lock_waiters"), "0");
+    }
+
     /// Nobody hears of a lock before the whole request is done: the last of many keys can't be taken in its middle.
     fn a_request_for_many_keys_is_done_before_others_hear_of_it(version) {
         // It works on a free key, and is an error on a lock.

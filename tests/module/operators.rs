@@ -176,13 +176,13 @@ every_server! {
 
     /// Who ended a lease that was not his own, and how. What only moved is no entry.
     fn leases_that_somebody_ended_are_named(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).default_user_on().start();
         let (mut client, mut admin) = (server.connect(), named(&server, "admin"));
         let take = |client: &mut Client, key: &str| assert!(cmd!(client, "LOCK.ACQUIRE", key, "A", LONG).int() > 0);
         for key in ["broken", "deleted", "unlinked", "past", "moved", "renamed", "sent", "released"] {
             take(&mut client, key);
         }
-        let target = Server::start(version);
+        let target = Server::builder(version).default_user_on().start();
         cmd!(admin, "LOCK.BREAK", "broken", "A").int();
         cmd!(admin, "DEL", "deleted").int();
         cmd!(admin, "UNLINK", "unlinked").int();

@@ -110,6 +110,11 @@ fn use_everything(server: &Server, callback: &str) {
         // Some servers call it only when the replica has answered, and INFO shows it as online before that.
         eventually(SOON, || server.log().contains("a bug in replica, caught"));
     }
+    if callback == "link to the primary" {
+        let primary = Server::builder(server.version()).start();
+        say(&mut client, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        eventually(SOON, || server.log().contains("a bug in link to the primary, caught"));
+    }
     let nobody = Port::take();
     for line in ["FLUSHALL", &format!("REPLICAOF 127.0.0.1 {}", nobody.number), "REPLICAOF NO ONE"] {
         say(&mut client, line);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::copies::{Snapshot, are_kept, snapshots};
 use crate::support::{SOON, at_once, short_native_ttl};
 use redislock_testkit::{
     Builder, Client, Clock, Fsync, Holder, LockInfo, Server, Version, cmd, eventually, every_server, now_ms,
@@ -194,8 +195,9 @@ every_server! {
             let mut client = primary.connect();
             make_locks(&mut client);
             wait_in_sync(&primary, &replica);
-            let before = all_locks(&mut client);
+            let before = all_locks(&mut own);
             assert_eq!(before.len(), 11);
+            assert!(are_kept(&snapshots(&mut client), &snapshots(&mut own)), "{keeps:?}");
             primary.kill9();
             promote(&replica);
             replica.kill9();
@@ -204,6 +206,31 @@ every_server! {
             promote(&replica);
             assert_eq!(all_locks(&mut replica.connect()), before, "{keeps:?}");
         }
+    }
+
+    fn a_start_from_a_dump_takes_little_more_memory_than_its_locks(version) {
+        let server = Keeps::Rdb.builder(version).start();
+        let number = |field: &str| server.info(field).parse::<usize>().expect("a number");
+        let empty = number("used_memory");
+
+        let mut client = server.connect();
+        let takes: Vec<_> = (0..30_000).map(|n| format!("LOCK.ACQUIRE lock:{n:08} A 3000000")).collect();
+        for batch in takes.chunks(500) {
+            at_once(&mut client, batch);
+        }
+        // The server looks at its memory only now and then during a load. The kernel sees all.
+        let resident_peak = || {
+            let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("the status");
+            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
+            1_024 * line.trim_end_matches("kB").trim().parse::<usize>().expect("a number")
+        };
+        let before = resident_peak();
+
+        server.restart();
+        assert_eq!(number("lock_held"), takes.len());
+
+        let (locks, loaded) = (number("used_memory") - empty, resident_peak());
+        assert!(loaded < before + locks * 3 / 10, "{loaded} bytes after the load, {before} before, {locks} in locks");
     }
 
     fn locks_survive_debug_reload(version) {
@@ -351,14 +378,14 @@ every_server! {
         cmd!(client, "CONFIG", "SET", "rdbcompression", "no").ok();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let payload = cmd!(client, "DUMP", "k").bytes().to_vec();
-        assert_eq!(payload[2..10], type_number(2), "the payload is as this test believes");
+        assert_eq!(payload[2..10], type_number(3), "the payload is as this test believes");
         // The same, forged without a change, is taken: the checksum of this test is right.
         cmd!(client, "RESTORE", "same", 0, forge(&payload, |_| {})).ok();
-        let type_too_new = forge(&payload, |bytes| bytes[2..10].copy_from_slice(&type_number(3)));
+        let type_too_new = forge(&payload, |bytes| bytes[2..10].copy_from_slice(&type_number(4)));
         let lock_too_new = forge(&payload, |bytes| {
             // After the number of the type come an opcode, the length of the string, and its first byte.
-            assert_eq!((bytes[10], bytes[12]), (5, 2));
-            bytes[12] = 3;
+            assert_eq!((bytes[10], bytes[12]), (5, 3));
+            bytes[12] = 4;
         });
         for forged in [type_too_new, lock_too_new] {
             let lines = server.log().lines().count();
@@ -429,15 +456,15 @@ every_server! {
             cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
             server.terminate();
             patch_file(&server.dir().join("dump.rdb"), |bytes| {
-                let mut found = places(bytes, &type_number(2));
-                assert_eq!(found.len(), 2, "one for the counter, one for the lock");
+                let mut found = places(bytes, &type_number(3));
+                assert_eq!(found.len(), 3, "one for the counter, one for the lock, one for the end of the keys");
                 match which {
-                    "aux" => drop(found.pop()),
-                    "value" => drop(found.remove(0)),
+                    "aux" => found = vec![found[0]],
+                    "value" => found = vec![found[1]],
                     _ => {}
                 }
                 for at in found {
-                    bytes[at..at + 8].copy_from_slice(&type_number(3));
+                    bytes[at..at + 8].copy_from_slice(&type_number(4));
                 }
                 // No checksum.
                 let end = bytes.len();
@@ -457,8 +484,8 @@ every_server! {
             let command = b"LOCK.APPLY\r\n$1\r\nk\r\n$";
             let at = places(bytes, command)[0] + command.len();
             let record = at + bytes[at..].windows(2).position(|two| two == b"\r\n").unwrap() + 2;
-            assert_eq!(bytes[record], 2, "the version of the record");
-            bytes[record] = 3;
+            assert_eq!(bytes[record], 3, "the version of the record");
+            bytes[record] = 4;
         });
         let log = server.try_restart().expect_err("a record of a newer build is skipped");
         assert!(log.contains("newer"), "{log}");
@@ -507,7 +534,7 @@ every_server! {
             assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 1);
         }
         wait_in_sync(&server, &replica);
-        assert_eq!(cmd!(replica.connect(), "DUMP", "k"), cmd!(client, "DUMP", "k"));
+        Snapshot::of(&mut client, b"k").expect("it is held").assert_kept(&mut replica.connect(), b"k");
     }
 
     /// A copy gains no later deadline, so one that is over is over.
@@ -549,7 +576,7 @@ every_server! {
     }
 
     fn a_lock_migrates(version) {
-        let [source, target] = [(); 2].map(|()| Server::start(version));
+        let [source, target] = [(); 2].map(|()| Server::builder(version).default_user_on().start());
         let mut client = source.connect();
         cmd!(client, "LOCK.REENTER", "k", "A", 50_000).array();
         let fence = cmd!(client, "LOCK.REENTER", "k", "A", 50_000).ints()[1];

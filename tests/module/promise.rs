@@ -52,10 +52,10 @@ fn newer_primary(data_set: Vec<u8>) -> u16 {
 every_server! {
     /// It would grant that lock to somebody else after a promotion.
     fn a_replica_that_cannot_read_a_lock_stops(version) {
-        let empty = Server::builder(version).without_module().save().start();
+        let empty = Server::builder(version).default_user_on().without_module().save().start();
         cmd!(empty.connect(), "SAVE").ok();
         let data_set = std::fs::read(empty.dir().join("dump.rdb")).expect("a dump");
-        let replica = Server::start(version);
+        let replica = Server::builder(version).default_user_on().start();
         cmd!(replica.connect(), "REPLICAOF", "127.0.0.1", newer_primary(data_set)).ok();
         assert!(replica.wait_for_exit(SOON).is_some(), "it goes on");
         assert!(replica.log().contains("the primary has locks that this build can't read"));
@@ -95,9 +95,9 @@ every_server! {
         assert!(quarantine(&mut client, "LOCK.ACQUIRE other B 1000").is_some());
         assert!(quarantine(&mut client, "LOCK.ACQUIRE k B 1000 SHARED").is_some());
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 4000).int(), fence);
-        assert_eq!(cmd!(client, "LOCK.REENTER", "k", "A", 4000, "SHARED").ints(), [2, fence]);
+        assert_eq!(cmd!(client, "LOCK.REENTER", "k", "A", 4000, "SHARED", "HOLD", 2).ints(), [2, fence]);
         // To stand alone is a new grant: others may have shared the lock.
-        assert!(quarantine(&mut client, "LOCK.REENTER k A 4000").is_some());
+        assert!(quarantine(&mut client, "LOCK.REENTER k A 4000 HOLD 3").is_some());
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A", "ALL").int(), 0);
         if version.has_config() {
             cmd!(client, "CONFIG", "SET", "lock.quarantine", "no").ok();

@@ -2,7 +2,8 @@
 //!
 //! Each round lets one owner hold, a second one wait and a third one wait behind it. Then the lock is given back, or
 //! lapses, while the second wait is ended: by its timeout, by CLIENT UNBLOCK, by CLIENT KILL, by the client's own end.
-//! Whoever comes first, the second owner holds if and only if it was told so, and otherwise the third one holds.
+//! Whoever comes first, the second owner holds if it was told so, and otherwise the third one holds. The exception is a
+//! client that closes its connection in the iteration of the hand-off: the module can't know whether it got the reply.
 //!
 //! `make soak` plays 100,000 rounds on each server.
 
@@ -98,6 +99,10 @@ impl Table {
         if told {
             let back = cmd!(self.control, "LOCK.RELEASE", "k", "B");
             assert_eq!(back, Reply::Int(0), "{label}: it was told that it holds, and does not");
+        } else if end == End::Close || (end == End::Kill && self.server.version().is_production()) {
+            // With I/O threads, a kill can drop a reply that the module has written. Then the lease runs on.
+            // The hand-off may still be to come, so this also ends the wait.
+            cmd!(self.control, "LOCK.RELEASE", "k", "B", "ALL");
         }
         let served = self.third.read_timeout(SOON);
         assert!(

@@ -353,7 +353,10 @@ impl Stage {
     }
 
     fn session(&mut self, terminal: u8, port: u16) -> &mut Session {
-        let server = self.servers.entry(port).or_insert_with(|| Server::start(self.version));
+        let server = self
+            .servers
+            .entry(port)
+            .or_insert_with(|| Server::builder(self.version).default_user_on().start());
         self.sessions.entry((terminal, port)).or_insert_with(|| Session::start(server))
     }
 

@@ -58,7 +58,7 @@ every_server! {
     }
 
     fn a_guarded_command_is_refused_for_each_reason(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).default_user_on().start();
         let mut client = server.connect();
         say(&mut client, "LOCK.ACQUIRE k A 60000").int();
         say(&mut client, "ACL SETUSER default -get").ok();

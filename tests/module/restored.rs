@@ -123,9 +123,58 @@ every_server! {
         assert_held(&mut client, &fences);
     }
 
-    /// An evicted lock comes back without a native TTL, and is in the dump without one.
+    /// Locks that came back take no room from the cache, so the server comes to rest.
+    fn eviction_settles_and_keeps_the_cache(version) {
+        const LOCKS: usize = 10_000;
+        const ROOM: usize = 1_500_000;
+
+        // Where only keys with a TTL are evicted, the module keeps a list of the locks that came back without one.
+        for (policy, least_percent) in [("allkeys-lru", 75), ("volatile-lru", 55)] {
+            let server = Server::start(version);
+            let mut client = server.connect();
+            let number = |field: &str| server.info(field).parse::<usize>().expect("a number");
+
+            let takes: Vec<_> = (0..LOCKS).map(|n| format!("LOCK.ACQUIRE lock{n} A{n} {LONG}")).collect();
+            for batch in takes.chunks(100) {
+                at_once(&mut client, batch);
+            }
+            let limit = number("used_memory") + ROOM;
+            cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
+
+            let value = "x".repeat(1_000);
+            let write = |client: &mut Client, n: usize| !cmd!(client, "SET", format!("cache{n}"), &value, "EX", 1_000).is_error();
+            let room_for = (0..).take_while(|n| write(&mut client, *n)).count();
+
+            cmd!(client, "CONFIG", "SET", "maxmemory-policy", policy).ok();
+            let mut written = room_for;
+            eventually(6 * SOON, || {
+                for _ in 0..100 {
+                    written += 1;
+                    write(&mut client, written);
+                }
+                written > 3 * room_for && number("lock_restored") >= LOCKS / 2
+            });
+
+            // Room for the connection that asks. Each command may make the server evict, so the proof of rest is that
+            // a second passes in which it evicts nothing.
+            cmd!(client, "CONFIG", "SET", "maxmemory", limit + 100_000).ok();
+            eventually(SOON, || {
+                let before = client.info("evicted_keys");
+                std::thread::sleep(Duration::from_secs(1));
+                client.info("evicted_keys") == before
+            });
+            assert!(number("used_memory") <= limit + 100_000, "{policy}");
+
+            let cache = cmd!(client, "KEYS", "cache*").array().len();
+            assert!(100 * cache >= least_percent * room_for, "{policy}: {cache} keys, with room for {room_for}");
+            cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
+            eventually(SOON, || cmd!(client, "KEYS", "lock*").array().len() == LOCKS);
+        }
+    }
+
+    /// Under this policy an evicted lock comes back without a native TTL, and is in the dump without one.
     fn an_evicted_lock_ends_also_after_a_restart(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
+        let server = Server::builder(version).config("maxmemory-policy", "volatile-random").start();
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 4_000).int();
         cmd!(client, "LOCK.ACQUIRE", "other", "A", LONG).int();
@@ -236,18 +285,20 @@ every_server! {
         assert!(waiter.read().int() > held[1]);
     }
 
-    /// A lock that came back without a native TTL still ends by its lease, though nobody asks for it.
+    /// A lock that came back, with or without a native TTL, still ends by its lease, though nobody asks for it.
     fn an_evicted_lock_ends_by_its_lease(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
-        let mut client = server.connect();
-        for n in 0..50 {
-            cmd!(client, "LOCK.ACQUIRE", format!("short{n}"), "A", 4_000).int();
+        for policy in ["allkeys-random", "volatile-random"] {
+            let server = Server::builder(version).config("maxmemory-policy", policy).start();
+            let mut client = server.connect();
+            for n in 0..50 {
+                cmd!(client, "LOCK.ACQUIRE", format!("short{n}"), "A", 4_000).int();
+            }
+            fill(&mut client);
+            assert!(restored(&server) > 0);
+            cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
+            cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
+            eventually(SOON, || (0..50).all(|n| cmd!(client, "EXISTS", format!("short{n}")).int() == 0));
         }
-        fill(&mut client);
-        assert!(restored(&server) > 0);
-        cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
-        cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
-        eventually(SOON, || (0..50).all(|n| cmd!(client, "EXISTS", format!("short{n}")).int() == 0));
     }
 
     /// Locks are evicted in the turn in which a failover begins, and nothing can be written after that. On older

@@ -74,13 +74,17 @@ fn number(server: &Server, field: &str) -> i64 {
 every_server! {
     /// With `repl-diskless-load swapdb` a replica keeps its old keys until it has all new ones.
     fn a_replica_that_loads_beside_its_old_keys_has_the_old_locks_or_the_new(version) {
-        let primary = Server::builder(version).config("rdbcompression", "no").start();
-        let replica = Server::builder(version).config("repl-diskless-load", "swapdb").replica_of(&primary).start();
+        let primary = Server::builder(version).default_user_on().config("rdbcompression", "no").start();
+        let replica = Server::builder(version).default_user_on().config("repl-diskless-load", "swapdb").replica_of(&primary).start();
         let (mut writer, mut reader) = (primary.connect(), replica.connect());
         cmd!(writer, "LOCK.ACQUIRE", "k", "old", 600_000).int();
         wait_in_sync(&primary, &replica);
         // The replica misses more than the backlog holds, and then gets a dump that takes very long.
         cmd!(reader, "CONFIG", "SET", "masterauth", "wrong").ok();
+        if version.is_valkey() {
+            // With two channels, Valkey does not report that it loads beside its old keys.
+            cmd!(reader, "CONFIG", "SET", "dual-channel-replication-enabled", "no").ok();
+        }
         if !version.is_redis_6() {
             cmd!(reader, "CONFIG", "SET", "loading-process-events-interval-bytes", 1024).ok();
         }

@@ -29,7 +29,7 @@ every_server! {
 
     /// A process that holds a lock is killed: whoever waits has it.
     fn the_lock_of_a_killed_process_is_handed_on(version) {
-        let server = Server::start(version);
+        let server = Server::builder(version).default_user_on().start();
         let mut control = server.connect();
         // A process whose connection is all it has: bash, which can talk to a socket.
         let script = format!(

@@ -560,7 +560,12 @@ every_server! {
                 "LOCK.MACQUIRE 2 a b A 50000", "LOCK.MACQUIRE 2 b a A 50000 WAIT 0", "LOCK.MRENEW 2 a b A 50000",
                 "LOCK.MRELEASE 2 a b A",
             ] {
-                assert_eq!(say(&mut client, line).error_code(), "CROSSSLOT", "{line}");
+                let first = line.split(' ').nth(2).unwrap();
+                let reply = say(&mut client, line);
+                // A node that routes by the first key alone redirects to the node that then refuses.
+                let may_redirect = first != key && !version.asks_for_keys(2, true);
+                let is_redirected = may_redirect && reply.error_code() == "MOVED";
+                assert!(reply.error_code() == "CROSSSLOT" || is_redirected, "{line}: {reply:?}");
             }
         }
         let tagged = "LOCK.MACQUIRE 2 {t}a {t}b A 50000";

@@ -24,7 +24,7 @@ fn single(version: Version) -> Cluster {
 every_server! {
     /// A key has moved away, and before the node has looked at its line, a command for another key comes.
     fn b84_a_command_for_another_slot_grants_nothing_that_has_moved(version) {
-        let cluster = Cluster::start(version, 2);
+        let cluster = Cluster::start_with(version, 2, |node| node.default_user_on());
         let from = cluster.node_for_key("k");
         let to = 1 - from;
         let mut client = cluster.node(from).connect();
@@ -51,7 +51,7 @@ every_server! {
 
     /// The same with a command for a key of the very slot that moves.
     fn b84_a_command_for_the_same_slot_grants_nothing_that_has_moved(version) {
-        let cluster = Cluster::start(version, 2);
+        let cluster = Cluster::start_with(version, 2, |node| node.default_user_on());
         let from = cluster.node_for_key("{k}");
         let to = 1 - from;
         let mut client = cluster.node(from).connect();

@@ -23,7 +23,10 @@ pub(crate) struct Stream {
 impl Stream {
     /// Begins to follow a server. What happened before does not count.
     pub(crate) fn of(server: &Server) -> Stream {
-        let mut link = TcpStream::connect(server.addr()).expect("the server listens");
+        // The reply shows that a login is done. SYNC is refused while a reply is pending.
+        let mut client = server.connect();
+        assert_eq!(client.cmd(&["PING"]).text(), "PONG");
+        let mut link = client.stream().try_clone().expect("a connection");
         link.set_read_timeout(Some(Duration::from_secs(30))).expect("a duration above zero");
         link.write_all(b"*1\r\n$4\r\nSYNC\r\n").expect("a connection");
         let mut stream = Stream { link, unread: Vec::new(), primary: server.connect(), marks: 0 };

@@ -9,15 +9,16 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// The earlier releases that load on this server: neither does before Redis 6.2.8, and the first one not on 7.2. For those
-/// servers `stored.rs` shows that the files open.
+/// The earlier releases that load on this server: the first two do not before Redis 6.2.8, and the first one not on 7.2.
+/// For those servers `stored.rs` shows that the files open.
 fn releases(version: Version) -> Vec<&'static str> {
     let loads = |release: &&str| {
         let Err(log) = earlier(version, release).try_start() else { return true };
+        assert_ne!(*release, "e8e90cb", "{log}");
         assert!(version.is_redis_6() || (version.release(), *release) == ((7, 2), "6422243"), "{log}");
         false
     };
-    ["6422243", "9dd6133"].into_iter().filter(loads).collect()
+    ["6422243", "9dd6133", "e8e90cb"].into_iter().filter(loads).collect()
 }
 
 fn earlier(version: Version, release: &str) -> Builder {

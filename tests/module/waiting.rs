@@ -549,8 +549,8 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["C"]);
     }
 
-    /// A waiter whose connection is closed for what piles up in its output buffer leaves the line, even if the lock
-    /// becomes free before the server has closed it.
+    /// A waiter whose connection is closed for what piles up in its output buffer leaves the queue. If it is
+    /// granted before the server has closed it, it may keep the lease.
     fn b75_a_waiter_over_its_output_buffer(version) {
         let limit = 2_000_000;
         let server = Server::builder(version)
@@ -581,6 +581,9 @@ every_server! {
         let release = "return redis.call('LOCK.RELEASE', 'k', 'A')".to_owned();
         let both: Vec<String> = straws.chain([release]).collect();
         assert_eq!(cmd!(control, "EVAL", both.join(" "), 0).int(), 0);
+        // If the server asks for the reply before it closes the connection, the module can't know that B never got it.
+        eventually(SOON, || cmd!(control, "CLIENT", "LIST", "ID", id).text().is_empty());
+        cmd!(control, "LOCK.RELEASE", "k", "B");
         assert!(c.read().int() > 0);
         assert_eq!(holders(&mut control, "k"), ["C"]);
         until_blocked(&server, 0);

@@ -32,6 +32,12 @@ tests:
         values: 10000x30
       - series: 'redis_evicted_keys_total{instance="bad"}'
         values: 0x18 1x10
+      - series: 'redis_script_values{instance="bad", key="lock_majority"}'
+        values: 1x18 0x10
+      - series: 'redis_script_values{instance="bad", key="lock_quarantine"}'
+        values: 0x18 60000x10
+      - series: 'redis_script_values{instance="bad", key="lock_settings_differ"}'
+        values: 0x18 1x10
       # good: much to do, and some leases that end by time.
       - series: 'redis_script_values{instance="good", key="lock_version"}'
         values: 100x30
@@ -59,6 +65,14 @@ tests:
         values: 10000x30
       - series: 'redis_evicted_keys_total{instance="good"}'
         values: 7x30
+      - series: 'redis_script_values{instance="good", key="lock_majority"}'
+        values: 1x30
+      - series: 'redis_script_values{instance="good", key="lock_quarantine"}'
+        values: 0x30
+      - series: 'redis_script_values{instance="good", key="lock_settings_differ"}'
+        values: 0x30
+      - series: 'redis_script_values{instance="good", key="lock_failover_ready"}'
+        values: 1x30
       # cache: a server without locks may evict, and the script does not run for it.
       - series: 'redis_evicted_keys_total{instance="cache"}'
         values: 0+9x30
@@ -81,3 +95,20 @@ tests:
           - { labels: '{alertname="RedislockLinesFull", instance="bad"}', value: 1 }
           - { labels: '{alertname="RedislockConnectionsNearlyUsedUp", instance="bad"}', value: 1 }
           - { labels: '{alertname="RedislockEvictions", instance="bad"}', value: 1 }
+          - { labels: '{alertname="RedislockNoMajority", instance="bad"}', value: 1 }
+          - { labels: '{alertname="RedislockQuarantine", instance="bad"}', value: 1 }
+          - { labels: '{alertname="RedislockSettingsDiffer", instance="bad"}', value: 1 }
+  # A full sync of some minutes is no reason for an alert.
+  - interval: 1m
+    input_series:
+      - series: 'redis_script_values{instance="syncing", key="lock_failover_ready"}'
+        values: 0x5 1x10
+      - series: 'redis_script_values{instance="stuck", key="lock_failover_ready"}'
+        values: 0x15
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="RedislockFailoverNotReady", instance="stuck"}', value: 1 }

@@ -21,6 +21,8 @@ MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.
 VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 PLACES = 2  # in the lines of each server
 SELECTOR = re.compile(r"\bredis_\w+(?:\{[^}]*\})?")
+# Metrics that only servers with the setting `replicas` have.
+OF_REPLICAS = re.compile("lock_(majority|replicas_|unconfirmed|quarantine|failover_ready|settings_differ)")
 # What Grafana puts into the expressions of the dashboard: all servers, and a time that holds several looks.
 VARIABLES = {', instance=~"$instance"': "", '{instance=~"$instance"}': "", "$__rate_interval": "1m"}
 # This suite's own. A port that the system chooses may come twice, or go to another program before ours has it.
@@ -73,6 +75,21 @@ def quarrel(port):
     until(lambda: f"lock_waiters:{PLACES}" in send(port, "INFO", "lock"), "the lines are full")
     assert "QUEUEFULL" in send(port, "LOCK.ACQUIRE", "a", "one-too-many", 600000, "WAIT", 0)
     return waiters
+
+
+def start_pair(running, folder) -> list[str]:
+    """Starts a primary and a replica with the setting `replicas`. Returns their addresses once the quarantine runs."""
+    primary, replica = free_port(), free_port()
+    binary = SERVERS / VERSIONS[0] / "redis-server"
+    settings = ["--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", 0]
+    module = ["--loadmodule", MODULE, "replicas", 1, "max-ttl", 600000]
+
+    start(running, folder, binary, "--port", primary, *settings, *module)
+    follows = ["--replicaof", "127.0.0.1", primary, "--dbfilename", "replica.rdb"]
+    start(running, folder, binary, "--port", replica, *follows, *settings, *module)
+    until(lambda: "lock_failover_ready:1" in send(replica, "INFO", "lock"), "the replica is in sync")
+
+    return [f"127.0.0.1:{primary}", f"127.0.0.1:{replica}"]
 
 
 # What must then be seen on each server.
@@ -151,16 +168,19 @@ def main():
                 running.callback(process.wait)
                 running.callback(process.terminate)
 
-        ask = prometheus(running, folder, [*servers, bare])
+        pair = start_pair(running, folder)
+        ask = prometheus(running, folder, [*servers, bare, *pair])
+        everybody = {*servers, bare, *pair}
         looks = 'count_over_time(redis_script_values{key="lock_version"}[1m]) > 2'
-        until(lambda: ask("query", query=looks) and instances(ask, looks) == {*servers, bare}, "Prometheus has looked")
+        until(lambda: ask("query", query=looks) and instances(ask, looks) == everybody, "Prometheus has looked")
 
         # The exporter drops what the script returns if one value is bad, so the server without the module counts, too.
         assert instances(ask, 'redis_script_values{key="lock_version"} == 0') == {bare}
         for key, value in SEEN.items():
-            right = instances(ask, f'redis_script_values{{key="{key}"}} == {value}')
+            right = instances(ask, f'redis_script_values{{key="{key}"}} == {value}') - {*pair}
             assert right == {*servers}, f"{key} is {value} only on {[servers[address] for address in right]}"
         assert instances(ask, 'redis_script_values{key="lock_longest_wait"} > 0') == {*servers}
+        assert instances(ask, 'redis_script_values{key="lock_quarantine_cause_start"} == 1') == {pair[0]}
 
         rules = ask("rules")["groups"][0]["rules"]
         expressions = [rule["query"] for rule in rules] + [expression for _, expression in questions()]
@@ -168,7 +188,9 @@ def main():
         missing = []
         for selector in sorted(selectors):
             found = instances(ask, selector)
-            if without := [version for address, version in servers.items() if address not in found]:
+            if OF_REPLICAS.search(selector):
+                missing += [] if found & {*pair} else [f"{selector} has no value with the setting replicas"]
+            elif without := [version for address, version in servers.items() if address not in found]:
                 missing.append(f"{selector} has no value for {', '.join(without)}")
         missing += [f"'{title}' shows nothing: {query}" for title, query in questions() if not instances(ask, query)]
         assert not missing, "\n".join(missing)

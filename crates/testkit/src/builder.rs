@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{self, Clock};
 use crate::disk;
+use crate::login;
 use crate::server::Server;
 use crate::version::Version;
 
@@ -30,6 +31,7 @@ pub struct Builder {
     pub(crate) preloaded: Vec<String>,
     pub(crate) wrapper: Vec<String>,
     pub(crate) password: Option<String>,
+    pub(crate) needs_login: bool,
     pub(crate) patience: Duration,
     pub(crate) bugs_allowed: bool,
     pub(crate) is_sentinel: bool,
@@ -46,6 +48,7 @@ impl Builder {
             preloaded: Vec::new(),
             wrapper: Vec::new(),
             password: None,
+            needs_login: false,
             patience: Duration::from_secs(30),
             bugs_allowed: false,
             is_sentinel: false,
@@ -60,10 +63,12 @@ impl Builder {
         if version.is_redis_6() {
             return builder;
         }
-        builder
+        let builder = builder
             .config("enable-debug-command", "yes")
             .config("enable-module-command", "yes")
-            .config("enable-protected-configs", "yes")
+            .config("enable-protected-configs", "yes");
+
+        if version.is_production() { builder.production() } else { builder }
     }
 
     /// Adds arguments of the module, after those added before: `["max-ttl", "1000"]`.
@@ -131,6 +136,20 @@ impl Builder {
         self.config("save", "86400 1000000")
     }
 
+    /// Gives it so many threads for I/O, counting the main thread, and makes it use them under a light load, too.
+    #[must_use]
+    pub fn io_threads(self, count: u32) -> Self {
+        let version = self.version;
+        let builder = self.config("io-threads", count);
+
+        match (version.is_valkey(), version.release()) {
+            (_, release) if release < (8, 0) => builder.config("io-threads-do-reads", "yes"),
+            (true, release) if release < (9, 1) => builder.config("events-per-io-thread", 0),
+            (true, _) => builder.config("io-threads-always-active", "yes"),
+            (false, _) => builder,
+        }
+    }
+
     /// Puts the server on a [`Clock`] that can be stepped.
     #[must_use]
     pub fn clock(self, clock: &Clock) -> Self {
@@ -160,7 +179,7 @@ impl Builder {
     #[must_use]
     pub fn replica_of(self, primary: &Server) -> Self {
         let replica = match primary.password() {
-            Some(password) => self.config("masterauth", password),
+            Some(password) => self.default_user_on().config("masterauth", password),
             None => self,
         };
         replica.config("replicaof", format!("127.0.0.1 {}", primary.port()))
@@ -176,19 +195,28 @@ impl Builder {
     #[must_use]
     pub fn sentinel_of(mut self, primary: &Server) -> Self {
         self.is_sentinel = true;
+        self.needs_login = false;
         self.configs.clear();
-        self.without_module()
+        let sentinel = self
+            .without_module()
             .config("bind", "127.0.0.1")
             .config("sentinel monitor", format!("primary 127.0.0.1 {} 1", primary.port()))
             .config("sentinel down-after-milliseconds", "primary 200")
-            .config("sentinel failover-timeout", "primary 2000")
+            .config("sentinel failover-timeout", "primary 2000");
+
+        if !login::is_needed(primary.port()) {
+            return sentinel;
+        }
+        sentinel
+            .config("sentinel auth-user", format!("primary {}", login::USER))
+            .config("sentinel auth-pass", format!("primary {}", login::PASSWORD))
     }
 
     /// Has the server ask clients for a password. [`Server::connect`] gives it.
     #[must_use]
     pub fn requires_password(mut self, password: &str) -> Self {
         self.password = Some(password.to_owned());
-        self.config("requirepass", password)
+        self.default_user_on().config("requirepass", password)
     }
 
     /// Runs the server under another program: `["valgrind", "--error-exitcode=99"]`.

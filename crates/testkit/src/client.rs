@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt::set_socket_linger;
 
+use crate::login;
 use crate::reply::{Reply, decode};
 
 /// How long a reply may take before a test is told that none came.
@@ -18,6 +19,8 @@ pub struct Client {
     unread: Vec<u8>,
     pushes: Vec<Reply>,
     patience: Duration,
+    /// Whether the next reply is that of the login, which no test sees.
+    is_logging_in: bool,
 }
 
 impl Client {
@@ -37,7 +40,16 @@ impl Client {
     pub fn try_connect(port: u16) -> io::Result<Client> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
-        Ok(Client { stream, unread: Vec::new(), pushes: Vec::new(), patience: PATIENCE })
+
+        let is_logging_in = login::is_needed(port);
+        let mut client =
+            Client { stream, unread: Vec::new(), pushes: Vec::new(), patience: PATIENCE, is_logging_in };
+        // This does not wait for the reply: tests also connect to servers that are stopped or busy.
+        if is_logging_in {
+            client.try_send(&["AUTH", login::USER, login::PASSWORD])?;
+        }
+
+        Ok(client)
     }
 
     /// Sets how long [`cmd`](Client::cmd) and [`read`](Client::read) wait for a reply (30 seconds at first).
@@ -173,6 +185,9 @@ impl Client {
         loop {
             if let Some((reply, length)) = decode(&self.unread) {
                 let bytes = self.unread.drain(..length).collect();
+                if std::mem::take(&mut self.is_logging_in) && !reply.is_error() {
+                    continue;
+                }
                 return Ok(Some((reply, bytes)));
             }
             let left = end.saturating_duration_since(Instant::now());

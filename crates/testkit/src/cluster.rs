@@ -178,12 +178,26 @@ impl Cluster {
                 return moved;
             }
             for key in keys.array() {
-                let reply =
-                    cmd!(source, "MIGRATE", "127.0.0.1", self.nodes[to].port(), key.bytes(), 0, 10_000);
-                assert!(!reply.is_error(), "MIGRATE {key:?}: {reply:?}");
-                moved += usize::from(reply.text() == "OK");
+                moved += usize::from(self.migrate_over(&mut source, key.bytes(), to));
             }
         }
+    }
+
+    /// Moves one key of a slot whose migration has begun. Returns whether the key was there.
+    ///
+    /// # Panics
+    /// When a node refuses.
+    #[track_caller]
+    pub fn migrate_key(&self, key: &[u8], from: usize, to: usize) -> bool {
+        self.migrate_over(&mut self.nodes[from].connect(), key, to)
+    }
+
+    #[track_caller]
+    fn migrate_over(&self, source: &mut Client, key: &[u8], to: usize) -> bool {
+        let reply = self.nodes[to].migrate_here(source, key);
+        assert!(!reply.is_error(), "MIGRATE {}: {reply:?}", key.escape_ascii());
+
+        reply.text() == "OK"
     }
 
     /// The last step of moving a slot: every node is told, the target first.

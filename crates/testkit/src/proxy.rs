@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::login;
+
 /// A proxy on loopback in front of a server. Its controls act on open connections too.
 /// A direction of a connection that has swallowed something carries nothing more.
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl Proxy {
     pub fn new(target: SocketAddr) -> Proxy {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port for the proxy");
         let port = listener.local_addr().expect("a bound socket has an address").port();
+        login::set_needed(port, login::is_needed(target.port()));
         let shared = Arc::new(Shared {
             target: Mutex::new(target),
             requests: Direction::default(),
@@ -74,7 +77,7 @@ impl Proxy {
 
     /// Its address as a URL.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}/", self.port)
+        login::url(self.port)
     }
 
     /// How many connections it took so far.
@@ -140,6 +143,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
+        login::set_needed(self.port, false);
         self.shared.ended.store(true, Ordering::SeqCst);
         self.cut();
         // Wakes the acceptor, so that it sees the end.

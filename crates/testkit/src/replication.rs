@@ -50,6 +50,7 @@ pub fn follow(replica: &Server, primary: &Server) {
     let port = primary.port().to_string();
     let mut client = replica.connect();
     if let Some(password) = primary.password() {
+        client.cmd(&["CONFIG", "SET", "masteruser", "default"]).ok();
         client.cmd(&["CONFIG", "SET", "masterauth", password]).ok();
     }
     let reply = client.cmd(&["REPLICAOF", "127.0.0.1", &port]);

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::disk;
+use crate::login;
 use crate::port::Port;
 use crate::process::{Process, spawn};
 use crate::reply::Reply;
@@ -61,6 +62,7 @@ impl Server {
     fn launch(&self) -> Result<(), String> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_file()).expect("a log");
         let binary = self.settings.version.binary();
+        login::set_needed(self.port(), self.settings.needs_login);
         let mut command = match self.settings.wrapper.split_first() {
             Some((wrapper, args)) => {
                 let mut command = Command::new(wrapper);
@@ -130,8 +132,10 @@ impl Server {
 
     /// Its address as a URL, with the password where one is asked for.
     pub fn url(&self) -> String {
-        let login = self.password().map(|password| format!(":{password}@")).unwrap_or_default();
-        format!("redis://{login}127.0.0.1:{}/", self.port())
+        match self.password() {
+            Some(password) => format!("redis://:{password}@127.0.0.1:{}/", self.port()),
+            None => login::url(self.port()),
+        }
     }
 
     /// The password it asks for.
@@ -144,7 +148,8 @@ impl Server {
         self.dir.as_ref().expect("it is there until the drop").path()
     }
 
-    fn config_file(&self) -> PathBuf {
+    /// The file that it starts with.
+    pub fn config_file(&self) -> PathBuf {
         self.dir().join("redis.conf")
     }
 
@@ -188,6 +193,20 @@ impl Server {
             client.try_cmd(&["AUTH", password])?;
         }
         Ok(client)
+    }
+
+    /// Sends a MIGRATE of a key to this server, over a connection to another one, and returns the reply.
+    ///
+    /// # Panics
+    /// When that connection ends.
+    #[track_caller]
+    pub fn migrate_here(&self, source: &mut Client, key: impl AsRef<[u8]>) -> Reply {
+        let port = self.port().to_string();
+        let mut words =
+            vec![b"MIGRATE".as_slice(), b"127.0.0.1", port.as_bytes(), key.as_ref(), b"0", b"10000"];
+        words.extend(login::migrate_options(self.port()).into_iter().map(str::as_bytes));
+
+        source.cmd(&words)
     }
 
     /// A field of its `INFO`, over a connection of its own.
@@ -325,6 +344,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         let how = self.process().as_mut().and_then(Process::status);
         self.kill9();
+        login::set_needed(self.port(), false);
         let log = self.log();
         let bug = log.lines().find(|line| BUGS.iter().any(|bug| line.contains(bug)));
         let bug = bug.filter(|_| !self.settings.bugs_allowed && !std::thread::panicking());

@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
+/// After the name of a server, this stands for the production configuration.
+const PRODUCTION: &str = "+production";
+
 /// One of the servers under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Version {
@@ -19,7 +22,8 @@ static SELECTED: LazyLock<Vec<Version>> = LazyLock::new(|| {
 });
 
 impl Version {
-    /// The server in this folder of `target/servers`. It tells its version itself.
+    /// The server in this folder of `target/servers`. It tells its version itself. With `+production` after the
+    /// name, it runs with the production configuration.
     ///
     /// # Panics
     /// When it isn't there: a missing server fails a test, it never skips one.
@@ -44,7 +48,7 @@ impl Version {
         SELECTED[0]
     }
 
-    /// The name of its folder, such as `redis-6.2`.
+    /// Its name, such as `redis-6.2` or `redis-8.8+production`.
     pub fn name(self) -> &'static str {
         self.name
     }
@@ -52,6 +56,17 @@ impl Version {
     /// The server's executable.
     pub fn binary(self) -> PathBuf {
         server_binary(self.name)
+    }
+
+    /// Whether its servers start with the production configuration: I/O threads, the default user off, and more.
+    pub fn is_production(self) -> bool {
+        self.name.ends_with(PRODUCTION)
+    }
+
+    /// The same server with its default configuration.
+    #[must_use]
+    pub fn with_defaults(self) -> Self {
+        Self { name: self.name.trim_end_matches(PRODUCTION), ..self }
     }
 
     /// Whether this is Valkey, not Redis.
@@ -109,6 +124,23 @@ impl Version {
         self.release != (7, 2)
     }
 
+    /// Whether a server with these settings asks the module for the keys of a command, and so knows those of a guarded
+    /// command. The module declines where the question could come on an I/O thread.
+    pub fn asks_for_keys(self, io_threads: u32, is_cluster: bool) -> bool {
+        match (self.is_valkey, self.release) {
+            (_, release) if release < (8, 0) => true,
+            (true, release) if release <= (9, 1) && !is_cluster => true,
+            // These can start I/O threads later.
+            (true, release) if release >= (9, 0) => false,
+            _ => io_threads == 1,
+        }
+    }
+
+    /// Whether a server outside of a cluster knows the keys of a guarded command.
+    pub fn knows_guarded_keys(self) -> bool {
+        self.asks_for_keys(if self.is_production() { 2 } else { 1 }, false)
+    }
+
     /// Whether a cluster can move a slot with all its keys in one step (Redis 8.4, Valkey 9).
     pub fn has_atomic_migration(self) -> bool {
         self.release >= if self.is_valkey { (9, 0) } else { (8, 4) }
@@ -128,7 +160,7 @@ impl std::fmt::Display for Version {
 fn server_binary(name: &str) -> PathBuf {
     let servers = std::env::var_os("REDISLOCK_SERVERS_DIR")
         .map_or_else(|| crate::module::workspace().join("target/servers"), PathBuf::from);
-    let binary = servers.join(name).join("redis-server");
+    let binary = servers.join(name.trim_end_matches(PRODUCTION)).join("redis-server");
     assert!(
         binary.exists(),
         "{name} is missing ({}): run `make servers` to get the servers",

@@ -1,0 +1,70 @@
+//! What the module does when a connection closes, and when the server asks for the reply of a blocked client.
+//!
+//! A grant counts as shown as soon as its reply is written to the client's buffer. The server may still discard that
+//! buffer, or send it and close the connection at once. A module can't tell these apart, so the lease then runs to its
+//! end.
+
+use crate::ffi::Ctx;
+use crate::ffi::callbacks::Blocked;
+use crate::server::clock;
+use crate::step::leave;
+use crate::waiting::clients::Answer;
+use crate::waiting::inbox::Message;
+use crate::waiting::{mailboxes, timers};
+use crate::{reply, state};
+use redislock_core::{Client, Note};
+
+pub(super) fn closed(client: u64) {
+    if let Some(session) = Client::tied(client) {
+        leave(Message::Note(Note::Closed(session)));
+    }
+    if let Some(connection) = Client::new(client) {
+        leave(Message::Disconnected(connection));
+    }
+}
+
+/// Writes the answer that was decided for a client. Returns whether there was one.
+pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
+    let Some(mut state) = state::borrow() else { return false };
+    let Some(answer) = state.clients.take_answer(client) else { return false };
+
+    match answer {
+        Answer::Decision(decision) => {
+            state.engine.show_verdict(&decision.verdict);
+            reply::decision(ctx, &decision);
+        }
+        Answer::Reply(_, reply) => reply::send(ctx, reply),
+        Answer::Read(read) => {
+            let now = clock::now().0.at;
+            reply::send(ctx, mailboxes::answer(&mut state.engine, read, now));
+
+            // The read may have found a grant that must be undone.
+            if state.engine.has_work(now) {
+                timers::drain_before_sleep();
+            }
+        }
+    }
+
+    true
+}
+
+/// The server is done with a client. If its answer is still there, the connection closed before it was written.
+pub(super) fn answered(client: Blocked) {
+    let unwritten = state::borrow().and_then(|mut state| state.clients.take_answer(client));
+
+    if let Some(Answer::Decision(decision)) = unwritten {
+        leave(Message::Unheard(decision));
+    }
+}
+
+/// CLIENT UNBLOCK ends a wait. An answer that was decided before still counts.
+pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
+    if !answer(ctx, client) {
+        ctx.reply_null();
+        leave(Message::Answered(client));
+    }
+}
+
+pub(super) fn disconnected(client: Blocked) {
+    leave(Message::Gone(client));
+}

@@ -1,0 +1,99 @@
+//! The module's section of INFO.
+
+use crate::ffi::info::Field;
+use crate::ffi::{data_type, shield};
+use crate::server::{clock, quarantine, role, settings};
+use crate::state::{self, State};
+use redislock_core::quorum::Cause;
+use redislock_core::{Durations, Millis};
+use std::ffi::CStr;
+
+pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
+    let Some(state) = state::borrow() else { return Vec::new() };
+    let engine = &state.engine;
+    let (stats, now) = (engine.stats, clock::now().0.at);
+    let numbers = [
+        (c"held", data_type::count() as u64),
+        (c"waiters", engine.queue().len() as u64),
+        (c"places", engine.queue().places() as u64),
+        (
+            c"longest_wait",
+            engine.queue().iter().map(|(_, waiter)| now.since(waiter.since)).max().unwrap_or(0),
+        ),
+        (c"mailboxes", engine.mailboxes().count() as u64),
+        (c"outcomes", engine.mailboxes().outcomes() as u64),
+        (c"sessions", engine.ties() as u64),
+        (c"last_fence", engine.counter.last().get()),
+        (c"grants", stats.grants),
+        (c"refusals", stats.refusals),
+        (c"handoffs", stats.handoffs),
+        (c"releases", stats.releases),
+        (c"lapses", stats.lapses),
+        (c"late_renewals", stats.late_renewals),
+        (c"late_releases", stats.late_releases),
+        (c"revocations", stats.revocations),
+        (c"closures", stats.closures),
+        (c"deadlocks", stats.deadlocks),
+        (c"restored", stats.restored),
+        (c"panics", shield::panics()),
+    ];
+    let numbers = numbers.into_iter().map(|(name, number)| (name, Field::Number(number)));
+    let settings =
+        settings::SETTINGS.map(|setting| (setting.name.to_string_lossy().into_owned(), setting.shown()));
+    let parts = [
+        (c"waits", parts(&engine.waits)),
+        (c"holds", parts(&engine.holds)),
+        (c"settings", Field::Parts(settings.into())),
+    ];
+    numbers.chain(failover_fields(&state, now)).chain(parts).collect()
+}
+
+/// The fields of the settings `replicas` and `quarantine`. A server that has nothing to do with them has none.
+fn failover_fields(state: &State, now: Millis) -> Vec<(&'static CStr, Field)> {
+    let quorum = &state.quorum;
+    let has_replicas = settings::REPLICAS.is_on();
+    let flag = |is_set: bool| Field::Number(is_set.into());
+    let count = |count: usize| Field::Number(count as u64);
+    let mut fields = Vec::new();
+
+    if has_replicas || quarantine::until().is_some() {
+        let running = if has_replicas { quorum.quarantine(now) } else { quarantine::running() };
+
+        fields.push((c"quarantine", Field::Number(running.map_or(0, |(left, _)| left))));
+        fields.push((c"quarantine_cause", Field::Text(running.map_or(c"none", |(_, cause)| name_of(cause)))));
+    }
+
+    if has_replicas && role::is_primary() {
+        fields.push((c"majority", flag(quorum.has_majority() && !quorum.has_too_many_replicas())));
+        fields.push((c"replicas_online", count(quorum.online())));
+        fields.push((c"replicas_unproven", count(quorum.unproven())));
+        fields.push((c"confirming", count(quorum.waiting().len())));
+    }
+
+    if has_replicas {
+        fields.push((c"unconfirmed", Field::Number(state.unconfirmed)));
+        fields.push((c"failover_ready", flag(quorum.is_complete())));
+    }
+
+    if let Some(beacon) = quorum.heard().filter(|beacon| has_replicas || beacon.settings.replicas > 0) {
+        fields.push((c"settings_differ", flag(beacon.settings != quorum.settings())));
+    }
+
+    fields
+}
+
+fn name_of(cause: Cause) -> &'static CStr {
+    match cause {
+        Cause::Start => c"start",
+        Cause::Promotion => c"promotion",
+        Cause::FullSync => c"full_sync",
+        Cause::Inherited => c"inherited",
+    }
+}
+
+/// Counts by bounds in milliseconds, as INFO shows them.
+fn parts(durations: &Durations) -> Field {
+    let buckets = durations.buckets().map(|(bound, count)| (format!("le_{bound}"), count));
+    let totals = [("count".to_owned(), durations.count()), ("sum".to_owned(), durations.sum())];
+    Field::Parts(buckets.chain(totals).map(|(name, number)| (name, number.to_string())).collect())
+}

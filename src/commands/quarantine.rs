@@ -1,0 +1,55 @@
+//! LOCK.QUARANTINE END: an administrator says that no lease which this server may have lost is still in use.
+
+use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
+use crate::reply::excerpt;
+use crate::server::{clock, quarantine, role, settings};
+use crate::waiting::timers;
+use crate::{journal, state};
+
+pub(super) struct Quarantine;
+
+impl Command for Quarantine {
+    const SPEC: Spec = Spec {
+        name: c"LOCK.QUARANTINE",
+        usage: "END",
+        summary: c"Ends the quarantine of this primary; returns 1, or 0 if there was none.",
+        since: c"0.3.0",
+        complexity: c"O(1)",
+        flags: c"admin deny-script",
+        categories: "write admin dangerous",
+        keys: Keys::None,
+    };
+
+    fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
+        let action = args.next().ok_or(Error::Arity)?.as_bytes();
+        if !action.eq_ignore_ascii_case(b"END") {
+            return Err(Error::new(format!("ERR unknown subcommand '{}': there is END", excerpt(action))));
+        }
+        if !role::is_primary() {
+            return Err(Error::new("READONLY only a primary can end its quarantine"));
+        }
+
+        let has_ended = if settings::REPLICAS.is_on() { end_with_replicas()? } else { quarantine::end() };
+
+        if has_ended {
+            journal::quarantine_ended(call.ctx, call.client());
+
+            // The drain tells the replicas and the AOF.
+            timers::drain_before_sleep();
+        }
+
+        Ok(Reply::Int(has_ended.into()))
+    }
+}
+
+fn end_with_replicas() -> Result<bool, Error> {
+    let mut state = state::borrow().ok_or(Error::BUSY)?;
+
+    if state.quorum.is_candidate() {
+        return Err(Error::new(
+            "NOREPLICAS a quarantine begins when this primary has its first majority: end it then",
+        ));
+    }
+
+    Ok(state.quorum.end_quarantine(clock::now().0.at))
+}

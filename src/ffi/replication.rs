@@ -1,0 +1,161 @@
+//! The server's replication: the offsets of its replicas, and what the module adds to the stream.
+
+use super::api::{is_ok, required};
+use super::context::Ctx;
+use super::detached;
+use super::inner_call::{self, Answer};
+use super::names::REDISLOCK_APPLY;
+use super::string::decimal;
+use redis_module::raw;
+use redislock_core::Db;
+use std::ffi::{c_char, c_int};
+use std::ptr::null_mut;
+
+/// What ROLE says on a primary.
+pub(crate) struct Offsets {
+    /// The end of the replication stream.
+    pub(crate) written: u64,
+    /// The replicas that are online.
+    pub(crate) replicas: Vec<Acknowledged>,
+}
+
+/// How far a replica has acknowledged.
+pub(crate) struct Acknowledged {
+    /// `ip:port`.
+    pub(crate) address: Vec<u8>,
+    pub(crate) offset: u64,
+}
+
+/// `None` on a replica, and if the server hides ROLE.
+///
+/// WAIT can't tell this: to a module it replies at once, and counts replicas that have nothing.
+pub(crate) fn offsets(ctx: Ctx<'_>) -> Option<Offsets> {
+    let role = inner_call::send(ctx, c"ROLE", &[])?;
+    let role = Element::of(&role);
+    if role.get(0)?.bytes() != b"master" {
+        return None;
+    }
+
+    let list = role.get(2)?;
+    let mut replicas = Vec::new();
+
+    for replica in (0..).map_while(|index| list.get(index)) {
+        let (ip, port) = (replica.get(0)?.bytes(), replica.get(1)?.bytes());
+
+        // Tools such as `redis-cli --replica` name no port, and are never promoted.
+        if port != b"0" {
+            let offset = decimal(replica.get(2)?.bytes()).unwrap_or(0);
+            replicas.push(Acknowledged { address: [ip, port].join(&b':'), offset });
+        }
+    }
+
+    Some(Offsets { written: role.get(1)?.integer().try_into().ok()?, replicas })
+}
+
+/// A part of a reply, which lives as long as the reply.
+#[derive(Clone, Copy)]
+struct Element<'a>(*mut raw::RedisModuleCallReply, std::marker::PhantomData<&'a Answer>);
+
+impl<'a> Element<'a> {
+    fn of(answer: &'a Answer) -> Self {
+        Self(answer.raw(), std::marker::PhantomData)
+    }
+
+    fn get(self, index: usize) -> Option<Self> {
+        let Self(reply, answer) = self;
+
+        // SAFETY: a living reply. The server gives null for what is no array, and beyond its end.
+        let element = unsafe { required!(RedisModule_CallReplyArrayElement)(reply, index) };
+        (!element.is_null()).then_some(Self(element, answer))
+    }
+
+    fn bytes(self) -> &'a [u8] {
+        let (Self(reply, _), mut len) = (self, 0);
+
+        // SAFETY: a living reply, whose text lives as long. The server gives null for what is no text.
+        unsafe {
+            let text = required!(RedisModule_CallReplyStringPtr)(reply, &raw mut len);
+            if text.is_null() { &[] } else { std::slice::from_raw_parts(text.cast(), len) }
+        }
+    }
+
+    fn integer(self) -> i64 {
+        let Self(reply, _) = self;
+
+        // SAFETY: a living reply.
+        unsafe { required!(RedisModule_CallReplyInteger)(reply) }
+    }
+}
+
+/// What the module sends to the replicas beside records. None of it goes into the AOF.
+pub(crate) enum Signal<'a> {
+    /// Makes each replica acknowledge at once.
+    AskForAcks,
+    /// Does nothing at the replica.
+    Ping,
+    Beacon(&'a str),
+}
+
+/// Adds a signal to the replication stream. Only from a timer or the server's tick, and not while
+/// [`Ctx::must_not_replicate`]. With the detached context, Redis 6.2 does not wrap it in MULTI.
+pub(crate) fn signal(signal: Signal<'_>) {
+    let replicate = required!(RedisModule_Replicate);
+
+    // SAFETY: a living context; the arguments are what the format says, and are copied.
+    detached::with(|ctx| unsafe {
+        // The stream selects the context's database first, and a cluster has only this one.
+        ctx.select(Db(0));
+
+        match signal {
+            Signal::AskForAcks => {
+                replicate(ctx.raw(), c"REPLCONF".as_ptr(), c"Acc".as_ptr(), c"GETACK".as_ptr(), c"*".as_ptr())
+            }
+            Signal::Ping => replicate(ctx.raw(), c"PING".as_ptr(), c"A".as_ptr()),
+            Signal::Beacon(text) => {
+                let (start, len) = (text.as_ptr().cast::<c_char>(), text.len());
+                replicate(ctx.raw(), REDISLOCK_APPLY.as_ptr(), c"Acb".as_ptr(), c"".as_ptr(), start, len)
+            }
+        }
+    });
+}
+
+/// The id of a node of the cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeId([c_char; raw::REDISMODULE_NODE_ID_LEN as usize]);
+
+/// The node whose replica this node of a cluster is. At a start it knows this before its role changes.
+pub(crate) fn primary_in_cluster(ctx: Ctx<'_>) -> Option<NodeId> {
+    // SAFETY: takes nothing. Outside of a cluster the id is null.
+    let own = unsafe { required!(RedisModule_GetMyClusterID)() };
+    if own.is_null() {
+        return None;
+    }
+
+    let (flags, primary) = node(ctx, own)?;
+    (flags & raw::REDISMODULE_NODE_SLAVE as c_int != 0).then_some(primary)
+}
+
+/// Whether the cluster knows this node, and does not suspect that it has failed.
+pub(crate) fn is_healthy(ctx: Ctx<'_>, NodeId(id): NodeId) -> bool {
+    let failing = (raw::REDISMODULE_NODE_FAIL | raw::REDISMODULE_NODE_PFAIL) as c_int;
+    node(ctx, id.as_ptr()).is_some_and(|(flags, _)| flags & failing == 0)
+}
+
+/// The flags of a node, and its primary.
+fn node(ctx: Ctx<'_>, id: *const c_char) -> Option<(c_int, NodeId)> {
+    let mut flags = 0;
+    let mut primary = [0; raw::REDISMODULE_NODE_ID_LEN as usize];
+
+    // Older servers read the id as a C string.
+    let mut name = [0; raw::REDISMODULE_NODE_ID_LEN as usize + 1];
+
+    // SAFETY: a living context. Both callers pass a whole id, and the server writes as much to `primary`.
+    let status = unsafe {
+        id.copy_to_nonoverlapping(name.as_mut_ptr(), primary.len());
+
+        let get = required!(RedisModule_GetClusterNodeInfo);
+        get(ctx.raw(), name.as_ptr(), null_mut(), primary.as_mut_ptr(), null_mut(), &raw mut flags)
+    };
+
+    is_ok(status).then_some((flags, NodeId(primary)))
+}

@@ -1,0 +1,69 @@
+//! Recognizes a promotion that has lost nothing: FAILOVER, and CLUSTER FAILOVER without FORCE or TAKEOVER.
+//!
+//! Both pause the primary until the replica has all of its stream. No event tells them from other promotions, so the
+//! module watches the commands that a replica gets. Any client can send their words, so each is checked against what the
+//! server says afterwards.
+
+use super::{clock, role};
+use crate::ffi::command_filter::Filtered;
+use crate::ffi::main_thread::MainThread;
+use crate::ffi::replication::{self, NodeId};
+use crate::ffi::{Ctx, detached};
+use redislock_core::Millis;
+
+/// For how long a CLUSTER command may be the cause of a promotion, in milliseconds. By default it gives up after 5 s.
+const CLUSTER_PATIENCE: u64 = 60_000;
+
+/// The length of a replication id, which no offset exceeds either.
+const ID_LENGTH: usize = 40;
+
+static SEEN: MainThread<Seen> = MainThread::new(Seen::NOTHING);
+
+struct Seen {
+    /// The replication id and the offset in the last `PSYNC id offset FAILOVER`: where the primary has stopped.
+    end_of_stream: Option<[Vec<u8>; 2]>,
+    /// When the last plain CLUSTER FAILOVER came, and who was the primary then.
+    planned: Option<(Millis, NodeId)>,
+    /// When the last command came that can promote a node of a cluster without its primary.
+    forced: Option<Millis>,
+}
+
+impl Seen {
+    const NOTHING: Self = Self { end_of_stream: None, planned: None, forced: None };
+}
+
+/// Takes note of a command that this replica gets.
+pub(crate) fn watch(command: &Filtered<'_>) {
+    if command.is(0, "PSYNC") && command.is(3, "FAILOVER") {
+        let word = |index| command.word(index).iter().copied().take(ID_LENGTH + 1).collect();
+        SEEN.borrow().end_of_stream = Some([word(1), word(2)]);
+    }
+
+    if !role::is_cluster() || !command.is(0, "CLUSTER") {
+        return;
+    }
+
+    let now = clock::now().0.at;
+    if command.is(1, "FAILOVER") && command.word(2).is_empty() {
+        SEEN.borrow().planned = detached::with(replication::primary_in_cluster).map(|primary| (now, primary));
+    } else if ["FAILOVER", "RESET", "REPLICATE"].into_iter().any(|name| command.is(1, name)) {
+        SEEN.borrow().forced = Some(now);
+    }
+}
+
+/// Whether the promotion that has just happened was a planned one.
+pub(crate) fn was_planned(ctx: Ctx<'_>) -> bool {
+    let seen = std::mem::replace(&mut *SEEN.borrow(), Seen::NOTHING);
+
+    if let Some(end_of_stream) = seen.end_of_stream {
+        let own_end = ctx.server_info(c"replication", &[c"master_replid2", c"second_repl_offset"]);
+        return own_end.into_iter().flatten().map(String::into_bytes).eq(end_of_stream);
+    }
+
+    let now = clock::now().0.at;
+    let is_recent = |at: Millis| now.since(at) < CLUSTER_PATIENCE;
+
+    // The cluster promotes a replica by itself only when its primary has failed.
+    let is_planned = |(at, primary)| is_recent(at) && replication::is_healthy(ctx, primary);
+    seen.planned.is_some_and(is_planned) && !seen.forced.is_some_and(is_recent)
+}

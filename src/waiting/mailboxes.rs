@@ -1,0 +1,79 @@
+//! The server's side of mailboxes: their names, and the reply to a read.
+
+use crate::ffi::key::Content;
+use crate::ffi::string::{OwnedStr, decimal};
+use crate::ffi::{OpenKey, detached};
+use crate::keyspace::restore;
+use crate::reply::{self, Error, Reply};
+use redislock_core::{Delivery, Engine, Key, Lease, MailboxId, Millis, Outcome, Read, RequestId};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+/// The start of every mailbox name. It is random, so that no other server, and no later start of this one, has a mailbox
+/// of the same name.
+static PREFIX: LazyLock<String> = LazyLock::new(|| format!("{:016x}-", RandomState::new().hash_one(0)));
+
+/// The mailbox of this name. For a name that this server has not chosen, it is a mailbox that never exists.
+pub(crate) fn id_of(name: &[u8]) -> MailboxId {
+    let number = name.strip_prefix(PREFIX.as_bytes()).and_then(decimal);
+    MailboxId(number.unwrap_or(0))
+}
+
+fn name_of(MailboxId(number): MailboxId) -> String {
+    format!("{}{number}", *PREFIX)
+}
+
+/// The reply to a read. It must be sent at once: it counts as shown, and its lease times are those of this moment.
+pub(crate) fn answer(engine: &mut Engine, read: Read, now: Millis) -> Result<Reply, Error> {
+    let delivery = engine.deliver(read, now, lease_of)?;
+    Ok(reply_with(read.mailbox, delivery))
+}
+
+/// The reply to LOCK.NEXT.
+pub(crate) fn reply_with(mailbox: MailboxId, delivery: Delivery) -> Reply {
+    let outcomes = delivery.outcomes.into_iter().map(|(request, outcome)| describe(request, outcome));
+
+    Reply::Array(vec![
+        Reply::Bytes(name_of(mailbox).into_bytes()),
+        Reply::int(delivery.cursor),
+        Reply::Array(outcomes.collect()),
+    ])
+}
+
+/// An error is a string here, because some client libraries raise an error that they find inside an array.
+fn describe(RequestId(request): RequestId, outcome: Outcome) -> Reply {
+    let text = |text: &str| Reply::Bytes(text.into());
+    let mut fields = vec![Reply::int(request)];
+
+    match outcome {
+        Outcome::Granted { fence, holds, lease } => {
+            fields.extend([
+                text("granted"),
+                Reply::int(fence.get()),
+                Reply::int(holds.get()),
+                Reply::int(lease),
+            ]);
+        }
+        Outcome::Refused => fields.push(text("refused")),
+        Outcome::Replaced => fields.extend([text("error"), text(reply::REPLACED)]),
+        Outcome::Fault(fault) => fields.extend([text("error"), text(&reply::explain(fault))]),
+    }
+
+    Reply::Array(fields)
+}
+
+/// The lease of an owner at a key of any database. Nothing expires by this look.
+pub(crate) fn lease_of(key: Key<'_>, owner: &[u8]) -> Option<Lease> {
+    let name = OwnedStr::new(key.name);
+
+    detached::with(|ctx| {
+        ctx.select(key.db);
+
+        match OpenKey::for_peeking(ctx, name.as_str()).content() {
+            Content::Lock(lock) => lock.get(owner).copied(),
+            // The server may have evicted the lock a moment ago. Then it is about to come back.
+            Content::Empty => restore::peek(key)?.get(owner).copied(),
+            Content::Other => None,
+        }
+    })
+}

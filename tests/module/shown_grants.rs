@@ -1,0 +1,108 @@
+//! A grant that its client may have got is never undone, and a server in quarantine shows no grant that it may have
+//! taken from somebody else.
+
+use crate::support::{SOON, at_once, is_silent_for, say, send_at_once, waiter};
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync};
+
+/// Lets B wait for the key k, with these bytes behind its request, and C behind B.
+fn queue_b_and_c(server: &Server, control: &mut Client, behind: &str) -> (Client, Client) {
+    cmd!(control, "LOCK.ACQUIRE", "k", "A", 600_000).int();
+
+    let mut first = waiter(server, "k", "B");
+    first.send_raw(behind.as_bytes());
+
+    (first, waiter(server, "k", "C"))
+}
+
+every_server! {
+    /// A protocol error makes the server write the pending replies and close the connection in one iteration. Redis 8.8
+    /// leaves the connection open.
+    fn b75_a_grant_stays_when_the_server_writes_it_and_closes_the_connection(version) {
+        let server = Server::start(version);
+        let mut control = server.connect();
+        let (mut first, mut second) = queue_b_and_c(&server, &mut control, "*1\r\nwrong\r\n");
+
+        cmd!(control, "LOCK.RELEASE", "k", "A").int();
+        let token = first.read().int();
+
+        is_silent_for(&mut second, 200);
+        assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), token);
+    }
+
+    /// The owner learns of its grant on a second connection, before the first one is closed.
+    fn b75_a_grant_stays_when_another_command_has_shown_it(version) {
+        let server = Server::start(version);
+        let mut control = server.connect();
+        let (_first, mut second) = queue_b_and_c(&server, &mut control, "");
+        let id = cmd!(control, "LOCK.WAITERS", "k").array()[0].field("client").int();
+
+        let kill = format!("CLIENT KILL ID {id}");
+        let replies = at_once(&mut control, &["LOCK.RELEASE k A", "LOCK.REENTER k B 600000 HOLD 1", &kill]);
+
+        is_silent_for(&mut second, 200);
+        assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), replies[1].ints()[1]);
+    }
+
+    /// The server writes the grant and evicts its client in the same iteration.
+    fn a_client_memory_limit_undoes_no_grant_that_was_written(version) {
+        if version.is_redis_6() {
+            assert!(cmd!(Server::start(version).connect(), "CONFIG", "SET", "maxmemory-clients", "1mb").is_error());
+            return;
+        }
+        let server = Server::builder(version).config("maxmemory-clients", "100mb").start();
+        let mut control = server.connect();
+
+        // The start of a large command makes B the largest client.
+        let unfinished = format!("*2\r\n$4\r\nECHO\r\n$9000000\r\n{}", "x".repeat(2_000_000));
+        let (mut first, mut second) = queue_b_and_c(&server, &mut control, &unfinished);
+        eventually(SOON, || {
+            let list = cmd!(control, "CLIENT", "LIST");
+            list.text().split(' ').any(|field| field.strip_prefix("qbuf=").is_some_and(|size| size.len() >= 7 && size >= "2000000"))
+        });
+
+        at_once(&mut control, &["MULTI", "LOCK.RELEASE k A", "CONFIG SET maxmemory-clients 1mb", "EXEC"]);
+        let reply = first.try_read_timeout(SOON);
+        eventually(SOON, || server.info("evicted_clients") != "0");
+
+        match reply {
+            Ok(Some(Reply::Int(token))) => {
+                is_silent_for(&mut second, 200);
+                assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), token);
+            }
+            // B was evicted first.
+            _ => {
+                cmd!(control, "LOCK.RELEASE", "k", "B");
+                assert!(second.read().int() > 0);
+            }
+        }
+    }
+
+    /// The replica misses the release of host-1 and the grant to host-2.
+    fn a_quarantine_refuses_a_former_holder_that_asks_anew(version) {
+        let primary = Server::start(version);
+        let replica =
+            Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "600000"]).replica_of(&primary).start();
+        let mut old = primary.connect();
+        let token = cmd!(old, "LOCK.ACQUIRE", "job", "host-1", 600_000).int();
+        wait_in_sync(&primary, &replica);
+
+        promote(&replica);
+        send_at_once(&mut old, &["LOCK.RELEASE job host-1", "LOCK.ACQUIRE job host-2 600000"]);
+        assert_eq!(old.read().int(), 0);
+        assert!(old.read().int() > token);
+
+        let mut new = replica.connect();
+        for line in [
+            "LOCK.REENTER job host-1 30000 HOLD 1",
+            "LOCK.REENTER job host-1 30000",
+            "LOCK.ACQUIRE job host-1 30000",
+            "LOCK.MACQUIRE 1 job host-1 30000",
+        ] {
+            assert_eq!(say(&mut new, line).error_code(), "QUARANTINE", "{line}");
+        }
+
+        // These come only from an owner that has not released.
+        assert_eq!(say(&mut new, "LOCK.REENTER job host-1 30000 HOLD 2").ints(), [2, token]);
+        assert_eq!(say(&mut new, "LOCK.RENEW job host-1 30000").int(), token);
+    }
+}
