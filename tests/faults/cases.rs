@@ -11,8 +11,12 @@ use crate::judge::{Promises, judge};
 /// <reply>`. Expects a violation that contains these words, or none for "".
 #[track_caller]
 fn check(lines: &[&str], expected: &str) {
+    check_with(Promises::ALL, lines, expected);
+}
+
+#[track_caller]
+fn check_with(promises: Promises, lines: &[&str], expected: &str) {
     let events = lines.iter().map(|line| event(line)).collect();
-    let promises = Promises { keeps: true, shows: true, one_counter: true };
     let violations = judge(&History { events, faults: Vec::new() }, promises);
     let found: Vec<_> = violations.iter().map(|violation| violation.what.as_str()).collect();
     assert_eq!(found.is_empty(), expected.is_empty(), "{lines:#?}: {found:#?}");
@@ -32,6 +36,7 @@ fn event(line: &str) -> Event {
         "close" => (Verb::Close, Mode::Exclusive),
         "renew" => (Verb::Renew, Mode::Exclusive),
         "release" => (Verb::Release, Mode::Exclusive),
+        "guard" => (Verb::Guard, Mode::Exclusive),
         "info" => (Verb::Info, Mode::Exclusive),
         "waiters" => (Verb::Waiters, Mode::Exclusive),
         other => panic!("{other}"),
@@ -118,6 +123,16 @@ fn leases_that_come_back_or_are_lost() {
 }
 
 #[test]
+fn guarded_commands_that_run_without_the_lock_or_are_refused_with_it() {
+    let a = "0 1 A acquire 100 = 5";
+    check(&[a, "90 130 A guard = 1"], "");
+    check(&[a, "130 131 A guard = 1"], "runs without the lock");
+    check(&[a, "50 51 C guard = 1"], "runs without the lock");
+    check(&[a, "130 131 A guard = NOTHELD"], "");
+    check(&[a, "50 51 A guard = NOTHELD"], "is lost");
+}
+
+#[test]
 fn locks_that_stay_or_lie_free() {
     let a = "0 1 A acquire 100 = 5";
     check(&[a, "100 101 B acquire 100 = null"], "");
@@ -151,7 +166,7 @@ fn a_waiter_loses_its_place_only_if_the_slot_moves_during_its_wait() {
         let notes = [(begins, "MoveSlot: begins"), (over, "MoveSlot: over")];
         let faults = notes.map(|(at, note)| (Duration::from_millis(at), note.to_owned())).into();
         let history = History { events: lines.map(event).into(), faults };
-        let found = judge(&history, Promises { keeps: true, shows: true, one_counter: false });
+        let found = judge(&history, Promises { one_counter: false, ..Promises::ALL });
         assert_eq!(!found.is_empty(), is_passed, "{begins} to {over}: {found:?}");
     }
 }
@@ -171,4 +186,16 @@ fn answers_that_nothing_explains() {
     check(&["0 1 A acquire 100 = OOM no"], "");
     check(&["0 9000 A acquire 100 = silence"], "no answer");
     check(&["0 1 A release = 5"], "no answer to such a request");
+}
+
+#[test]
+fn a_lease_may_grow_by_the_delay_of_a_transfer_and_no_more() {
+    let promises = Promises { transfer_delay: Duration::from_millis(300), ..Promises::ALL };
+    let grant = "0 1 a acquire 100 = 7";
+    let late = [grant, "350 351 a release = 0"];
+    let later = [grant, "450 451 a release = 0"];
+
+    check(&late, "a lease that had ended");
+    check_with(promises, &late, "");
+    check_with(promises, &later, "a lease that had ended");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use redislock_client::blocking::Locker;
-use redislock_testkit::Reply;
+use redislock_testkit::{Reply, login};
 
 use crate::history::{At, Event, Mode, Request, Verb};
 use crate::stage::Stage;
@@ -27,7 +27,7 @@ pub(crate) struct Guardian<'s> {
 impl<'s> Guardian<'s> {
     pub(crate) fn new(stage: &'s Stage, index: usize, seed: u64) -> Self {
         let is_far = index % 3 == 2;
-        let url = |server| format!("redis://127.0.0.1:{}", stage.port_of(server, is_far));
+        let url = |server| login::url(stage.port_of(server, is_far));
         let settings = redislock_client::Locker::builder()
             .nodes((0..stage.servers().len()).map(url))
             .node_timeout(Duration::from_millis(150));

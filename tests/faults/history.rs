@@ -19,6 +19,8 @@ pub(crate) enum Verb {
     Renew,
     /// LOCK.RELEASE ... ALL or LOCK.MRELEASE.
     Release,
+    /// LOCK.GUARD of an INCR.
+    Guard,
     /// LOCK.INFO.
     Info,
     /// LOCK.WAITERS.
@@ -58,6 +60,7 @@ impl Request {
             Verb::Reenter(_) => ("LOCK.REENTER", true, true),
             Verb::Renew => (if several { "LOCK.MRENEW" } else { "LOCK.RENEW" }, true, true),
             Verb::Release => (if several { "LOCK.MRELEASE" } else { "LOCK.RELEASE" }, true, false),
+            Verb::Guard => return self.guarded_write(),
             Verb::Info => ("LOCK.INFO", false, false),
             Verb::Waiters => ("LOCK.WAITERS", false, false),
             Verb::Echo => return vec!["ECHO".to_owned(), self.owner.clone()],
@@ -73,6 +76,15 @@ impl Request {
         }
         self.push_options(&mut words);
         words
+    }
+
+    fn guarded_write(&self) -> Vec<String> {
+        let lock = &self.keys[0];
+        // In the slot of the lock.
+        let counter =
+            if lock.contains('{') { format!("{lock}:writes") } else { format!("{{{lock}}}:writes") };
+
+        ["LOCK.GUARD", lock, &self.owner, "INCR", &counter].map(str::to_owned).into()
     }
 
     fn push_options(&self, words: &mut Vec<String>) {
@@ -108,7 +120,9 @@ pub(crate) enum Outcome {
     Held(i64),
     /// The owner holds no longer: it gave back.
     GivenBack,
-    /// Null.
+    /// The guarded command ran.
+    Ran,
+    /// Null, or `NOTHELD`.
     No,
     /// An error: nothing has changed.
     Error,
@@ -135,14 +149,16 @@ impl Event {
         let Some(reply) = &self.reply else { return Some(Outcome::Lost) };
         let several = self.request.keys.len() > 1;
         let reply = match (reply, self.request.verb) {
+            (Reply::Error(error), Verb::Guard) if error.starts_with("NOTHELD") => return Some(Outcome::No),
             (Reply::Error(_), _) => return Some(Outcome::Error),
             (Reply::Array(all), Verb::Renew | Verb::Release) if several => all.get(nth)?,
             (reply, _) => reply,
         };
         match (reply, self.request.verb) {
-            (Reply::Nil, Verb::Echo) => None,
+            (Reply::Nil, Verb::Echo | Verb::Guard) => None,
             (Reply::Nil, _) => Some(Outcome::No),
             (Reply::Int(fence), Verb::Acquire | Verb::Renew) => Some(Outcome::Held(*fence)),
+            (Reply::Int(_), Verb::Guard) => Some(Outcome::Ran),
             (Reply::Int(0), Verb::Release) => Some(Outcome::GivenBack),
             (Reply::Array(both), Verb::Reenter(hold)) => match both[..] {
                 [Reply::Int(holds), Reply::Int(fence)] if holds == i64::from(hold) => {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::history::{At, Event, Mode, Outcome, Verb};
+use crate::judge::Promises;
 
 /// How long after its client gave up a request may still be carried out: it lies in a frozen link, or before a stopped
 /// server. Longer than any fault.
@@ -63,8 +64,8 @@ pub(crate) struct Holds {
 }
 
 impl Holds {
-    /// Reads them out of a history. `keeps` says whether servers never forget a lease that runs.
-    pub(crate) fn of(events: &[Event], keeps: bool) -> Self {
+    /// Reads them out of a history.
+    pub(crate) fn of(events: &[Event], promises: Promises) -> Self {
         let mut found = Self::default();
         let mut tracks: BTreeMap<(&str, &str), Track> = BTreeMap::new();
         for event in events {
@@ -75,7 +76,7 @@ impl Holds {
                     continue;
                 };
                 let track = tracks.entry((&event.request.owner, key)).or_default();
-                found.follow(track, key, event, outcome, keeps);
+                found.follow(track, key, event, outcome, promises);
             }
         }
         for ((_, key), mut track) in tracks {
@@ -84,13 +85,13 @@ impl Holds {
         found
     }
 
-    fn follow(&mut self, track: &mut Track, key: &str, event: &Event, outcome: Outcome, keeps: bool) {
+    fn follow(&mut self, track: &mut Track, key: &str, event: &Event, outcome: Outcome, promises: Promises) {
         let ttl = Duration::from_millis(event.request.ttl);
         let wait = Duration::from_millis(event.request.wait.unwrap_or(0));
         match (event.request.verb, outcome) {
             (Verb::Info | Verb::Waiters | Verb::Echo, _) | (_, Outcome::Error) => return,
             (_, Outcome::Held(fence)) => {
-                self.held(track, key, event, fence);
+                self.held(track, key, event, fence, promises.transfer_delay);
             }
             (Verb::Acquire | Verb::Reenter(_), Outcome::Lost) => {
                 let last = event.ended + LINGER + wait + ttl;
@@ -98,8 +99,16 @@ impl Holds {
                 track.doubt = Some((first, track.doubt.map_or(last, |(_, before)| before.max(last))));
                 return;
             }
+            (_, Outcome::Ran) => return self.ran(track, key, event),
             (Verb::Acquire, Outcome::No) => return,
-            (_, Outcome::No) => self.denied(track, key, event, keeps),
+            (_, Outcome::No) => self.denied(track, key, event, promises.keeps),
+            // A deposed primary releases a lease that has ended elsewhere, so this shows nothing about the time before.
+            (Verb::Release, Outcome::GivenBack) if !promises.one_primary => {
+                if let Some(hold) = &mut track.hold {
+                    hold.until = hold.until.min(event.sent);
+                }
+                return self.close(track, key);
+            }
             (Verb::Release, Outcome::GivenBack) => self.released(track, key, event),
             (_, Outcome::GivenBack) => {}
             (verb, Outcome::Lost) => {
@@ -122,9 +131,9 @@ impl Holds {
     }
 
     /// The owner was told that it holds.
-    fn held(&mut self, track: &mut Track, key: &str, event: &Event, fence: i64) {
+    fn held(&mut self, track: &mut Track, key: &str, event: &Event, fence: i64, transfer_delay: Duration) {
         let ttl = Duration::from_millis(event.request.ttl);
-        let (until, last) = (event.sent + ttl, event.ended + ttl + ROUNDING);
+        let (until, last) = (event.sent + ttl, event.ended + ttl + ROUNDING + transfer_delay);
         let renews = event.request.verb == Verb::Renew;
         if let Some(hold) = track.hold.as_mut().filter(|hold| hold.fence == fence) {
             if event.sent > hold.last {
@@ -155,6 +164,17 @@ impl Holds {
             session: event.request.session,
             alive: event.sent,
         });
+    }
+
+    /// A command that the owner guarded has run.
+    fn ran(&mut self, track: &Track, key: &str, event: &Event) {
+        let may_hold =
+            track.doubt.is_some() || track.hold.as_ref().is_some_and(|hold| event.sent <= hold.last);
+
+        if !may_hold {
+            let what = format!("a guarded command runs without the lock: {event}");
+            self.wrong.push((key.to_owned(), event.ended, what));
+        }
     }
 
     /// The owner was told that it holds nothing.

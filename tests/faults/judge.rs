@@ -20,6 +20,25 @@ pub(crate) struct Promises {
     pub(crate) shows: bool,
     /// Tokens rise from key to key, not only from grant to grant of one key: all come from one counter.
     pub(crate) one_counter: bool,
+    /// Tokens of one key rise. After a quarantine that needs clocks which differ by less than `max-ttl`.
+    pub(crate) tokens_rise: bool,
+    /// There is one primary at a time, and it knows of every release. Otherwise a lock can outlast its holder, and only
+    /// two holders and falling tokens are faults.
+    pub(crate) one_primary: bool,
+    /// By how much a lease may grow on its way to a replica or to another shard.
+    pub(crate) transfer_delay: Duration,
+}
+
+impl Promises {
+    /// What one server promises that forgets nothing.
+    pub(crate) const ALL: Self = Self {
+        keeps: true,
+        shows: true,
+        one_counter: true,
+        tokens_rise: true,
+        one_primary: true,
+        transfer_delay: Duration::ZERO,
+    };
 }
 
 /// What is wrong, with which key, and when.
@@ -41,7 +60,8 @@ impl Violation {
 
 /// Everything that is wrong with a history, earliest first.
 pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
-    let Holds { holds, doubts, wrong } = Holds::of(&history.events, promises.keeps);
+    let Holds { holds, doubts, wrong } = Holds::of(&history.events, promises);
+    let wrong = if promises.one_primary { wrong } else { Vec::new() };
     let mut found: Vec<_> = wrong.into_iter().map(|(key, at, what)| Violation { key, at, what }).collect();
     let mut keys: BTreeMap<&str, OneKey<'_>> = BTreeMap::new();
     for hold in &holds {
@@ -59,16 +79,20 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
     for (name, mut key) in keys {
         key.holds.sort_by_key(|hold| hold.from);
         let mut wrong = key.together();
-        wrong.extend(key.refused());
-        wrong.extend(key.passed(history));
-        wrong.extend(key.left_free());
+        if promises.one_primary {
+            wrong.extend(key.refused());
+            wrong.extend(key.passed(history));
+            wrong.extend(key.left_free());
+        }
         if promises.keeps && promises.shows {
             wrong.extend(key.unseen());
         }
-        wrong.extend(falling_fences(&key.holds));
+        if promises.tokens_rise {
+            wrong.extend(falling_fences(&key.holds));
+        }
         found.extend(wrong.into_iter().map(|(at, what)| Violation { key: name.to_owned(), at, what }));
     }
-    if promises.one_counter {
+    if promises.tokens_rise && promises.one_counter {
         let fall = falling_fences(&holds.iter().collect::<Vec<_>>());
         found.extend(fall.into_iter().map(|(at, what)| Violation { key: "all keys".to_owned(), at, what }));
     }

@@ -3,14 +3,17 @@
 //! Each world is run once with a fixed seed. `make faults` goes on with other seeds for as long as it is told to.
 
 mod cases;
+mod group;
 mod guardian;
 mod history;
 mod holds;
 mod judge;
+mod mailbox;
 mod plan;
 mod run;
 mod stage;
 mod trouble;
+mod upheaval;
 mod user;
 mod world;
 
@@ -44,6 +47,11 @@ worlds! {
     majority_that_forgets 7
     majority_of_five_that_forgets 9
     majority_without_a_common_clock 8
+    replicas_promoted_by_hand 10
+    replicas_only_one 11
+    replicas_four_without_a_common_clock 12
+    replicas_under_sentinel 13
+    replicas_in_a_cluster 14
 }
 
 fn number(variable: &str) -> Option<u64> {
@@ -78,6 +86,7 @@ mod planted {
     use std::process::Command;
 
     use crate::SHORT;
+    use crate::judge::Promises;
     use crate::plan::Kind;
     use crate::run::find;
     use crate::world::{self, World};
@@ -124,6 +133,17 @@ mod planted {
         // The whole fault is that the setting is missing.
         let settings = |builder: Builder| builder;
         find(&World { settings, ..world::one_server_that_forgets() }, SHORT);
+    }
+
+    #[test]
+    fn no_setting_replicas() {
+        // With the same faults, the same judge finds two holders.
+        for world in
+            [world::replicas_promoted_by_hand, world::replicas_under_sentinel, world::replicas_in_a_cluster]
+        {
+            let promises = Promises { tokens_rise: false, ..world().promises };
+            find(&World { has_setting: false, promises, ..world() }, SHORT);
+        }
     }
 
     #[test]

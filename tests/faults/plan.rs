@@ -40,12 +40,28 @@ pub(crate) enum Kind {
     MoveSlot,
     /// The same in one step, on servers that can do that.
     MoveSlotAtomically,
+    /// A replica of a group loses its link for a while.
+    Lag,
+    /// The primary of a group is killed, and comes back empty when it has been replaced.
+    Crash,
+    /// The primary of a group stands still until it has been replaced, and then goes on.
+    Freeze,
+    /// A replica that lacks the last grants is promoted, while the primary goes on.
+    PromoteLagging,
+    /// A replica is promoted, and then has to follow its old primary again.
+    UndoPromotion,
+    /// A member of a group starts again at once, without data.
+    RestartEmpty,
+    /// A member of a group starts again from a dump that lacks the last grants.
+    RestartFromOldDump,
+    /// The planned failover that the group's manager offers.
+    Switch,
 }
 
 impl Kind {
     /// Whether it happens beside those that end servers or change their places.
     pub(crate) fn is_small(self) -> bool {
-        matches!(self, Kind::Evict | Kind::Cut | Kind::Slow | Kind::HalfOpen | Kind::Partition)
+        matches!(self, Kind::Evict | Kind::Cut | Kind::Slow | Kind::HalfOpen | Kind::Partition | Kind::Lag)
     }
 }
 

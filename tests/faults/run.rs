@@ -11,6 +11,7 @@ use crate::history::History;
 use crate::judge::{Violation, judge};
 use crate::plan::{self, Fault};
 use crate::stage::Stage;
+use crate::upheaval;
 use crate::user::{KEYS, User};
 use crate::world::{Shape, World};
 
@@ -34,6 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// # Panics
 /// When that takes more than ten minutes.
 pub(crate) fn find(world: &World, length: Duration) {
+    let length = world.stretch(length);
     let began = Instant::now();
     for seed in 1.. {
         let (history, violations) = play(world, seed, length, &plan::draw(seed, world.kinds, length));
@@ -51,14 +53,16 @@ pub(crate) fn find(world: &World, length: Duration) {
 /// # Panics
 /// When a promise is broken.
 pub(crate) fn check(world: &World, seed: u64, length: Duration) {
+    let length = world.stretch(length);
     let plan = plan::draw(seed, world.kinds, length);
     if let Err(report) = run(world, seed, length, &plan) {
         println!("{}, seed {seed}: BROKEN\n{report}", world.name);
         let plan = shrink(world, seed, length, plan);
         let faults: Vec<_> = plan.iter().map(|fault| format!("  {fault}\n")).collect();
         panic!(
-            "a promise is broken: make faults WORLD={} SEED={seed}. Faults that suffice:\n{}",
+            "a promise is broken: make faults WORLD={} SEED={seed} SERVER={}. Faults that suffice:\n{}",
             world.name,
+            version_for(seed),
             faults.concat()
         );
     }
@@ -71,7 +75,8 @@ fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(),
         return Err("a server or the tester itself failed: see above".to_owned());
     };
     let (requests, grants) = (history.events.len(), history.grants());
-    println!("{}, seed {seed}: {requests} requests, {grants} grants, {} faults", world.name, plan.len());
+    let (name, version) = (world.name, version_for(seed));
+    println!("{name}, seed {seed}, {version}: {requests} requests, {grants} grants, {} faults", plan.len());
     let reports: Vec<_> = violations.iter().take(2).map(|violation| violation.report(&history)).collect();
     if reports.is_empty() {
         return Ok(());
@@ -97,10 +102,15 @@ fn shrink(world: &World, seed: u64, length: Duration, mut plan: Vec<Fault>) -> V
     plan
 }
 
-fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History, Vec<Violation>) {
+/// The selected servers take turns.
+fn version_for(seed: u64) -> Version {
     let versions = Version::selected();
-    let version = versions[usize::try_from(seed % versions.len() as u64).expect("few versions")];
-    let (servers, clocks) = world.start(version);
+
+    versions[usize::try_from(seed % versions.len() as u64).expect("few versions")]
+}
+
+fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History, Vec<Violation>) {
+    let (servers, clocks) = world.start(version_for(seed), seed);
     let stage = Stage::new(servers, clocks, length);
     let (small, others): (Vec<_>, Vec<_>) = plan.iter().partition(|fault| fault.kind.is_small());
     let mut events = Vec::new();
@@ -122,6 +132,9 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
         }
     });
     events.sort_by_key(|event| event.sent);
+    if let Some(group) = stage.group() {
+        upheaval::settle(&stage, group);
+    }
     let left = left_over(&stage);
     let history = History { events, faults: stage.take_log() };
     let mut violations = judge(&history, world.promises);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use redislock_testkit::{Clock, Cluster, Proxy, Server};
 
+use crate::group::Group;
 use crate::history::At;
 use crate::plan::Fault;
 use crate::trouble;
@@ -21,6 +22,8 @@ pub(crate) enum Servers {
     Replicated(Vec<Server>),
     /// All are primaries of one cluster.
     Clustered(Cluster),
+    /// A primary and its replicas, any of which may be the primary later, or believe so.
+    Grouped(Group),
 }
 
 /// Where a run takes place.
@@ -58,12 +61,20 @@ impl Stage {
         match &self.servers {
             Servers::Apart(servers) | Servers::Replicated(servers) => servers,
             Servers::Clustered(cluster) => cluster.nodes(),
+            Servers::Grouped(group) => &group.members,
         }
     }
 
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.servers {
             Servers::Clustered(cluster) => Some(cluster),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn group(&self) -> Option<&Group> {
+        match &self.servers {
+            Servers::Grouped(group) => Some(group),
             _ => None,
         }
     }
@@ -124,6 +135,12 @@ impl Stage {
     pub(crate) fn trouble(&self, plan: &[&Fault]) {
         for fault in plan {
             thread::sleep(fault.at.saturating_sub(self.now()));
+
+            // The faults of a group take longer than their plan says.
+            if self.group().is_some() && self.is_over() {
+                return;
+            }
+
             self.note(format!("{fault}: begins"));
             trouble::cause(self, fault);
             self.note(format!("{:?}: over", fault.kind));

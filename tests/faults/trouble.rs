@@ -9,6 +9,7 @@ use redislock_testkit::{Client, Clock, Server, cmd, eventually, follow, promote,
 
 use crate::plan::{Fault, Kind};
 use crate::stage::Stage;
+use crate::upheaval;
 use crate::user::KEYS;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -73,6 +74,14 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         Kind::Promote | Kind::Sentinel => replace_primary(stage, fault),
         Kind::Failover => change_places(stage),
         Kind::MoveSlot | Kind::MoveSlotAtomically => move_slot(stage, fault),
+        Kind::Lag
+        | Kind::Crash
+        | Kind::Freeze
+        | Kind::PromoteLagging
+        | Kind::UndoPromotion
+        | Kind::RestartEmpty
+        | Kind::RestartFromOldDump
+        | Kind::Switch => upheaval::cause(stage, stage.group().expect("a fault of a group"), fault),
     }
 }
 

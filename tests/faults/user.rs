@@ -8,10 +8,14 @@ use fastrand::Rng;
 use redislock_testkit::{Client, Reply};
 
 use crate::history::{At, Event, Mode, Outcome, Request, Verb};
+use crate::mailbox::{self, Answer, Lease};
 use crate::stage::Stage;
 
 /// The longest lease that anybody asks for, in milliseconds.
 pub(crate) const MAX_TTL: u64 = 600;
+
+/// The same in a group. A lease that a failover has lost must still run when the next primary could grant.
+pub(crate) const MAX_TTL_IN_GROUP: u64 = 4_000;
 
 /// The keys that all users fight for. Those of a pair are in one slot of a cluster.
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "{p}x", "{p}y"];
@@ -26,6 +30,8 @@ pub(crate) struct User<'s> {
     index: usize,
     /// Whether its link is one of those that fail.
     is_far: bool,
+    /// In a group: the member that it asks for as long as that one serves it, whoever else is a primary.
+    member: usize,
     rng: Rng,
     /// Counts its names. Each lock is taken under a new one, so a request that was lost is never taken for another.
     life: u32,
@@ -36,7 +42,16 @@ pub(crate) struct User<'s> {
 impl<'s> User<'s> {
     pub(crate) fn new(stage: &'s Stage, index: usize, seed: u64) -> Self {
         let rng = Rng::with_seed(seed ^ (index as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        Self { stage, index, is_far: index % 3 == 2, rng, life: 0, connection: None, events: Vec::new() }
+        Self {
+            stage,
+            index,
+            is_far: index % 3 == 2,
+            member: 0,
+            rng,
+            life: 0,
+            connection: None,
+            events: Vec::new(),
+        }
     }
 
     /// Uses locks until the run ends. Returns what it asked.
@@ -83,6 +98,9 @@ impl<'s> User<'s> {
         let keys = if pair { &KEYS[4..] } else { &one[..] };
         let mut take = self.request(Verb::Acquire, keys);
         take.ttl = if self.rng.bool() { self.rng.u64(20..100) } else { self.rng.u64(100..=MAX_TTL) };
+        if self.stage.group().is_some() && self.rng.u8(..8) == 0 {
+            take.ttl = self.rng.u64(MAX_TTL..=MAX_TTL_IN_GROUP);
+        }
         take.wait = self.rng.bool().then(|| self.stage.wait(self.rng.u64(20..6_000)));
         take.session = self.rng.u8(..5) == 0;
         if !pair {
@@ -108,13 +126,13 @@ impl<'s> User<'s> {
     /// What happens between a grant and its end.
     fn hold(&mut self, take: &Request) {
         let renew = |ttl| Request { verb: Verb::Renew, ttl, wait: None, ..take.clone() };
-        // After a wait nobody knows how much is left of the lease.
-        if take.wait.is_some() && !self.holds_on(renew(take.ttl)) {
+        // After a wait that has blocked, nobody knows how much is left of the lease.
+        if take.wait.is_some() && !self.uses_mailbox(take) && !self.holds_on(renew(take.ttl)) {
             return;
         }
         let mut holds = 1;
         for _ in 0..self.rng.u8(..4) {
-            let holds_on = match self.rng.u8(..10) {
+            let holds_on = match self.rng.u8(..12) {
                 0..=2 => {
                     self.pause(0, take.ttl / 3);
                     true
@@ -136,6 +154,10 @@ impl<'s> User<'s> {
                     self.hang_up(&take.keys);
                     self.rng.bool()
                 }
+                10 | 11 if self.stage.servers()[0].version().has_guard() => {
+                    let write = self.request(Verb::Guard, &[&take.keys[0]]);
+                    self.ask(write) != Some(Outcome::No)
+                }
                 _ => {
                     let echo = self.request(Verb::Echo, &[&take.keys[0]]);
                     self.ask(echo);
@@ -153,34 +175,71 @@ impl<'s> User<'s> {
 
     /// Asks as a holder, once more when the answer is lost. Returns whether it still holds.
     fn holds_on(&mut self, request: Request) -> bool {
+        // In a group it looks for the new primary, as clients do.
+        if self.stage.group().is_some() {
+            let is_answer = |outcome: &Outcome| !matches!(outcome, Outcome::Lost | Outcome::Error);
+            let answer = (0..40).find_map(|_| self.ask(request.clone()).filter(is_answer));
+            return matches!(answer, Some(Outcome::Held(_)));
+        }
+
         let first = self.ask(request.clone());
         let answer = if first == Some(Outcome::Lost) { self.ask(request) } else { first };
         matches!(answer, Some(Outcome::Held(_)))
     }
 
+    /// Most users wait with a mailbox. The others block their connection.
+    fn uses_mailbox(&self, request: &Request) -> bool {
+        // In a group, even the grant of a free lock waits for the replicas.
+        let may_wait = request.wait.is_some() || self.stage.group().is_some();
+        request.takes() && may_wait && !request.session && self.index % 4 != 3
+    }
+
     /// Asks, and writes down what came of it at the first key; `None` when nothing could be sent.
     fn ask(&mut self, request: Request) -> Option<Outcome> {
-        let port = self.stage.port(&request.keys[0], self.is_far);
+        let port = match self.stage.group() {
+            Some(_) => self.stage.port_of(self.member, self.is_far),
+            None => self.stage.port(&request.keys[0], self.is_far),
+        };
         if self.connection.as_ref().is_some_and(|(known, _)| *known != port) {
             self.hang_up(&request.keys);
         }
         if self.connection.is_none() {
             let Ok(client) = Client::try_connect(port) else {
                 self.pause(5, 20);
+                self.try_another_member();
                 return None;
             };
             self.connection = Some((port, client));
         }
+        let uses_mailbox = self.uses_mailbox(&request);
         let (_, client) = self.connection.as_mut()?;
         let patience = if self.is_far { PATIENCE_FAR } else { PATIENCE };
         client.set_patience(patience + Duration::from_millis(request.wait.unwrap_or(0)));
         let sent = self.stage.now();
-        let reply = client.try_cmd(&request.words());
+        let answer = match uses_mailbox {
+            true => mailbox::ask(client, &request, self.stage, patience),
+            false => client.try_cmd(&request.words()).map(|reply| Answer { reply, lease: None }),
+        };
         let ended = self.stage.now();
         let ignored =
-            !self.is_far && reply.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut);
-        let reply = reply.ok();
-        self.write_down(request, sent, ended, reply, ignored)
+            !self.is_far && answer.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut);
+
+        let (reply, lease) = answer.map_or((None, None), |answer| (Some(answer.reply), answer.lease));
+        let outcome = self.write_down(request.clone(), sent, ended, reply, ignored);
+        if let Some(lease) = lease {
+            self.write_down_lease(request, &lease, ended);
+        }
+        outcome
+    }
+
+    /// The lease of an outcome promises what a renewal would have promised, had it been sent in place of the read.
+    fn write_down_lease(&mut self, take: Request, lease: &Lease, ended: At) {
+        let reply = match take.keys.len() {
+            1 => Reply::Int(lease.token),
+            keys => Reply::Array(vec![Reply::Int(lease.token); keys]),
+        };
+        let renewal = Request { verb: Verb::Renew, ttl: lease.millis, wait: None, ..take };
+        self.write_down(renewal, lease.read_sent, ended, Some(reply), false);
     }
 
     fn write_down(
@@ -202,7 +261,17 @@ impl<'s> User<'s> {
         if outcome == Some(Outcome::Lost) {
             self.hang_up(&keys);
         }
+        if matches!(outcome, Some(Outcome::Lost | Outcome::Error)) {
+            self.try_another_member();
+        }
         outcome
+    }
+
+    fn try_another_member(&mut self) {
+        if let Some(group) = self.stage.group() {
+            self.member = self.rng.usize(..group.members.len());
+            self.pause(10, 40);
+        }
     }
 
     /// Ends the connection, while it may hold these keys.

@@ -1,10 +1,15 @@
 //! The worlds: which servers there are, what happens to them, and what they promise.
 
+use std::time::Duration;
+
 use redislock_testkit::{Builder, Clock, Cluster, Fsync, Server, Version, variant, wait_in_sync};
 
+use crate::group::{Group, Manager};
+use crate::holds::LINGER;
 use crate::judge::Promises;
 use crate::plan::Kind::{self, Clock as Step, *};
 use crate::stage::Servers;
+use crate::user::MAX_TTL_IN_GROUP;
 
 /// How the servers of a world stand to each other.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +19,12 @@ pub(crate) enum Shape {
     Cluster,
     /// So many servers that know nothing of one another: a majority of them decides.
     Voting(usize),
+    /// A primary and its replicas, whose wall clocks are off by up to `skew` milliseconds either way.
+    Group {
+        manager: Manager,
+        replicas: usize,
+        skew: i64,
+    },
 }
 
 /// A kind of installation.
@@ -26,9 +37,11 @@ pub(crate) struct World {
     pub(crate) promises: Promises,
     /// A fault that is built into the module, for the judge to find.
     pub(crate) planted: Option<&'static str>,
+    /// Whether the members of a group have the setting `replicas`.
+    pub(crate) has_setting: bool,
 }
 
-const ALL: Promises = Promises { keeps: true, shows: true, one_counter: true };
+const ALL: Promises = Promises::ALL;
 
 /// One server that lives on, whatever happens to its memory, its clock and its links.
 pub(crate) fn one_server_that_lasts() -> World {
@@ -39,6 +52,7 @@ pub(crate) fn one_server_that_lasts() -> World {
         kinds: &[Stop, Step, Evict, FailedSave, Cut, Slow, HalfOpen],
         promises: ALL,
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -51,6 +65,7 @@ pub(crate) fn one_server_that_syncs() -> World {
         kinds: &[Kill, PowerLoss, FullDisk, Stop, Evict, Cut, Slow, HalfOpen],
         promises: ALL,
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -63,6 +78,7 @@ pub(crate) fn one_server_that_forgets() -> World {
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen],
         promises: Promises { keeps: false, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -74,8 +90,9 @@ pub(crate) fn failover() -> World {
         settings: |builder| builder,
         kinds: &[Failover, Evict, Cut, Slow, HalfOpen],
         // Who looks may still ask the old primary.
-        promises: Promises { shows: false, ..ALL },
+        promises: Promises { shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -86,8 +103,9 @@ pub(crate) fn promotion() -> World {
         shape: Shape::Replicated,
         settings: |builder| builder.module_args(["max-ttl", "600", "quarantine", "yes"]),
         kinds: &[Promote, Sentinel, Stop, Evict, Cut, Slow, HalfOpen],
-        promises: Promises { keeps: false, shows: false, one_counter: true },
+        promises: Promises { keeps: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -98,8 +116,9 @@ pub(crate) fn cluster() -> World {
         shape: Shape::Cluster,
         settings: |builder| builder,
         kinds: &[MoveSlot, MoveSlotAtomically, Cut, Slow, HalfOpen],
-        promises: Promises { one_counter: false, shows: false, ..ALL },
+        promises: Promises { one_counter: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -110,8 +129,9 @@ pub(crate) fn majority_that_forgets() -> World {
         shape: Shape::Voting(3),
         settings: |builder| builder.module_args(["max-ttl", "600", "quarantine", "yes"]),
         kinds: &[Kill, Stop, Cut, Slow, HalfOpen, Partition],
-        promises: Promises { keeps: false, shows: false, one_counter: false },
+        promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
@@ -127,17 +147,84 @@ pub(crate) fn majority_without_a_common_clock() -> World {
         shape: Shape::Voting(5),
         settings: |builder| builder,
         kinds: &[Stop, Step, Cut, Slow, HalfOpen, Partition],
-        promises: Promises { keeps: false, shows: false, one_counter: false },
+        promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
+        has_setting: false,
     }
 }
 
+/// A primary and two replicas with the setting `replicas`, which somebody promotes without looking.
+pub(crate) fn replicas_promoted_by_hand() -> World {
+    World {
+        name: "replicas_promoted_by_hand",
+        shape: Shape::Group { manager: Manager::Person, replicas: 2, skew: 1_500 },
+        settings: |builder| builder,
+        kinds: &[
+            Crash,
+            Freeze,
+            PromoteLagging,
+            UndoPromotion,
+            RestartEmpty,
+            RestartFromOldDump,
+            Switch,
+            Lag,
+            Cut,
+            Slow,
+            HalfOpen,
+        ],
+        promises: Promises { keeps: false, shows: false, one_primary: false, ..ALL },
+        planted: None,
+        has_setting: true,
+    }
+}
+
+/// The same with one replica, which grants alone after its promotion.
+pub(crate) fn replicas_only_one() -> World {
+    let shape = Shape::Group { manager: Manager::Person, replicas: 1, skew: 1_500 };
+    World { name: "replicas_only_one", shape, ..replicas_promoted_by_hand() }
+}
+
+/// The same with four replicas, whose clocks are hours apart.
+pub(crate) fn replicas_four_without_a_common_clock() -> World {
+    let usual = replicas_promoted_by_hand();
+
+    World {
+        name: "replicas_four_without_a_common_clock",
+        shape: Shape::Group { manager: Manager::Person, replicas: 4, skew: 7_200_000 },
+        promises: Promises { tokens_rise: false, ..usual.promises },
+        ..usual
+    }
+}
+
+/// Two replicas, and a Sentinel that promotes them.
+pub(crate) fn replicas_under_sentinel() -> World {
+    let shape = Shape::Group { manager: Manager::Sentinel, replicas: 2, skew: 1_500 };
+    World { name: "replicas_under_sentinel", shape, ..replicas_promoted_by_hand() }
+}
+
+/// A shard of a cluster, with two replicas. Its nodes compare wall times when they gossip, so their clocks are closer.
+pub(crate) fn replicas_in_a_cluster() -> World {
+    let shape = Shape::Group { manager: Manager::Cluster, replicas: 2, skew: 200 };
+    World { name: "replicas_in_a_cluster", shape, ..replicas_promoted_by_hand() }
+}
+
 impl World {
+    /// How long a run of this world takes, where others take `length`. A failover and its quarantine take seconds.
+    pub(crate) fn stretch(&self, length: Duration) -> Duration {
+        if matches!(self.shape, Shape::Group { .. }) { 3 * length } else { length }
+    }
+
     /// Starts its servers, and the clocks that they run on.
-    pub(crate) fn start(&self, version: Version) -> (Servers, Vec<Clock>) {
+    pub(crate) fn start(&self, version: Version, seed: u64) -> (Servers, Vec<Clock>) {
         let settings = |builder| match self.planted {
             Some(fault) => (self.settings)(builder).module(variant(fault)),
             None => (self.settings)(builder),
+        };
+        // Where there are few servers, Valkey's I/O threads can work all the time.
+        let has_few_servers = matches!(self.shape, Shape::One | Shape::Replicated | Shape::Cluster);
+        let settings = |builder| match version.is_production() && has_few_servers {
+            true => settings(builder).io_threads(2),
+            false => settings(builder),
         };
         let start = |clock: &Clock| settings(Server::builder(version)).clock(clock);
         let clocks: Vec<_> = std::iter::repeat_with(Clock::new).take(self.size()).collect();
@@ -151,6 +238,18 @@ impl World {
                 wait_in_sync(&primary, &replica);
                 Servers::Replicated(vec![primary, replica])
             }
+            Shape::Group { manager, replicas, skew } => {
+                let mut rng = fastrand::Rng::with_seed(seed);
+                clocks.iter().for_each(|clock| clock.set(rng.i64(-skew..=skew)));
+
+                let count = if self.has_setting { replicas } else { 0 };
+                let arguments = ["replicas", &count.to_string(), "max-ttl", &MAX_TTL_IN_GROUP.to_string()];
+                // Their faults cut a replica off by changing its login.
+                let members =
+                    clocks.iter().map(|clock| start(clock).default_user_on().module_args(arguments));
+
+                Servers::Grouped(Group::start(manager, version, members.collect()))
+            }
             Shape::Cluster => Servers::Clustered(Cluster::start_with(version, clocks.len(), settings)),
         };
         (servers, clocks)
@@ -162,6 +261,7 @@ impl World {
             Shape::Replicated => 2,
             Shape::Cluster => 3,
             Shape::Voting(size) => size,
+            Shape::Group { replicas, .. } => replicas + 1,
         }
     }
 }

@@ -1,0 +1,214 @@
+//! The faults of a [`Group`]: they change who the primary is, or what a server remembers.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use redislock_testkit::Server;
+
+use crate::group::{Group, Manager, is_primary, order};
+use crate::plan::{Fault, Kind};
+use crate::stage::Stage;
+
+/// How long a Sentinel or a cluster gets to replace a primary. They may fail, which is a history like any other.
+const ELECTION: Duration = Duration::from_secs(4);
+
+/// How long a group gets to recover before the next fault. A quarter of the faults come at once.
+const RECOVERY: Duration = Duration::from_secs(9);
+
+/// How long it then grants, so that the next fault has leases to lose.
+const CALM: Duration = Duration::from_secs(2);
+
+/// A user that no server has. A replica that logs in with it has no link.
+const NOBODY: &str = "nobody";
+
+/// Causes a fault, and returns when all members run and follow one primary.
+pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
+    let count = group.members.len();
+    let primary = group.primary(stage.main());
+    let replica = (primary + 1 + fault.pick(1, count - 1)) % count;
+    let any = &group.members[fault.pick(2, count)];
+    let rest = || thread::sleep(fault.lasts);
+
+    match fault.kind {
+        // This one happens beside the others, and leaves the roles to them.
+        Kind::Lag => return without_link(&[&group.members[replica]], rest),
+
+        Kind::Crash => {
+            group.members[primary].kill9();
+            replace(stage, group, primary, replica);
+            rest();
+            restart(&group.members[primary], None);
+        }
+
+        Kind::PromoteLagging => {
+            let others = group.members.iter().enumerate().filter(|(member, _)| *member != primary);
+            let lagging: Vec<&Server> = match fault.pick(3, 2) {
+                0 => others.map(|(_, server)| server).collect(),
+                _ => vec![&group.members[replica]],
+            };
+
+            without_link(&lagging, || {
+                rest();
+                group.promote(replica);
+                stage.set_main(replica);
+            });
+
+            // The old primary goes on for a while, and may lose its other replicas first.
+            let successor = await_successor(stage, group, primary);
+            let others = (0..count).filter(|member| *member != primary && fault.pick(4, 2) == 0);
+            others.for_each(|member| group.point(member, successor));
+            rest();
+        }
+
+        Kind::UndoPromotion => {
+            group.point(replica, replica);
+            if group.manager == Manager::Cluster {
+                group.promote(replica);
+            }
+            (0..count).filter(|member| *member != primary).for_each(|member| group.point(member, replica));
+            rest();
+
+            if group.manager == Manager::Cluster {
+                group.promote(primary);
+            }
+        }
+
+        Kind::RestartEmpty => restart(any, None),
+
+        Kind::RestartFromOldDump => {
+            order(any, &["SAVE"]);
+            let dump = fs::read(any.dir().join("dump.rdb")).ok();
+
+            // Another replica lags, and is promoted with the restarted server as its only follower.
+            let is_worst_case = fault.pick(3, 2) == 0;
+            let lagging = if is_worst_case { vec![&group.members[replica]] } else { Vec::new() };
+
+            without_link(&lagging, || {
+                rest();
+                if is_worst_case {
+                    group.members[primary].kill9();
+                }
+                restart(any, dump);
+            });
+
+            if is_worst_case {
+                replace(stage, group, primary, replica);
+                rest();
+                restart(&group.members[primary], None);
+            }
+        }
+
+        Kind::Switch => switch(stage, group, primary, replica),
+
+        Kind::Freeze => {
+            group.members[primary].stop_signal();
+            replace(stage, group, primary, replica);
+            rest();
+            group.members[primary].resume();
+            rest();
+        }
+
+        other => unreachable!("{other:?} is no fault of a group"),
+    }
+
+    settle(stage, group);
+    if fault.pick(5, 4) > 0 {
+        wait_for(stage, RECOVERY, || grants(&group.members[group.primary(stage.main())]));
+        wait_for(stage, CALM, || false);
+    }
+}
+
+/// Makes all members follow one primary.
+pub(crate) fn settle(stage: &Stage, group: &Group) {
+    let primary = group.primary(stage.main());
+
+    stage.set_main(primary);
+    group.gather(primary);
+}
+
+/// The primary does not answer. A person promotes a replica, the others choose their own.
+fn replace(stage: &Stage, group: &Group, primary: usize, replica: usize) {
+    if group.manager == Manager::Person {
+        group.promote(replica);
+        stage.set_main(replica);
+    }
+
+    let successor = await_successor(stage, group, primary);
+    if successor != primary {
+        let others = (0..group.members.len()).filter(|member| *member != primary);
+        others.for_each(|member| group.point(member, successor));
+    }
+}
+
+fn await_successor(stage: &Stage, group: &Group, primary: usize) -> usize {
+    wait_for(stage, ELECTION, || group.primary(stage.main()) != primary);
+    group.primary(stage.main())
+}
+
+/// A planned failover.
+fn switch(stage: &Stage, group: &Group, primary: usize, replica: usize) {
+    let (old, new) = (&group.members[primary], &group.members[replica]);
+
+    match group.manager {
+        Manager::Sentinel => group.promote(replica),
+        Manager::Cluster => _ = order(new, &["CLUSTER", "FAILOVER"]),
+        Manager::Person => {
+            order(old, &["FAILOVER", "TO", "127.0.0.1", &new.port().to_string(), "TIMEOUT", "1000"]);
+            wait_for(stage, ELECTION, || is_primary(new));
+            order(old, &["FAILOVER", "ABORT"]);
+            stage.set_main(if is_primary(new) { replica } else { primary });
+            return;
+        }
+    }
+
+    await_successor(stage, group, primary);
+}
+
+/// Kills a server, and starts it with this dump or with none.
+fn restart(server: &Server, dump: Option<Vec<u8>>) {
+    server.kill9();
+
+    let file = server.dir().join("dump.rdb");
+    match dump {
+        Some(dump) => fs::write(file, dump).expect("the server's folder can be written"),
+        None => _ = fs::remove_file(file),
+    }
+
+    // A Sentinel may have had it save its configuration while it had no link.
+    let configuration = server.config_file();
+    let text = fs::read_to_string(&configuration).expect("the server has a configuration");
+    let lines: Vec<&str> = text.lines().filter(|line| !line.contains(NOBODY)).collect();
+    fs::write(configuration, lines.join("\n")).expect("the server's folder can be written");
+
+    server.restart();
+}
+
+/// Keeps these replicas from every primary for a while. Sentinels and clusters use the servers' real addresses, so a
+/// proxy can't do that.
+fn without_link(replicas: &[&Server], meanwhile: impl FnOnce()) {
+    let log_in_as = |replica, name| {
+        order(replica, &["CONFIG", "SET", "masteruser", name]);
+        order(replica, &["CONFIG", "SET", "masterauth", name]);
+    };
+
+    for replica in replicas {
+        log_in_as(replica, NOBODY);
+        order(replica, &["CLIENT", "KILL", "TYPE", "master"]);
+    }
+
+    meanwhile();
+    replicas.iter().for_each(|replica| log_in_as(replica, ""));
+}
+
+fn grants(server: &Server) -> bool {
+    order(server, &["LOCK.ACQUIRE", "ready", "tester", "1"]).is_some_and(|reply| !reply.is_error())
+}
+
+fn wait_for(stage: &Stage, patience: Duration, is_done: impl Fn() -> bool) {
+    let end = Instant::now() + patience;
+
+    while !is_done() && Instant::now() < end && !stage.is_over() {
+        thread::sleep(Duration::from_millis(50));
+    }
+}
