@@ -16,14 +16,24 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         match line.split(' ').collect::<Vec<_>>()[..] {
-            [id, "connect", port] => {
-                let builder = Locker::builder().node(format!("redis://127.0.0.1:{port}"));
+            [id, "connect", port, ref options @ ..] => {
+                let builder = Locker::builder().node(url(port, options));
                 let locker = builder.node_timeout(Duration::from_secs(5)).build()?;
                 tokio::spawn(connect(id.to_owned(), locker.lock(port)));
                 lockers.insert(port.to_owned(), locker);
             }
+            [id, "close", port] => {
+                let (id, locker) = (id.to_owned(), lockers[port].clone());
+                tokio::spawn(async move {
+                    locker.close().await;
+                    answer(&id, Ok(()));
+                });
+            }
             [id, "acquire", port, key, ttl, wait, ref options @ ..] => {
-                let mut request = lockers[port].lock(key).ttl(Duration::from_millis(ttl.parse()?));
+                let further_keys = options.iter().filter_map(|option| option.strip_prefix("also="));
+                let mut request = lockers[port]
+                    .lock_all([key].into_iter().chain(further_keys))
+                    .ttl(Duration::from_millis(ttl.parse()?));
                 if !options.contains(&"renew") {
                     request = request.without_watchdog();
                 }
@@ -49,6 +59,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     Ok(())
+}
+
+fn url(port: &str, options: &[&str]) -> String {
+    match options.first().map(|option| option.split_once('=').unwrap_or((option, ""))) {
+        Some(("sentinel", service)) => format!("redis-sentinel://127.0.0.1:{port}/{service}"),
+        Some(("cluster", _)) => format!("redis-cluster://127.0.0.1:{port}"),
+        _ => format!("redis://127.0.0.1:{port}"),
+    }
 }
 
 /// A locker connects at its first request.

@@ -10,7 +10,9 @@ async fn main() -> Result<(), Error> {
     let url = std::env::args().nth(1).unwrap_or("redis://127.0.0.1".into());
     let locker = Locker::connect(url)?;
     println!("waiting to lead");
-    let guard = locker.lock("leader").ttl(Duration::from_secs(5)).acquire().await?;
+    // A leader stays for as long as it lives. Without `max_hold` it would lose the lock after 24 hours.
+    let request = locker.lock("leader").ttl(Duration::from_secs(5)).max_hold(Duration::MAX);
+    let guard = request.acquire().await?;
     tokio::select! {
         reason = guard.lost() => println!("no longer leading: {reason}"),
         () = sleep(Duration::from_secs(10)) => println!("led for 10 s"),

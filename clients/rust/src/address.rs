@@ -1,27 +1,29 @@
 //! Where a node is: a server, the primary that Sentinels name, or a cluster.
 
+mod access;
+mod query;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
-use redis::sentinel::{SentinelClient, SentinelNodeConnectionInfo, SentinelServerType};
+use redis::sentinel::SentinelClient;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError};
 
+pub(crate) use self::access::{Access, Login};
+use self::query::Query;
 use crate::error::Error;
 
-const SENTINEL_SCHEME: &str = "redis-sentinel://";
-const CLUSTER_SCHEME: &str = "redis-cluster://";
+const SENTINEL_SCHEMES: [&str; 2] = ["redis-sentinel://", "rediss-sentinel://"];
+const CLUSTER_SCHEMES: [&str; 2] = ["redis-cluster://", "rediss-cluster://"];
 
 /// What may stand between two nodes. Some readers of environment files leave the quotes in a value.
 const BETWEEN: [char; 8] = [',', ';', ' ', '\t', '\r', '\n', '"', '\''];
 
-/// The redis crate wants a response timeout for clusters.
-const WITHOUT_LIMIT: Duration = Duration::from_secs(u32::MAX as u64);
-
-/// How long a connection may say nothing before the system asks the other side for a sign of life. A request that waits
-/// in line says nothing, and firewalls forget such a connection after some minutes: the grant would never arrive.
+/// How long a connection may say nothing before the system asks the other side for a sign of life. A request that
+/// blocks says nothing, and firewalls forget such a connection after some minutes: the grant would never arrive.
 const QUIET: Duration = Duration::from_secs(30);
 
 /// One voter.
@@ -32,13 +34,34 @@ pub(crate) struct Address {
     pub(crate) place: Place,
     /// The database, where it is known: a client for Sentinels does not tell it.
     pub(crate) db: Option<i64>,
+    /// Whether it comes from a URL, and not from a client that has its own logins and certificates.
+    is_url: bool,
 }
 
 #[derive(Clone)]
 pub(crate) enum Place {
     Server(Box<ConnectionInfo>),
-    Sentinel(Arc<tokio::sync::Mutex<SentinelClient>>),
-    Cluster(Box<ClusterClient>),
+    Sentinels(Sentinels),
+    Cluster(Seeds),
+}
+
+/// Who is asked for the primary.
+#[derive(Clone)]
+pub(crate) enum Sentinels {
+    Listed {
+        sentinels: Vec<ConnectionInfo>,
+        service: String,
+        /// The settings for the primary, with any address.
+        primary: Box<ConnectionInfo>,
+    },
+    Client(Arc<tokio::sync::Mutex<SentinelClient>>),
+}
+
+/// The members of a cluster that the program has named.
+#[derive(Clone)]
+pub(crate) enum Seeds {
+    Listed(Vec<ConnectionInfo>),
+    Client(Box<ClusterClient>),
 }
 
 impl Address {
@@ -51,19 +74,28 @@ impl Address {
     }
 
     fn of_url(url: &str) -> Result<Self, Error> {
-        if let Some(rest) = url.strip_prefix(SENTINEL_SCHEME) {
-            sentinel(rest)
-        } else if let Some(rest) = url.strip_prefix(CLUSTER_SCHEME) {
-            let (login, hosts) = split_login(rest);
-            let servers = servers(login, hosts.trim_end_matches('/'))?;
-            let name = format!("{CLUSTER_SCHEME}{}", list(&servers));
-            Self::cluster(name, ClusterClientBuilder::new(servers))
+        let (scheme, rest) = split_scheme(url);
+        if scheme.contains("unix") {
+            query::check_socket(url)?;
+            return Ok(Self { is_url: true, ..Self::client(server(url)?) });
+        }
+
+        let (login, rest) = split_login(rest);
+        let (hosts, rest) = split_path(rest);
+        let (rest, fragment) = rest.split_at(rest.find('#').unwrap_or(rest.len()));
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let url = Url { scheme: &scheme, login, hosts, path, fragment, query: Query::parse(query, &scheme)? };
+
+        if SENTINEL_SCHEMES.contains(&url.scheme) {
+            url.sentinels()
+        } else if CLUSTER_SCHEMES.contains(&url.scheme) {
+            url.cluster()
         } else {
-            Ok(Self::server(server(url)?))
+            Ok(Self { is_url: true, ..Self::client(url.server(hosts, path)?) })
         }
     }
 
-    pub(crate) fn server(info: ConnectionInfo) -> Self {
+    pub(crate) fn client(info: ConnectionInfo) -> Self {
         let place = match info.addr() {
             ConnectionAddr::Tcp(host, port) => format!("redis://{}", host_and_port(host, *port)),
             ConnectionAddr::TcpTls { host, port, .. } => format!("rediss://{}", host_and_port(host, *port)),
@@ -71,18 +103,18 @@ impl Address {
         };
         let db = info.redis_settings().db();
         let name = if db == 0 { place } else { format!("{place}/{db}") };
-        Self { name, place: Place::Server(Box::new(info)), db: Some(db) }
+        Self { name, place: Place::Server(Box::new(info)), db: Some(db), is_url: false }
     }
 
     pub(crate) fn sentinel(name: String, client: SentinelClient) -> Self {
-        Self { name, place: Place::Sentinel(Arc::new(tokio::sync::Mutex::new(client))), db: None }
+        let sentinels = Sentinels::Client(Arc::new(tokio::sync::Mutex::new(client)));
+        Self { name, place: Place::Sentinels(sentinels), db: None, is_url: false }
     }
 
     pub(crate) fn cluster(name: String, settings: ClusterClientBuilder) -> Result<Self, Error> {
-        // Waits may take as long as they like; what is to be quick is bounded by its caller.
-        let settings = settings.response_timeout(WITHOUT_LIMIT).overall_response_timeout(None);
-        let client = settings.tcp_settings(kept_alive(TcpSettings::default().set_nodelay(true))).build();
-        Ok(Self { name, place: Place::Cluster(Box::new(client.map_err(unreadable)?)), db: Some(0) })
+        let client =
+            settings.tcp_settings(TcpSettings::default().set_nodelay(true)).build().map_err(unreadable)?;
+        Ok(Self { name, place: Place::Cluster(Seeds::Client(Box::new(client))), db: Some(0), is_url: false })
     }
 
     pub(crate) fn is_cluster(&self) -> bool {
@@ -98,6 +130,75 @@ impl Address {
             None => (first, 0, place),
         }
     }
+}
+
+/// The parts of a URL for TCP.
+struct Url<'a> {
+    scheme: &'a str,
+    /// With its `@`.
+    login: &'a str,
+    hosts: &'a str,
+    path: &'a str,
+    fragment: &'a str,
+    query: Query,
+}
+
+impl Url<'_> {
+    /// The scheme of each single server.
+    fn transport(&self) -> String {
+        self.scheme.replace("-sentinel", "").replace("-cluster", "")
+    }
+
+    fn server(&self, host: &str, path: &str) -> Result<ConnectionInfo, Error> {
+        let info = server(&format!("{}{}{host}{path}{}", self.transport(), self.login, self.fragment))?;
+        self.query.apply_to_server(info, !path.trim_matches('/').is_empty())
+    }
+
+    fn cluster(&self) -> Result<Address, Error> {
+        let seeds = self.hosts.split(',').map(|host| self.server(host, self.path));
+        let seeds = seeds.collect::<Result<Vec<_>, _>>()?;
+
+        Ok(Address {
+            name: format!("{}{}", self.scheme, list(&seeds)),
+            db: seeds.first().map(|seed| seed.redis_settings().db()),
+            place: Place::Cluster(Seeds::Listed(seeds)),
+            is_url: true,
+        })
+    }
+
+    fn sentinels(&self) -> Result<Address, Error> {
+        let path = self.path.strip_prefix('/').unwrap_or_default();
+        let (service, db) = path.split_at(path.find('/').unwrap_or(path.len()));
+        if service.is_empty() {
+            return Err(wrong("a Sentinel URL ends with /service"));
+        }
+
+        let sentinel = |host| {
+            let info = server(&format!("{}{host}{}", self.transport(), self.fragment))?;
+            Ok(self.query.apply_to_sentinel(info))
+        };
+        let sentinels = self.hosts.split(',').map(sentinel).collect::<Result<Vec<_>, Error>>()?;
+        let primary = Box::new(self.server("localhost", db)?);
+
+        Ok(Address {
+            name: format!("{}{}/{service}", self.scheme, list(&sentinels)),
+            db: Some(primary.redis_settings().db()),
+            place: Place::Sentinels(Sentinels::Listed { sentinels, service: service.to_owned(), primary }),
+            is_url: true,
+        })
+    }
+}
+
+/// The same settings for another host and port.
+pub(crate) fn moved_to(info: &ConnectionInfo, new_host: &str, new_port: u16) -> ConnectionInfo {
+    let mut address = info.addr().clone();
+    if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = &mut address {
+        if !new_host.is_empty() {
+            new_host.clone_into(host);
+        }
+        *port = new_port;
+    }
+    info.clone().set_addr(address)
 }
 
 impl fmt::Debug for Address {
@@ -152,7 +253,9 @@ fn end_of_node(text: &str) -> usize {
     let (scheme, rest) = split_scheme(&text[..next_url]);
     let (_, place) = split_login(rest);
     let tail = match scheme.as_str() {
-        SENTINEL_SCHEME | CLUSTER_SCHEME => split_path(place).1,
+        scheme if SENTINEL_SCHEMES.contains(&scheme) || CLUSTER_SCHEMES.contains(&scheme) => {
+            split_path(place).1
+        }
         scheme if scheme.contains("unix") => "",
         _ => place,
     };
@@ -175,7 +278,7 @@ fn full_url(node: &str) -> Result<String, Error> {
             Err(wrong("write HOST:PORT, or [ADDRESS]:PORT for IPv6"))
         }
         "" => Ok(format!("redis://{node}")),
-        SENTINEL_SCHEME => {
+        _ if SENTINEL_SCHEMES.contains(&scheme.as_str()) => {
             let ports = |host: &&str| match host.ends_with(']') || !host.contains(':') {
                 true => format!("{host}:26379,{host}:6379"),
                 false => host.to_string(),
@@ -201,6 +304,7 @@ fn without_password(node: &str) -> String {
     }
     let is_port = |text: &str| split_path(text).0.bytes().all(|byte| byte.is_ascii_digit());
     match (rest.rsplit_once('@'), rest.split_once(':')) {
+        (Some((before, _)), _) if before.contains('?') && before.contains('=') => format!("{scheme}***"),
         (Some((_, place)), _) => format!("{scheme}***@{}", without_password(place)),
         // An environment file cuts a URL at a `#` in its password.
         (_, Some((user, _)))
@@ -230,7 +334,9 @@ pub(crate) fn host_and_port(host: &str, port: u16) -> String {
 
 fn list(servers: &[ConnectionInfo]) -> String {
     let name = |server: &ConnectionInfo| match server.addr() {
-        ConnectionAddr::Tcp(host, port) => host_and_port(host, *port),
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+            host_and_port(host, *port)
+        }
         other => other.to_string(),
     };
     servers.iter().map(name).collect::<Vec<_>>().join(",")
@@ -241,30 +347,6 @@ fn split_login(rest: &str) -> (&str, &str) {
         Some(at) => rest.split_at(at + 1),
         None => ("", rest),
     }
-}
-
-fn sentinel(rest: &str) -> Result<Address, Error> {
-    let (login, rest) = split_login(rest);
-    let mut parts = rest.splitn(3, '/');
-    let (hosts, service) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().to_owned());
-    if service.is_empty() {
-        return Err(wrong("a Sentinel URL ends with /service"));
-    }
-    let login = server(&format!("redis://{login}localhost/{}", parts.next().unwrap_or("0")))?;
-    let primary = SentinelNodeConnectionInfo::default()
-        .set_redis_connection_info(login.redis_settings().clone())
-        .set_tcp_settings(TcpSettings::default().set_nodelay(true));
-    let sentinels = servers("", hosts)?;
-    let name = format!("{SENTINEL_SCHEME}{}/{service}", list(&sentinels));
-    let client = SentinelClient::build(sentinels, service, Some(primary), SentinelServerType::Master);
-    Ok(Address {
-        db: Some(login.redis_settings().db()),
-        ..Address::sentinel(name, client.map_err(unreadable)?)
-    })
-}
-
-fn servers(login: &str, hosts: &str) -> Result<Vec<ConnectionInfo>, Error> {
-    hosts.split(',').map(|host| server(&format!("redis://{login}{host}"))).collect()
 }
 
 fn server(url: &str) -> Result<ConnectionInfo, Error> {
@@ -293,6 +375,33 @@ mod tests {
             ("redis-cluster://u:p@a:7000,b:7001", "redis-cluster://a:7000,b:7001"),
         ] {
             assert_eq!(Address::parse(url).unwrap().name, shown);
+        }
+    }
+
+    #[test]
+    fn a_query_is_understood() {
+        for (url, db, user, password) in [
+            ("redis://h:1?db=2", 2, None, None),
+            ("h:1/?database=2&socket_timeout=5&ssl=false", 2, None, None),
+            ("redis://h/2?db=2&protocol=resp3", 2, None, None),
+            ("redis://h?username=u&password=a%40b", 0, Some("u"), Some("a@b")),
+            ("redis-sentinel://:p@h/main?db=3&sentinel_password=s", 3, None, Some("p")),
+            ("redis-cluster://a,b?password=p", 0, None, Some("p")),
+        ] {
+            let address = Address::parse(url).unwrap();
+            let info = match &address.place {
+                Place::Server(info) | Place::Sentinels(Sentinels::Listed { primary: info, .. }) => &**info,
+                Place::Cluster(Seeds::Listed(seeds)) => &seeds[1],
+                _ => unreachable!("it is a URL"),
+            };
+
+            let settings = info.redis_settings();
+            assert_eq!(
+                (settings.db(), settings.username(), settings.password()),
+                (db, user, password),
+                "{url}"
+            );
+            assert_eq!(address.db, Some(db), "{url}");
         }
     }
 
@@ -364,6 +473,16 @@ mod tests {
             ("redis-cluster://:secret/secret=@a,b", "percent-encode"),
             ("redis://u:secret", "\"redis://u:***\""),
             ("u:secret,secret@a", "redis:// in front"),
+            ("redis://h?ssl=true", "rediss://"),
+            ("redis-cluster://h?tls=1", "rediss-cluster://"),
+            ("redis://h?ssl_ca_certs=/ca.crt", "\"ssl_ca_certs\" is not understood"),
+            ("redis://h/1?db=2", "two databases"),
+            ("redis://h?db=1&db=2", "twice"),
+            ("redis://h?db=two", "db is a number"),
+            ("redis://:secret@h?password=secret2", "two passwords"),
+            ("redis://h?password=secret@secret", "percent-encode"),
+            ("redis://h?sentinel_password=secret", "redis-sentinel://"),
+            ("unix:///a?database=2", "\"database\" is not understood"),
             ("a:1,password=secret", "\"password=***\""),
             ("unix:///a?db=x&pass=secret@secret", "\"unix:///a?db=***\""),
         ] {

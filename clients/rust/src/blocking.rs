@@ -59,7 +59,7 @@ impl Wake for Unpark {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        wait(self.locker.clone().close());
+        wait(self.locker.flush());
     }
 }
 
@@ -185,6 +185,16 @@ impl Locker {
         self.guard(request.take_over())
     }
 
+    /// Ends the waits of all threads with [`Error::Closed`], and waits for releases; as [`crate::Locker::close`].
+    ///
+    /// ```
+    /// redislock_client::blocking::Locker::connect("redis://127.0.0.1")?.close();
+    /// # Ok::<(), redislock_client::Error>(())
+    /// ```
+    pub fn close(self) {
+        wait(self.shared.locker.clone().close());
+    }
+
     fn guard(&self, taken: impl Future<Output = Result<crate::Guard, Error>>) -> Result<Guard, Error> {
         let guard = wait(taken)?;
         Ok(Guard { guard, shared: self.shared.clone() })
@@ -230,6 +240,24 @@ impl Guard {
     /// ```
     pub fn renew(&self) -> Result<Duration, Error> {
         wait(self.guard.renew())
+    }
+
+    /// Takes one more hold of this lock; as [`crate::Guard::reenter`].
+    ///
+    /// # Errors
+    /// As [`crate::Guard::reenter`].
+    ///
+    /// ```
+    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server_blocking(|url| {
+    /// # let locker = redislock_client::blocking::Locker::new(doc::patient(&url))?;
+    /// let outer = locker.acquire(&locker.lock("k"))?;
+    /// outer.reenter()?.release()?;
+    /// assert!(locker.try_acquire(&locker.lock("k")).is_err());
+    /// # Ok(()) });
+    /// ```
+    pub fn reenter(&self) -> Result<Self, Error> {
+        let guard = wait(self.guard.reenter())?;
+        Ok(Self { guard, shared: self.shared.clone() })
     }
 
     /// Makes an exclusive lock a shared one; as [`crate::Guard::downgrade`].

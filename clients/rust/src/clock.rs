@@ -36,6 +36,11 @@ impl Moment {
         self.0.saturating_sub(earlier.0)
     }
 
+    /// The moment `duration` before this one, if the clock ran then.
+    pub(crate) fn before(self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
+    }
+
     /// The moment `duration` after this one, or the end of time where that is later than can be told.
     pub(crate) fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))

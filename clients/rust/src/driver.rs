@@ -7,26 +7,26 @@
 use std::future::poll_fn;
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
-use redis::Value;
-use redis::cluster_routing::{Route, SlotAddr};
+use redis::{Cmd, Value};
 use rustc_hash::FxHashMap;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinHandle, coop::unconstrained};
 use tokio::time::{sleep, timeout};
 
-use crate::address::Address;
+use crate::address::{Address, Place};
 use crate::clock::Moment;
 use crate::engine::Engine;
-use crate::engine::context::{Id, Outcome, Question};
-use crate::engine::links::Io;
+use crate::engine::context::{Id, Outcome};
+use crate::engine::links::{Io, Opening};
 use crate::engine::lock::{Input, Lock};
-use crate::net::{self, Dial, Wire};
-use crate::terms::Commands;
+use crate::engine::report::Report;
+use crate::net::{self, Dial, Opened, Wire, cluster, sentinel::Primary};
+use crate::reporter::{self, Reporter};
 use crate::votes::Vote;
 
 /// A handle to the engine. When the last one is dropped, the thread finishes the releases, and ends.
@@ -40,6 +40,9 @@ pub(crate) struct Core {
     pub(crate) addresses: Vec<Address>,
     /// Whether the next wait without limit says on stderr that it reaches no server.
     pub(crate) explains: AtomicBool,
+    /// For each node with Sentinels: what they say, from its first connection on.
+    primaries: Vec<OnceLock<Arc<Primary>>>,
+    reporter: Reporter,
     connect_timeout: Duration,
     thread: Handle,
     /// Tells the thread that it has to wake up sooner.
@@ -74,9 +77,21 @@ impl Driver {
         let (tasks, wires, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
         let state = Mutex::new(State { engine, tasks, wires, waiting, outcomes, sleeps_until });
         let thread = runtime.handle().clone();
-        let core = Arc::new(Core { addresses, explains, connect_timeout, thread, sooner, state });
+        let primaries = addresses.iter().map(|_| OnceLock::new()).collect();
+        let reporter = Reporter::default();
+        let core = Arc::new(Core {
+            addresses,
+            primaries,
+            reporter,
+            explains,
+            connect_timeout,
+            thread,
+            sooner,
+            state,
+        });
         let ((end, ended), there) = (oneshot::channel(), core.clone());
         std::thread::Builder::new().name("redislock".into()).spawn(move || {
+            reporter::protect_this_thread();
             runtime.spawn(there.clone().keep_time());
             let _ = runtime.block_on(ended);
             runtime.block_on(there.settled());
@@ -132,14 +147,19 @@ impl Core {
     }
 
     /// Sends a caller's own commands to a node, and waits for the replies no longer than the node timeout.
-    pub(crate) async fn send(self: &Arc<Self>, node: usize, commands: Commands) -> Result<Vec<Value>, Vote> {
+    pub(crate) async fn send(
+        self: &Arc<Self>,
+        node: usize,
+        slot: Option<u16>,
+        commands: Vec<Cmd>,
+    ) -> Result<Vec<Value>, Vote> {
         // The server would not answer, and every later reply would be taken for another request's.
-        if commands.0.iter().any(|command| command.args_iter().len() == 0) {
+        if commands.iter().any(|command| command.args_iter().len() == 0) {
             return Err(Vote::Rejected("a command is empty".into()));
-        } else if commands.0.is_empty() {
+        } else if commands.is_empty() {
             return Ok(Vec::new());
         }
-        match self.call(|engine, call| engine.send(call, node, commands)).await {
+        match self.call(|engine, call| engine.send(call, node, slot, commands)).await {
             Outcome::Replies(replies) => replies,
             _ => unreachable!("commands get replies"),
         }
@@ -147,7 +167,7 @@ impl Core {
 
     /// Waits until no release is under way.
     pub(crate) async fn settled(self: &Arc<Self>) {
-        self.call(Engine::close).await;
+        self.call(Engine::flush).await;
     }
 
     /// The timer is the thread's, so the caller needs no runtime.
@@ -157,11 +177,6 @@ impl Core {
             timeout(limit, work)
         };
         unconstrained(limited).await.ok()
-    }
-
-    /// The way to a key's shard, if the node is a cluster.
-    pub(crate) fn route(&self, node: usize, key: &[u8]) -> Option<Route> {
-        self.addresses[node].is_cluster().then(|| Route::with_key(key, SlotAddr::Master))
     }
 
     /// Says on stderr, once, why requests wait, if the first ones reach no majority. A newcomer has no logging set up.
@@ -199,8 +214,8 @@ impl Core {
         let reports = take(&mut engine.cx.reports);
         // Loggers and wakers run a caller's code, which may use the locker.
         drop(state);
-        reports.into_iter().for_each(|report| report.tell());
         wakers.into_iter().for_each(Waker::wake);
+        self.reporter.tell(reports);
         result
     }
 
@@ -208,13 +223,12 @@ impl Core {
         let mut written = Vec::new();
         for (id, io) in state.engine.links.io.drain(..) {
             match (io, state.wires.get_mut(&id)) {
-                (Io::Open { node, identifies, after }, _) => {
-                    let connect = self.clone().connect(id, node, identifies, after);
+                (Io::Open(opening), _) => {
+                    let connect = self.clone().connect(id, opening);
                     state.tasks.insert(id, self.thread.spawn(connect));
                 }
                 (Io::Write(key, question), Some(wire)) => {
-                    let limit = if question.ask.outlives_limit() { Duration::MAX } else { question.limit };
-                    wire.send(key, self.commands(question), limit);
+                    wire.send(key, question.into_commands());
                     written.push(id);
                 }
                 _ => {
@@ -223,47 +237,82 @@ impl Core {
                 }
             }
         }
+        written.dedup();
         for id in written {
-            // A lane's reply takes long, so the thread listens for it.
+            // The reply to a request that blocks takes long, so the thread listens for it.
             let is_awaited = is_awaited && state.engine.links.shared().any(|shared| shared == id);
             state.wires.get_mut(&id).into_iter().for_each(|wire| wire.flush(is_awaited));
         }
     }
 
-    fn commands(&self, Question { node, terms, ask, commands, .. }: Question) -> Commands {
-        let route = terms.keys.first().and_then(|key| self.route(node, key));
-        commands.map_or_else(|| (terms.commands(ask), route), Arc::unwrap_or_clone)
-    }
-
-    async fn connect(self: Arc<Self>, id: Id, node: usize, identifies: bool, after: Duration) {
-        if !after.is_zero() {
-            sleep(after).await;
+    async fn connect(self: Arc<Self>, id: Id, opening: Opening) {
+        if !opening.after.is_zero() {
+            sleep(opening.after).await;
         }
-        let (core, limit, name) = (self.clone(), self.connect_timeout, self.state().engine.cx.origin.clone());
-        let bell = Arc::new(move || core.step(false, |state| state.receive(id)));
-        let dial = Dial { limit, name, identifies: identifies && self.addresses.len() > 1, bell };
-        let why = match timeout(limit, Box::pin(net::open(&self.addresses[node].place, dial))).await {
-            Ok(Ok((wire, work, identity))) => {
+
+        let core = self.clone();
+        let dial = Dial {
+            name: self.state().engine.cx.origin.clone(),
+            identifies: opening.identifies && self.addresses.len() > 1,
+            bell: Arc::new(move || core.step(false, |state| state.receive(id))),
+        };
+        let limit = self.connect_timeout;
+        let opened = timeout(limit, Box::pin(self.dial(&opening, &dial))).await;
+
+        match opened.unwrap_or_else(|_| Err(Vote::Unreachable(format!("no connection within {limit:?}")))) {
+            Ok(Opened { wire, work, identity }) => {
+                let address = &self.addresses[opening.node];
                 self.step(false, |state| {
+                    if dial.identifies && identity.is_none() && !address.is_cluster() {
+                        state.engine.cx.reports.push(Report::UnknownIdentity(address.name.clone()));
+                    }
                     // The engine may have closed it in the meantime.
                     if state.tasks.contains_key(&id) {
                         state.wires.insert(id, wire);
-                        state.engine.opened(id, node, identity);
+                        state.engine.opened(id, opening.node, identity);
                     }
                 });
-                return work.await;
+                work.await;
             }
-            Ok(Err(error)) => net::failure(error),
-            Err(_) => Vote::Unreachable(format!("no connection within {limit:?}")),
+            Err(why) => self.act(|engine| engine.links.close(id, &why, &mut engine.cx)),
+        }
+    }
+
+    /// Finds the server, and connects to it.
+    async fn dial(self: &Arc<Self>, opening: &Opening, dial: &Dial) -> Result<Opened, Vote> {
+        let node = opening.node;
+        let info = match &self.addresses[node].place {
+            Place::Server(info) => (**info).clone(),
+            Place::Cluster(seeds) => {
+                return cluster::open(seeds, opening.member.as_ref(), dial).await.map_err(net::failure);
+            }
+            Place::Sentinels(sentinels) => {
+                // The core keeps this bell, so the bell must not keep the core.
+                let core = Arc::downgrade(self);
+                let on_failover = Arc::new(move || {
+                    if let Some(core) = core.upgrade() {
+                        core.fail_over(node);
+                    }
+                });
+                let follow = || Primary::follow(sentinels, self.connect_timeout, on_failover);
+                self.primaries[node].get_or_init(follow).address().await?
+            }
         };
-        self.act(|engine| engine.links.close(id, &why, &mut engine.cx));
+        net::open(info, None, dial).await.map_err(net::failure)
+    }
+
+    fn fail_over(self: &Arc<Self>, node: usize) {
+        self.act(|engine| {
+            engine.cx.reports.push(Report::Failover(self.addresses[node].name.clone()));
+            engine.fail_over(node);
+        });
     }
 
     async fn keep_time(self: Arc<Self>) {
         loop {
             let pause = self.step(false, |state| {
                 // A reply that has come is not late, even if this process was too busy to read it.
-                state.engine.links.shared().collect::<Vec<_>>().into_iter().for_each(|id| state.receive(id));
+                state.engine.links.watched().collect::<Vec<_>>().into_iter().for_each(|id| state.receive(id));
                 state.engine.woken();
                 state.sleeps_until = state.engine.wake_at();
                 state.sleeps_until.since(state.engine.cx.now)

@@ -8,7 +8,7 @@ pub(crate) mod context;
 pub(crate) mod lease;
 pub(crate) mod links;
 pub(crate) mod lock;
-mod report;
+pub(crate) mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
@@ -16,14 +16,16 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis::Cmd;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::context::{Answer, Context, Id, Outcome, Question};
-use self::links::{Event, Links};
+use self::links::{Answered, Event, Links};
 use self::lock::{Input, Lock};
 use crate::clock::Moment;
+use crate::error::Error;
 use crate::owner::Owner;
-use crate::terms::{Ask, Commands, Terms, Wait};
+use crate::terms::{Ask, Terms, Wait};
 use crate::votes::{Vote, Votes};
 
 /// How long a key counts as contended.
@@ -45,6 +47,8 @@ pub(crate) struct Engine {
     agenda: BTreeSet<(Moment, Id)>,
     /// The locks of given owners, by owner and key.
     given: BTreeSet<(Owner, Vec<u8>, Id)>,
+    /// The locks of generated owners that were granted. The program may give such an owner to another request.
+    generated: FxHashMap<Owner, Id>,
     /// Stray requests, by the time of their next release: for which lock, and after which pause.
     repeats: BTreeMap<(Moment, Id), (Id, Duration, Question)>,
     identities: Vec<Option<Identity>>,
@@ -56,9 +60,9 @@ pub(crate) struct Engine {
 impl Engine {
     pub(crate) fn new(cx: Context, max_waits: usize) -> Self {
         let (links, identities) = (Links::new(cx.names.len(), max_waits), vec![None; cx.names.len()]);
-        let (closing, locks, agenda, given, repeats) = Default::default();
+        let (closing, locks, agenda, given, generated, repeats) = Default::default();
         let (contended, ping_at) = ([Moment::default(); 256], Moment::NEVER);
-        Self { cx, links, closing, locks, agenda, given, repeats, identities, contended, ping_at }
+        Self { cx, links, closing, locks, agenda, given, generated, repeats, identities, contended, ping_at }
     }
 
     /// A lock is there for as long as it has a hold.
@@ -69,27 +73,81 @@ impl Engine {
     /// Asks for a hold. Returns the lock that it belongs to.
     pub(crate) fn acquire(&mut self, call: Id, mut terms: Terms) -> Id {
         let id = if terms.own { call } else { self.join(&terms).unwrap_or(call) };
-        let mut lines = Vec::new();
+        let mut queues = Vec::new();
         if terms.own {
             terms.owner = Owner::random_at(&self.cx.origin);
-            if terms.wait != Wait::Try && self.cx.now < self.contended[slot(&terms)] {
-                lines.extend(
-                    self.cx.order.iter().filter(|node| self.links.trouble(**node, &self.cx).is_none()),
-                );
-            }
+            queues = self.queues_to_join_at_once(&terms);
         } else if id == call {
             self.given.extend(terms.keys.iter().map(|key| (terms.owner.clone(), key.clone(), id)));
         }
         if terms.session {
-            self.ping_at = self.ping_at.min(self.cx.now.after(KEEP_SESSIONS));
+            self.begin_session();
         }
         self.locks.entry(id).or_insert_with(|| (Moment::NEVER, Box::default()));
-        self.step(id, Input::Acquire(call, Arc::new(terms), lines));
+        self.step(id, Input::Acquire(call, Arc::new(terms), queues));
         id
+    }
+
+    /// Asks for one more hold of a lock that is held, and never for a new lock.
+    pub(crate) fn reenter(&mut self, call: Id, id: Id) -> Id {
+        self.step(id, Input::Time);
+        if let Some(reason) = self.lock(id).loss(self.cx.now) {
+            self.cx.done(call, Err(Error::Lost(reason)));
+            return id;
+        }
+
+        self.disown(id);
+        let outer = Terms::clone(&self.lock(id).terms);
+        let terms = Terms { nth: Some(1), takes_over: false, wait: Wait::Try, ..outer };
+        self.step(id, Input::Acquire(call, Arc::new(terms), Vec::new()));
+        id
+    }
+
+    /// The nodes that are in reach, if others wanted this lock lately. See [`acquisition::Acquisition::start`].
+    fn queues_to_join_at_once(&self, terms: &Terms) -> Vec<usize> {
+        if terms.wait == Wait::Try || self.contended[slot(terms)] <= self.cx.now {
+            return Vec::new();
+        }
+
+        let is_in_reach = |node: &usize| self.links.trouble(*node, terms, &self.cx).is_none();
+        let nodes: Vec<usize> = self.cx.order.iter().copied().filter(is_in_reach).collect();
+        // A request that blocks costs a connection, even if the lock is free. Over several nodes that is the lesser evil:
+        // a first round would take the other nodes away from the waiter that the first one has just granted.
+        let would_only_block = self.cx.names.len() == 1 && !self.links.has_mailbox(0, terms, &self.cx);
+        if would_only_block { Vec::new() } else { nodes }
+    }
+
+    fn begin_session(&mut self) {
+        self.ping_at = self.ping_at.min(self.cx.now.after(KEEP_SESSIONS));
+        self.links.has_sessions = true;
+        for node in 0..self.cx.names.len() {
+            self.links.read_idle_limit(node, &mut self.cx);
+        }
+    }
+
+    /// Treats the generated owner of a lock as a given one from here on, since other requests use it, too.
+    fn disown(&mut self, id: Id) {
+        let Some((_, lock)) = self.locks.get_mut(&id).filter(|(_, lock)| lock.terms.own) else { return };
+        lock.disown();
+
+        let terms = &lock.terms;
+        self.generated.remove(&terms.owner);
+        self.given.extend(terms.keys.iter().map(|key| (terms.owner.clone(), key.clone(), id)));
+        self.stop_repeats(id);
+    }
+
+    /// A repeated release would end the lock that the owner holds by another request, or in another process.
+    fn stop_repeats(&mut self, id: Id) {
+        self.repeats.retain(|_, (other, ..)| *other != id);
+        self.links.disown(id);
     }
 
     /// Brings a given owner's locks for these keys up to date, and returns the one that the request belongs to.
     fn join(&mut self, terms: &Terms) -> Option<Id> {
+        if let Some(id) = self.generated.get(&terms.owner) {
+            self.disown(*id);
+        }
+
         let entry = |key: &Vec<u8>, id| (terms.owner.clone(), key.clone(), id);
         let entries = terms.keys.iter().flat_map(|key| self.given.range(entry(key, 0)..entry(key, Id::MAX)));
         let locks: Vec<_> = entries.map(|(_, _, id)| *id).collect();
@@ -103,35 +161,60 @@ impl Engine {
     }
 
     /// The call ends when no release is under way.
-    pub(crate) fn close(&mut self, call: Id) -> Id {
+    pub(crate) fn flush(&mut self, call: Id) -> Id {
         self.closing.push(call);
         call
     }
 
+    /// Ends all waits. The call ends when they have left their queues, and no other release is under way.
+    pub(crate) fn close(&mut self, call: Id) -> Id {
+        // The newest first, so that no wait is granted because those before it have left.
+        for id in self.locks_where(|_| true).into_iter().rev() {
+            self.step(id, Input::Close);
+        }
+        self.links.close_idle_mailboxes(&mut self.cx);
+        self.flush(call)
+    }
+
+    /// The Sentinels of this node have named another primary.
+    pub(crate) fn fail_over(&mut self, node: usize) {
+        self.links.abandon(node, &mut self.cx);
+        self.settle();
+        for id in self.locks_where(Lock::is_held) {
+            self.step(id, Input::Failover);
+        }
+    }
+
     /// Why no majority is in reach, if that keeps a request waiting.
     pub(crate) fn outage(&self) -> Option<Votes> {
+        let mut waiting = self.locks.values().filter(|(_, lock)| lock.is_in_use() && !lock.is_held());
+        let (_, lock) = waiting.next()?;
+
         let mut votes = self.cx.no_votes();
-        let troubles =
-            self.cx.order.iter().filter_map(|node| Some((*node, self.links.trouble(*node, &self.cx)?)));
-        troubles.for_each(|(node, why)| votes.set(node, why));
-        let waits = self.locks.values().any(|(_, lock)| lock.is_in_use() && !lock.is_held());
-        (waits && votes.are_blocked_by(|_| true)).then_some(votes)
+        for node in 0..self.cx.names.len() {
+            if let Some(why) = self.links.trouble(node, &lock.terms, &self.cx) {
+                votes.set(node, why);
+            }
+        }
+        votes.are_blocked_by(|_| true).then_some(votes)
     }
 
     /// Sends a caller's own commands to a node.
-    pub(crate) fn send(&mut self, call: Id, node: usize, commands: Commands) -> Id {
+    pub(crate) fn send(&mut self, call: Id, node: usize, slot: Option<u16>, commands: Vec<Cmd>) -> Id {
         let question = self.cx.question(node, Arc::default(), Ask::Other);
-        self.links.submit(call, Question { commands: Some(Arc::new(commands)), ..question }, &mut self.cx);
+        self.links.submit(call, Question { commands: Some(commands.into()), slot, ..question }, &mut self.cx);
         call
     }
 
     pub(crate) fn step(&mut self, id: Id, input: Input) {
-        let Some((wake_at, lock)) = self.locks.get_mut(&id) else { return };
         if matches!(input, Input::HandOver) {
-            // A repeated release would end the lock in the process that takes it over.
-            self.repeats.retain(|_, (other, ..)| *other != id);
-            self.links.disown(id);
+            self.stop_repeats(id);
         }
+        let Some((wake_at, lock)) = self.locks.get_mut(&id) else { return };
+        if matches!(input, Input::Claim(_)) && lock.terms.own {
+            self.generated.insert(lock.terms.owner.clone(), id);
+        }
+
         lock.step(input, &mut self.cx);
         let before = replace(wake_at, lock.wake_at());
         if before != *wake_at {
@@ -144,6 +227,9 @@ impl Engine {
         if lock.is_over() {
             for key in lock.terms.keys.iter().filter(|_| !lock.terms.own) {
                 self.given.remove(&(lock.terms.owner.clone(), key.clone(), id));
+            }
+            if lock.terms.own {
+                self.generated.remove(&lock.terms.owner);
             }
             self.locks.remove(&id);
         }
@@ -164,7 +250,7 @@ impl Engine {
             self.identities[node] = identity;
             self.cx.order.sort_by_key(|node| (&self.identities[*node], *node));
         }
-        self.links.opened(connection);
+        self.links.opened(connection, &mut self.cx);
     }
 
     /// When [`Self::woken`] has something to do.
@@ -185,14 +271,27 @@ impl Engine {
             let is_given =
                 self.given.range((owner.clone(), Vec::new(), 0)..).next().is_some_and(|it| it.0 == *owner);
             if !is_given && self.locks.get(&id).is_none_or(|(_, lock)| lock.terms.owner != *owner) {
-                let release = self.cx.question(stray.node, stray.terms.clone(), Ask::Release);
+                let mut release = self.cx.question(stray.node, stray.terms.clone(), Ask::Release);
+                release.ends_wait = stray.ends_wait || matches!(stray.ask, Ask::Queue { .. });
                 self.links.submit(0, release, &mut self.cx);
             }
             self.repeat(id, pause * 2, stray);
         }
         if self.ping_at <= now {
-            self.ping_at = if self.sessions().is_empty() { Moment::NEVER } else { now.after(KEEP_SESSIONS) };
-            (0..self.cx.names.len()).for_each(|node| self.links.ping(node, &mut self.cx));
+            self.keep_sessions_alive();
+        }
+    }
+
+    fn keep_sessions_alive(&mut self) {
+        self.links.has_sessions = self.locks.values().any(|(_, lock)| lock.terms.session);
+        if !self.links.has_sessions {
+            self.ping_at = Moment::NEVER;
+            return;
+        }
+
+        self.ping_at = self.cx.now.after(KEEP_SESSIONS);
+        for node in 0..self.cx.names.len() {
+            self.links.keep_alive(node, &mut self.cx);
         }
     }
 
@@ -200,13 +299,8 @@ impl Engine {
     pub(crate) fn settle(&mut self) {
         while let Some(event) = self.links.events.pop_front() {
             match event {
-                Event::Answer(asker, question, replies, _) if question.ask == Ask::Other => {
-                    self.cx.outcomes.push((asker, Outcome::Replies(replies)));
-                }
-                Event::Answer(asker, Question { node, serial, terms, ask, asked, .. }, replies, sent) => {
-                    let vote = replies.map_or_else(|why| why, |replies| terms.vote(ask, replies));
-                    self.step(asker, Input::Answer(ask, Answer { node, serial, asked, vote, sent }));
-                }
+                Event::Answer(answered) => self.answered(answered),
+                Event::Waiting { lock, serial, vote } => self.step(lock, Input::Waiting(serial, vote)),
                 Event::Disconnected(node) => {
                     self.sessions().into_iter().for_each(|id| self.step(id, Input::Disconnected(node)));
                 }
@@ -221,6 +315,22 @@ impl Engine {
         }
     }
 
+    fn answered(&mut self, Answered { asker, question, replies, sent, lease_start }: Answered) {
+        let Question { node, serial, terms, ask, asked, .. } = question;
+        match ask {
+            Ask::Other => self.cx.outcomes.push((asker, Outcome::Replies(replies))),
+            // The server keeps the connection for a while longer.
+            Ask::Ping if asker == 0 && replies.is_ok() => {
+                self.sessions().into_iter().for_each(|id| self.step(id, Input::Time));
+            }
+            _ if asker == 0 => {}
+            _ => {
+                let vote = replies.map_or_else(|why| why, |replies| terms.vote(ask, replies));
+                self.step(asker, Input::Answer(ask, Answer { node, serial, asked, vote, sent, lease_start }));
+            }
+        }
+    }
+
     /// A stray request may take the lock for nobody. So its owner is released again, with growing pauses.
     fn repeat(&mut self, lock: Id, pause: Duration, stray: Question) {
         if pause < stray.terms.ttl {
@@ -229,7 +339,15 @@ impl Engine {
     }
 
     fn sessions(&self) -> Vec<Id> {
-        self.locks.iter().filter(|(_, (_, lock))| lock.terms.session).map(|(id, _)| *id).collect()
+        if self.links.has_sessions { self.locks_where(|lock| lock.terms.session) } else { Vec::new() }
+    }
+
+    /// In the order in which they were asked for.
+    fn locks_where(&self, is_wanted: impl Fn(&Lock) -> bool) -> Vec<Id> {
+        let wanted = self.locks.iter().filter(|(_, (_, lock))| is_wanted(lock));
+        let mut ids: Vec<Id> = wanted.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 }
 
@@ -241,7 +359,8 @@ fn slot(terms: &Terms) -> usize {
 impl Engine {
     /// Whether nothing is left of any lock.
     pub(crate) fn is_empty(&self) -> bool {
-        self.locks.len() + self.agenda.len() + self.given.len() + self.repeats.len() == 0
+        self.locks.len() + self.agenda.len() + self.given.len() + self.generated.len() + self.repeats.len()
+            == 0
             && self.links.are_empty()
     }
 }

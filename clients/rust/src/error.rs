@@ -15,7 +15,7 @@ pub enum Error {
         /// Every node's vote.
         votes: Votes,
     },
-    /// The wait ended before the lock was granted.
+    /// The time to wait is over, and somebody else had the lock.
     #[error("the lock was not granted within {waited:?} ({votes})")]
     TimedOut {
         /// How long the request waited, in whole milliseconds.
@@ -23,7 +23,7 @@ pub enum Error {
         /// The votes of the last round.
         votes: Votes,
     },
-    /// Too few nodes could be reached for a majority.
+    /// Too few nodes could be reached for a majority. Nothing is known about other holders.
     #[error("no majority of the nodes could be reached ({votes})")]
     NoQuorum {
         /// Every node's vote.
@@ -50,10 +50,10 @@ pub enum Error {
         /// The fencing token of the standing hold.
         fence: u64,
     },
-    /// The wait would have closed a circle of owners that wait for one another.
+    /// The wait would have closed a cycle of owners that wait for one another.
     #[error("deadlock: {0}")]
     Deadlock(String),
-    /// The same owner asked for the same lock from elsewhere, and that newer request took over the place in line.
+    /// The same owner asked for the same lock from elsewhere, and that newer request took over the position in the queue.
     #[error("replaced: {0}")]
     Replaced(String),
     /// The lock is no longer held.
@@ -67,6 +67,9 @@ pub enum Error {
         /// Why the lock was lost.
         reason: LossReason,
     },
+    /// The request waited when [`Locker::close`](crate::Locker::close) was called. It has left the queue.
+    #[error("the locker was closed while the request waited")]
+    Closed,
     /// The request or the configuration is wrong; no server was asked.
     #[error("{0}")]
     Configuration(String),
@@ -94,6 +97,7 @@ impl Error {
             Self::LostMidway { .. }
             | Self::Held { .. }
             | Self::Replaced(_)
+            | Self::Closed
             | Self::Rejected { .. }
             | Self::Configuration(_) => false,
         }
@@ -106,7 +110,7 @@ impl Error {
 pub enum LossReason {
     /// Its time ended: no renewal by a majority came in time.
     Lapsed,
-    /// So many nodes say that this owner holds nothing that no majority is left: it was revoked, lapsed, or was
+    /// So many nodes say that this owner holds nothing that no majority is left: it was revoked, has expired, or was
     /// lost with a server.
     Taken {
         /// Every node's vote.
@@ -114,7 +118,8 @@ pub enum LossReason {
     },
     /// The maximum hold was reached.
     MaxHold,
-    /// The connections that the lock was tied to have ended.
+    /// The connections that the lock was bound to have ended, or were silent for so long that the servers may have
+    /// closed them.
     SessionEnded,
 }
 

@@ -11,6 +11,7 @@ use redis::Value;
 use crate::clock::millis;
 use crate::driver::Driver;
 use crate::engine::context::{Id, Outcome};
+use crate::engine::links::cluster::slot_of;
 use crate::engine::lock::{Input, Lock};
 use crate::error::{Error, LossReason};
 use crate::owner::Owner;
@@ -27,6 +28,8 @@ use crate::votes::{Vote, Votes};
 ///
 /// **What it does not.** Between asking and acting any time may pass. Whatever must never be written by two holders
 /// has to check the [`fence`](Self::fence).
+///
+/// A guard does not survive `fork`: the child has no thread that renews, and must neither use nor drop it.
 ///
 /// [`release`](Self::release) gives the lock back and tells what came of it. Dropping the guard releases it in the
 /// background and never blocks. At the end of a program wait for that with [`Locker::close`](crate::Locker::close).
@@ -229,6 +232,52 @@ impl Guard {
         self.call(|call| Input::Renew(call, Some(ttl))).await.map(|()| self.validity())
     }
 
+    /// Takes one more hold of this lock, with the same owner, fence and lease. The lock is free when the last of its
+    /// guards is released, in any order. It never waits for others, and never takes the lock anew.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] when the lock is no longer held, [`Error::NoQuorum`] when too few nodes answered,
+    /// [`Error::Configuration`] for a guard of several keys.
+    ///
+    /// ```
+    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
+    /// # let locker = doc::patient(&url).build()?;
+    /// let outer = locker.lock("k").acquire().await?;
+    /// let inner = outer.reenter().await?;
+    /// assert_eq!(inner.fence(), outer.fence());
+    ///
+    /// inner.release().await?;
+    /// assert!(locker.lock("k").try_acquire().await.is_err());
+    /// outer.release().await?;
+    /// # Ok(()) });
+    /// ```
+    pub async fn reenter(&self) -> Result<Self, Error> {
+        if self.driver.look(self.lock, |lock, _| lock.terms.keys.len() > 1) {
+            return Err(Error::Configuration("several keys at once are not reentrant".into()));
+        }
+
+        loop {
+            let mut call = 0;
+            let outcome = self.driver.call(|engine, id| {
+                call = id;
+                engine.reenter(id, self.lock)
+            });
+
+            match outcome.await {
+                Outcome::Done(Ok(())) => return Ok(Self::claim(self.driver.clone(), self.lock, call)),
+                // The servers refuse a nested hold only if they have no outer one.
+                Outcome::Done(Err(Error::Refused { votes })) => {
+                    let reason = LossReason::Taken { votes };
+                    self.driver.act(|engine| engine.step(self.lock, Input::Lose(reason.clone())));
+                    return Err(Error::Lost(reason));
+                }
+                Outcome::Done(Err(error)) => return Err(error),
+                // Another hold came or went in the meantime.
+                Outcome::Again | Outcome::Replies(_) => {}
+            }
+        }
+    }
+
     /// Makes an exclusive lock a shared one, without a gap: readers that wait join. The fence stays. A shared lock
     /// stays as it is.
     ///
@@ -327,7 +376,7 @@ impl Guard {
             votes.set(0, vote);
             votes
         };
-        let replies = self.driver.send(0, (commands, self.driver.route(0, key))).await;
+        let replies = self.driver.send(0, node.is_cluster().then(|| slot_of(key)), commands).await;
         let replies = replies.map_err(|why| Error::NoQuorum { votes: votes(why) })?;
         // The lock is lost with the first command that was not run for want of it.
         if let Some(ran) = replies.iter().position(was_not_held) {

@@ -1,4 +1,4 @@
-//! Distributed locks over one or several Redis (or Valkey) servers that load the `redislock` module.
+//! Distributed locks on Redis or Valkey servers that load the `redislock` module.
 //!
 //! ```
 //! # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -6,87 +6,121 @@
 //!
 //! let locker = Locker::connect(&url)?; // "redis://127.0.0.1"
 //!
-//! // Waits for its turn, runs, gives the lock back. The work ends when the lock is lost.
+//! // Waits for the lock, runs the closure, and releases the lock. The closure is dropped if the lock is lost.
 //! locker.with("orders:42", async |guard| println!("writing with fence {}", guard.fence())).await?;
 //!
-//! // The last line of `main`: waits for releases that are under way.
+//! // At the end of `main`: waits for releases that are under way.
 //! locker.close().await;
 //! # Ok(()) });
 //! ```
 //!
-//! [`Locker::lock`] makes a request with everything else: a ttl, a limit on waiting, shared holders, a semaphore. It
-//! gives a [`Guard`]. One that is dropped is released in the background; a program that ends in that moment without
-//! [`Locker::close`] leaves the lock locked for the rest of its ttl.
+//! * A [`Locker`] connects to one or several *nodes*. A node is a server, the primary that Sentinels name, or a cluster.
+//! * [`Locker::lock`] makes a [`LockRequest`], which sets the ttl, the mode, and how long to wait.
+//! * A [`Guard`] is a held lock. It is renewed in the background, and released when it is dropped. It does not survive
+//!   `fork`.
+//! * A guard's [*fence*](Guard::fence) is its fencing token: a number that rises with every grant.
+//! * The [`Owner`] names the holder. Each acquisition gets a new one, unless you give it one.
 //!
-//! # What is guaranteed, and what is not
+//! # What is guaranteed
 //!
-//! | nodes | two valid guards at once | the lock survives | fences rise |
+//! A guard is *valid* while [`Guard::is_lost`] returns false.
+//!
+//! | deployment | can two guards be valid at once? | the lock survives | fences rise |
 //! |---|---|---|---|
-//! | **one server** | never, while it [keeps what it acknowledged](#keeping-what-was-acknowledged) | nothing: while the server is down nobody gets the lock | always on that server |
-//! | **a primary with replicas** (Sentinel, cluster) | possible after a failover, since replication is asynchronous: a grant that the new primary never saw is granted again. [`acknowledged_by`](LockRequest::acknowledged_by) and `min-replicas-to-write` make that rarer | the loss of the primary | as far as the new primary has seen them; otherwise as well as the servers' clocks agree |
-//! | **N independent servers**, three or five | never, while a majority [keeps what it acknowledged](#keeping-what-was-acknowledged) and clocks run at the same rate to within one percent | the loss of a minority | always: see below |
+//! | **one server** | no, while it [keeps its data](#when-a-server-loses-data) | no failure: while the server is down, nobody gets the lock | always |
+//! | **a primary with replicas** (Sentinel, cluster) | after a failover, if the new primary has missed a grant. The module's setting `replicas` prevents that; [`acknowledged_by`](LockRequest::acknowledged_by) only makes it rarer | the loss of the primary | above all that the new primary has seen; beyond that, if the servers' clocks agree |
+//! | **three or five independent servers** | no, while a majority [keeps its data](#when-a-server-loses-data) | the loss of a minority | [always](#several-independent-servers) |
 //!
-//! In every row *valid* means [`Guard::is_lost`] saying no at that moment. Nothing that a lock service does can stop a
-//! program between asking and acting: what must never be written by two holders has to check the [fence](Guard::fence),
-//! or be written with [`Guard::guarded`].
+//! All of this assumes that clocks run at the same rate, to within one percent. And a process can be paused between its
+//! check of the guard and its write. So a resource that must never have two writers has to check the
+//! [fence](Guard::fence), or be written with [`Guard::guarded`].
 //!
-//! # Keeping what was acknowledged
+//! # When a server loses data
 //!
-//! A server that comes back without its last second of data does not know what it granted in it, and grants it again.
-//! `appendonly yes` with `appendfsync always` prevents that; every grant then pays for a write to disk. So does keeping
-//! a server that was restarted, or a replica that was promoted, away from its clients for the longest ttl in use: by then
-//! every lease that it may have forgotten has ended. A server whose module answers `QUARANTINE` does that by itself, and
-//! counts as out of reach meanwhile. A guard that a majority renews takes the lock again at nodes that forgot it.
+//! A server that restarts without its latest writes has forgotten some grants, and grants those locks again. Either of
+//! these prevents that:
 //!
-//! # The critique of Redlock, point by point
-//!
-//! * **"A paused client writes after its lease ended."** True of every lease. A guard judges its validity by a clock
-//!   that counts pauses, at each look and at each step of [`Guard::run`], so that a resumed program learns of the loss
-//!   before it goes on. The instant between the look and the write is left; for that there is the fence.
-//! * **"Redlock has no fencing tokens."** Here every grant has one, and over several nodes they are ordered, too.
-//! * **"It depends on wall clocks."** Leases run on steady clocks, in the servers and here. What remains is the *rate*
-//!   of clocks: a hundredth of the ttl and 2 ms are taken off for it.
-//! * **"Delays in the network eat the lease."** Validity counts from before the first request of the winning round. A
-//!   grant that comes too late to be trusted is a failure, and is released.
-//! * **"For efficiency it is too heavy, for correctness not safe enough."** For efficiency use one node. For correctness
-//!   use fences, whatever the number of nodes; more nodes make the lock available when one fails, not safer than its
-//!   assumptions.
-//!
-//! # Why fences rise over several nodes
-//!
-//! A guard is handed out with fence *F* once a majority of the nodes has *F* or more on record, where *F* is the highest
-//! that a majority granted. A later guard needs grants from a majority of its own. Two majorities of the same configured
-//! nodes share one, which granted the later lock afterwards, above all that it has on record. The later fence is the
-//! highest of its majority, so it is higher than *F*. The assumption is that nodes keep what they acknowledged, or stay
-//! away until every lease that they may have forgotten has ended; fences then fall back on the servers' clocks.
+//! * `appendonly yes` with `appendfsync always`. Every grant then costs a write to disk.
+//! * The module's setting `quarantine yes`. After a restart or a promotion, the server refuses new grants until every
+//!   lease that it may have forgotten has expired. The locker treats it as unreachable meanwhile.
 //!
 //! # Waiting
 //!
-//! Requests wait inside the server, first come, first served, and are granted in the moment of the release or lapse;
-//! nothing polls. Over several nodes all clients take the nodes in one order, by the port and the id that each server
-//! reports. A client without a majority keeps what lies below the first node that refused, and waits in that node's
-//! line. So nobody waits in a circle, and a node that hangs costs the others a few node timeouts once.
+//! Requests wait in a queue in the server, first come, first served, and get the lock as soon as it is released or
+//! expires. A locker has one connection to each server for its requests. While anybody waits, a second one reads the
+//! outcomes for all waiters. If the module is older than 0.3.0, or the user may not run `LOCK.NEXT`, each waiter blocks a
+//! connection of its own, and the locker logs that once.
+//!
+//! [`Error::Refused`] and [`Error::TimedOut`] mean that somebody else has the lock. An outage is [`Error::NoQuorum`], with
+//! its cause.
+//!
+//! The server detects a deadlock only if it knows which locks belong to one task. So give all requests of a task the same
+//! [`owner`](LockRequest::owner). The wait that would close a cycle on one server then gets [`Error::Deadlock`]. With the
+//! default owners, two tasks that lock in opposite order wait for each other until one gives up.
+//!
+//! # Failures
+//!
+//! * A connection that goes silent is replaced as soon as a new one reaches the server.
+//! * With Sentinel, the locker moves to the new primary when a Sentinel announces it, even if the old one still answers.
+//!   Holders renew there, waiters queue again, and [sessions](LockRequest::session) are lost.
+//! * In a cluster, each primary has its own connections. One that hangs delays only the locks of its own slots.
+//!
+//! # Several independent servers
+//!
+//! This is Redlock: a lock needs grants from a majority of the configured nodes. More nodes keep the lock available when
+//! one fails. They don't make it safer than its assumptions, and one node is faster.
+//!
+//! **Fences rise.** A guard gets the highest fence of its majority, and only after a majority has recorded that fence. Any
+//! later majority includes one of those nodes, which grants a higher one. If nodes lose their data, fences fall back on the
+//! servers' clocks. A holder takes its lock again at a node that has forgotten it.
+//!
+//! **Waiters don't block each other.** All clients order the nodes alike, by the port and the id that each server reports.
+//! A client without a majority keeps its grants from the nodes before the first one that refused, and waits in that node's
+//! queue. A node that hangs costs a few node timeouts, once.
+//!
+//! The usual objections to Redlock are answered like this:
+//!
+//! | objection | answer |
+//! |---|---|
+//! | A paused client writes after its lease has expired. | A guard reads a clock that counts pauses, at each check and each step of [`Guard::run`]. The fence covers the moment between check and write. |
+//! | There are no fencing tokens. | Every grant has one, and they are ordered across nodes. |
+//! | It depends on wall clocks. | Leases run on monotonic clocks. [`Guard::validity`] allows for their drift. |
+//! | Network delays use up the lease. | The lease is counted from before the request. A grant that comes too late is released, and counts as a failure. |
 //!
 //! # Runtimes
 //!
-//! The futures run on any executor. A locker has one thread, which renews and releases while your threads are busy.
-//! Over plain TCP on Unix the caller writes its request itself, and its tokio runtime reads the reply. In all other
-//! cases, and with `panic = "abort"`, the reply passes the locker's thread. A tokio runtime without `enable_io` works,
-//! too, but tokio reports the missing driver once by a panic message. The locker catches that panic.
+//! The futures run on any executor. A locker has one thread, which renews and releases even while your threads are busy.
+//!
+//! Over plain TCP on Unix, the caller writes its request itself, and its tokio runtime reads the reply, which saves a
+//! thread switch. Otherwise, and with `panic = "abort"`, the locker's thread reads it. tokio reveals a runtime without
+//! `enable_io` only by a panic. So at the first request in a runtime, the locker wraps the panic hook for an instant, to
+//! keep that panic from it.
 //!
 //! # Features
 //!
 //! None is on by default.
 //!
-//! * `blocking`: a front without async (module `blocking`)
-//! * `tls`: `rediss://` nodes, and clients with certificates of their own
+//! * `blocking`: the same locks without async, in the module `blocking`
+//! * `tls`: URLs that begin with `rediss`, and certificates
 //!
-//! # Observing
+//! # Logs and metrics
 //!
-//! Spans and events go to [`tracing`](https://docs.rs/tracing), figures to the [`metrics`](https://docs.rs/metrics)
-//! facade: `redislock_acquisitions_total`, `redislock_acquire_seconds`, `redislock_held`, `redislock_held_seconds`,
-//! `redislock_renewals_total`, `redislock_lost_total`, `redislock_releases_total` and
-//! `redislock_waits_held_back_total`.
+//! The crate logs through [`tracing`](https://docs.rs/tracing). It warns of a lost lock, a failed renewal, a server that
+//! can't be reached, and a request that waits for a server. A logger or recorder that blocks or panics stops no renewal.
+//!
+//! Install a recorder for the [`metrics`](https://docs.rs/metrics) facade to get these:
+//!
+//! | metric | meaning | label |
+//! |---|---|---|
+//! | `redislock_acquisitions_total`, `redislock_acquire_seconds` | requests, and how long they waited | `outcome`: `granted`, `refused`, `timed_out`, `no_quorum`, `too_slow`, `deadlock`, `error` |
+//! | `redislock_held`, `redislock_held_seconds` | the locks that are held, and how long each was held | |
+//! | `redislock_renewals_total` | renewals | `outcome`: `renewed`, `lost`, `failed` |
+//! | `redislock_releases_total` | releases | `outcome`: `released`, `lost`, `failed` |
+//! | `redislock_lost_total` | lost locks | `reason`: `lapsed`, `taken`, `max_hold`, `session_ended` |
+//! | `redislock_waits_held_back_total` | requests that met [`max_waits`](LockerBuilder::max_waits) | |
+//!
+//! In the server, `LOCK.INFO` shows a holder as `web-7/4121/backup/3f9a0c5e...`: host, process, program, and a random part.
+//! The locker's connections have the same name in `CLIENT LIST`, without the random part.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
@@ -95,6 +129,7 @@ pub mod blocking;
 #[allow(unexpected_cfgs, reason = "`--cfg redislock_steady_clock` tests what other systems have")]
 mod clock;
 mod driver;
+mod endpoint;
 mod engine;
 mod error;
 mod guard;
@@ -103,6 +138,7 @@ mod locker;
 mod net;
 mod origin;
 mod owner;
+mod reporter;
 mod request;
 mod server;
 #[cfg(test)]
@@ -111,6 +147,7 @@ mod terms;
 mod votes;
 
 pub use address::node_urls;
+pub use endpoint::Endpoint;
 pub use error::{Error, LossReason};
 pub use guard::Guard;
 pub use inspect::{HolderInfo, LockInfo, WaiterInfo};

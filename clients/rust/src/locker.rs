@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::SentinelClient;
 
-use crate::address::{Address, node_urls};
+use crate::address::{Access, Address, Login, node_urls};
 use crate::clock::MAX_MILLIS;
 use crate::driver::Driver;
 use crate::engine::{Engine, context::Context};
@@ -123,8 +123,8 @@ impl Locker {
         LockRequest { driver: self.driver.clone(), terms }
     }
 
-    /// Waits until all releases that are under way are answered, no longer than the node timeout. Guards that are still
-    /// held stay held.
+    /// Ends the waits of this locker and all its clones with [`Error::Closed`]. Then waits until all releases that are
+    /// under way are answered, no longer than the node timeout. Guards that are still held stay held.
     ///
     /// A guard that is dropped is released in the background, and a program that ends right afterwards may end before
     /// that: then the lock stays locked for the rest of its ttl. So this is the last line of `main`.
@@ -138,6 +138,12 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn close(self) {
+        self.driver.within(self.node_timeout, self.driver.call(Engine::close)).await;
+    }
+
+    /// Waits for the releases that are under way, no longer than the node timeout.
+    #[cfg(feature = "blocking")]
+    pub(crate) async fn flush(&self) {
         self.driver.within(self.node_timeout, self.driver.settled()).await;
     }
 
@@ -169,6 +175,7 @@ pub struct LockerBuilder {
     max_waits: usize,
     default_ttl: Duration,
     program: Option<String>,
+    access: Access,
 }
 
 impl Default for LockerBuilder {
@@ -180,6 +187,7 @@ impl Default for LockerBuilder {
             max_waits: 1024,
             default_ttl: Duration::from_secs(30),
             program: None,
+            access: Access::default(),
         }
     }
 }
@@ -189,9 +197,13 @@ impl LockerBuilder {
     ///
     /// - `redis://[user:password@]host[:port][/db]`, `rediss://` for TLS (feature `tls`)
     /// - `unix:///path/to/socket[?db=n&user=u&pass=p]`
-    /// - `redis-sentinel://[user:password@]host:port,host:port/service[/db]`: the primary that the Sentinels name at
-    ///   each connection; the login is for the primary
+    /// - `redis-sentinel://[user:password@]host:port,host:port/service[/db]`: the primary that the Sentinels name; the
+    ///   login is for the primary
     /// - `redis-cluster://[user:password@]host:port,host:port`: the cluster votes as one node
+    /// - `rediss-sentinel://` and `rediss-cluster://`: the same with TLS, to Sentinels and servers alike
+    ///
+    /// A query may set `db`, `username`, `password`, `sentinel_username` and `sentinel_password`. The tuning of other
+    /// clients (timeouts, pools, retries) is ignored. Anything else is refused, such as `ssl=true` on `redis://`.
     ///
     /// [`node_urls`] lists the short spellings. A URL that can't be read is an error of [`build`](Self::build).
     ///
@@ -227,12 +239,15 @@ impl LockerBuilder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn client(mut self, client: &redis::Client) -> Self {
-        self.nodes.push(Ok(Address::server(client.get_connection_info().clone())));
+        self.nodes.push(Ok(Address::client(client.get_connection_info().clone())));
         self
     }
 
     /// Adds the primary that Sentinels name, by a client of the `redis` crate with its logins and TLS settings. All
     /// processes give it the same name, which also tells it from the others in errors.
+    ///
+    /// Such a client shows only its first Sentinel that answers, so only that one's announcements are heard. With a URL
+    /// the locker listens to all of them, and follows a failover sooner.
     ///
     /// ```
     /// use redislock_client::{Locker, redis};
@@ -260,6 +275,44 @@ impl LockerBuilder {
     /// ```
     pub fn cluster(mut self, name: impl Into<String>, settings: ClusterClientBuilder) -> Self {
         self.nodes.push(Address::cluster(name.into(), settings));
+        self
+    }
+
+    /// The login for nodes whose URL has no password. Without a user, it is that of the URL, or `default`.
+    ///
+    /// ```
+    /// let builder = redislock_client::Locker::builder().node("redis://127.0.0.1").login(Some("app"), "secret");
+    /// assert!(!format!("{builder:?}").contains("secret"));
+    /// ```
+    pub fn login(mut self, user: Option<&str>, password: impl Into<String>) -> Self {
+        self.access.login = Some(Login::new(user, password.into()));
+        self
+    }
+
+    /// The login for the Sentinels themselves, where their URL has no `sentinel_password`.
+    ///
+    /// ```
+    /// let builder = redislock_client::Locker::builder().node("redis-sentinel://127.0.0.1/main");
+    /// assert!(builder.sentinel_login(None, "secret").build().is_ok());
+    /// ```
+    pub fn sentinel_login(mut self, user: Option<&str>, password: impl Into<String>) -> Self {
+        self.access.sentinel_login = Some(Login::new(user, password.into()));
+        self
+    }
+
+    /// A private certificate authority, a client certificate, or both, in PEM format. They are for all nodes that are
+    /// given by URL, and for their Sentinels. [`build`](Self::build) refuses such a node if it has no TLS.
+    ///
+    /// ```no_run
+    /// use redislock_client::{Locker, redis::TlsCertificates};
+    ///
+    /// let certificates = TlsCertificates { root_cert: Some(std::fs::read("ca.crt")?), client_tls: None };
+    /// let locker = Locker::builder().node("rediss://localhost").certificates(certificates).build()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn certificates(mut self, certificates: redis::TlsCertificates) -> Self {
+        self.access.certificates = Some(certificates);
         self
     }
 
@@ -291,9 +344,12 @@ impl LockerBuilder {
         self
     }
 
-    /// How many requests may wait in servers at the same time, 1024 where not set: each has a connection of its own.
-    /// Further ones wait here for one of them to end. Now and then they also ask without waiting, since all others may
-    /// wait for the lock that they hold.
+    /// How many requests may block a connection of their own at the same time, 1024 where not set. Further ones wait
+    /// here for one of them to end. Now and then they also ask without waiting, since all others may wait for the lock
+    /// that they hold.
+    ///
+    /// Ordinary waits share one connection, and have no limit. These requests block: upgrades, those with
+    /// [`acknowledged_by`](LockRequest::acknowledged_by), and all waits at a server that does not offer `LOCK.NEXT`.
     ///
     /// ```
     /// let builder = redislock_client::Locker::builder().max_waits(100);
@@ -346,7 +402,8 @@ impl LockerBuilder {
     /// ```
     pub fn build(self) -> Result<Locker, Error> {
         let wrong = |what: &str| Err(Error::Configuration(what.into()));
-        let mut nodes = self.nodes.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut nodes =
+            self.nodes.into_iter().map(|node| node?.with(&self.access)).collect::<Result<Vec<_>, _>>()?;
         nodes.sort_by(|one, other| one.order().cmp(&other.order()));
         if nodes.is_empty() {
             return wrong("a locker needs at least one node");
@@ -360,7 +417,12 @@ impl LockerBuilder {
             (self.node_timeout.min(longest), self.connect_timeout.min(longest));
         let names = nodes.iter().map(|node| node.name.clone()).collect();
         let cx = Context::new(names, node_timeout, origin(self.program.as_deref()), rand::make_rng());
-        match Driver::start(Engine::new(cx, self.max_waits), nodes, connect_timeout) {
+        let mut engine = Engine::new(cx, self.max_waits);
+        for node in (0..nodes.len()).filter(|node| nodes[*node].is_cluster()) {
+            engine.links.make_cluster(node);
+        }
+
+        match Driver::start(engine, nodes, connect_timeout) {
             Ok(driver) => Ok(Locker { driver, default_ttl: self.default_ttl, node_timeout }),
             Err(error) => wrong(&format!("no thread can be started: {error}")),
         }

@@ -11,7 +11,8 @@ use crate::engine::{Engine, context::Outcome, lease::validity};
 use crate::error::{Error, LossReason};
 use crate::guard::Guard;
 use crate::owner::Owner;
-use crate::terms::{Mode, Terms, Wait};
+use crate::reporter::contained;
+use crate::terms::{Mode, Replicas, Terms, Wait};
 
 /// A request for a lock: how, for how long, and for whom. It does nothing until [`acquire`](Self::acquire) or one of its
 /// relatives is awaited, and can be used again.
@@ -69,7 +70,8 @@ impl LockRequest {
     }
 
     /// Lets the owner take the lock again while it holds it. Each guard is one hold, and the lock is free when the last
-    /// one is released. Needs an [`owner`](Self::owner). All holds share one lease: the longer ttl counts, and a
+    /// one is released. Needs an [`owner`](Self::owner), which may be that of a guard; [`Guard::reenter`] is shorter for
+    /// that. All holds share one lease: the longer ttl counts, and a
     /// request whose watchdog, maximum hold or session differs from the first one's is refused.
     ///
     /// Holds are counted in this locker. **Two lockers that nest holds of one owner free the lock too early**: each
@@ -132,10 +134,13 @@ impl LockRequest {
         self
     }
 
-    /// Ties the lease to a connection of this locker as well: it ends the moment that connection closes, as when this
+    /// Binds the lease to a connection of this locker as well: it ends the moment that connection closes, as when this
     /// process dies. The price is that a broken link loses the lock at once, too. It can't be combined with
     /// [`acknowledged_by`](Self::acknowledged_by), and no node may be a cluster: the end of a connection to one of its
     /// servers would not be noticed.
+    ///
+    /// A server with the setting `timeout` closes a connection whose link has gone silent. The locker reads that setting
+    /// with `CONFIG GET`, and the guard is lost before that time. Without the right to do so, it assumes 10 s.
     ///
     /// A given [`owner`](Self::owner) should take a key always with a session, or never. If a release fails, the
     /// owner's next lock may continue the old lease, and end with its connection.
@@ -171,8 +176,8 @@ impl LockRequest {
         self
     }
 
-    /// The longest that the lock is held, whatever the watchdog does; 24 hours where not set. At its end the guard is
-    /// lost with [`LossReason::MaxHold`](crate::LossReason::MaxHold), and the lock is free within one ttl.
+    /// The longest that the lock is held, whatever the watchdog does: 24 hours where not set, and without limit for
+    /// `Duration::MAX`, as a leader or a long job needs. At its end the guard is lost with [`LossReason::MaxHold`](crate::LossReason::MaxHold), and the lock is free within one ttl.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -206,7 +211,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn acknowledged_by(mut self, replicas: usize, within: Duration) -> Self {
-        self.terms.replicas = Some((replicas, within));
+        self.terms.replicas = Some(Replicas { count: replicas, within });
         self
     }
 
@@ -253,19 +258,20 @@ impl LockRequest {
     /// Takes the lock, waiting for it at most so long, whatever the nodes do. A limit of zero is a try.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] when it was not granted in time, [`Error::NoQuorum`] when too few nodes could be reached
-    /// all the while, [`Error::Deadlock`] when waiting would close a circle of owners, and what
+    /// [`Error::TimedOut`] when somebody else had the lock until the time was over. [`Error::NoQuorum`] when the time
+    /// was over and no server had said so: too few were in reach, or none answered within so short a limit.
+    /// [`Error::Deadlock`] when waiting would close a cycle of owners, [`Error::TooSlow`] when round trips keep taking
+    /// more than a quarter of the ttl, [`Error::Closed`] when the locker is closed meanwhile, and what
     /// [`try_acquire`](Self::try_acquire) lists. After any of them nothing is held.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
     /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
-    /// use redislock_client::Error;
     ///
     /// let guard = locker.lock("k").acquire().await?;
     /// let late = locker.lock("k").acquire_within(Duration::from_millis(20)).await;
-    /// assert!(matches!(late, Err(Error::TimedOut { .. })));
+    /// assert!(late.is_err_and(|error| error.is_retryable()));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
@@ -304,7 +310,8 @@ impl LockRequest {
     ///
     /// # Errors
     /// [`Error::Lost`] when a majority says that this owner holds nothing any more, [`Error::NoQuorum`] when too few
-    /// nodes answered, [`Error::Configuration`] without an owner.
+    /// nodes answered, [`Error::Configuration`] without an owner. [`Error::Rejected`] when the lease is shared and this
+    /// request is not [`shared`](Self::shared); that check needs the ACL right `+lock.info`.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -335,9 +342,11 @@ impl LockRequest {
         let began = Moment::now();
         let outcome = self.take(terms, began).instrument(span).await;
         let label = outcome_label(&outcome);
-        metrics::counter!("redislock_acquisitions_total", "outcome" => label).increment(1);
         let spent = Moment::now().since(began).as_secs_f64();
-        metrics::histogram!("redislock_acquire_seconds", "outcome" => label).record(spent);
+        contained(|| {
+            metrics::counter!("redislock_acquisitions_total", "outcome" => label).increment(1);
+            metrics::histogram!("redislock_acquire_seconds", "outcome" => label).record(spent);
+        });
         outcome
     }
 

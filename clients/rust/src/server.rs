@@ -3,11 +3,11 @@
 use std::fmt;
 
 use futures_util::future::join_all;
-use redis::cluster_routing::{Route, Slot, SlotAddr};
-use redis::{Cmd, FromRedisValue, Value, cmd, from_redis_value_ref};
+use redis::{Cmd, FromRedisValue, Value, cmd};
 
 use crate::address::host_and_port;
 use crate::driver::Driver;
+use crate::engine::links::cluster::{slot_of, slot_ranges};
 use crate::locker::Locker;
 use crate::terms::refusal;
 use crate::votes::Vote;
@@ -18,8 +18,8 @@ pub struct Server {
     name: String,
     driver: Driver,
     node: usize,
-    /// The way to it, in a cluster.
-    shard: Option<Route>,
+    /// One of its slots, in a cluster.
+    slot: Option<u16>,
 }
 
 impl Server {
@@ -68,7 +68,7 @@ impl Server {
     /// # Ok(()) });
     /// ```
     pub async fn ask(&self, commands: &[Cmd]) -> Result<Vec<Value>, Vote> {
-        self.driver.send(self.node, (commands.to_vec(), self.shard)).await
+        self.driver.send(self.node, self.slot, commands.to_vec()).await
     }
 
     /// Sends one command, and reads its reply.
@@ -81,16 +81,17 @@ impl Server {
 
     /// The primaries of a cluster; any other node is its own only server.
     async fn shards(self) -> Result<Vec<Self>, Vote> {
-        if self.shard.is_none() {
+        if self.slot.is_none() {
             return Ok(vec![self]);
         }
-        let any = Self { shard: None, ..self };
-        let ranges: Vec<Vec<Value>> = any.query(cmd("CLUSTER").arg("SLOTS")).await?;
+        let any = Self { slot: None, ..self };
+        let table: Value = any.query(cmd("CLUSTER").arg("SLOTS")).await?;
+
         let mut shards: Vec<Self> = Vec::new();
-        for (name, slot) in ranges.iter().filter_map(|range| primary(range)) {
-            let shard = Some(Route::with_slot(slot, SlotAddr::Master));
+        for range in slot_ranges(&table) {
+            let name = host_and_port(&range.primary.host, range.primary.port);
             if shards.iter().all(|known| known.name != name) {
-                shards.push(Self { name, shard, ..any.clone() });
+                shards.push(Self { name, slot: Some(range.first), ..any.clone() });
             }
         }
         Ok(shards)
@@ -134,17 +135,9 @@ impl Locker {
     /// ```
     pub fn servers_of(&self, key: impl AsRef<[u8]>) -> Vec<Server> {
         let server = |(node, name): (usize, &str)| {
-            let shard = self.driver.route(node, key.as_ref());
-            Server { name: name.to_owned(), driver: self.driver.clone(), node, shard }
+            let slot = self.driver.addresses[node].is_cluster().then(|| slot_of(key.as_ref()));
+            Server { name: name.to_owned(), driver: self.driver.clone(), node, slot }
         };
         self.nodes().enumerate().map(server).collect()
     }
-}
-
-/// A range has its first slot, its last slot, and its servers, the primary first: each a host, a port and more.
-fn primary(range: &[Value]) -> Option<(String, Slot)> {
-    let [first, _, Value::Array(primary), ..] = range else { return None };
-    let host: String = from_redis_value_ref(primary.first()?).ok()?;
-    let port: u16 = from_redis_value_ref(primary.get(1)?).ok()?;
-    Some((host_and_port(&host, port), Slot::new(from_redis_value_ref(first).ok()?)?))
 }

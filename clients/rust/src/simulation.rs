@@ -1,5 +1,6 @@
 //! The engine in a simulated world: nodes that crash, restart, freeze and run on clocks of their own, clients
-//! that are paused, connections that delay, break and deliver late. Every history comes from a seed, and the same seed gives the
+//! that are paused, connections that delay, break, go silent and deliver late, mailboxes that expire, and modules
+//! that have none. Every history comes from a seed, and the same seed gives the
 //! same history.
 //!
 //! Two things must hold in every one: no client holds a valid guard beside an exclusive one, and a guard that is
@@ -10,6 +11,7 @@
 //! proportion.
 
 mod client;
+mod mailbox;
 mod node;
 mod scenarios;
 mod small_worlds;

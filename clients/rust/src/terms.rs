@@ -3,14 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Cmd, ServerError, Value, cluster_routing::Route, cmd};
+use redis::{Cmd, ServerError, Value, cmd, from_redis_value_ref};
 
 use crate::clock::millis;
 use crate::owner::Owner;
 use crate::votes::Vote;
 
-/// Commands that are sent in one piece, and their shard in a cluster.
-pub(crate) type Commands = (Vec<Cmd>, Option<Route>);
+/// The longest that a read of a mailbox blocks.
+pub(crate) const LONGEST_READ: Duration = Duration::from_secs(2);
+
+/// A mailbox, with the id of a request or the cursor of a read.
+#[derive(Clone, Debug)]
+pub(crate) struct Via {
+    pub(crate) mailbox: Arc<[u8]>,
+    pub(crate) number: u64,
+}
+
+/// How many replicas must have a grant, and how long they are waited for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replicas {
+    pub(crate) count: usize,
+    pub(crate) within: Duration,
+}
 
 /// How long a request may wait for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +47,13 @@ pub(crate) enum Mode {
 pub(crate) enum Ask {
     /// Take the lock, without waiting. With a proposal the holder's fence is raised to it in the same breath.
     Take { propose: Option<u64> },
-    /// Wait in line for the lock: for so many milliseconds, or (0) without limit.
-    Queue { ttl: Duration, millis: u64 },
+    /// Wait in the queue, for `timeout` milliseconds, or (0) without limit. Without a mailbox the request blocks, and
+    /// asks for `blocking_ttl`.
+    Queue { ttl: Duration, blocking_ttl: Duration, timeout: u64 },
     /// As `Take`, where the owner holds the lock already.
     Confirm { propose: Option<u64> },
-    /// Restart the lease.
-    Renew { ttl: Duration },
+    /// Restart the lease, and perhaps bind it to this connection.
+    Renew { ttl: Duration, binds: bool },
     /// Raise the fence of what this owner holds.
     Raise { to: u64 },
     /// Make an exclusive hold a shared one.
@@ -47,6 +62,12 @@ pub(crate) enum Ask {
     Release,
     /// Say that you are there.
     Ping,
+    /// Fetch the outcomes of a mailbox, or create one.
+    Read,
+    /// Say after which time you close an idle connection.
+    IdleLimit,
+    /// Say which member of the cluster serves which slots.
+    Slots,
     /// Commands of the caller's own.
     Other,
 }
@@ -55,11 +76,6 @@ impl Ask {
     /// Such a request may be sent twice, and is sent until it is answered.
     pub(crate) fn gives_back(self) -> bool {
         matches!(self, Self::Release | Self::Downgrade)
-    }
-
-    /// Whether the request matters even when its asker has stopped waiting.
-    pub(crate) fn outlives_limit(self) -> bool {
-        self.gives_back() || matches!(self, Self::Ping | Self::Queue { .. })
     }
 }
 
@@ -76,8 +92,7 @@ pub(crate) struct Terms {
     /// Whether the watchdog renews the lease.
     pub(crate) renews: bool,
     pub(crate) max_hold: Duration,
-    /// How many replicas must have a grant, and how long they are waited for.
-    pub(crate) replicas: Option<(usize, Duration)>,
+    pub(crate) replicas: Option<Replicas>,
     pub(crate) mode: Mode,
     pub(crate) ttl: Duration,
     /// Whether the lease ends with the connection that it was taken over.
@@ -119,37 +134,95 @@ impl Terms {
         keys.join(" ")
     }
 
+    /// Whether this is a hold inside another one.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.nth > Some(1)
+    }
+
+    /// Whether this request is sent with `SESSION`. A wait never is: the renewal after its grant binds the lease.
+    pub(crate) fn binds(&self, ask: Ask) -> bool {
+        self.session && matches!(ask, Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { binds: true, .. })
+    }
+
+    /// Whether this request would also bind a lease that the owner has already. `LOCK.ACQUIRE` gets `HELD` instead.
+    pub(crate) fn moves_binding(&self, ask: Ask) -> bool {
+        self.binds(ask) && (self.nth.is_some() || !matches!(ask, Ask::Take { .. }))
+    }
+
     /// The replicas that this request has to wait for.
-    pub(crate) fn replicas_for(&self, ask: Ask) -> Option<(usize, Duration)> {
-        self.replicas.filter(|_| matches!(ask, Ask::Take { .. } | Ask::Confirm { .. }))
+    pub(crate) fn replicas_for(&self, ask: Ask) -> Option<Replicas> {
+        self.replicas.filter(|_| matches!(ask, Ask::Take { .. } | Ask::Confirm { .. } | Ask::Raise { .. }))
     }
 
-    pub(crate) fn commands(&self, ask: Ask) -> Vec<Cmd> {
+    /// Whether a writer takes over a lease. A renewal succeeds in any mode, so the mode has to be looked up.
+    fn checks_mode(&self, ask: Ask) -> bool {
+        self.takes_over && self.mode == Mode::Exclusive && matches!(ask, Ask::Confirm { .. })
+    }
+
+    /// The commands for a request. The reply to the first one is the vote; [`Self::vote`] reads the others.
+    pub(crate) fn commands(&self, ask: Ask, via: Option<&Via>) -> Vec<Cmd> {
         let raise = |to: u64| self.command("LOCK.FENCE", "").arg(to).take();
-        let (command, propose) = match ask {
-            Ask::Take { propose } => (self.take(self.ttl, None), propose),
-            Ask::Queue { ttl, millis } => (self.take(ttl, Some(millis)), None),
-            Ask::Confirm { propose } => (self.renew(self.ttl), propose),
-            Ask::Renew { ttl } => (self.renew(ttl), None),
-            Ask::Raise { to } => (raise(to), None),
-            Ask::Downgrade => (self.command("LOCK.DOWNGRADE", ""), None),
+        let mut commands = vec![match ask {
+            Ask::Take { .. } => self.take(self.ttl).arg(self.session.then_some("SESSION")).take(),
+            Ask::Queue { ttl, blocking_ttl, timeout } => match via {
+                Some(via) => {
+                    self.take(ttl).arg(("WAIT", timeout)).arg(("VIA", &*via.mailbox, via.number)).take()
+                }
+                None => self.take(blocking_ttl).arg(("WAIT", timeout)).take(),
+            },
+            Ask::Confirm { .. } => self.renew(self.ttl, self.session),
+            Ask::Renew { ttl, .. } => self.renew(ttl, self.binds(ask)),
+            Ask::Raise { to } => raise(to),
+            Ask::Downgrade => self.command("LOCK.DOWNGRADE", ""),
             Ask::Release => return self.release(),
-            Ask::Ping | Ask::Other => (cmd("PING"), None),
-        };
-        let wait = |(count, within)| cmd("WAIT").arg(count).arg(millis(within)).take();
-        [command].into_iter().chain(propose.map(raise)).chain(self.replicas_for(ask).map(wait)).collect()
+            Ask::Read => match via {
+                Some(via) => {
+                    cmd("LOCK.NEXT").arg((&*via.mailbox, via.number, "WAIT", millis(LONGEST_READ))).take()
+                }
+                None => cmd("LOCK.NEXT").arg(("NEW", 0)).take(),
+            },
+            Ask::IdleLimit => cmd("CONFIG").arg(("GET", "timeout")).take(),
+            Ask::Slots => cmd("CLUSTER").arg("SLOTS").take(),
+            Ask::Ping | Ask::Other => cmd("PING"),
+        }];
+
+        if let Ask::Take { propose: Some(fence) } | Ask::Confirm { propose: Some(fence) } = ask {
+            commands.push(raise(fence));
+        }
+        if self.checks_mode(ask) {
+            commands.extend(self.keys.iter().map(|key| cmd("LOCK.INFO").arg(key).take()));
+        }
+        if let Some(replicas) = self.replicas_for(ask) {
+            // WAIT covers only what its own connection has written. So only a reply that comes with a write counts as a
+            // grant. `HELD` has none, and is followed by a renewal.
+            commands.push(cmd("WAIT").arg(replicas.count).arg(millis(replicas.within)).take());
+        }
+        commands
     }
 
-    /// The vote of a node. A grant counts only if enough replicas have it.
-    pub(crate) fn vote(&self, ask: Ask, mut replies: Vec<Value>) -> Vote {
-        let Some((wanted, within)) = self.replicas_for(ask) else { return vote(&replies) };
-        let count = replies.pop().and_then(|count| redis::from_redis_value(count).ok()).unwrap_or(0);
-        match vote(&replies) {
-            Vote::Granted(_) if count < wanted => {
-                Vote::Unreachable(format!("acknowledged by {count} of {wanted} replicas within {within:?}"))
-            }
-            vote => vote,
+    /// The vote of a node, from the replies to [`Self::commands`].
+    pub(crate) fn vote(&self, ask: Ask, replies: Vec<Value>) -> Vote {
+        let proposes = matches!(ask, Ask::Take { propose: Some(_) } | Ask::Confirm { propose: Some(_) });
+        let (grant, rest) = replies.split_at(replies.len().min(if proposes { 2 } else { 1 }));
+        let vote = vote(grant);
+        if vote.fence().is_none() {
+            return vote;
         }
+
+        if self.checks_mode(ask) && rest.iter().any(is_shared) {
+            return Vote::Rejected(
+                "the owner holds the lock shared: take it over with a shared request".into(),
+            );
+        }
+        if let Some(Replicas { count: wanted, within }) = self.replicas_for(ask) {
+            let count = rest.last().and_then(|count| from_redis_value_ref(count).ok()).unwrap_or(0);
+            if count < wanted {
+                return Vote::Unreachable(format!(
+                    "acknowledged by {count} of {wanted} replicas within {within:?}"
+                ));
+            }
+        }
+        vote
     }
 
     pub(crate) fn command(&self, single: &str, several: &str) -> Cmd {
@@ -161,20 +234,30 @@ impl Terms {
         command.arg(self.owner.as_bytes()).take()
     }
 
-    fn take(&self, ttl: Duration, wait: Option<u64>) -> Cmd {
+    fn take(&self, ttl: Duration) -> Cmd {
         let single = if self.nth.is_some() { "LOCK.REENTER" } else { "LOCK.ACQUIRE" };
-        let limit = if let Mode::Limited(limit) = self.mode { Some(("LIMIT", limit)) } else { None };
         let mut command = self.command(single, "LOCK.MACQUIRE");
-        command.arg(millis(ttl)).arg((self.mode != Mode::Exclusive).then_some("SHARED")).arg(limit);
-        // The connection of a wait may be closed at any time. The renewal after the grant ties the lease.
-        let ties = self.session && wait.is_none();
-        command.arg(wait.map(|millis| ("WAIT", millis))).arg(ties.then_some("SESSION"));
+        command.arg(millis(ttl));
+
+        match self.mode {
+            Mode::Exclusive => &mut command,
+            Mode::Shared => command.arg("SHARED"),
+            Mode::Limited(limit) => command.arg(("SHARED", "LIMIT", limit)),
+        };
         command.arg(self.nth.map(|nth| ("HOLD", nth))).take()
     }
 
-    fn renew(&self, ttl: Duration) -> Cmd {
-        let session = self.session.then_some("SESSION");
-        self.command("LOCK.RENEW", "LOCK.MRENEW").arg(millis(ttl)).arg(session).take()
+    fn renew(&self, ttl: Duration, binds: bool) -> Cmd {
+        self.command("LOCK.RENEW", "LOCK.MRENEW").arg(millis(ttl)).arg(binds.then_some("SESSION")).take()
+    }
+
+    /// A release that also ends the owner's wait. `LOCK.MRELEASE` does not do that by itself.
+    pub(crate) fn withdrawal(&self) -> Vec<Cmd> {
+        let mut commands = self.release();
+        if let [first, _, ..] = &self.keys[..] {
+            commands.insert(0, cmd("LOCK.RELEASE").arg(first).arg(self.owner.as_bytes()).arg("ALL").take());
+        }
+        commands
     }
 
     fn release(&self) -> Vec<Cmd> {
@@ -188,6 +271,14 @@ impl Terms {
         let downgrade = self.upgrades.then(|| self.command("LOCK.DOWNGRADE", ""));
         [release].into_iter().chain(downgrade).collect()
     }
+}
+
+/// Whether a reply of `LOCK.INFO` shows a shared lock.
+fn is_shared(info: &Value) -> bool {
+    let is =
+        |value: &Value, text: &str| from_redis_value_ref::<String>(value).is_ok_and(|value| value == text);
+    info.as_map_iter()
+        .is_some_and(|mut fields| fields.any(|(name, value)| is(name, "mode") && is(value, "shared")))
 }
 
 /// What a node answered.
@@ -237,7 +328,10 @@ pub(crate) fn refusal(error: &ServerError) -> Vote {
             fence.map_or_else(|| Vote::Rejected(words(error)), Vote::Held)
         }
         "QUEUEFULL" | "QUARANTINE" | "UNBLOCKED" | "LOADING" | "READONLY" | "MASTERDOWN" | "NOREPLICAS"
-        | "MISCONF" | "OOM" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" | "BUSY" => {
+        | "MISCONF" | "OOM" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" | "BUSY" | "NOMAILBOX" => {
+            Vote::Unreachable(words(error))
+        }
+        "ERR" if error.details().is_some_and(|text| text.starts_with("max number of clients")) => {
             Vote::Unreachable(words(error))
         }
         _ => Vote::Rejected(words(error)),
@@ -268,7 +362,7 @@ mod tests {
             });
             args.collect::<Vec<_>>().join(" ")
         };
-        let commands: Vec<_> = terms.commands(ask).iter().map(show).collect();
+        let commands: Vec<_> = terms.commands(ask, None).iter().map(show).collect();
         assert_eq!(commands.join("; "), expected);
     }
 
@@ -281,13 +375,17 @@ mod tests {
         let plain = terms(&["k"], Mode::Exclusive, false, None);
         check(&plain, Ask::Take { propose: None }, "LOCK.ACQUIRE k A 1000");
         check(&plain, Ask::Take { propose: Some(7) }, "LOCK.ACQUIRE k A 1000; LOCK.FENCE k A 7");
-        check(&plain, Ask::Queue { ttl: plain.ttl, millis: 0 }, "LOCK.ACQUIRE k A 1000 WAIT 0");
+        check(
+            &plain,
+            Ask::Queue { ttl: plain.ttl * 30, blocking_ttl: plain.ttl, timeout: 0 },
+            "LOCK.ACQUIRE k A 1000 WAIT 0",
+        );
         check(&plain, Ask::Confirm { propose: Some(7) }, "LOCK.RENEW k A 1000; LOCK.FENCE k A 7");
         check(&plain, Ask::Release, "LOCK.RELEASE k A ALL");
         let limited = terms(&["k"], Mode::Limited(3), true, None);
         check(
             &limited,
-            Ask::Queue { ttl: plain.ttl, millis: 5 },
+            Ask::Queue { ttl: plain.ttl * 30, blocking_ttl: plain.ttl, timeout: 5 },
             "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5",
         );
         check(&limited, Ask::Confirm { propose: None }, "LOCK.RENEW k A 1000 SESSION");
@@ -297,7 +395,11 @@ mod tests {
         nested.upgrades = true;
         check(&nested, Ask::Release, "LOCK.RELEASE k A HOLD 2; LOCK.DOWNGRADE k A");
         let several = terms(&["x", "y"], Mode::Exclusive, false, None);
-        check(&several, Ask::Queue { ttl: plain.ttl, millis: 7 }, "LOCK.MACQUIRE 2 x y A 1000 WAIT 7");
+        check(
+            &several,
+            Ask::Queue { ttl: plain.ttl * 30, blocking_ttl: plain.ttl, timeout: 7 },
+            "LOCK.MACQUIRE 2 x y A 1000 WAIT 7",
+        );
         check(&several, Ask::Release, "LOCK.MRELEASE 2 x y A");
     }
 

@@ -1,5 +1,9 @@
 //! One server: what a guard knows, the watchdog, and giving the lock back.
 
+#[path = "holding/reentry.rs"]
+mod reentry;
+#[path = "holding/safety.rs"]
+mod safety;
 mod support;
 
 use std::sync::Arc;
@@ -502,7 +506,8 @@ async fn b50_renewals_of_many_guards_are_grouped() {
     // How late an unrelated task runs meanwhile is measured in the bench.
     eventually("each is renewed twice", || calls(&server, "lock.renew") >= 2000).await;
     assert!(guards.iter().all(|guard| !guard.is_lost()));
-    assert_eq!(proxies[0].connections(), 1);
+    // A stall of the machine makes the locker try a spare connection.
+    assert!(proxies[0].connections() < 5);
 }
 
 #[tokio::test]

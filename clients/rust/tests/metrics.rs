@@ -100,12 +100,13 @@ async fn every_figure_of_the_front_page_is_told() {
     let figures = Figures::default();
     assert!(metrics::set_global_recorder(figures.clone()).is_ok(), "the only recorder");
     let server = server();
+    forbid_mailboxes(&server);
     let locker = builder([&server]).max_waits(1).build().unwrap();
 
-    let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
+    let guard = locker.lock("k").ttl(ms(6000)).acquire().await.unwrap();
     assert_eq!(figures.of("redislock_held"), 1.0);
     assert!(locker.lock("k").try_acquire().await.is_err());
-    assert!(locker.lock("k").acquire_within(ms(30)).await.is_err());
+    assert!(locker.lock("k").acquire_within(ms(1500)).await.is_err());
     eventually("the watchdog renews", || figures.of("redislock_renewals_total outcome=renewed") > 0.0).await;
     // Two want to wait, and one may.
     let waits = [(); 2].map(|()| {

@@ -1,5 +1,9 @@
 //! Kinds of nodes: sockets, logins, RESP3, clusters, primaries behind Sentinel.
 
+#[path = "nodes/access.rs"]
+mod access;
+#[path = "nodes/failover.rs"]
+mod failover;
 mod support;
 
 use std::collections::HashMap;
@@ -120,7 +124,8 @@ impl Certificates {
         std::fs::write(dir.path().join("ca.crt"), authority.pem()).unwrap();
         for name in ["server", "client"] {
             let key = rcgen::KeyPair::generate().unwrap();
-            let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+            let params =
+                rcgen::CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
             let certificate = params.signed_by(&key, &authority).unwrap();
             std::fs::write(dir.path().join(format!("{name}.crt")), certificate.pem()).unwrap();
             std::fs::write(dir.path().join(format!("{name}.key")), key.serialize_pem()).unwrap();

@@ -300,9 +300,9 @@ async fn a_server_that_hangs_loses_the_queue_to_the_next() {
     let guard = locker.lock("k").ttl(ms(30_000)).acquire().await.unwrap();
     let request = locker.lock("k").ttl(ms(5000));
     let waiter = tokio::spawn(async move { request.acquire_within(ms(20_000)).await });
-    eventually("it waits at the first", || servers[0].info("blocked_clients") == "1").await;
+    eventually("it waits at the first", || servers[0].info("lock_waiters") == "1").await;
     servers[0].stop_signal();
-    eventually("it waits at the second", || servers[1].info("blocked_clients") == "1").await;
+    eventually("it waits at the second", || servers[1].info("lock_waiters") == "1").await;
     let guard_fence = guard.fence();
     guard.release().await.unwrap();
     let next = waiter.await.unwrap().unwrap();
@@ -320,7 +320,7 @@ async fn b74_a_grant_by_hand_off_is_acknowledged_by_replicas_on_every_version() 
         let first = locker.lock("k").acquire().await.unwrap();
         let request = locker.lock("k").ttl(ms(20_000)).acknowledged_by(1, ms(10_000));
         let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
-        eventually("it waits", || primary.info("blocked_clients") == "1").await;
+        eventually("it waits", || primary.info("lock_waiters") == "1").await;
         first.release().await.unwrap();
         let next = waiter.await.unwrap().unwrap();
         let info = cmd!(replica.connect(), "LOCK.INFO", "k");

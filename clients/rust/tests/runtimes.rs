@@ -1,5 +1,7 @@
 //! Callers of all kinds: runtimes that stand still or end, other executors, and futures that nobody polls.
 
+#[path = "runtimes/logging.rs"]
+mod logging;
 mod support;
 
 use std::io::{BufRead, BufReader};
@@ -80,6 +82,11 @@ fn a_runtime_needs_neither_timers_nor_io() {
         assert!(output.status.success(), "{output:?}");
         return block_until("it has run", || calls(&server, "lock.release") >= 6);
     };
+    // As many services have it.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("{panic}");
+        std::process::exit(1);
+    }));
     for runtime in [Builder::new_current_thread().enable_io().build(), Builder::new_current_thread().build()]
     {
         let (runtime, locker) = (runtime.unwrap(), Locker::connect(&url).unwrap());
@@ -205,7 +212,7 @@ async fn short_locks_need_one_connection() {
     let server = server();
     let mut admin = server.connect();
     let mut connections = || admin.info("total_connections_received").unwrap().parse::<u64>().unwrap();
-    let (before, locker) = (connections(), locker([&server]));
+    let (before, locker) = (connections(), builder([&server]).node_timeout(SOON).build().unwrap());
     for round in 0..2000 {
         let guard = locker.lock("k").acquire().await.unwrap();
         if round % 2 == 0 { drop(guard) } else { guard.release().await.unwrap() }

@@ -26,7 +26,7 @@ fn memory(server: &Server) -> i64 {
 
 async fn nothing_is_left(server: &Server, base: i64) {
     eventually("no lock", || cmd!(server.connect(), "DBSIZE").int() == 0).await;
-    eventually("no waiter", || server.info("blocked_clients") == "0").await;
+    eventually("no waiter", || server.info("lock_waiters") == "0").await;
     eventually("the connections from before", || connections(server) <= base + KEPT).await;
 }
 

@@ -1,5 +1,9 @@
 //! Requests that wait in the server, and requests that are given up.
 
+#[path = "waiting/mailbox.rs"]
+mod mailbox;
+#[path = "waiting/outages.rs"]
+mod outages;
 mod support;
 
 use std::time::Duration;
@@ -14,7 +18,8 @@ async fn b12_tiny_waits_end_and_huge_ones_go_on() {
     let locker = locker([&server]);
     let guard = locker.lock("k").acquire().await.unwrap();
     let outcome = locker.lock("k").acquire_within(Duration::from_micros(500)).await;
-    assert!(matches!(outcome, Err(Error::TimedOut { .. } | Error::Refused { .. })), "{outcome:?}");
+    // The server may not have answered in so short a time.
+    assert!(matches!(outcome, Err(Error::TimedOut { .. } | Error::NoQuorum { .. })), "{outcome:?}");
     assert!(locker.lock("k").acquire_within(Duration::ZERO).await.is_err());
     let request = locker.lock("k");
     let waiter = tokio::spawn(async move { request.acquire_within(Duration::MAX).await });
@@ -73,6 +78,7 @@ async fn waiters_are_served_in_the_order_in_which_they_came() {
 #[tokio::test(flavor = "multi_thread")]
 async fn b30_the_limit_of_waits_holds_back_and_nothing_is_left() {
     let server = server();
+    forbid_mailboxes(&server);
     let locker = builder([&server]).max_waits(20).build().unwrap();
     let base: i64 = server.info("connected_clients").parse().unwrap();
     let mut tasks = Vec::new();
@@ -92,7 +98,7 @@ async fn b30_the_limit_of_waits_holds_back_and_nothing_is_left() {
         task.await.unwrap();
     }
     assert!(most <= base + 25, "{most} connections");
-    assert_eq!(server.info("blocked_clients"), "0");
+    assert_eq!(server.info("lock_waiters"), "0");
     assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
 }
 
@@ -109,7 +115,7 @@ async fn b34_a_wait_that_is_given_up_never_ends_as_a_silent_holder() {
     guard.release().await.unwrap();
     eventually("free, with nobody waiting", || !is_locked(&server, "k")).await;
     drop(locker.lock("k").try_acquire().await.unwrap());
-    assert_eq!(server.info("blocked_clients"), "0");
+    assert_eq!(server.info("lock_waiters"), "0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,7 +128,7 @@ async fn b36_renew_and_release_get_through_beside_a_hundred_waits() {
         let request = locker.lock("k");
         waits.push(tokio::spawn(async move { request.acquire_within(ms(60_000)).await.map(drop) }));
     }
-    eventually("all wait", || server.info("blocked_clients") == "100").await;
+    eventually("all wait", || server.info("lock_waiters") == "100").await;
     guard.renew().await.unwrap();
     guard.release().await.unwrap();
     for wait in waits {
@@ -158,7 +164,7 @@ async fn b37_acquisitions_dropped_at_random_leave_nothing() {
         }
         for (server, base) in servers.iter().zip(base) {
             eventually("no lock and no waiter", || {
-                cmd!(server.connect(), "DBSIZE").int() == 0 && server.info("blocked_clients") == "0"
+                cmd!(server.connect(), "DBSIZE").int() == 0 && server.info("lock_waiters") == "0"
             })
             .await;
             let connections = || server.info("connected_clients").parse::<i64>().unwrap();
@@ -179,7 +185,7 @@ async fn a_circle_of_owners_is_told() {
     let y = locker.lock("y").owner(&b).acquire().await.unwrap();
     let request = locker.lock("y").owner(&a);
     let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
-    eventually("a waits for y", || server.info("blocked_clients") == "1").await;
+    eventually("a waits for y", || server.info("lock_waiters") == "1").await;
     let outcome = locker.lock("x").owner(&b).acquire_within(SOON).await;
     assert!(matches!(&outcome, Err(error @ Error::Deadlock(_)) if error.is_retryable()), "{outcome:?}");
     y.release().await.unwrap();
@@ -209,9 +215,9 @@ async fn a_wait_survives_a_broken_connection() {
     let guard = direct.lock("k").acquire().await.unwrap();
     let request = behind.lock("k");
     let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
-    eventually("it waits", || server.info("blocked_clients") == "1").await;
+    eventually("it waits", || server.info("lock_waiters") == "1").await;
     proxies[0].cut();
-    eventually("it waits again", || server.info("blocked_clients") == "1").await;
+    eventually("it waits again", || server.info("lock_waiters") == "1").await;
     guard.release().await.unwrap();
     drop(waiter.await.unwrap().unwrap());
 }
@@ -223,7 +229,7 @@ async fn b83_waiters_of_a_primary_that_steps_down_go_on_trying() {
     let guard = locker.lock("k").ttl(ms(2000)).acquire().await.unwrap();
     let request = locker.lock("k");
     let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
-    eventually("it waits", || server.info("blocked_clients") == "1").await;
+    eventually("it waits", || server.info("lock_waiters") == "1").await;
     let mut admin = server.connect();
     cmd!(admin, "REPLICAOF", "127.0.0.1", i64::from(other.port())).ok();
     tokio::time::sleep(ms(300)).await;
@@ -253,7 +259,7 @@ async fn b114_a_hot_key_costs_a_few_commands_a_grant_and_nobody_gives_up() {
         ["acquire", "renew", "release"].map(|name| calls(&server, &format!("lock.{name}"))).iter().sum();
     // Four for each, and a few more for those who hear of their grant too late.
     assert!(asked <= 500 * 4 + 50, "{asked} commands for 500 grants");
-    assert_eq!(server.info("blocked_clients"), "0");
+    assert_eq!(server.info("lock_waiters"), "0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -312,6 +318,7 @@ async fn an_owner_that_gives_up_a_wait_and_asks_again_keeps_what_it_gets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_holds_the_lock_that_all_wait_for_gets_another() {
     let server = server();
+    forbid_mailboxes(&server);
     let locker = builder([&server]).max_waits(2).node_timeout(ms(300)).build().unwrap();
     let _held = locker.lock("x").acquire().await.unwrap();
     let other = locker.lock("y").acquire().await.unwrap();
@@ -319,7 +326,7 @@ async fn whoever_holds_the_lock_that_all_wait_for_gets_another() {
         let request = locker.lock("x");
         tokio::spawn(async move { request.acquire().await.map(drop) });
     }
-    eventually("two wait", || server.info("blocked_clients") == "2").await;
+    eventually("two wait", || server.info("lock_waiters") == "2").await;
     let request = locker.lock("y");
     let waiter = tokio::spawn(async move { request.acquire().await.map(drop) });
     tokio::time::sleep(ms(100)).await;

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use locks::{Contestant, Lock};
 use tokio::io::{AsyncBufReadExt, BufReader, Stdin};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// The lease where none is asked for. Nobody is to lose a lock in the middle of a measurement.
-const LEASE: Duration = Duration::from_secs(600);
+const LEASE: Duration = Duration::from_secs(30);
 /// Who has released the lock comes back within so many milliseconds, at any moment. It is as long as the longest fixed
 /// pause of those who ask again and again: otherwise they would fall into step with each other.
 const RETURN: u64 = 100;
@@ -25,6 +26,8 @@ const RETURN: u64 = 100;
 const WORK: Duration = Duration::from_millis(RETURN + 2);
 /// Between two looks, or two who arrive.
 const STEP: Duration = Duration::from_millis(2);
+/// For how long a hot key is held.
+const HOT_WORK: Duration = Duration::from_millis(1);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -36,10 +39,15 @@ async fn main() {
     let urls: Vec<String> = urls.split(',').map(str::to_owned).collect();
     let work = async {
         let lease = if what == "take" { Duration::from_millis(number) } else { LEASE };
-        let contestant = Contestant::new(name, urls, lease).await;
+        let contestant = Contestant::new(name, urls.clone(), lease).await;
         match what.as_str() {
             "alone" => alone(&contestant, &mut orders).await,
-            "line" => line(&contestant, number, &mut orders).await,
+            "line" => line(async || contestant.lock().await, number, &mut orders).await,
+            "apart" => {
+                let own_client = async || Contestant::new(name, urls.clone(), lease).await.lock().await;
+                line(own_client, number, &mut orders).await;
+            }
+            "hot" => hot(&contestant, number, &mut orders).await,
             "take" => take(&contestant, &mut orders).await,
             _ => panic!("unknown: {what}"),
         }
@@ -88,6 +96,35 @@ async fn take(contestant: &Contestant, orders: &mut Orders) {
     orders.next().await;
 }
 
+/// Lets the workers contend, and answers how long each grant was waited for.
+async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
+    println!("[]");
+    let Some((_, seconds)) = orders.next().await else { return };
+    let began = Instant::now();
+
+    let mut running = JoinSet::new();
+    for _ in 0..workers {
+        let mut lock = contestant.lock().await;
+
+        running.spawn_local(async move {
+            let mut waits = Vec::new();
+
+            while began.elapsed().as_secs_f64() < seconds {
+                let start = Instant::now();
+                lock.acquire().await;
+                waits.push(micros(start));
+
+                sleep(HOT_WORK).await;
+                lock.release().await;
+            }
+            waits
+        });
+    }
+
+    println!("{:?}", running.join_all().await.concat());
+    orders.next().await;
+}
+
 /// Those who want one lock, and what was seen of them.
 struct Line {
     /// The requests that wait, numbered as they were made.
@@ -101,7 +138,7 @@ struct Line {
     runs: watch::Sender<bool>,
 }
 
-async fn line(contestant: &Contestant, waiters: u64, orders: &mut Orders) {
+async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Orders) {
     let line = Rc::new(Line {
         waiting: RefCell::default(),
         requests: Cell::default(),
@@ -111,7 +148,7 @@ async fn line(contestant: &Contestant, waiters: u64, orders: &mut Orders) {
         runs: watch::Sender::new(false),
     });
     for number in 0..=waiters {
-        let lock = contestant.lock().await;
+        let lock = new_lock().await;
         tokio::task::spawn_local(turns(line.clone(), lock));
         if number == 0 {
             line.grants.subscribe().wait_for(|grants| *grants == 1).await.expect("it is there");

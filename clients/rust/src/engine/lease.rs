@@ -6,7 +6,7 @@ use crate::clock::Moment;
 use crate::error::LossReason;
 
 /// What is taken off every lease for clocks that run at different rates.
-fn drift(ttl: Duration) -> Duration {
+pub(crate) fn drift(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 

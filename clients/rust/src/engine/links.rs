@@ -1,12 +1,21 @@
 //! Which request goes over which connection, in which order, and for how long its answer is awaited.
 //!
-//! Each node has one *shared* connection. A request that blocks gets a *lane*, a connection of its own. Each connection
-//! is a queue. Three rules keep the order between connections:
+//! A node is one server, or the primaries of a [`cluster`]. Each server has one *shared* connection, which carries
+//! every request that does not block, and whose [`health`] is judged for that server alone. Requests that wait for a
+//! lock get their outcomes from the server's [`mailbox`]. The few requests that must block get [`lanes`].
+//!
+//! Each connection is a queue. Three rules keep the order between connections:
 //!
 //! 1. While an owner's release is unanswered at a node, its other requests for that node are held back. A late release
 //!    would end the next grant unnoticed.
-//! 2. A release also goes behind the lock's request on a lane. Otherwise it could overtake the grant.
+//! 2. A release also follows the lock's request on another connection. Otherwise it could overtake the grant.
 //! 3. If a connection ends, its releases are sent again over the shared one, for as long as the lease may run.
+
+pub(crate) mod cluster;
+mod health;
+mod lanes;
+pub(crate) mod mailbox;
+mod sessions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::{replace, take};
@@ -16,48 +25,54 @@ use std::time::Duration;
 use redis::Value;
 use rustc_hash::FxHashMap;
 
+use self::cluster::{Cluster, Endpoint};
+use self::health::Health;
+use self::mailbox::Mailbox;
+use self::sessions::Sessions;
 use super::context::{Context, Id, Question};
-use super::report::Report;
 use crate::clock::Moment;
 use crate::owner::Owner;
 use crate::terms::{Ask, refusal};
 use crate::votes::Vote;
 
-const FIRST_RECONNECT: Duration = Duration::from_millis(20);
-const LONGEST_RECONNECT: Duration = Duration::from_secs(1);
-
-/// How long a connection that stopped answering is kept. If the node comes back in that time, it answers in order.
+/// How long a silent connection is kept while a new one is silent, too. A server that resumes answers in order.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// How many idle lanes to a node are kept for later waits.
-const IDLE: usize = 16;
-
-/// Names a request: the lock or the call that asks, and a number that rises.
-pub(crate) type Key = (Id, Id);
+/// Names a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    /// The lock or the call that asks; zero for the locker's own requests.
+    asker: Id,
+    /// Rises from request to request.
+    number: Id,
+}
 
 /// What the network has to do for a connection.
 pub(crate) enum Io {
-    Open { node: usize, identifies: bool, after: Duration },
+    Open(Opening),
     Write(Key, Question),
     Close,
 }
 
-#[derive(Clone)]
-struct Request {
-    question: Question,
-    deadline: Moment,
-    /// The connection in whose queue it is.
-    on: Id,
-    /// Whether the asker has had its one answer.
-    is_told: bool,
-    /// How often it was written.
-    sent: u32,
+/// Where and when to connect.
+pub(crate) struct Opening {
+    pub(crate) node: usize,
+    /// The member of a cluster. Without it, any member will do.
+    pub(crate) member: Option<Endpoint>,
+    /// Whether the connection carries votes, so that its server must be known.
+    pub(crate) identifies: bool,
+    pub(crate) after: Duration,
 }
 
 /// What the rest of the engine has to know.
 pub(crate) enum Event {
-    /// For the lock or call that asked: the replies, and how often the question was written.
-    Answer(Id, Question, Result<Vec<Value>, Vote>, u32),
+    Answer(Answered),
+    /// A request that waits is in its queue (`Refused`), or its server has gone out of reach.
+    Waiting {
+        lock: Id,
+        serial: Id,
+        vote: Vote,
+    },
     /// The shared connection to this node has ended.
     Disconnected(usize),
     /// This request may leave a lease behind. The network may deliver it after the end of its connection, or it is a
@@ -65,26 +80,78 @@ pub(crate) enum Event {
     Stray(Id, Question),
 }
 
+/// The one answer that each question gets.
+pub(crate) struct Answered {
+    pub(crate) asker: Id,
+    pub(crate) question: Question,
+    pub(crate) replies: Result<Vec<Value>, Vote>,
+    /// How often the question was written.
+    pub(crate) sent: u32,
+    /// For a wait through a mailbox: a moment from which a granted lease lasts at least the ttl that was asked for.
+    pub(crate) lease_start: Option<Moment>,
+}
+
+struct Request {
+    question: Question,
+    deadline: Moment,
+    /// The server that it was last routed to.
+    server: usize,
+    /// The server that it must go to, whatever its key.
+    target: Option<usize>,
+    /// The connection in whose queue it is, or zero.
+    on: Id,
+    /// Whether the asker has had its answer.
+    is_told: bool,
+    sent: u32,
+    lease_start: Option<Moment>,
+    redirects: u32,
+    /// The replies so far, if a cluster has redirected only some of the commands.
+    earlier_replies: Vec<Value>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Shared,
+    /// Replaces the shared connection if that stays silent.
+    Spare,
+    /// Reads the mailbox.
+    Reader,
+    Lane,
+}
+
 struct Connection {
-    node: usize,
+    server: usize,
+    role: Role,
     /// Once it is open, everything in the queue has been written.
     is_open: bool,
     queue: VecDeque<Key>,
 }
 
 #[derive(Default)]
-struct Node {
+struct Server {
+    node: usize,
+    /// Its address, if it is a member of a cluster.
+    member: Option<Endpoint>,
     shared: Id,
-    idle: Vec<Id>,
+    idle_lanes: Vec<Id>,
+    health: Health,
+    mailbox: Mailbox,
+}
+
+/// An owner's unanswered releases at one node, and the requests that are held back behind them.
+#[derive(Default)]
+struct Leaving {
+    releases: usize,
+    held_back: Vec<Key>,
+}
+
+#[derive(Default)]
+struct Node {
     /// Whether any connection was ever made. Otherwise there is nothing to release.
     was_reached: bool,
-    /// Why the last attempt to connect failed, and the longest pause before the next one.
-    down: Option<(Vote, Duration)>,
-    /// Since when a request has been unanswered, if nothing else has come either.
-    quiet_since: Option<Moment>,
-    heard: Option<Moment>,
-    /// For each owner: how many releases are unanswered, and what is held back behind them.
-    leaving: FxHashMap<Owner, (usize, Vec<Key>)>,
+    leaving: FxHashMap<Owner, Leaving>,
+    cluster: Option<Cluster>,
+    sessions: Sessions,
 }
 
 #[derive(Default)]
@@ -93,25 +160,44 @@ pub(crate) struct Links {
     pub(crate) events: VecDeque<Event>,
     /// No deadline is earlier than this.
     pub(crate) wake_at: Moment,
+    /// Whether a lease may be bound to a shared connection.
+    pub(crate) has_sessions: bool,
     nodes: Vec<Node>,
+    /// The server of each node has that node's index. The members of clusters follow.
+    servers: Vec<Server>,
     connections: FxHashMap<Id, Connection>,
     requests: BTreeMap<Key, Request>,
-    max_waits: usize,
+    lanes: usize,
+    max_lanes: usize,
     /// Requests that wait for a lane.
     crowd: VecDeque<Key>,
 }
 
-impl Links {
-    pub(crate) fn new(nodes: usize, max_waits: usize) -> Self {
-        Self { nodes: (0..nodes).map(|_| Node::default()).collect(), max_waits, ..Self::default() }
+impl Request {
+    fn new(question: Question, now: Moment) -> Self {
+        Self {
+            deadline: now.after(question.limit),
+            server: question.node,
+            question,
+            target: None,
+            on: 0,
+            is_told: false,
+            sent: 0,
+            lease_start: None,
+            redirects: 0,
+            earlier_replies: Vec::new(),
+        }
     }
+}
 
-    /// Why the node is known to be out of reach. Such a node costs no time.
-    pub(crate) fn trouble(&self, node: usize, cx: &Context) -> Option<Vote> {
-        let Node { down, quiet_since, .. } = &self.nodes[node];
-        let silent = quiet_since.filter(|since| cx.now.since(*since) >= cx.node_timeout);
-        let down = down.as_ref().map(|(why, _)| why.clone());
-        down.or_else(|| silent.map(|_| Vote::Unreachable("has not answered lately".into())))
+impl Links {
+    pub(crate) fn new(nodes: usize, max_lanes: usize) -> Self {
+        Self {
+            nodes: (0..nodes).map(|_| Node::default()).collect(),
+            servers: (0..nodes).map(|node| Server { node, ..Server::default() }).collect(),
+            max_lanes,
+            ..Self::default()
+        }
     }
 
     /// Whether no release is under way.
@@ -120,333 +206,422 @@ impl Links {
     }
 
     pub(crate) fn shared(&self) -> impl Iterator<Item = Id> {
-        self.nodes.iter().map(|node| node.shared)
+        self.servers.iter().map(|server| server.shared)
+    }
+
+    /// The connections whose silence is taken for a fault.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = Id> {
+        self.shared().chain(self.servers.iter().map(|server| server.mailbox.reader))
     }
 
     pub(crate) fn submit(&mut self, asker: Id, question: Question, cx: &mut Context) {
-        let (node, ask) = (question.node, question.ask);
-        let deadline = cx.now.after(question.limit);
-        let request = Request { question, deadline, on: 0, is_told: false, sent: 0 };
-        if ask == Ask::Release {
-            self.undo(asker, &request, cx);
-        } else if matches!(ask, Ask::Confirm { .. }) {
-            // A wait that is still open now was replaced, and its lane is dead. The release must not wait for it.
-            let old = self.of(asker, node).find(|(_, other)| matches!(other.question.ask, Ask::Queue { .. }));
-            self.close(old.map_or(0, |(_, old)| old.on), &Vote::Refused, cx);
+        let mut is_needless = false;
+        if question.ask == Ask::Release {
+            is_needless = self.undoes_nothing(asker, &question);
+            self.undo(asker, &question, cx);
+        } else if question.ask == Ask::Ping {
+            // However many locks want a sign of life, one ping is enough.
+            let server = self.server_for(question.node, &question.terms);
+            is_needless = self.servers[server].health.was_heard_within(question.limit, cx.now);
         }
-        // However many locks want a sign of life, one ping is enough.
-        let heard = self.nodes[node].heard.filter(|_| ask == Ask::Ping);
-        let is_known = heard.is_some_and(|heard| cx.now.since(heard) < request.question.limit);
-        let key = self.register(asker, request, cx);
-        if is_known { self.finish(key, Ok(vec![Value::Int(0)]), cx) } else { self.route(key, cx) }
+
+        let key = self.register(asker, Request::new(question, cx.now), cx);
+        if is_needless {
+            self.finish(key, Ok(vec![Value::Int(0)]), cx);
+        } else {
+            self.route(key, cx);
+        }
     }
 
-    /// The owner of this lock lives on elsewhere, so it counts as a given one.
+    /// Sends a request of the locker's own to one server.
+    fn ask_server(&mut self, server: usize, ask: Ask, cx: &mut Context) {
+        let question = cx.question(self.servers[server].node, Arc::default(), ask);
+        let request = Request { target: Some(server), ..Request::new(question, cx.now) };
+        let key = self.register(0, request, cx);
+        self.route(key, cx);
+    }
+
+    /// The owner of this lock is used elsewhere, too, so it counts as a given one.
     pub(crate) fn disown(&mut self, lock: Id) {
-        for (_, request) in self.requests.range_mut((lock, 0)..(lock + 1, 0)) {
+        for (_, request) in self.requests.range_mut(keys_of(lock)) {
             Arc::make_mut(&mut request.question.terms).own = false;
         }
     }
 
-    /// Sends a ping whose answer nobody waits for.
-    pub(crate) fn ping(&mut self, node: usize, cx: &mut Context) {
-        self.nodes[node].heard = None;
-        self.submit(0, cx.question(node, Arc::default(), Ask::Ping), cx);
-    }
-
-    pub(crate) fn opened(&mut self, id: Id) {
+    pub(crate) fn opened(&mut self, id: Id, cx: &mut Context) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.is_open = true;
-        let node = &mut self.nodes[connection.node];
-        if node.shared == id {
-            (node.down, node.quiet_since) = (None, None);
+        let (server, role) = (connection.server, connection.role);
+        let queue = take(&mut connection.queue);
+        self.nodes[self.servers[server].node].was_reached = true;
+
+        match role {
+            Role::Shared => self.servers[server].health.connected(),
+            Role::Spare => self.spare_opened(server, cx),
+            Role::Reader => self.read_mailbox(server, cx),
+            Role::Lane => {}
         }
-        node.was_reached = true;
-        take(&mut connection.queue).into_iter().for_each(|key| self.enqueue(key, id));
+        for key in queue {
+            self.enqueue(key, id);
+        }
     }
 
     pub(crate) fn replied(&mut self, id: Id, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        let Some(node) = self.connections.get(&id).map(|on| &mut self.nodes[on.node]) else { return };
-        if node.shared == id {
-            (node.heard, node.quiet_since) = (Some(cx.now), None);
+        // Nobody waits for the answer to CLIENT SETNAME.
+        let Some(connection) = self.connections.get(&id).filter(|_| key != Key::default()) else { return };
+        let (server, role) = (connection.server, connection.role);
+        match role {
+            Role::Reader => return self.mailbox_replied(server, &replies, cx),
+            Role::Shared => self.heard(server, cx),
+            Role::Spare | Role::Lane => {}
         }
+
         let Some(request) = self.requests.get(&key).filter(|request| request.on == id) else { return };
-        let is_demoted = request.question.ask != Ask::Other && replies.iter().any(says_replica);
-        let (is_lane, is_release) = (node.shared != id, request.question.ask == Ask::Release);
-        let is_put_off = |error| matches!(refusal(error), Vote::Unreachable(_));
-        if is_release && matches!(&replies[..], [Value::ServerError(error)] if is_put_off(error)) {
-            self.events.push_back(Event::Stray(key.0, request.question.clone()));
+        let ask = request.question.ask;
+        let is_demoted = ask != Ask::Other && replies.iter().any(says_replica);
+        if role == Role::Shared {
+            self.note_answer(server, ask, request.question.asked, &replies, cx);
         }
-        self.finish(key, Ok(replies), cx);
+        if let Some(replies) = self.follow_redirect(key, replies, cx) {
+            self.take_replies(key, replies, cx);
+        }
+
         if is_demoted {
             // A new connection asks DNS or the Sentinels again.
             self.close(id, &Vote::Unreachable("is no longer the primary".into()), cx);
-        } else if is_lane && is_release {
-            // In a cluster the wait may still be under way when the release behind it is answered.
-            self.close(id, &Vote::Refused, cx);
-        } else if is_lane {
-            self.recycle(id, cx);
+        } else if role == Role::Lane {
+            self.lane_replied(id, ask, cx);
+        }
+    }
+
+    fn take_replies(&mut self, key: Key, replies: Vec<Value>, cx: &mut Context) {
+        let question = &self.requests[&key].question;
+        if question.via.is_some() {
+            return self.wait_replied(key, replies, cx);
+        }
+
+        let stray =
+            (question.ask == Ask::Release && replies.iter().any(is_transient)).then(|| question.clone());
+        let server = self.requests[&key].server;
+        self.finish(key, Ok(replies), cx);
+        if let Some(question) = stray {
+            self.went_astray(key.asker, server, question, cx);
         }
     }
 
     /// The connection has ended, could not be made, or is of no use any more.
     pub(crate) fn close(&mut self, id: Id, why: &Vote, cx: &mut Context) {
-        let Some(Connection { node, is_open, queue }) = self.connections.remove(&id) else { return };
+        let Some(Connection { server, role, is_open, queue }) = self.connections.remove(&id) else { return };
         self.io.push((id, Io::Close));
-        self.nodes[node].idle.retain(|lane| *lane != id);
-        if self.nodes[node].shared == id {
-            self.reconnect(node, is_open, why, cx);
+        match role {
+            Role::Shared => self.shared_ended(server, id, is_open, why, cx),
+            Role::Spare => self.servers[server].health.spare = None,
+            Role::Reader => self.reader_ended(server, id, why, cx),
+            Role::Lane => self.lane_ended(server, id),
         }
+
+        let mut strays = Vec::new();
         for key in queue {
-            let Request { question, is_told, .. } = &self.requests[&key];
-            self.events.extend(is_open.then(|| Event::Stray(key.0, question.clone())));
+            let Some(request) = self.requests.get_mut(&key) else { continue };
+            request.on = 0;
+            request.target = None;
+            request.question.follows_ask = false;
+            let question = request.question.clone();
+
             if question.ask.gives_back() && cx.now.since(question.asked) < question.terms.ttl {
-                if *is_told {
+                if request.is_told {
                     self.set_deadline(key, cx.now.after(SILENCE));
                 }
                 self.route(key, cx);
             } else {
                 self.finish(key, Err(why.clone()), cx);
             }
+            if is_open {
+                strays.push((key.asker, question));
+            }
+        }
+
+        for (asker, question) in strays {
+            self.went_astray(asker, server, question, cx);
         }
         self.serve_crowd(cx);
+    }
+
+    /// The request may still take effect, or a release has not.
+    fn went_astray(&mut self, asker: Id, server: usize, question: Question, cx: &mut Context) {
+        self.note_late_binding(&question, cx);
+        // A generated owner is released again later. A given one can't be, so its wait has to end with the mailbox.
+        if !question.terms.own && (question.via.is_some() || question.ends_wait) {
+            self.replace_mailbox(server, cx);
+        }
+        self.events.push_back(Event::Stray(asker, question));
     }
 
     pub(crate) fn woken(&mut self, cx: &mut Context) {
         if cx.now < self.wake_at {
             return;
         }
+
         let late = self.requests.iter().filter(|(_, request)| request.deadline <= cx.now);
         for key in late.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.timed_out(key, cx);
         }
-        self.wake_at =
-            self.requests.values().map(|request| request.deadline).fold(Moment::NEVER, Moment::min);
+        for server in 0..self.servers.len() {
+            self.replace_if_silent(server, cx);
+            self.check_reader(server, cx);
+        }
+        for node in 0..self.nodes.len() {
+            self.refresh_slots_if_due(node, cx);
+        }
+
+        let requests = self.requests.values().map(|request| request.deadline);
+        let servers = self.servers.iter().flat_map(|it| [it.health.wake_at(), it.mailbox.wake_at()]);
+        let clusters = self.nodes.iter().filter_map(|node| node.cluster.as_ref()?.refresh_at);
+        self.wake_at = requests.chain(servers).chain(clusters).fold(Moment::NEVER, Moment::min);
     }
 
     fn timed_out(&mut self, key: Key, cx: &mut Context) {
-        let Some(request) = self.requests.get(&key).filter(|it| it.deadline <= cx.now).cloned() else {
-            return;
-        };
-        let Question { node, ask, limit, .. } = request.question;
-        let (is_shared, sent) = (request.on == self.nodes[node].shared, request.sent > 0);
-        if request.on == 0 {
-            let is_held_back = self.nodes[node].leaving.contains_key(&request.question.terms.owner);
-            let why = if is_held_back {
-                "has not answered a release"
+        let Some(request) = self.requests.get(&key).filter(|it| it.deadline <= cx.now) else { return };
+        let Request { server, on, is_told, .. } = *request;
+        let was_sent = request.sent > 0;
+        let question = request.question.clone();
+        let silent = Vote::silent(question.limit);
+
+        if on == 0 {
+            let why = if self.nodes[question.node].leaving.contains_key(&question.terms.owner) {
+                Vote::Unreachable("has not answered a release".into())
+            } else if self.crowd.contains(&key) {
+                Vote::Unreachable("the locker's limit of waits is reached".into())
             } else {
-                "the locker's limit of waits is reached"
+                silent
             };
-            return self.finish(key, Err(Vote::Unreachable(why.into())), cx);
+            return self.finish(key, Err(why), cx);
         }
-        if request.is_told || !is_shared && (ask == Ask::Release || !sent) {
-            self.tell(key, Err(Vote::silent(limit)));
-            return self.close(request.on, &Vote::silent(limit), cx);
+
+        let is_shared = on == self.servers[server].shared;
+        if is_told || !is_shared && (question.ask == Ask::Release || !was_sent) {
+            self.tell(key, Err(silent.clone()));
+            return self.close(on, &silent, cx);
         }
-        if is_shared && self.nodes[node].quiet_since.is_none() {
-            self.ping(node, cx);
-            self.nodes[node].quiet_since = Some(request.question.asked);
+
+        if is_shared {
+            self.went_quiet(server, &question, cx);
         }
-        if ask.gives_back() || sent && (ask.outlives_limit() || !is_shared) {
-            self.tell(key, Err(Vote::silent(limit)));
+        if question.ask.gives_back() || was_sent && (question.ask == Ask::Ping || !is_shared) {
+            self.tell(key, Err(silent));
             self.set_deadline(key, cx.now.after(SILENCE));
         } else {
-            self.finish(key, Err(Vote::silent(limit)), cx);
+            self.finish(key, Err(silent), cx);
         }
     }
 
     fn register(&mut self, asker: Id, request: Request, cx: &mut Context) -> Key {
-        let (key, Question { node, terms, ask, .. }) = ((asker, cx.next_id()), &request.question);
-        if ask.gives_back() {
-            self.nodes[*node].leaving.entry(terms.owner.clone()).or_default().0 += 1;
+        let key = Key { asker, number: cx.next_id() };
+        let question = &request.question;
+        if question.ask.gives_back() {
+            self.nodes[question.node].leaving.entry(question.terms.owner.clone()).or_default().releases += 1;
         }
-        self.wake_at = self.wake_at.min(request.deadline);
+
+        self.wake_by(request.deadline);
         self.requests.insert(key, request);
         key
     }
 
     /// The unanswered requests of one lock at one node.
     fn of(&self, asker: Id, node: usize) -> impl Iterator<Item = (&Key, &Request)> {
-        self.requests.range((asker, 0)..(asker + 1, 0)).filter(move |(_, other)| other.question.node == node)
+        self.requests.range(keys_of(asker)).filter(move |(_, other)| other.question.node == node)
+    }
+
+    fn request(&mut self, key: Key) -> &mut Request {
+        self.requests.get_mut(&key).expect("it is unanswered")
+    }
+
+    fn wake_by(&mut self, deadline: Moment) {
+        self.wake_at = self.wake_at.min(deadline);
     }
 
     fn set_deadline(&mut self, key: Key, deadline: Moment) {
-        self.wake_at = self.wake_at.min(deadline);
-        self.requests.entry(key).and_modify(|request| request.deadline = deadline);
+        self.wake_by(deadline);
+        self.request(key).deadline = deadline;
     }
 
-    /// Takes care of the lock's requests that this release could overtake (rule 2).
-    fn undo(&mut self, asker: Id, release: &Request, cx: &mut Context) {
-        let Question { node, terms, .. } = &release.question;
-        let could_overtake = |(_, other): &(&Key, &Request)| match other.question.ask {
+    /// Whether the release is only for a request that was never written.
+    fn undoes_nothing(&self, asker: Id, release: &Question) -> bool {
+        let is_unsent = |other: &Request| Some(other.question.serial) == release.undoes && other.sent == 0;
+        release.undoes.is_some() && self.of(asker, release.node).any(|(_, other)| is_unsent(other))
+    }
+
+    /// Withdraws the lock's requests that this release ends or could overtake (rule 2).
+    fn undo(&mut self, asker: Id, release: &Question, cx: &mut Context) {
+        let shared = self.servers[self.server_for(release.node, &release.terms)].shared;
+        let is_affected = |other: &Request| match other.question.ask {
             Ask::Release | Ask::Downgrade => false,
-            Ask::Renew { .. } if terms.nth > Some(1) => false,
-            _ => other.on == 0 || other.on != self.nodes[*node].shared,
+            Ask::Renew { .. } if release.terms.is_nested() => false,
+            Ask::Queue { .. } => true,
+            _ => other.sent == 0 || other.on != shared,
         };
-        let others = self.of(asker, *node).filter(could_overtake);
-        for (key, lane, sent) in
-            others.map(|(key, other)| (*key, other.on, other.sent > 0)).collect::<Vec<_>>()
-        {
+        let affected = self.of(asker, release.node).filter(|(_, other)| is_affected(other));
+
+        for key in affected.map(|(key, _)| *key).collect::<Vec<_>>() {
+            let Request { on, sent, .. } = self.requests[&key];
             self.finish(key, Err(Vote::Unreachable("was withdrawn".into())), cx);
-            if sent {
-                let copy = self.register(asker, release.clone(), cx);
-                self.enqueue(copy, lane);
+
+            if on == 0 || on == shared {
+                continue;
+            } else if sent > 0 {
+                let copy = self.register(asker, Request::new(release.clone(), cx.now), cx);
+                self.enqueue(copy, on);
             } else {
-                self.recycle(lane, cx);
+                self.recycle_lane(on, cx);
             }
         }
     }
 
+    /// Sends a request on its way, holds it back, or fails it at once.
     fn route(&mut self, key: Key, cx: &mut Context) {
-        let Some(Request { question, .. }) = self.requests.get(&key) else { return };
-        let (node, ask, trouble) = (question.node, question.ask, self.trouble(question.node, cx));
-        let blocks = matches!(ask, Ask::Queue { .. }) || question.terms.replicas_for(ask).is_some();
-        if let Some(why) = trouble.filter(|_| !blocks) {
-            let Node { down, was_reached, .. } = &self.nodes[node];
-            if !ask.gives_back() || down.is_some() && !was_reached && !question.terms.takes_over {
+        let Some(server) = self.choose_server(key, cx) else { return };
+        let question = &self.requests[&key].question;
+        let (node, ask) = (question.node, question.ask);
+        let waits = matches!(ask, Ask::Queue { .. });
+        let waits_for_replicas = question.terms.replicas_for(ask).is_some();
+
+        if let Some(why) = self.binding_hazard(question, cx) {
+            return self.finish(key, Err(why), cx);
+        }
+
+        let trouble = self.servers[server].health.trouble(cx);
+        if let Some(why) = trouble.filter(|_| !waits && !waits_for_replicas) {
+            let question = question.clone();
+            let is_down = self.servers[server].health.is_down();
+            let holds_nothing = is_down && !self.nodes[node].was_reached && !question.terms.takes_over;
+            self.found_in_trouble(server, &question, cx);
+
+            if !ask.gives_back() || holds_nothing {
                 return self.finish(key, Err(why), cx);
-            } else if down.is_some() {
+            } else if is_down {
                 self.tell(key, Err(why));
                 self.set_deadline(key, cx.now.after(SILENCE));
             }
         } else if !ask.gives_back()
             && ask != Ask::Ping
-            && let Some((_, held_back)) = self.nodes[node].leaving.get_mut(&question.terms.owner)
+            && let Some(leaving) = self.nodes[node].leaving.get_mut(&question.terms.owner)
         {
-            return held_back.push(key);
-        } else if blocks {
-            return self.find_lane(key, cx);
+            return leaving.held_back.push(key);
+        } else if waits && self.servers[server].mailbox.takes(&question.terms, cx.now) {
+            return self.wait_by_mailbox(key, server, cx);
+        } else if waits || waits_for_replicas {
+            return self.find_lane(key, server, cx);
         }
-        if self.nodes[node].shared == 0 {
-            self.nodes[node].shared = self.open(node, true, Duration::ZERO, cx);
-        }
-        self.enqueue(key, self.nodes[node].shared);
+
+        self.send_shared(key, server, cx);
     }
 
-    fn find_lane(&mut self, key: Key, cx: &mut Context) {
-        let Question { node, ask, ref terms, limit, .. } = self.requests[&key].question;
-        let limit = terms.replicas_for(ask).map_or(Duration::MAX, |(_, within)| limit.saturating_add(within));
-        let waits = |other: &Request| other.deadline == Moment::NEVER && limit == Duration::MAX;
-        let older = self.of(key.0, node).find(|(_, other)| waits(other)).map(|(older, _)| *older);
-        if let Some(older) = older {
-            // The new request takes its place in the line. If its lane is dead, that is never answered.
-            self.set_deadline(older, cx.now.after(SILENCE));
-        } else if !self.has_room() {
-            cx.reports.push(Report::HeldBack);
-            // Not for ever: the others may all wait for a lock that this caller holds.
-            self.set_deadline(key, cx.now.after(cx.node_timeout));
-            while self.crowd.front().is_some_and(|first| !self.requests.contains_key(first)) {
-                self.crowd.pop_front();
-            }
-            return self.crowd.push_back(key);
+    fn send_shared(&mut self, key: Key, server: usize, cx: &mut Context) {
+        if self.servers[server].shared == 0 {
+            self.servers[server].shared = self.open(server, Role::Shared, true, Duration::ZERO, cx);
         }
-        // Only a wait for replicas brings a vote over a lane. Then its server must be known.
-        let votes = limit != Duration::MAX;
-        let lane = self.nodes[node].idle.pop().unwrap_or_else(|| self.open(node, votes, Duration::ZERO, cx));
-        self.set_deadline(key, cx.now.after(limit));
-        self.requests.entry(key).and_modify(|request| request.question.limit = limit);
-        self.enqueue(key, lane);
+        self.enqueue(key, self.servers[server].shared);
     }
 
-    fn has_room(&self) -> bool {
-        let others: usize =
-            self.nodes.iter().map(|node| node.idle.len() + usize::from(node.shared != 0)).sum();
-        self.connections.len() - others < self.max_waits
-    }
-
-    fn serve_crowd(&mut self, cx: &mut Context) {
-        while self.has_room()
-            && let Some(key) = self.crowd.pop_front()
-        {
-            self.route(key, cx);
-        }
-    }
-
-    fn recycle(&mut self, lane: Id, cx: &mut Context) {
-        let Some(node) = self.connections.get(&lane).map(|lane| &mut self.nodes[lane.node]) else { return };
-        if node.idle.len() >= IDLE {
-            return self.close(lane, &Vote::Refused, cx);
-        }
-        node.idle.push(lane);
-        self.serve_crowd(cx);
-    }
-
-    fn open(&mut self, node: usize, identifies: bool, after: Duration, cx: &mut Context) -> Id {
+    fn open(&mut self, server: usize, role: Role, identifies: bool, after: Duration, cx: &mut Context) -> Id {
         let id = cx.next_id();
-        self.connections.insert(id, Connection { node, is_open: false, queue: VecDeque::new() });
-        self.io.push((id, Io::Open { node, identifies, after }));
-        id
-    }
+        self.connections.insert(id, Connection { server, role, is_open: false, queue: VecDeque::new() });
 
-    /// Requests wait for the first attempt to connect, so a connection that was closed for being idle costs no error.
-    fn reconnect(&mut self, node: usize, was_open: bool, why: &Vote, cx: &mut Context) {
-        let longest = if was_open {
-            cx.reports.push(Report::ConnectionLost(cx.names[node].clone(), why.clone()));
-            self.events.push_back(Event::Disconnected(node));
-            Duration::ZERO
-        } else if let Some((_, longest)) = self.nodes[node].down {
-            LONGEST_RECONNECT.min(longest * 2)
-        } else {
-            cx.reports.push(Report::NoConnection(cx.names[node].clone(), why.clone()));
-            FIRST_RECONNECT
-        };
-        self.nodes[node].down = (!was_open).then(|| (why.clone(), longest));
-        self.nodes[node].shared = self.open(node, true, cx.up_to(longest), cx);
-        // They may lead to the same dead or demoted server.
-        take(&mut self.nodes[node].idle).into_iter().for_each(|lane| self.close(lane, why, cx));
+        let Server { node, member, .. } = &self.servers[server];
+        self.io.push((id, Io::Open(Opening { node: *node, member: member.clone(), identifies, after })));
+        id
     }
 
     fn enqueue(&mut self, key: Key, id: Id) {
         let connection = self.connections.get_mut(&id).expect("the caller has just chosen it");
         let request = self.requests.get_mut(&key).expect("it is unanswered");
         request.on = id;
-        request.sent += u32::from(connection.is_open);
+        request.server = connection.server;
         connection.queue.push_back(key);
-        self.io.extend(connection.is_open.then(|| (id, Io::Write(key, request.question.clone()))));
+
+        if connection.is_open {
+            request.sent += 1;
+            self.io.push((id, Io::Write(key, request.question.clone())));
+        }
+    }
+
+    /// Takes a request out of the queue of its connection.
+    fn dequeue(&mut self, key: Key, on: Id) {
+        if let Some(Connection { queue, .. }) = self.connections.get_mut(&on)
+            && let Some(index) = queue.iter().position(|other| *other == key)
+        {
+            queue.remove(index);
+        }
     }
 
     fn tell(&mut self, key: Key, replies: Result<Vec<Value>, Vote>) {
-        let request = self.requests.get_mut(&key).expect("it is unanswered");
+        let request = self.request(key);
         if replace(&mut request.is_told, true) {
             return;
         }
-        let (question, sent) = (request.question.clone(), request.sent);
+        let Request { sent, lease_start, .. } = *request;
+        let question = request.question.clone();
+
         // A release is through only when all its copies are.
-        let is_copy = |(_, other): (_, &Request)| other.question.serial == question.serial && !other.is_told;
-        if replies.is_err()
-            || sent > 1
-            || question.ask != Ask::Release
-            || !self.of(key.0, question.node).any(is_copy)
-        {
-            self.events.push_back(Event::Answer(key.0, question, replies, sent));
+        let is_copy = |other: &Request| other.question.serial == question.serial && !other.is_told;
+        let awaits_copy = question.ask == Ask::Release
+            && replies.is_ok()
+            && sent <= 1
+            && self.of(key.asker, question.node).any(|(_, other)| is_copy(other));
+        if !awaits_copy {
+            let answered = Answered { asker: key.asker, question, replies, sent, lease_start };
+            self.events.push_back(Event::Answer(answered));
         }
     }
 
     /// Answers and forgets a request, and sends what was held back behind it.
     fn finish(&mut self, key: Key, replies: Result<Vec<Value>, Vote>, cx: &mut Context) {
+        let has_failed = replies.is_err();
         self.tell(key, replies);
-        let Some(Request { question, on, .. }) = self.requests.remove(&key) else { return };
-        if let Some(Connection { queue, .. }) = self.connections.get_mut(&on) {
-            queue.iter().position(|other| *other == key).map(|index| queue.remove(index));
-        }
-        let (node, owner) = (&mut self.nodes[question.node], &question.terms.owner);
-        match question.ask.gives_back().then(|| node.leaving.remove(owner)).flatten() {
-            Some((1, held_back)) => held_back.into_iter().for_each(|key| self.route(key, cx)),
-            Some((count, held_back)) => _ = node.leaving.insert(owner.clone(), (count - 1, held_back)),
-            None => {}
+        let Some(Request { question, on, server, .. }) = self.requests.remove(&key) else { return };
+        self.dequeue(key, on);
+
+        match question.ask {
+            Ask::Queue { .. } => self.servers[server].mailbox.forget(key, cx.now),
+            Ask::IdleLimit if has_failed => self.nodes[question.node].sessions.doubt_idle_limit(),
+            Ask::Slots => self.send_what_awaited_slots(question.node, cx),
+            Ask::Release | Ask::Downgrade => self.release_ended(&question, cx),
+            _ => {}
         }
     }
+
+    fn release_ended(&mut self, release: &Question, cx: &mut Context) {
+        let all = &mut self.nodes[release.node].leaving;
+        let Some(mut leaving) = all.remove(&release.terms.owner) else { return };
+
+        leaving.releases -= 1;
+        if leaving.releases > 0 {
+            all.insert(release.terms.owner.clone(), leaving);
+            return;
+        }
+        for key in leaving.held_back {
+            self.route(key, cx);
+        }
+    }
+}
+
+fn keys_of(asker: Id) -> std::ops::Range<Key> {
+    Key { asker, number: 0 }..Key { asker: asker + 1, number: 0 }
 }
 
 fn says_replica(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if matches!(error.code(), "READONLY" | "UNBLOCKED" | "MASTERDOWN"))
 }
 
+fn is_transient(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error) if matches!(refusal(error), Vote::Unreachable(_)))
+}
+
 #[cfg(test)]
 impl Links {
-    /// Whether no request is left, and no lane is in use.
+    /// Whether no request is left, and no connection but shared ones and idle lanes.
     pub(crate) fn are_empty(&self) -> bool {
-        let is_spare = |id: &Id| self.nodes.iter().any(|node| node.shared == *id || node.idle.contains(id));
-        self.requests.is_empty() && self.are_settled() && self.connections.keys().all(is_spare)
+        let is_idle = |id: &Id| self.servers.iter().any(|it| it.shared == *id || it.idle_lanes.contains(id));
+        self.requests.is_empty() && self.are_settled() && self.connections.keys().all(is_idle)
     }
 }

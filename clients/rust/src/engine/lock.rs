@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquisition::{Acquisition, At, Step, Won};
+use super::acquisition::{Acquisition, At, Standing, Step, Won};
 use super::context::{Answer, Context, Id, Outcome};
 use super::lease::Lease;
 use super::report::Report;
@@ -32,7 +32,13 @@ pub(crate) enum Input {
     Lose(LossReason),
     /// Stops renewing, without a release.
     HandOver,
+    /// The locker closes, and a request that waits ends.
+    Close,
     Answer(Ask, Answer),
+    /// The request with this serial is in its queue (`Refused`), or its node has gone out of reach.
+    Waiting(Id, Vote),
+    /// A node has another primary, which may not know the lease.
+    Failover,
     /// The shared connection to this node has ended.
     Disconnected(usize),
     Time,
@@ -69,6 +75,12 @@ pub(crate) struct Lock {
     since: Moment,
     lease: Lease,
     lost: Option<LossReason>,
+    /// When so many nodes may have closed a silent connection that the session has no majority.
+    session_ends: Option<Moment>,
+    /// Whether the figures count it as held.
+    is_counted: bool,
+    /// Whether the log has said that renewals fail.
+    is_failing: bool,
     places: Vec<Place>,
     /// Holds have numbers, so only one is asked for at a time.
     asking: Option<(Id, Acquisition)>,
@@ -84,16 +96,16 @@ pub(crate) struct Lock {
 impl Lock {
     pub(crate) fn step(&mut self, input: Input, cx: &mut Context) {
         // First of all, so that no late answer revives a lease that a guard may have seen end.
-        if let Some(reason) = self.lease.lapse(cx.now) {
+        if let Some(reason) = self.loss(cx.now) {
             self.lose(reason, cx);
         }
         match input {
             Input::Acquire(call, terms, _) if self.is_in_use() => self.nest(call, &terms, cx),
-            Input::Acquire(call, terms, lines) => {
+            Input::Acquire(call, terms, queues) => {
                 (self.terms, self.places) = (terms.clone(), vec![Place::default(); cx.names.len()]);
-                self.asking = Some((call, Acquisition::start(terms, &lines, cx)));
+                self.asking = Some((call, Acquisition::start(terms, &queues, cx)));
             }
-            Input::Claim(call) => self.unclaimed.retain(|other| *other != call),
+            Input::Claim(call) => self.claim(call, cx),
             Input::Withdraw(call) => self.withdraw(call, cx),
             Input::Renew(call, ttl) => self.renewals.push_back((call, ttl)),
             Input::Downgrade(call) => self.downgrade(call, cx),
@@ -102,13 +114,18 @@ impl Lock {
             Input::Lose(reason) => self.lose(reason, cx),
             Input::HandOver => self.drop_hold(cx),
             Input::Answer(ask, answer) => self.answered(ask, answer, cx),
+            Input::Close => self.close(cx),
+            Input::Waiting(serial, vote) => {
+                if let Some((_, acquisition)) = &mut self.asking {
+                    acquisition.note_waiting(serial, vote, cx);
+                }
+            }
+            Input::Failover => self.lease.renew_at = self.lease.renew_at.min(cx.now),
             Input::Disconnected(node) => self.places[node].tied = None,
             Input::Time => self.advance(Acquisition::woken, cx),
         }
-        // A node that has missed the last renewal would end the lease too early.
-        let is_tied = |place: &&Place| place.tied >= Some(self.lease.began) && place.doubt.is_none();
-        if self.terms.session && self.places.iter().filter(is_tied).count() <= self.places.len() / 2 {
-            self.lose(LossReason::SessionEnded, cx);
+        if self.terms.session && self.is_held() {
+            self.check_session(cx);
         }
         self.renew_if_due(cx);
         self.tell_those_who_wait(cx);
@@ -117,17 +134,23 @@ impl Lock {
     /// When the lock needs [`Input::Time`].
     pub(crate) fn wake_at(&self) -> Moment {
         let asking = self.asking.iter().map(|(_, acquisition)| acquisition.wake_at());
-        let lapse = self.is_held().then_some(self.lease.valid_until);
+        let end = self.lease.valid_until.min(self.session_ends.unwrap_or(Moment::NEVER));
+        let lapse = self.is_held().then_some(end);
         asking.chain(lapse).chain(self.next.iter().map(|next| next.2)).fold(self.renew_at(), Moment::min)
     }
 
     /// Why the lock is lost, if it is. The clock decides, whether or not a step has noticed it.
     pub(crate) fn loss(&self, now: Moment) -> Option<LossReason> {
-        self.lost.clone().or_else(|| self.lease.lapse(now))
+        let silence = || self.session_ends.filter(|end| *end <= now).map(|_| LossReason::SessionEnded);
+        self.lost.clone().or_else(|| self.lease.lapse(now)).or_else(silence)
     }
 
     pub(crate) fn validity(&self, now: Moment) -> Duration {
-        if self.is_held() { self.lease.valid_until.since(now) } else { Duration::ZERO }
+        if self.holds > 0 && self.loss(now).is_none() {
+            self.lease.valid_until.since(now)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Whether the lock is held, or its first hold is being asked for.
@@ -149,10 +172,57 @@ impl Lock {
         self.holds > 0 && self.lost.is_none()
     }
 
+    /// The program uses this lock's generated owner for another request, so it counts as a given one.
+    pub(crate) fn disown(&mut self) {
+        Arc::make_mut(&mut self.terms).own = false;
+    }
+
+    /// Whether the lease at this node is bound to the present connection. A node that has missed the last renewal does
+    /// not count: it would end the lease too early.
+    fn is_bound(&self, node: usize) -> bool {
+        let place = &self.places[node];
+        place.tied >= Some(self.lease.began) && place.doubt.is_none()
+    }
+
+    /// A session lasts while it is bound at a majority, and their servers surely keep the connections.
+    fn check_session(&mut self, cx: &mut Context) {
+        let bound = (0..self.places.len()).filter(|node| self.is_bound(*node));
+        let mut ends: Vec<Moment> = bound.map(|node| cx.connected_until[node]).collect();
+        ends.sort_unstable();
+
+        self.session_ends = ends.into_iter().nth_back(self.places.len() / 2);
+        if self.session_ends.is_none_or(|end| end <= cx.now) {
+            self.lose(LossReason::SessionEnded, cx);
+        }
+    }
+
+    fn claim(&mut self, call: Id, cx: &mut Context) {
+        self.unclaimed.retain(|other| *other != call);
+        if self.is_held() && !self.is_counted {
+            self.is_counted = true;
+            cx.reports.push(Report::Granted);
+        }
+    }
+
+    fn stop_counting(&mut self, cx: &mut Context) {
+        if std::mem::take(&mut self.is_counted) {
+            cx.reports.push(Report::Ended(self.terms.clone(), cx.now.since(self.since)));
+        }
+    }
+
+    fn close(&mut self, cx: &mut Context) {
+        for (call, ..) in self.next.drain(..) {
+            cx.done(call, Err(Error::Closed));
+        }
+        if self.asking.as_ref().is_some_and(|(_, acquisition)| acquisition.terms.wait != Wait::Try) {
+            self.stop_asking(Outcome::Done(Err(Error::Closed)), cx);
+        }
+    }
+
     /// The ttl of the renewal that has no verdict yet.
     fn renewing(&self) -> Option<Duration> {
         let mut open = self.rounds.iter().filter(|round| round.call.is_some());
-        open.find_map(|round| if let Ask::Renew { ttl } = round.ask { Some(ttl) } else { None })
+        open.find_map(|round| if let Ask::Renew { ttl, .. } = round.ask { Some(ttl) } else { None })
     }
 
     /// When the watchdog renews.
@@ -217,18 +287,18 @@ impl Lock {
     }
 
     fn granted(&mut self, won: &Won, cx: &mut Context) {
-        let Some((call, Acquisition { terms, at, awaited, .. })) = self.asking.take() else { return };
+        let Some((call, Acquisition { terms, nodes, .. })) = self.asking.take() else { return };
         let may_read = !terms.own && terms.mode == Mode::Exclusive && (self.holds == 0 || terms.upgrades);
         for (node, place) in self.places.iter_mut().enumerate() {
-            place.may_hold |= at[node] != At::Nothing;
-            if at[node] == At::Held {
+            let Standing { at, awaited, .. } = nodes[node];
+            place.may_hold |= at != At::Nothing;
+            if at == At::Held {
                 place.doubt = None;
             } else if may_read {
-                place.doubt = Some(awaited[node].unwrap_or(0));
+                place.doubt = Some(awaited.unwrap_or(0));
             }
         }
         if self.holds == 0 {
-            cx.reports.push(Report::Granted);
             (self.fence, self.since) = (won.fence, cx.now);
             self.lease.at_most = won.started.after(terms.max_hold);
         } else if terms.upgrades {
@@ -237,7 +307,7 @@ impl Lock {
             self.lease.cut(terms.ttl, won.started);
             self.rounds.iter_mut().for_each(|round| round.started = round.started.min(won.started));
             // The next one wins such a node back.
-            self.renewals.extend(at.iter().any(|at| *at != At::Held).then_some((0, None)));
+            self.renewals.extend(nodes.iter().any(|node| node.at != At::Held).then_some((0, None)));
         }
         self.holds += 1;
         self.lease.prolong(terms.ttl, won.started);
@@ -267,7 +337,7 @@ impl Lock {
             self.stop_asking(Outcome::Again, cx);
         }
         self.lease.cut(ttl, cx.now);
-        self.begin_round(call, self.terms.clone(), Ask::Renew { ttl }, cx);
+        self.begin_round(call, self.terms.clone(), Ask::Renew { ttl, binds: false }, cx);
     }
 
     fn tell_those_who_wait(&mut self, cx: &mut Context) {
@@ -314,8 +384,8 @@ impl Lock {
 
     fn drop_hold(&mut self, cx: &mut Context) {
         self.holds -= 1;
-        if self.holds == 0 && self.lost.is_none() {
-            cx.reports.push(Report::Ended(self.terms.clone(), cx.now.since(self.since)));
+        if self.holds == 0 {
+            self.stop_counting(cx);
         }
     }
 
@@ -324,7 +394,7 @@ impl Lock {
             return;
         }
         cx.reports.push(Report::Lost(self.terms.clone(), self.fence, reason.clone()));
-        cx.reports.push(Report::Ended(self.terms.clone(), cx.now.since(self.since)));
+        self.stop_counting(cx);
         self.lost = Some(reason);
         if self.asking.is_some() || (!self.unclaimed.is_empty() && !self.terms.takes_over) {
             self.stop_asking(Outcome::Again, cx);
@@ -334,10 +404,15 @@ impl Lock {
     }
 
     fn begin_round(&mut self, call: Id, terms: Arc<Terms>, ask: Ask, cx: &mut Context) {
-        // The first node comes last: its line hands the lock on, and by then the others should be free.
+        // The first node comes last: its queue hands the lock off, and by then the others should be free.
         let nodes = cx.order.clone().into_iter().rev();
         let nodes = nodes.filter(|node| self.places[*node].may_hold || !ask.gives_back());
-        let awaited = nodes.map(|node| cx.ask(node, &terms, ask)).collect();
+        // SESSION goes only where it is needed: in a late renewal it would bind the lease to a broken connection.
+        let ask_at = |node| match ask {
+            Ask::Renew { ttl, .. } => Ask::Renew { ttl, binds: !self.is_bound(node) },
+            ask => ask,
+        };
+        let awaited = nodes.map(|node| cx.ask(node, &terms, ask_at(node))).collect();
         self.rounds.push(Round { ask, call: Some(call), started: cx.now, awaited, votes: cx.no_votes() });
     }
 
@@ -346,7 +421,11 @@ impl Lock {
         if let (Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { .. }, Vote::Granted(_)) =
             (ask, &answer.vote)
         {
-            (place.may_hold, place.tied) = (place.may_hold || self.holds > 0, Some(answer.asked));
+            place.may_hold |= self.holds > 0;
+            // A renewal without SESSION keeps a binding, but makes none.
+            if self.terms.binds(ask) || self.holds > 0 && place.tied.is_some() {
+                place.tied = Some(answer.asked);
+            }
             place.doubt.take_if(|serial| *serial == answer.serial);
         }
         let Some(index) = self.rounds.iter().position(|round| round.awaited.contains(&answer.serial)) else {
@@ -378,11 +457,15 @@ impl Lock {
         let verdict = self.lost.clone().map_or(verdict, |reason| Err(Error::Lost(reason)));
         match (ask, &verdict) {
             (_, Err(Error::Lost(reason))) => self.lose(reason.clone(), cx),
-            (Ask::Renew { ttl }, Ok(())) => {
+            (Ask::Renew { ttl, .. }, Ok(())) => {
+                self.is_failing = false;
                 Arc::make_mut(&mut self.terms).ttl = ttl;
                 self.lease.prolong(ttl, started);
             }
-            (Ask::Renew { .. }, Err(_)) => {
+            (Ask::Renew { .. }, Err(error)) => {
+                if !std::mem::replace(&mut self.is_failing, true) {
+                    cx.reports.push(Report::NotRenewed(self.terms.clone(), error.clone()));
+                }
                 self.lease.renew_at = self.lease.renew_at.min(cx.now.after(cx.up_to(self.terms.ttl / 20)));
             }
             _ => {}

@@ -1,14 +1,14 @@
-//! What goes to `tracing` and `metrics`. The driver tells it outside its mutex, since a logger may block.
+//! What goes to `tracing` and `metrics`. The engine only collects it, since a logger may block.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::error::{Error, LossReason};
 use crate::terms::{Ask, Terms};
-use crate::votes::Vote;
+use crate::votes::{Vote, Votes};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Report {
@@ -18,7 +18,16 @@ pub(crate) enum Report {
     /// The lock was held for so long.
     Ended(Arc<Terms>, Duration),
     Verdict(Ask, Result<(), Error>),
+    /// The first of a series of renewals has failed.
+    NotRenewed(Arc<Terms>, Error),
+    /// A request waits, since too few nodes are in reach.
+    Outage(Arc<Terms>, Votes),
     HeldBack,
+    /// The server offers no mailbox, for this reason.
+    NoMailbox(String, String),
+    UnknownIdleLimit(String),
+    UnknownIdentity(String),
+    Failover(String),
     ConnectionLost(String, Vote),
     NoConnection(String, Vote),
 }
@@ -47,6 +56,23 @@ impl Report {
                 counter!("redislock_releases_total", "outcome" => outcome).increment(1);
             }
             Self::Verdict(..) => {}
+            Self::NotRenewed(terms, error) => {
+                warn!(key = terms.name(), owner = %terms.owner, %error, "a renewal failed");
+            }
+            Self::Outage(terms, votes) => warn!(key = terms.name(), %votes, "a request waits for a server"),
+            Self::NoMailbox(node, cause) => warn!(
+                node,
+                cause,
+                "each waiter needs a connection of its own: LOCK.NEXT needs module 0.3.0, and the ACL right +lock.next"
+            ),
+            Self::UnknownIdleLimit(node) => warn!(
+                node,
+                "CONFIG GET timeout is refused: if that setting is below 10 s, a silent session may end unnoticed"
+            ),
+            Self::UnknownIdentity(node) => {
+                warn!(node, "INFO gives no server id: a node listed twice will not be noticed");
+            }
+            Self::Failover(node) => info!(node, "the Sentinels name another primary"),
             Self::HeldBack => {
                 counter!("redislock_waits_held_back_total").increment(1);
                 warn!("the locker's limit of waiting requests is reached: this one waits for another to end");

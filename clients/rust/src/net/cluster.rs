@@ -1,99 +1,135 @@
-//! A wire to a cluster. The redis crate finds the shards, and follows redirections.
+//! Connects to one member of a cluster. The engine decides which.
 
 use std::cell::RefCell;
-use std::time::Duration;
 
-use futures_util::future::{FutureExt, TryFutureExt, join_all, pending};
-use redis::aio::{ConnectionLike, MultiplexedConnection};
+use futures_util::FutureExt;
+use futures_util::future::{ready, select_ok};
+use redis::aio::ConnectionLike;
+use redis::cluster::ClusterClient;
 use redis::cluster_async::{ClusterConnection, Connect};
-use redis::cluster_routing::{RoutingInfo, SingleNodeRoutingInfo as Shard};
-use redis::{Arg, AsyncConnectionConfig, Cmd, ErrorKind, IntoConnectionInfo, Pipeline, RedisFuture};
-use redis::{RedisResult, ServerError, Value, cluster::ClusterClient, cmd};
-use tokio::time::timeout;
+use redis::cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr};
+use redis::{Arg, AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{Pipeline, RedisFuture, RedisResult, Value, cmd};
+use tokio::sync::Mutex;
 
-use super::{Dial, Opened, relay};
-use crate::terms::Commands;
+use super::{Dial, Opened, ended};
+use crate::address::{Seeds, moved_to};
+use crate::engine::links::cluster::Endpoint;
+
+/// How to connect to one server.
+#[derive(Clone)]
+struct Target {
+    info: ConnectionInfo,
+    config: Option<AsyncConnectionConfig>,
+}
+
+/// Connects to this member, or to the seed that answers first.
+pub(crate) async fn open(seeds: &Seeds, member: Option<&Endpoint>, dial: &Dial) -> RedisResult<Opened> {
+    let listed = |info| Target { info, config: None };
+    let targets = match (seeds, member) {
+        (Seeds::Listed(seeds), None) => seeds.iter().cloned().map(listed).collect(),
+        (Seeds::Listed(seeds), Some(member)) => vec![listed(moved_to(&seeds[0], &member.host, member.port))],
+        (Seeds::Client(client), member) => rehearse(client, member).await?,
+    };
+
+    // The cluster as a whole is the voter, so the identity of a member says nothing.
+    let dial = Dial { identifies: false, ..dial.clone() };
+    let attempts = targets.into_iter().map(|target| super::open(target.info, target.config, &dial).boxed());
+    Ok(select_ok(attempts).await?.0)
+}
+
+// A `ClusterClient` does not show its logins, certificates or map of addresses. It only uses them when it connects. So
+// it gets to connect to stand-ins, which note how it does that, and touch no network.
+
+#[derive(Default)]
+struct Rehearsal {
+    /// The server that the stand-ins name for all slots.
+    member: Option<Endpoint>,
+    targets: Vec<Target>,
+}
 
 thread_local! {
-    /// The connect timeout and the name of connections. [`Connect`] can't be given them, and each locker has its own
-    /// thread.
-    static SETTINGS: RefCell<(Duration, String)> = RefCell::default();
+    /// [`Connect`] can't be given anything, and each locker has its own thread.
+    static REHEARSAL: RefCell<Rehearsal> = RefCell::default();
 }
 
-pub(super) async fn open(client: &ClusterClient, dial: Dial) -> RedisResult<Opened> {
-    SETTINGS.set((dial.limit, dial.name));
-    let cluster: ClusterConnection<Member> = client.get_async_generic_connection().await?;
-    let exchange = move |commands, limit| {
-        let replies = exchange(cluster.clone(), commands);
-        // The redis crate would go on trying, and might take a lock that nobody wants any more.
-        async move { timeout(limit, replies).await.ok() }.boxed()
-    };
-    Ok(relay::over(exchange, pending().boxed(), dial.bell))
-}
+/// How the client would connect to this member, or to its seeds.
+async fn rehearse(client: &ClusterClient, member: Option<&Endpoint>) -> RedisResult<Vec<Target>> {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+    let _turn = ONE_AT_A_TIME.lock().await;
 
-async fn exchange(
-    mut cluster: ClusterConnection<Member>,
-    (commands, route): Commands,
-) -> RedisResult<Vec<Value>> {
-    let (shard, count) = (route.map_or(Shard::Random, Shard::SpecificNode), commands.len());
-    let as_reply = |error| ServerError::try_from(error).map(Value::ServerError);
-    // WAIT covers what its own connection wrote, so it has to follow the request to its shard.
-    if commands.last().is_some_and(|command| is(command, "WAIT")) {
-        let replies = cluster.route_pipeline(relay::pipeline(commands), 0, count, shard).await;
-        return replies.or_else(|error| Ok(vec![as_reply(error)?; count]));
+    REHEARSAL.set(Rehearsal { member: member.cloned(), targets: Vec::new() });
+    let connected = client.get_async_generic_connection::<StandIn>().await;
+    if member.is_none() {
+        let seeds = REHEARSAL.take().targets;
+        return if seeds.is_empty() { Err(connected.err().unwrap_or_else(ended)) } else { Ok(seeds) };
     }
-    // One by one: a pipeline is sent again as a whole if one of its commands is redirected.
-    let replies = commands.into_iter().map(|command| {
-        let (mut cluster, shard) = (cluster.clone(), RoutingInfo::SingleNode(shard.clone()));
-        async move { cluster.route_command(command, shard).await.or_else(as_reply) }
-    });
-    join_all(replies).await.into_iter().collect()
+
+    let mut cluster: ClusterConnection<StandIn> = connected?;
+    let primary = SingleNodeRoutingInfo::SpecificNode(Route::with_key("", SlotAddr::Master));
+    let reply = cluster.route_command(cmd("ECHO"), RoutingInfo::SingleNode(primary)).await?;
+
+    let number: usize = redis::from_redis_value(reply)?;
+    Ok(vec![REHEARSAL.take().targets.get(number).cloned().ok_or_else(ended)?])
 }
 
-fn is(command: &Cmd, name: &str) -> bool {
-    matches!(command.args_iter().next(), Some(Arg::Simple(first)) if first == name.as_bytes())
-}
-
-/// The connection to one server of the cluster. The redis crate sends a command again after an I/O error. A guarded
-/// command may have run by then, so its error gets a kind that is not tried again.
+/// Answers every command but `CLUSTER SLOTS` with the number of its target.
 #[derive(Clone)]
-struct Member(MultiplexedConnection);
+struct StandIn {
+    number: usize,
+}
 
-impl Connect for Member {
+impl Connect for StandIn {
     fn connect_with_config<'a, T>(info: T, config: AsyncConnectionConfig) -> RedisFuture<'a, Self>
     where
         T: IntoConnectionInfo + Send + 'a,
     {
-        let (limit, name) = SETTINGS.with_borrow(Clone::clone);
-        Box::pin(async move {
-            let config = config.set_connection_timeout(Some(limit));
-            let mut connection = MultiplexedConnection::connect_with_config(info, config).await?;
-            connection
-                .send_packed_command(cmd("CLIENT").arg("SETNAME").arg(name).set_no_response(true))
-                .await?;
-            Ok(Self(connection))
-        })
+        let stand_in = REHEARSAL.with_borrow_mut(|rehearsal| {
+            rehearsal.targets.push(Target { info: info.into_connection_info()?, config: Some(config) });
+            // The seeds are all that is wanted without a member.
+            rehearsal.member.as_ref().ok_or_else(ended)?;
+            Ok(Self { number: rehearsal.targets.len() - 1 })
+        });
+        ready(stand_in).boxed()
     }
 }
 
-impl ConnectionLike for Member {
+impl ConnectionLike for StandIn {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        Box::pin(self.0.req_packed_command(command).map_err(|error| match is(command, "LOCK.GUARD") {
-            true => (ErrorKind::Client, "the command may have run", error.to_string()).into(),
-            false => error,
-        }))
+        let reply = match command.args_iter().next() {
+            Some(Arg::Simple(b"CLUSTER")) => REHEARSAL.with_borrow(Rehearsal::slots).ok_or_else(ended),
+            _ => Ok(Value::Int(self.number as i64)),
+        };
+        ready(reply).boxed()
     }
 
     fn req_packed_commands<'a>(
         &'a mut self,
-        all: &'a Pipeline,
-        skip: usize,
+        _: &'a Pipeline,
+        _: usize,
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
-        self.0.req_packed_commands(all, skip, count)
+        ready(Ok(vec![Value::Okay; count])).boxed()
     }
 
     fn get_db(&self) -> i64 {
-        self.0.get_db()
+        0
+    }
+}
+
+impl Rehearsal {
+    /// A reply to `CLUSTER SLOTS` in which the member serves all of them.
+    fn slots(&self) -> Option<Value> {
+        let member = self.member.as_ref()?;
+        let host = match self.targets.first()?.info.addr() {
+            ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. } if member.host.is_empty() => {
+                host
+            }
+            _ => &member.host,
+        };
+
+        let primary =
+            Value::Array(vec![Value::BulkString(host.clone().into()), Value::Int(member.port.into())]);
+        Some(Value::Array(vec![Value::Array(vec![Value::Int(0), Value::Int(16_383), primary])]))
     }
 }

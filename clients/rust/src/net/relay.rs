@@ -1,36 +1,46 @@
-//! A wire over a connection of the redis crate, for TLS, Unix sockets and clusters. The locker's thread carries its
-//! commands and replies.
+//! A wire over a connection of the redis crate, for TLS and Unix sockets. The locker's thread carries its commands and
+//! replies.
 
 use std::future::ready;
-use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture};
-use redis::{AsyncConnectionConfig, Client, Cmd, ConnectionInfo, Pipeline, PushKind, RedisResult, Value};
+use futures_util::{FutureExt, StreamExt};
+use redis::aio::MultiplexedConnection;
+use redis::{
+    AsyncConnectionConfig, Client, Cmd, ConnectionInfo, Pipeline, PushInfo, PushKind, RedisResult, Value,
+};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::{sync::Semaphore, task::coop::unconstrained};
 
 use super::{Bell, Dial, Opened, Wire, ended, identify};
 use crate::engine::links::Key;
-use crate::terms::Commands;
 
-/// `None` if the commands were given up.
-pub(super) type Exchange = BoxFuture<'static, Option<RedisResult<Vec<Value>>>>;
+type Request = (Key, Vec<Cmd>);
+type Replies = RedisResult<(Key, Vec<Value>)>;
 
-struct Relay<F> {
-    exchange: F,
-    queue: UnboundedSender<(Key, Exchange)>,
-    replies: UnboundedReceiver<(Key, RedisResult<Vec<Value>>)>,
+struct Relay {
+    requests: UnboundedSender<Request>,
+    replies: UnboundedReceiver<Replies>,
 }
 
-impl<F: Fn(Commands, Duration) -> Exchange + Send> Wire for Relay<F> {
-    fn send(&mut self, key: Key, commands: Commands, limit: Duration) {
-        let _ = self.queue.send((key, (self.exchange)(commands, limit)));
+/// The other ends of a relay's channels.
+struct Carrier {
+    connection: MultiplexedConnection,
+    pushes: UnboundedReceiver<PushInfo>,
+    requests: UnboundedReceiver<Request>,
+    replies: UnboundedSender<Replies>,
+    bell: Bell,
+}
+
+impl Wire for Relay {
+    fn send(&mut self, key: Key, commands: Vec<Cmd>) {
+        let _ = self.requests.send((key, commands));
     }
 
     fn receive(&mut self, each: &mut dyn FnMut(Key, Vec<Value>)) -> RedisResult<()> {
-        while let Ok((key, replies)) = self.replies.try_recv() {
-            each(key, replies?);
+        while let Ok(replies) = self.replies.try_recv() {
+            let (key, replies) = replies?;
+            each(key, replies);
         }
         Ok(())
     }
@@ -41,50 +51,57 @@ pub(super) async fn open(
     config: AsyncConnectionConfig,
     dial: &Dial,
 ) -> RedisResult<Opened> {
-    let (sender, mut pushes) = unbounded_channel();
+    let (push_sender, pushes) = unbounded_channel();
     // With a limit, a request that found the queue full could be overtaken by the release that comes after it.
-    let config = config.set_pipeline_buffer_size(Semaphore::MAX_PERMITS).set_push_sender(sender);
+    let config = config.set_pipeline_buffer_size(Semaphore::MAX_PERMITS).set_push_sender(push_sender);
     let mut connection = Client::open(info)?.get_multiplexed_async_connection_with_config(&config).await?;
     let identity = identify(&mut connection, dial).await?;
-    let exchange = move |(commands, _): Commands, _| {
-        let (mut connection, all) = (connection.clone(), pipeline(commands));
-        async move { Some(connection.send_packed_commands(&all, 0, all.len()).await) }.boxed()
-    };
-    let end =
-        async move { while pushes.recv().await.is_some_and(|push| push.kind != PushKind::Disconnection) {} };
-    let (wire, work, _) = over(exchange, end.boxed(), dial.bell.clone());
-    Ok((wire, work, identity))
+
+    let (request_sender, requests) = unbounded_channel();
+    let (reply_sender, replies) = unbounded_channel();
+    let carrier = Carrier { connection, pushes, requests, replies: reply_sender, bell: dial.bell.clone() };
+    Ok(Opened {
+        wire: Box::new(Relay { requests: request_sender, replies }),
+        work: carrier.run().boxed(),
+        identity,
+    })
 }
 
-pub(super) fn over<F>(exchange: F, end: BoxFuture<'static, ()>, bell: Bell) -> Opened
-where
-    F: Fn(Commands, Duration) -> Exchange + Send + 'static,
-{
-    let ((queue, mut queued), (answers, replies)) =
-        (unbounded_channel::<(Key, Exchange)>(), unbounded_channel());
-    let work = async move {
-        let keyed = |key: Key, exchange: Exchange| exchange.map(move |replies| Some((key, replies?)));
-        let mut open = FuturesUnordered::from_iter([keyed((0, 0), end.map(|()| Some(Err(ended()))).boxed())]);
+impl Carrier {
+    async fn run(mut self) {
+        let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
-                // The first poll hands the commands to the connection, so it must come in the order of the queue.
-                Some((key, mut exchange)) = queued.recv() => {
+                // Replies that have come go before the end of the connection.
+                biased;
+                Some(replies) = open.next() => self.hand_over(replies),
+                Some(request) = self.requests.recv() => {
+                    // The first poll hands the commands to the connection, so it must come in the order of the queue.
+                    let mut exchange = exchange(self.connection.clone(), request).boxed();
                     let at_once = unconstrained(&mut exchange).now_or_never();
-                    open.push(keyed(key, at_once.map_or(exchange, |replies| ready(replies).boxed())));
+                    open.push(at_once.map_or(exchange, |replies| ready(replies).boxed()));
                 }
-                Some(answer) = open.next() => {
-                    answer.map(|answer| answers.send(answer));
-                    bell();
+                push = self.pushes.recv() => {
+                    if push.is_none_or(|push| push.kind == PushKind::Disconnection) {
+                        return self.hand_over(Err(ended()));
+                    }
                 }
-                else => return,
             }
         }
-    };
-    (Box::new(Relay { exchange, queue, replies }), work.boxed(), None)
+    }
+
+    fn hand_over(&self, replies: Replies) {
+        let _ = self.replies.send(replies);
+        (self.bell)();
+    }
 }
 
-pub(super) fn pipeline(commands: Vec<Cmd>) -> Pipeline {
+async fn exchange(mut connection: MultiplexedConnection, (key, commands): Request) -> Replies {
     let mut pipeline = Pipeline::with_capacity(commands.len());
-    commands.into_iter().for_each(|command| _ = pipeline.add_command(command));
-    pipeline
+    for command in commands {
+        pipeline.add_command(command);
+    }
+
+    let replies = connection.send_packed_commands(&pipeline, 0, pipeline.len()).await?;
+    Ok((key, replies))
 }

@@ -16,25 +16,20 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{FutureExt, select_ok};
 use futures_util::task::AtomicWaker;
-use redis::{AsyncConnectionConfig, ConnectionInfo, RedisResult, Value};
+use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult, Value};
 use redis::{aio::MultiplexedConnection, io::tcp::socket2::SockRef};
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio::runtime::{self, Handle};
 use tokio::{net, task::JoinHandle};
 
-use super::{Bell, Dial, Opened, Wire, ended, identify};
+use super::{Bell, Dial, Opened, Wire, ended, identify, probe};
 use crate::engine::links::Key;
-use crate::terms::Commands;
 
 /// How often the thread looks at a socket that it does not listen to.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// A guest is not replaced sooner: tasks would pile up in runtimes that stand still.
 const STAY: Duration = Duration::from_secs(1);
-
-/// tokio tells only by a panic that a runtime has no I/O driver. So there are no guests where a panic ends the process,
-/// and none after the first such panic.
-static HAS_GUESTS: AtomicBool = AtomicBool::new(cfg!(panic = "unwind"));
 
 /// What the listeners of a socket share.
 struct Door {
@@ -83,7 +78,7 @@ pub(super) async fn open(
     let (is_aside, stays_aside, thread, guest, output, input, awaited) = Default::default();
     let door = Arc::new(Door { stream, bell, is_aside, stays_aside, thread, guest });
     let socket = Socket { door: door.clone(), guest: None, output, input, awaited };
-    Ok((Box::new(socket), door.listen_on_thread().boxed(), identity))
+    Ok(Opened { wire: Box::new(socket), work: door.listen_on_thread().boxed(), identity })
 }
 
 impl Door {
@@ -107,11 +102,7 @@ impl Door {
     }
 
     async fn listen_as_guest(self: Arc<Self>) -> io::Result<()> {
-        let register = std::panic::AssertUnwindSafe(|| self.register());
-        let Some(Ok(socket)) = HAS_GUESTS.load(SeqCst).then(|| std::panic::catch_unwind(register)) else {
-            HAS_GUESTS.store(false, SeqCst);
-            return Ok(());
-        };
+        let Some(socket) = probe::if_runtime_has_io(|| self.register()) else { return Ok(()) };
         let socket = socket?;
         poll_fn(|context| {
             self.listen(&socket, &self.guest, context)?;
@@ -157,7 +148,7 @@ impl Door {
 impl Socket {
     /// Gives the caller's runtime a guest, unless another one is at work. Returns whether the guest is in this runtime.
     fn invite(&mut self) -> bool {
-        let Some(here) = Handle::try_current().ok().filter(|_| HAS_GUESTS.load(SeqCst)) else { return false };
+        let Some(here) = Handle::try_current().ok().filter(|_| probe::is_possible()) else { return false };
         match &self.guest {
             Some((runtime, _, task)) if *runtime == here.id() => return !task.is_finished(),
             Some((_, since, _)) if since.elapsed() < STAY || self.door.is_aside.load(SeqCst) => return false,
@@ -190,7 +181,7 @@ impl Socket {
 }
 
 impl Wire for Socket {
-    fn send(&mut self, key: Key, (commands, _): Commands, _: Duration) {
+    fn send(&mut self, key: Key, commands: Vec<Cmd>) {
         commands.iter().for_each(|command| command.write_packed_command(&mut self.output));
         self.awaited.push_back((key, commands.len(), Vec::new()));
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use redis::{Arg, Cmd, Value};
 
-use crate::engine::context::Id;
+use super::mailbox::{Letter, Mailbox, Via};
+use crate::engine::context::{Id, Question};
 use crate::terms::{Ask, Mode, Terms};
 
 /// Nanoseconds.
@@ -25,26 +26,46 @@ pub(super) struct Command {
     is_shared: bool,
     ties: bool,
     downgrades: bool,
+    pub(super) via: Option<Via>,
 }
 
 impl Command {
     pub(super) fn new(terms: &Terms, ask: Ask) -> Self {
-        let ttl = if let Ask::Queue { ttl, .. } | Ask::Renew { ttl } = ask { ttl } else { terms.ttl };
+        let ttl = match ask {
+            Ask::Queue { blocking_ttl: ttl, .. } | Ask::Renew { ttl, .. } => ttl,
+            _ => terms.ttl,
+        };
         let sends = |word: &[u8]| {
-            terms.commands(ask).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
+            terms.commands(ask, None).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
         };
         let (ties, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
         let downgrades = ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades;
-        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades }
+        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades, via: None }
+    }
+
+    pub(super) fn of(question: &Question) -> Self {
+        let mut command = Self::new(&question.terms, question.ask);
+        if let Some(via) = &question.via {
+            let mailbox =
+                String::from_utf8_lossy(&via.mailbox).parse().expect("a simulated server has named it");
+            command.via = Some(Via { mailbox, number: via.number });
+            if let Ask::Queue { ttl, .. } = question.ask {
+                command.ttl = ttl;
+            }
+        }
+        command
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Fence(u64),
     Null,
     Held(u64),
     Error(&'static str),
+    Pending,
+    Mail { mailbox: u64, cursor: u64, letters: Vec<Letter> },
+    NoIdleLimit,
 }
 
 impl Reply {
@@ -55,24 +76,47 @@ impl Reply {
             Self::Null => Value::Nil,
             Self::Held(fence) => error(&format!("HELD {fence} by this owner")),
             Self::Error(text) => error(text),
+            Self::Pending => Value::SimpleString("PENDING".into()),
+            Self::Mail { mailbox, cursor, letters } => {
+                let letters = Value::Array(letters.iter().map(Letter::value).collect());
+                Value::Array(vec![bulk(&mailbox.to_string()), Value::Int(cursor as i64), letters])
+            }
+            Self::NoIdleLimit => Value::Map(vec![(bulk("timeout"), bulk("0"))]),
         }]
     }
 }
 
+impl Letter {
+    fn value(&self) -> Value {
+        let int = |number: u64| Value::Int(number as i64);
+        Value::Array(match self.reply {
+            Reply::Fence(fence) => vec![int(self.id), bulk("granted"), int(fence), int(1), int(self.lease)],
+            Reply::Error(text) => vec![int(self.id), bulk("error"), bulk(text)],
+            _ => vec![int(self.id), bulk("refused")],
+        })
+    }
+}
+
+fn bulk(text: &str) -> Value {
+    Value::BulkString(text.into())
+}
+
 #[derive(Clone, Copy, Debug)]
-struct Holder {
+pub(super) struct Holder {
     owner: u64,
-    deadline: Nanos,
-    fence: u64,
+    pub(super) deadline: Nanos,
+    pub(super) fence: u64,
+    /// The mailbox that has its grant, while no reply has shown it.
+    pub(super) unshown_in: Option<u64>,
     holds: u32,
     is_shared: bool,
     tie: Option<Sender>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waiter {
+pub(super) struct Waiter {
     owner: u64,
-    command: Command,
+    pub(super) command: Command,
     ends: Option<Nanos>,
     sender: Sender,
 }
@@ -90,10 +134,14 @@ pub(super) struct Node {
     rate: f64,
     /// By how many microseconds its wall clock differs.
     offset: u64,
-    holders: Vec<Holder>,
-    queue: Vec<Waiter>,
-    /// Answers to waiters that have left the line.
-    replies: Vec<(Sender, Reply)>,
+    pub(super) holders: Vec<Holder>,
+    pub(super) queue: Vec<Waiter>,
+    /// Answers to requests that have blocked.
+    pub(super) replies: Vec<(Sender, Reply)>,
+    pub(super) mailboxes: Vec<Mailbox>,
+    pub(super) mailboxes_made: u64,
+    /// Whether its module is one without mailboxes.
+    pub(super) is_old: bool,
     counter: u64,
     quarantine_until: Nanos,
     pub(super) up: bool,
@@ -110,6 +158,9 @@ impl Node {
             holders: Vec::new(),
             queue: Vec::new(),
             replies: Vec::new(),
+            mailboxes: Vec::new(),
+            mailboxes_made: 0,
+            is_old: false,
             counter: 0,
             quarantine_until: 0,
             up: true,
@@ -118,7 +169,7 @@ impl Node {
         }
     }
 
-    fn clock(&self, now: Nanos) -> Nanos {
+    pub(super) fn clock(&self, now: Nanos) -> Nanos {
         (now as f64 * self.rate) as Nanos
     }
 
@@ -130,6 +181,7 @@ impl Node {
     pub(super) fn crash(&mut self) {
         self.up = false;
         self.queue.clear();
+        self.mailboxes.clear();
         self.holders.iter_mut().for_each(|holder| holder.tie = None);
     }
 
@@ -150,7 +202,7 @@ impl Node {
         self.counter
     }
 
-    fn holder(&mut self, owner: u64) -> Option<&mut Holder> {
+    pub(super) fn holder(&mut self, owner: u64) -> Option<&mut Holder> {
         self.holders.iter_mut().find(|holder| holder.owner == owner)
     }
 
@@ -166,7 +218,15 @@ impl Node {
         let (holds, deadline, tie) = old.map_or((1, 0, None), |old| (old.holds + 1, old.deadline, old.tie));
         let deadline = deadline.max(self.clock(now) + nanos(command.ttl));
         let (fence, tie) = (self.next_fence(now), command.ties.then_some(sender).or(tie));
-        self.holders.push(Holder { owner, deadline, fence, holds, is_shared: command.is_shared, tie });
+        self.holders.push(Holder {
+            owner,
+            deadline,
+            fence,
+            unshown_in: None,
+            holds,
+            is_shared: command.is_shared,
+            tie,
+        });
         Reply::Fence(fence)
     }
 
@@ -176,20 +236,29 @@ impl Node {
     }
 
     /// These connections have closed: their waits and their sessions end.
-    pub(super) fn disconnect(&mut self, is_closed: impl Fn(Sender) -> bool) {
-        self.queue.retain(|waiter| !is_closed(waiter.sender));
+    pub(super) fn disconnect(&mut self, now: Nanos, is_closed: impl Fn(Sender) -> bool) {
+        self.queue.retain(|waiter| waiter.command.via.is_some() || !is_closed(waiter.sender));
         self.holders.retain(|holder| !holder.tie.is_some_and(&is_closed));
+        self.disconnect_readers(now, is_closed);
+    }
+
+    fn answer(&mut self, waiter: Waiter, reply: Reply) {
+        match waiter.command.via {
+            Some(via) => self.post(via, waiter.owner, reply),
+            None => self.replies.push((waiter.sender, reply)),
+        }
     }
 
     fn refuse_waiters(&mut self, is_over: impl Fn(&Waiter) -> bool) {
-        self.replies.extend(
-            self.queue.extract_if(.., |waiter| is_over(waiter)).map(|waiter| (waiter.sender, Reply::Null)),
-        );
+        for waiter in self.queue.extract_if(.., |waiter| is_over(waiter)).collect::<Vec<_>>() {
+            self.answer(waiter, Reply::Null);
+        }
     }
 
     /// Ends what has ended, and hands on. Returns the answers to waiters, and when to look again.
     pub(super) fn settle(&mut self, now: Nanos) -> (Vec<(Sender, Reply)>, Option<Nanos>) {
         let clock = self.clock(now);
+        self.expire_mailboxes(clock);
         self.holders.retain(|holder| holder.deadline > clock);
         let owners: Vec<_> = self.holders.iter().map(|holder| holder.owner).collect();
         self.refuse_waiters(|waiter| {
@@ -199,9 +268,10 @@ impl Node {
         while self.queue.first().is_some_and(|first| self.has_room(first)) {
             let waiter = self.queue.remove(0);
             let reply = self.grant(now, waiter);
-            self.replies.push((waiter.sender, reply));
+            self.answer(waiter, reply);
         }
-        let ends = self.queue.iter().filter_map(|waiter| waiter.ends);
+        self.answer_reads(clock);
+        let ends = self.queue.iter().filter_map(|waiter| waiter.ends).chain(self.mailbox_deadlines());
         let deadlines = self.holders.iter().filter(|_| !self.queue.is_empty()).map(|holder| holder.deadline);
         let next = ends.chain(deadlines).min().map(|local| self.true_time(local).max(now + 1000));
         (std::mem::take(&mut self.replies), next)
@@ -212,6 +282,15 @@ impl Node {
         if now < self.busy_until {
             return Some(Reply::Error("BUSY"));
         }
+        match command.ask {
+            Ask::Read if self.is_old => return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'")),
+            Ask::Read => return self.read(now, sender, command.via),
+            Ask::IdleLimit => return Some(Reply::NoIdleLimit),
+            Ask::Ping => {}
+            // Whatever the reply is, it may show the grant.
+            _ => self.holder(owner).into_iter().for_each(|mine| mine.unshown_in = None),
+        }
+
         let (deadline, nth) = (self.clock(now) + nanos(command.ttl), command.nth.unwrap_or(1));
         let request = Waiter { owner, command, ends: None, sender };
         self.holder(owner).into_iter().for_each(|mine| mine.is_shared |= command.downgrades);
@@ -241,7 +320,10 @@ impl Node {
             self.grant(now, request);
             return Some(self.confirm(request));
         }
-        let Ask::Queue { millis, .. } = request.command.ask else { return Some(Reply::Null) };
+        let Ask::Queue { timeout: millis, .. } = request.command.ask else { return Some(Reply::Null) };
+        if request.command.via.is_some_and(|via| !self.has_mailbox(via.mailbox)) {
+            return Some(Reply::Error("NOMAILBOX unknown"));
+        }
         let waiter = Waiter { ends: (millis > 0).then(|| self.clock(now) + millis * 1_000_000), ..request };
         let has_upgrade = self.queue.first().is_some_and(Waiter::upgrades);
         match self.queue.iter_mut().find(|older| older.owner == waiter.owner) {
@@ -249,13 +331,14 @@ impl Node {
                 return Some(Reply::Error("ERR it waits"));
             }
             Some(older) => {
-                self.replies.push((std::mem::replace(older, waiter).sender, Reply::Error("REPLACED")))
+                let older = std::mem::replace(older, waiter);
+                self.answer(older, Reply::Error("REPLACED"));
             }
             None if !waiter.upgrades() => self.queue.push(waiter),
             None if has_upgrade => return Some(Reply::Error("DEADLOCK")),
             None => self.queue.insert(0, waiter),
         }
-        None
+        request.command.via.map(|_| Reply::Pending)
     }
 
     fn release_all(&mut self, owner: u64) -> Reply {

@@ -121,12 +121,48 @@ fn three_spellings_of_the_nodes_cost_nothing() {
     }
 }
 
-#[test]
-fn a_waiter_whose_connection_is_forgotten_asks_again() {
+/// Three clients that hold the lock for half a second each, and one fault while two of them wait.
+fn with_one_trouble(trouble: Trouble) -> History {
     let world = World::new(1, 3, Habit::Steady { hold: ms(500) }, Faults::NONE, 0);
-    let history = world.with(ms(250), Trouble::ForgetWaits).run(ms(40_000));
-    assert!(history.starved.is_empty() && history.violations.is_empty(), "{history:?}");
-    assert!(history.longest_wait > ms(60_000), "the fault has hit somebody: {history:?}");
+    let history = world.with(ms(250), trouble).run(ms(20_000));
+    assert_eq!(history.violations, Vec::<String>::new(), "{trouble:?}");
+    history
+}
+
+#[test]
+fn a_hand_off_on_one_node_needs_no_renewal_and_no_blocked_request() {
+    let history = World::new(1, 20, HABIT, Faults::NONE, 0).run(ms(1000));
+    assert!(history.mailbox_waits > 100, "{history:?}");
+    assert_eq!((history.renewals, history.blocking_waits), (0, 0));
+}
+
+#[test]
+fn a_forgotten_reader_is_replaced_before_its_mailbox_expires() {
+    let history = with_one_trouble(Trouble::ForgetWaits);
+    assert!(history.starved.is_empty(), "{history:?}");
+    assert!((ms(3000)..ms(5000)).contains(&history.longest_wait), "{history:?}");
+}
+
+#[test]
+fn waiters_of_an_expired_mailbox_ask_again_at_once() {
+    let history = with_one_trouble(Trouble::ExpireMailboxes { node: 0 });
+    assert!(history.starved.is_empty() && history.longest_gap < ms(50), "{history:?}");
+}
+
+#[test]
+fn a_waiter_that_vanishes_delays_the_queue_once() {
+    let history = with_one_trouble(Trouble::Vanish { client: 2 });
+    assert_eq!(history.starved, [2]);
+    assert!(history.wins > 70, "{history:?}");
+}
+
+#[test]
+fn a_holder_outlasts_a_forgotten_connection() {
+    for seed in seeds(5) {
+        let world = World::new(1, 1, Habit::Steady { hold: ms(10_000) }, Faults::NONE, seed);
+        let history = world.with(ms(250), Trouble::ForgetConnections).run(ms(10_000));
+        assert!(history.wins > 1 && history.lost == 0, "seed {seed}: {history:?}");
+    }
 }
 
 /// Why all requests of a lock share one queue: a grant that comes after its release belongs to nobody, and the others

@@ -138,7 +138,7 @@ impl World {
         let vote =
             reply.map_or(Vote::silent(TIMEOUT), |reply| Terms::default().vote(Ask::Other, reply.values()));
         self.step(client, |machine, cx| {
-            machine.answer(Answer { node, serial, asked: cx.now, vote, sent: 1 }, cx)
+            machine.answer(Answer { node, serial, asked: cx.now, vote, sent: 1, lease_start: None }, cx)
         });
     }
 
@@ -148,10 +148,11 @@ impl World {
         let (machine, cx) = &mut **both;
         (cx.now, cx.wall) = (now, self.now / 1000 + 1_000_000);
         let outcome = step(machine, cx);
+        cx.reports.clear();
         // What is random, or has no effect here, would make equal worlds look different.
         let owner = std::mem::replace(&mut Arc::make_mut(&mut machine.terms).owner, Owner::nobody());
         (machine.met_others, cx.now, cx.wall) = Default::default();
-        let at = machine.at.clone();
+        let at = machine.nodes.iter().map(|node| node.at).collect();
         self.carry_out(client);
         self.clients[client].owner += if owner == Owner::nobody() { 0 } else { 10 };
         if let Some(outcome) = outcome {
@@ -243,7 +244,7 @@ impl World {
         self.fault = Fault::None;
         self.clients[client].phase = Phase::Done;
         for node in 0..NODES {
-            self.nodes[node].disconnect(|sender| sender.client == client);
+            self.nodes[node].disconnect(self.now, |sender| sender.client == client);
             self.connections[index(client, node, true)] = Connection::default();
         }
     }

@@ -10,7 +10,7 @@ use super::client::{Client, Habit};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
 use crate::engine::Engine;
 use crate::engine::context::Id;
-use crate::engine::links::{Io, Key};
+use crate::engine::links::{Io, Key, Opening};
 use crate::owner::Owner;
 use crate::terms::{Ask, Mode};
 use crate::votes::Vote;
@@ -51,8 +51,14 @@ pub(super) enum Trouble {
     Die { node: usize },
     /// Nothing comes through between the two, for good.
     Cut { client: usize, node: usize },
-    /// The connections that wait at this moment say nothing any more, as behind a proxy that forgot them.
+    /// The connections that block at this moment say nothing any more, as behind a proxy that forgot them.
     ForgetWaits,
+    /// So do all connections that exist at this moment. New ones work.
+    ForgetConnections,
+    /// The mailboxes of this node expire at once.
+    ExpireMailboxes { node: usize },
+    /// The client's machine is gone, and no connection is closed.
+    Vanish { client: usize },
     /// From now on a release passes what is under way, as it could over a second connection.
     Overtaking,
 }
@@ -70,6 +76,10 @@ pub(super) struct History {
     pub(super) lost: u64,
     pub(super) nested: u64,
     pub(super) upgrades: u64,
+    /// How many requests went to a mailbox, blocked, or renewed a lease.
+    pub(super) mailbox_waits: u64,
+    pub(super) blocking_waits: u64,
+    pub(super) renewals: u64,
     pub(super) violations: Vec<String>,
     /// Clients that never won after all faults were over.
     pub(super) starved: Vec<usize>,
@@ -98,10 +108,12 @@ struct Pipe {
     server: usize,
     up: VecDeque<Up>,
     down: VecDeque<Down>,
-    /// The request that waits in line. The server reads nothing else from this connection meanwhile.
+    /// The request that blocks. The server reads nothing else from this connection meanwhile.
     blocked: Option<Key>,
     stalled_until: Nanos,
     is_broken: bool,
+    /// Whether the client has heard that it is open.
+    is_established: bool,
 }
 
 enum Event {
@@ -148,8 +160,14 @@ impl World {
             true => (rng.random_range(0.996..1.004), EPOCH + rng.random_range(0..2_000_000)),
             false => (1.0, EPOCH),
         };
+        let node = |index: usize| {
+            let (rate, wall) = clock(&mut rng);
+            let mut node = Node::new(rate, wall);
+            node.is_old = faults.crashes && (seed + index as u64) % 4 == 3;
+            node
+        };
         Self {
-            nodes: (0..nodes).map(|_| clock(&mut rng)).map(|(rate, wall)| Node::new(rate, wall)).collect(),
+            nodes: (0..nodes).map(node).collect(),
             clients: (0..clients)
                 .map(|id| Client::new(id, nodes, clock(&mut rng), rng.random(), habit))
                 .collect(),
@@ -272,6 +290,11 @@ impl World {
             Event::Trouble(Trouble::ForgetWaits) => {
                 self.pipes.values_mut().for_each(|pipe| pipe.is_broken |= pipe.blocked.is_some())
             }
+            Event::Trouble(Trouble::ForgetConnections) => {
+                self.pipes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|end| self.silence(end));
+            }
+            Event::Trouble(Trouble::ExpireMailboxes { node }) => self.expire_mailboxes(node),
+            Event::Trouble(Trouble::Vanish { client }) => self.clients[client].paused_until = Nanos::MAX,
             Event::Trouble(Trouble::Overtaking) => self.overtakes = true,
             Event::Restart(node) => {
                 let keeps = !self.faults.forget && self.rng.random();
@@ -303,13 +326,29 @@ impl World {
         }
     }
 
-    /// Ends a connection. Requests that are under way get lost, or arrive up to 3 s later. Those of given owners and of
-    /// sessions always get lost: nothing protects them from a late release or a late tie (docs/guarantees.md).
+    /// Nothing passes this connection any more, and neither side hears of that.
+    fn silence(&mut self, end: End) {
+        let pipe = self.pipe(end);
+        if !pipe.is_broken {
+            pipe.up.clear();
+            pipe.down.clear();
+            pipe.is_broken = true;
+        }
+    }
+
+    fn expire_mailboxes(&mut self, node: usize) {
+        self.nodes[node].spoil_mailboxes();
+        self.settle(node);
+    }
+
+    /// Ends a connection. Requests that are under way get lost, or arrive up to 3 s later. Those of given owners always
+    /// get lost: nothing protects them from a late release (docs/guarantees.md).
     fn sever(&mut self, end: End, is_late: bool) {
+        self.clients[end.0].broken.push(end.1);
         if self.pipe(end).is_broken {
             return;
         }
-        if is_late && self.clients[end.0].terms.own && !self.clients[end.0].terms.session {
+        if is_late && self.clients[end.0].terms.own {
             self.pipe(end).stalled_until = self.now + self.rng.random_range(0..3_000_000_000);
         } else {
             self.pipe(end).up.clear();
@@ -318,7 +357,6 @@ impl World {
         self.send_up(end, Up::Bye);
         self.send_down(end, Down::Bye);
         self.pipe(end).is_broken = true;
-        self.clients[end.0].broken.push(end.1);
     }
 
     fn reaches_server(&mut self, end: End) {
@@ -333,7 +371,8 @@ impl World {
         if pipe.blocked.is_some() {
             if matches!(pipe.up.back(), Some(Up::Bye)) {
                 pipe.up.clear();
-                self.nodes[server].disconnect(|other| other == sender);
+                self.nodes[server].disconnect(self.now, |other| other == sender);
+                self.settle(server);
             }
             return;
         }
@@ -345,7 +384,7 @@ impl World {
                     None => self.pipe(end).blocked = Some(key),
                 }
             }
-            Some(Up::Bye) => self.nodes[server].disconnect(|other| other == sender),
+            Some(Up::Bye) => self.nodes[server].disconnect(self.now, |other| other == sender),
             None => {}
         }
         self.settle(server);
@@ -367,6 +406,7 @@ impl World {
 
     fn reaches_client(&mut self, end @ (client, id): End) {
         let (server, message) = (self.pipe(end).server, self.pipe(end).down.pop_front());
+        self.pipe(end).is_established |= matches!(message, Some(Down::Hello));
         let node =
             self.clients[client].servers.iter().position(|other| *other == server).expect("it is listed");
         let identity = self.tells_identities.then(|| (6379, server.to_string()));
@@ -386,7 +426,7 @@ impl World {
         for (id, io) in std::mem::take(&mut self.clients[client].engine.links.io) {
             let end = (client, id);
             match io {
-                Io::Open { node, after, .. } => {
+                Io::Open(Opening { node, after, .. }) => {
                     self.pipe(end).server = self.clients[client].servers[node];
                     self.pipe(end).stalled_until = self.now + nanos(after);
                     self.send_up(end, Up::Hello);
@@ -394,7 +434,13 @@ impl World {
                 Io::Write(key, question) => {
                     let next = self.owners.len() as u64;
                     let owner = *self.owners.entry(question.terms.owner.clone()).or_insert(next);
-                    self.send_up(end, Up::Request(key, owner, Command::new(&question.terms, question.ask)));
+                    match question.ask {
+                        Ask::Queue { .. } if question.via.is_some() => self.history.mailbox_waits += 1,
+                        Ask::Queue { .. } => self.history.blocking_waits += 1,
+                        Ask::Renew { .. } | Ask::Confirm { .. } => self.history.renewals += 1,
+                        _ => {}
+                    }
+                    self.send_up(end, Up::Request(key, owner, Command::of(&question)));
                 }
                 Io::Close => self.sever(end, self.faults.network && !self.healed),
             }
@@ -430,7 +476,9 @@ impl World {
         let node = self.rng.random_range(0..self.nodes.len());
         let client = self.rng.random_range(0..self.clients.len());
         let length = nanos(Duration::from_millis(self.rng.random_range(1..4000)));
-        match self.rng.random_range(0..7) {
+        // To forget a grant takes a crash, so such a world leaves out the milder faults.
+        let kinds = if self.faults.forget { 3 } else { 10 };
+        match self.rng.random_range(0..kinds) {
             0 if self.faults.network => {
                 self.cut.insert((client, node));
             }
@@ -443,6 +491,19 @@ impl World {
             3 if self.faults.pauses => self.clients[client].paused_until = self.now + length,
             4 if self.faults.pauses => self.nodes[node].frozen_until = self.now + length,
             5 | 6 if self.faults.pauses => self.nodes[node].busy_until = self.now + length / 4,
+            7 if self.faults.network => {
+                // A blocked request leaves it to the system's keepalive to find such a connection.
+                let watched = self.clients[client].engine.links.watched().collect::<Vec<_>>();
+                let end = (client, watched[self.rng.random_range(0..watched.len())]);
+                if self.pipes.get(&end).is_some_and(|pipe| pipe.is_established) {
+                    self.silence(end);
+                }
+            }
+            8 if self.faults.pauses && self.nodes[node].up => self.expire_mailboxes(node),
+            // Long enough for its mailboxes to expire.
+            9 if self.faults.pauses && length > 3_000_000_000 => {
+                self.clients[client].paused_until = self.now + 2 * length
+            }
             _ => {}
         }
         let pause = nanos(Duration::from_millis(self.rng.random_range(1..1500)));

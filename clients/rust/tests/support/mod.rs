@@ -71,6 +71,11 @@ pub async fn caught_up(locker: &Locker) {
     }
 }
 
+/// Makes every waiter block a connection, as a module without mailboxes does.
+pub fn forbid_mailboxes(server: &Server) {
+    cmd!(server.connect(), "ACL", "SETUSER", "default", "-lock.next").ok();
+}
+
 /// Whether somebody holds or waits for the key.
 pub fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), redislock_testkit::Reply::Nil)

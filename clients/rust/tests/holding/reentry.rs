@@ -1,0 +1,45 @@
+//! `Guard::reenter`.
+
+use redislock_client::Error;
+use redislock_testkit::cmd;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn the_lock_is_free_when_the_last_guard_is_released() {
+    for count in [1, 3] {
+        let servers = servers(count);
+        let locker = locker(&servers);
+        let outer = locker.lock("k").acquire().await.unwrap();
+        let middle = outer.reenter().await.unwrap();
+        let inner = middle.reenter().await.unwrap();
+        assert_eq!((inner.fence(), inner.owner()), (outer.fence(), outer.owner()));
+
+        for guard in [outer, inner, middle] {
+            assert!(matches!(locker.lock("k").try_acquire().await, Err(Error::Refused { .. })));
+            guard.release().await.unwrap();
+        }
+        eventually("it is free", || servers.iter().all(|server| !is_locked(server, "k"))).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lost_lock_is_not_taken_anew() {
+    let server = server();
+    let guard = locker([&server]).lock("k").acquire().await.unwrap();
+    cmd!(server.connect(), "LOCK.BREAK", "k").int();
+
+    // The server tells the first attempt, and the guard knows it at the second.
+    for _ in 0..2 {
+        assert!(matches!(guard.reenter().await, Err(Error::Lost(_))));
+        assert!(guard.is_lost() && !is_locked(&server, "k"));
+    }
+}
+
+#[tokio::test]
+async fn several_keys_are_not_reentrant() {
+    let server = server();
+    let guard = locker([&server]).lock_all(["a", "b"]).acquire().await.unwrap();
+    assert!(matches!(guard.reenter().await, Err(Error::Configuration(_))));
+    guard.release().await.unwrap();
+}

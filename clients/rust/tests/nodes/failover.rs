@@ -1,0 +1,188 @@
+//! Planned failovers, Sentinels and cluster members that hang, and slots that move.
+
+use std::collections::HashMap;
+
+use redislock_client::redis::cluster::{ClusterClientBuilder, NodeAddress};
+use redislock_client::redis::sentinel::{SentinelClientBuilder, SentinelServerType};
+use redislock_client::redis::{ConnectionAddr, Value};
+use redislock_client::{Error, Locker, LockerBuilder, LossReason};
+use redislock_testkit::{Cluster, Proxy, Server, Version, cmd, slot_of, until_waiting, wait_in_sync};
+
+use crate::support::*;
+
+/// A Sentinel that starts no failover by itself, however the machine stalls.
+pub(crate) fn sentinel_of(primary: &Server) -> redislock_testkit::Builder {
+    Server::builder(Version::first())
+        .sentinel_of(primary)
+        .config("sentinel down-after-milliseconds", "primary 60000")
+}
+
+/// Holders, waiters and sessions go to the new primary, although the old one works on.
+async fn follows_a_planned_failover(may_subscribe: bool, locker_for: impl Fn(u16, u16) -> LockerBuilder) {
+    let old = server();
+    let new = settings(Version::first()).replica_of(&old).start();
+    wait_in_sync(&old, &new);
+    let (hung, sentinel) = (server(), sentinel_of(&old).start());
+    hung.stop_signal();
+    if !may_subscribe {
+        cmd!(sentinel.connect(), "ACL", "SETUSER", "default", "-subscribe").ok();
+    }
+    // Without this right the Sentinel can't demote it, or close its connections.
+    cmd!(old.connect(), "ACL", "SETUSER", "default", "-slaveof", "-replicaof").ok();
+
+    let locker = locker_for(hung.port(), sentinel.port()).node_timeout(PATIENT).build().unwrap();
+    let holder = locker.lock("k").ttl(ms(600_000)).acquire_within(SOON).await.unwrap();
+    let session = locker.lock("session").ttl(ms(600_000)).session().acquire().await.unwrap();
+    let request = locker.lock("k");
+    let waiter = tokio::spawn(async move { request.acquire().await });
+    until_waiting(&old, "k", 1);
+    wait_in_sync(&old, &new);
+
+    block_until("the failover begins", || {
+        !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
+    });
+    let waiters = || new.try_connect().and_then(|mut client| client.try_cmd(&["LOCK.WAITERS", "k"]));
+    block_until("it waits at the new primary", || waiters().is_ok_and(|queue| queue.array().len() == 1));
+    assert_eq!(session.loss(), Some(LossReason::SessionEnded));
+
+    let _fresh = locker.lock("fresh").acquire_within(SOON).await.unwrap();
+    assert!(is_locked(&new, "fresh") && !is_locked(&old, "fresh"));
+    assert_eq!(old.info("role"), "master");
+
+    let fence = holder.fence();
+    holder.release().await.unwrap();
+    assert!(waiter.await.unwrap().unwrap().fence() > fence);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_url_follows_a_planned_failover_past_a_hung_sentinel() {
+    follows_a_planned_failover(true, |hung, working| {
+        Locker::builder().node(format!("redis-sentinel://127.0.0.1:{hung},127.0.0.1:{working}/primary"))
+    })
+    .await;
+}
+
+fn with_sentinel_client(hung: u16, working: u16) -> LockerBuilder {
+    let sentinels = [hung, working].map(|port| ConnectionAddr::Tcp("127.0.0.1".into(), port));
+    let client = SentinelClientBuilder::new(sentinels, "primary", SentinelServerType::Master).unwrap();
+    Locker::builder().sentinel("main", client.build().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sentinel_client_follows_a_planned_failover_past_a_hung_sentinel() {
+    follows_a_planned_failover(true, with_sentinel_client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sentinel_client_that_may_not_subscribe_follows_a_planned_failover() {
+    follows_a_planned_failover(false, with_sentinel_client).await;
+}
+
+fn cluster() -> Cluster {
+    let module = redislock_testkit::newest_module();
+    Cluster::start_with(Version::first(), 3, |builder| {
+        builder.module(&module).config("cluster-node-timeout", 60_000)
+    })
+}
+
+fn locker_of(cluster: &Cluster) -> Locker {
+    let seeds: Vec<_> = cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
+    Locker::builder()
+        .node(format!("redis-cluster://{}", seeds.join(",")))
+        .node_timeout(PATIENT)
+        .build()
+        .unwrap()
+}
+
+fn key_at(cluster: &Cluster, node: usize) -> String {
+    (0..).map(|number| format!("k{number}")).find(|key| cluster.node_for_key(key) == node).unwrap()
+}
+
+/// Adds a replica of this primary to the cluster.
+fn replica_in(cluster: &Cluster, primary: &Server) -> Server {
+    let replica = settings(Version::first()).cluster().config("cluster-node-timeout", 60_000).start();
+    let id = cmd!(primary.connect(), "CLUSTER", "MYID").text().to_owned();
+    for node in cluster.nodes() {
+        cmd!(replica.connect(), "CLUSTER", "MEET", "127.0.0.1", i64::from(node.port())).ok();
+    }
+
+    block_until("it replicates", || !cmd!(replica.connect(), "CLUSTER", "REPLICATE", &id).is_error());
+    for node in cluster.nodes() {
+        block_until("all know it", || cmd!(node.connect(), "CLUSTER", "NODES").text().contains("slave"));
+    }
+    replica
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_member_stops_no_other_shard_and_is_left_after_its_failover() {
+    let cluster = cluster();
+    let (hung, healthy) = (key_at(&cluster, 0), key_at(&cluster, 1));
+    let replica = replica_in(&cluster, cluster.node(0));
+    let locker = locker_of(&cluster);
+
+    let elsewhere = locker.lock(&healthy).ttl(ms(8000)).acquire_within(SOON).await.unwrap();
+    let holder = locker.lock(&hung).ttl(ms(600_000)).acquire_within(SOON).await.unwrap();
+    let request = locker.lock(&hung);
+    let waiter = tokio::spawn(async move { request.acquire().await });
+    until_waiting(cluster.node(0), &hung, 1);
+    wait_in_sync(cluster.node(0), &replica);
+
+    cluster.node(0).stop_signal();
+    let end = std::time::Instant::now() + ms(8000);
+    while std::time::Instant::now() < end {
+        assert!(matches!(holder.renew().await, Err(Error::NoQuorum { .. })));
+        tokio::time::sleep(ms(200)).await;
+    }
+    assert!(!elsewhere.is_lost());
+    locker.lock(format!("{{{healthy}}}2")).acquire_within(SOON).await.unwrap().release().await.unwrap();
+
+    cmd!(replica.connect(), "CLUSTER", "FAILOVER", "TAKEOVER").ok();
+    block_until("it waits at the new primary", || replica.info("lock_waiters") == "1");
+    holder.release().await.unwrap();
+    waiter.await.unwrap().unwrap().release().await.unwrap();
+    elsewhere.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holders_waiters_and_guarded_writes_follow_a_slot() {
+    let cluster = cluster();
+    let key = key_at(&cluster, 0);
+    let (slot, counter) = (slot_of(&key), format!("{{{key}}}counter"));
+    let locker = locker_of(&cluster);
+
+    let holder = locker.lock(&key).acquire_within(SOON).await.unwrap();
+    let request = locker.lock(&key);
+    let waiter = tokio::spawn(async move { request.acquire().await });
+    until_waiting(cluster.node(0), &key, 1);
+
+    // The old member answers ASK.
+    cluster.begin_migration(slot, 0, 1);
+    cluster.migrate_keys(slot, 0, 1);
+    holder.renew().await.unwrap();
+    locker.with(format!("{{{key}}}new"), async |_| ()).await.unwrap();
+
+    // It answers MOVED.
+    cluster.finish_migration(slot, 0, 1);
+    until_waiting(cluster.node(1), &key, 1);
+    cluster.migrate_slot(slot, 1, 2);
+    if Version::first().has_guard() {
+        let replies = holder.guarded_all([["INCR", &counter], ["INCR", &counter]]).await.unwrap();
+        assert_eq!(replies, [Ok(Value::Int(1)), Ok(Value::Int(2))]);
+    }
+
+    holder.release().await.unwrap();
+    waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_map_of_a_cluster_client_counts() {
+    let cluster = cluster();
+    let (key, proxy) = (key_at(&cluster, 1), Proxy::new(cluster.node(1).addr()));
+    let address = |port| NodeAddress::new("127.0.0.1", port);
+    let map = HashMap::from([(address(cluster.node(1).port()), address(proxy.port()))]);
+
+    let settings = ClusterClientBuilder::new([cluster.node(0).url()]).node_address_map(map);
+    let locker = Locker::builder().cluster("main", settings).node_timeout(PATIENT).build().unwrap();
+    locker.lock(&key).acquire_within(SOON).await.unwrap().release().await.unwrap();
+    assert!(proxy.connections() > 0);
+}

@@ -1,0 +1,109 @@
+//! What the locker logs, and loggers that misbehave. Each test runs in a process of its own, since it sets the logger.
+
+use std::fmt::{Debug, Write};
+use std::sync::Mutex;
+
+use redislock_client::Locker;
+use redislock_testkit::cmd;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber, field::Field};
+
+use crate::support::*;
+
+/// Gives each warning to a function.
+struct Logger(fn(String));
+
+impl Subscriber for Logger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut line = String::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| _ = write!(line, "{field}={value:?} "));
+        (self.0)(line);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
+
+/// Returns true in the process of its own, which then has this logger.
+fn is_alone_with(test: &str, log: fn(String)) -> bool {
+    if std::env::var("REDISLOCK_TEST_URL").is_ok() {
+        tracing::subscriber::set_global_default(Logger(log)).unwrap();
+        return true;
+    }
+
+    let output = alone(&format!("logging::{test}"), "").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    false
+}
+
+#[test]
+fn troubles_are_logged() {
+    static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    if !is_alone_with("troubles_are_logged", |line| LINES.lock().unwrap().push(line)) {
+        return;
+    }
+    let count = |words: &str| LINES.lock().unwrap().iter().filter(|line| line.contains(words)).count();
+
+    let server = server();
+    forbid_mailboxes(&server);
+    let locker = locker([&server]);
+    let guard = without_runtime(locker.lock("k").acquire()).unwrap();
+    while count("+lock.next") == 0 || calls(&server, "lock.acquire") < 6 {
+        assert!(without_runtime(locker.lock("k").acquire_within(ms(100))).is_err());
+        assert!(calls(&server, "lock.acquire") < 200, "the missing right is not logged");
+    }
+
+    cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", 1).ok();
+    for _ in 0..3 {
+        assert!(without_runtime(guard.renew()).is_err());
+    }
+    assert!(without_runtime(locker.lock("other").acquire_within(ms(3000))).is_err());
+
+    cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", 0).ok();
+    cmd!(server.connect(), "LOCK.BREAK", "k").int();
+    assert!(without_runtime(guard.renew()).is_err());
+
+    block_until("the loss is logged", || count("lock lost") == 1);
+    block_until("the outage is logged", || count("waits for a server") > 0 && count("NOREPLICAS") >= 2);
+    assert_eq!((count("a renewal failed"), count("+lock.next")), (1, 1));
+}
+
+/// The loss of one lock is logged while another needs renewals.
+fn renews_beside_a_loss() {
+    let server = server();
+    let locker: Locker = locker([&server]);
+    let kept = without_runtime(locker.lock("kept").ttl(ms(6000)).acquire()).unwrap();
+    let lost = without_runtime(locker.lock("lost").ttl(ms(1000)).without_watchdog().acquire()).unwrap();
+
+    block_until("one is lost", || lost.is_lost());
+    let before = calls(&server, "lock.renew");
+    block_until("the other is renewed", || calls(&server, "lock.renew") >= before + 2);
+    assert!(!kept.is_lost());
+}
+
+#[test]
+fn a_logger_that_blocks_stops_no_renewal() {
+    if is_alone_with("a_logger_that_blocks_stops_no_renewal", |_| std::thread::sleep(ms(60_000))) {
+        renews_beside_a_loss();
+    }
+}
+
+#[test]
+fn a_logger_that_panics_stops_no_renewal() {
+    if is_alone_with("a_logger_that_panics_stops_no_renewal", |_| panic!("the disk is full")) {
+        renews_beside_a_loss();
+    }
+}
