@@ -5,11 +5,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::exit::{self, Failure, NOT_GRANTED, USAGE};
+use crate::login::Login;
 use crate::name::Name;
 use crate::nodes;
 
@@ -20,8 +22,8 @@ pub(crate) const EXEC_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug, Parser)]
 #[command(name = "redislock", version, arg_required_else_help = true)]
 pub(crate) struct Args {
-    /// A server, as HOST, HOST:PORT, or as redis://, rediss://, unix://, redis-sentinel:// or redis-cluster:// URL; several
-    /// for a lock on a majority of them
+    /// A server, as HOST, HOST:PORT, or as redis://, rediss://, unix://, redis[s]-sentinel:// or redis[s]-cluster:// URL;
+    /// several for a lock on a majority of them
     #[arg(
         short = 'u',
         long = "node",
@@ -34,7 +36,7 @@ pub(crate) struct Args {
     nodes: Vec<String>,
 
     #[arg(skip)]
-    nodes_from_variable: bool,
+    nodes_source: Option<ValueSource>,
 
     /// The longest that one server is waited for in one round [default: 500ms for exec and acquire, 1s for top, 5s
     /// for the others]
@@ -45,6 +47,9 @@ pub(crate) struct Args {
     #[arg(short, long, global = true)]
     pub(crate) json: bool,
 
+    #[command(flatten)]
+    pub(crate) login: Login,
+
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -54,8 +59,11 @@ impl Args {
     /// status.
     pub(crate) fn read() -> Result<Self, ExitCode> {
         let args = command().try_get_matches().and_then(|matches| {
-            let nodes_from_variable = matches.value_source("nodes") == Some(ValueSource::EnvVariable);
-            Ok(Self { nodes_from_variable, ..Self::from_arg_matches(&matches)? })
+            let nodes_source = matches.value_source("nodes");
+            let args = Self { nodes_source, ..Self::from_arg_matches(&matches)? };
+
+            args.check()?;
+            Ok(args)
         });
         args.map_err(|error| {
             // This fails when the program that reads the help has ended. Then nobody misses it.
@@ -64,9 +72,39 @@ impl Args {
         })
     }
 
+    /// Refuses what clap accepts, but what would not do what the user means.
+    fn check(&self) -> Result<(), clap::Error> {
+        let conflict = |message: &str| Err(Self::command().error(ErrorKind::ArgumentConflict, message));
+
+        // clap lets the nodes behind the subcommand replace those before it, and the lock would be on too few servers.
+        if nodes_before_subcommand().is_some_and(|nodes| nodes != self.nodes) {
+            return conflict("--node is given before and after the subcommand: name all nodes on one side");
+        }
+
+        if let Some(Exec { hold_at_least: Some(shortest), max_hold: Some(longest), .. }) = self.exec()
+            && shortest > longest
+        {
+            return conflict("--hold-at-least is longer than --max-hold");
+        }
+
+        Ok(())
+    }
+
+    /// Whether the user may believe that REDIS_URL names the server, while the default node is used.
+    pub(crate) fn ignores_redis_url(&self) -> bool {
+        let needs_nodes = !matches!(self.command, Command::Man | Command::Completions { .. });
+        let names_none = match self.nodes_source {
+            Some(ValueSource::DefaultValue) => true,
+            Some(ValueSource::EnvVariable) => self.nodes.iter().all(|nodes| nodes::is_empty(nodes)),
+            _ => false,
+        };
+
+        needs_nodes && names_none && std::env::var_os("REDIS_URL").is_some_and(|url| !url.is_empty())
+    }
+
     /// The URL of each node.
     pub(crate) fn nodes(&self) -> Result<Vec<String>, Failure> {
-        nodes::urls(&self.nodes, self.nodes_from_variable)
+        nodes::urls(&self.nodes, self.nodes_source == Some(ValueSource::EnvVariable))
     }
 
     pub(crate) fn exec(&self) -> Option<&Exec> {
@@ -81,6 +119,18 @@ impl Args {
             _ => Duration::from_secs(5),
         })
     }
+}
+
+/// The values of `--node` that stand before the subcommand, if there are any.
+fn nodes_before_subcommand() -> Option<Vec<String>> {
+    let options = Args::command().get_arguments().cloned().collect::<Vec<_>>();
+    let without_subcommands = clap::Command::new("redislock").args(options).allow_external_subcommands(true);
+    let matches = without_subcommands.try_get_matches().ok()?;
+
+    if matches.value_source("nodes") != Some(ValueSource::CommandLine) {
+        return None;
+    }
+    Some(matches.get_many::<String>("nodes")?.cloned().collect())
 }
 
 /// The command line as clap describes it, from which help, completions and the manual are made.
@@ -242,9 +292,16 @@ pub(crate) struct Exec {
     #[arg(long)]
     pub(crate) session: bool,
 
-    /// The longest that the lock is held; then the command is ended as after a loss
+    /// The longest that the lock is held; then the command is ended as after a loss [default: no limit]
     #[arg(short, long, value_name = "TIME", value_parser = duration)]
     pub(crate) max_hold: Option<Duration>,
+
+    /// Leave the lock held for this long after the grant, even if the command ends earlier
+    ///
+    /// With `--nonblock`, a short job that several machines start at nearly the same time then runs once. redislock
+    /// still exits when the command has ended; the lock expires by itself.
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "session")]
+    pub(crate) hold_at_least: Option<Duration>,
 
     /// How long the command has between SIGTERM and SIGKILL when the lock is lost
     #[arg(short, long, value_name = "TIME", default_value = "5s", value_parser = duration)]

@@ -1,11 +1,11 @@
-//! The client library, as the rest of this program sees it. Nothing else here calls it, but to read nodes.
+//! The client library, as the rest of this program sees it. Nothing else here calls it, but to read nodes and logins.
 
 use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+pub(crate) use redislock_client::{Endpoint, HolderInfo, LockInfo, Owner, Server, Vote, WaiterInfo, redis};
 use redislock_client::{Error, Guard, Locker};
-pub(crate) use redislock_client::{HolderInfo, LockInfo, Owner, Server, Vote, WaiterInfo, redis};
 
 use crate::args::{Args, Exec, Request, Wait};
 use crate::exit::{Failure, LOST, NOT_GRANTED, UNAVAILABLE, USAGE};
@@ -29,7 +29,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(args: &Args) -> Result<Self, Failure> {
         let node_timeout = args.node_timeout();
-        let mut builder = Locker::builder().nodes(args.nodes()?);
+        let mut builder = args.login.apply(Locker::builder().nodes(args.nodes()?))?;
         if let Some(Exec { command, .. }) = args.exec()
             && let Some(name) = command.first().and_then(|program| Path::new(program).file_name())
         {
@@ -55,9 +55,9 @@ impl Client {
         if exec.is_some_and(|exec| exec.session) {
             request = request.session();
         }
-        if let Some(longest) = exec.and_then(|exec| exec.max_hold) {
-            request = request.max_hold(longest);
-        }
+        // The library ends a lock after a day unless it is told otherwise.
+        request = request.max_hold(exec.and_then(|exec| exec.max_hold).unwrap_or(Duration::MAX));
+
         let guard = match asked.wait() {
             Wait::Forever => request.acquire().await,
             Wait::UpTo(limit) => request.acquire_within(limit).await,
@@ -97,6 +97,11 @@ impl Client {
     /// Gives what is still to be released a last chance; a server that does not answer lets the lock end by its ttl.
     pub(crate) async fn close(self) {
         self.locker.close().await;
+    }
+
+    /// The name of each node, and how it is reached.
+    pub(crate) fn endpoints(&self) -> Vec<(String, Endpoint)> {
+        self.locker.nodes().map(str::to_owned).zip(self.locker.endpoints()).collect()
     }
 
     /// The servers of every node; a cluster has several.
@@ -161,6 +166,20 @@ impl Lock {
         self.guard.hand_over().map(drop).map_err(Failure::from)
     }
 
+    /// Lets the lock expire after this time instead of releasing it. False when it was not held any more.
+    pub(crate) async fn keep_for(self, time: Duration) -> Result<bool, Failure> {
+        let renewed = self.guard.renew_for(time).await;
+
+        // Even if the renewal has failed, the lease that runs is closer to what was asked for than a release.
+        let kept = self.guard.hand_over();
+
+        match renewed.and(kept) {
+            Ok(_) => Ok(true),
+            Err(Error::Lost(_)) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Gives it back. False when it was not held any more.
     pub(crate) async fn release(self) -> Result<bool, Failure> {
         match self.guard.release().await {
@@ -196,7 +215,7 @@ fn with_advice(message: String) -> String {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let code = match &error {
-            Error::NoQuorum { .. } => UNAVAILABLE,
+            Error::NoQuorum { .. } | Error::TooSlow { .. } => UNAVAILABLE,
             Error::Lost(_) | Error::LostMidway { .. } => LOST,
             Error::Held { .. } | Error::Replaced(_) => NOT_GRANTED,
             error if error.is_retryable() => NOT_GRANTED,

@@ -18,6 +18,7 @@ use crate::news::{News, RunUntil, now};
 use crate::output::{note, report};
 use crate::signals::{Received, Signals};
 use crate::tree;
+use crate::words::millis;
 
 /// How often the supervisor hears in one ttl that the lock is still valid: twice between two renewals.
 const WORDS_PER_TTL: u32 = 6;
@@ -25,8 +26,12 @@ const WORDS_PER_TTL: u32 = 6;
 /// What the command left running gets so long to end before the user is told of it.
 const LEFT_RUNNING: Duration = Duration::from_secs(1);
 
+/// `--hold-at-least` renews for no less than this. A shorter lease would leave the servers no time to answer.
+const SHORTEST_RENEWAL: Duration = Duration::from_secs(1);
+
 /// Runs the command, and releases the lock when all is over.
 pub(crate) async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bool) -> Result<End, Failure> {
+    let granted_at = now();
     event(as_json, "granted", &lock, json!({}));
     // A shell may leave children to this process, as for `2> >(logger)`. They are not those of the command.
     let earlier: Vec<_> = tree::descendants().iter().map(|process| process.pid).collect();
@@ -51,7 +56,13 @@ pub(crate) async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bo
             as_json,
         );
     }
-    release(lock, as_json).await?;
+
+    let held = now().saturating_sub(granted_at);
+    match exec.hold_at_least.and_then(|shortest| shortest.checked_sub(held)) {
+        Some(rest) => keep(lock, rest.max(SHORTEST_RENEWAL), as_json).await?,
+        None => release(lock, as_json).await?,
+    }
+
     Ok(course.ended.map_or(End::Signal(Signal::SIGKILL), End::from))
 }
 
@@ -181,7 +192,8 @@ async fn release(lock: Lock, as_json: bool) -> Result<(), Failure> {
     let mut released = event_of("released", &lock, json!({}));
     let outcome = lock.release().await;
     if as_json {
-        // Scripts compare these words.
+        released["result"] = result_of(&outcome).into();
+        // Scripts for earlier versions compare these words.
         released["outcome"] = match &outcome {
             Ok(true) => "Ok(Freed)".into(),
             Ok(false) => "Ok(NotHeld)".into(),
@@ -189,12 +201,40 @@ async fn release(lock: Lock, as_json: bool) -> Result<(), Failure> {
         };
         note(&released.to_string());
     }
+
+    conclude(outcome, "not released", as_json)
+}
+
+/// Leaves the lock held for the rest of `--hold-at-least`.
+async fn keep(lock: Lock, rest: Duration, as_json: bool) -> Result<(), Failure> {
+    let mut kept = event_of("kept", &lock, json!({ "ttl_ms": millis(rest) }));
+    let outcome = lock.keep_for(rest).await;
+
+    if as_json {
+        kept["result"] = result_of(&outcome).into();
+        note(&kept.to_string());
+    }
+
+    conclude(outcome, "not renewed for --hold-at-least", as_json)
+}
+
+/// The field `result` of the events `released` and `kept`.
+fn result_of(outcome: &Result<bool, Failure>) -> &'static str {
+    match outcome {
+        Ok(true) => "ok",
+        Ok(false) => "lost",
+        Err(_) => "error",
+    }
+}
+
+/// The last request about a lock fails `exec` only if it shows that the lock was lost.
+fn conclude(outcome: Result<bool, Failure>, failed: &str, as_json: bool) -> Result<(), Failure> {
     match outcome {
         Ok(true) => {}
         // It ended between the last look and the release: the command may have overlapped with another holder's.
         Ok(false) => return Err(Failure::new(LOST, "the lock was lost before it was released")),
         Err(Failure { message, .. }) => {
-            report(as_json, &Failure::new(0, format!("not released, it ends by its ttl: {message}")));
+            report(as_json, &Failure::new(0, format!("{failed}, it ends by its ttl: {message}")));
         }
     }
     Ok(())

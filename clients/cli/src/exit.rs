@@ -29,9 +29,12 @@ const SIGNALLED: u8 = 128;
 pub(crate) const STATUSES: [(u8, &str); 8] = [
     (FOUND, "`doctor` has found something that endangers locks"),
     (USAGE, "the command line, the configuration or the request is wrong"),
-    (UNAVAILABLE, "no server, or no majority of several, could be reached"),
+    (UNAVAILABLE, "no server, or no majority of several, answered in time or could grant locks"),
     (SOFTWARE, "the operating system refused something that redislock needs"),
-    (NOT_GRANTED, "the lock was not granted in time (--conflict-exit-code gives another status)"),
+    (
+        NOT_GRANTED,
+        "somebody else had the lock until the wait ended (--conflict-exit-code gives another status)",
+    ),
     (LOST, "the lock was lost: `exec` has ended the command, or `release` found it not held"),
     (NOT_RUN, "the command was found, but could not be run"),
     (NOT_FOUND, "the command was not found"),

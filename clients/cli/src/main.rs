@@ -12,6 +12,7 @@ mod inspect;
 mod job;
 mod list;
 mod lock;
+mod login;
 mod manual;
 mod name;
 mod news;
@@ -51,6 +52,15 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<End, Failure> {
+    if args.ignores_redis_url() {
+        let warning = format!(
+            "REDIS_URL is not used: the server is {}. Set {} or --node",
+            nodes::DEFAULT,
+            nodes::VARIABLE
+        );
+        output::warn(args.json, &warning);
+    }
+
     match &args.command {
         Command::Exec(exec) => with_signals(async |signals| {
             let hold = async |lock| exec::hold(lock, exec, signals, args.json).await;

@@ -19,7 +19,8 @@ const EXEC: [(&str, &str); 7] = [
         "redislock renews the lock three times in each ttl, and releases it when the command has ended. Processes that \
          the command left running, such as daemons, run on without the lock. redislock names them in one line, unless \
          `--close` is given. With `--wait-for-all` it holds the lock until they have ended, too, and it ends them when \
-         the lock is lost.",
+         the lock is lost. There is no limit on the time unless `--max-hold` sets one. With `--hold-at-least`, a command \
+         that ends early leaves the lock held until that time is over.",
     ),
     (
         "When the lock is lost",
@@ -52,10 +53,11 @@ const EXEC: [(&str, &str); 7] = [
     (
         "Events",
         "With `--json`, redislock writes a JSON object on a line of standard error for each event: `granted`, \
-         `left_running` with the processes that the command left running, `released` with its outcome, `lost` with its \
+         `left_running` with the processes that the command left running, `released` or, with `--hold-at-least`, `kept`, `lost` with its \
          reason, `warning` with a message about a server, and `error` with a message and the exit status. All but the \
-         last two have the keys, the owner and the fencing token. The outcome is `Ok(Freed)`, `Ok(NotHeld)` if the lock \
-         was lost before, or `Err(...)` if too few servers answered.",
+         last two have the keys, the owner and the fencing token. `released` and `kept` have the field `result`: `ok`, \
+         `lost` if the lock was lost before, or `error` if too few servers confirmed. `released` says the same in \
+         `outcome`, as `Ok(Freed)`, `Ok(NotHeld)` or `Err(...)`. `kept` has `ttl_ms`, the time until the lock expires.",
     ),
     (
         "What cannot be promised",
@@ -99,14 +101,19 @@ const TOP: [(&str, &str); 5] = [
     ),
 ];
 
-const ENVIRONMENT: [(&str, &str); 5] = [
+const ENVIRONMENT: [(&str, &str); 7] = [
     (
         "REDISLOCK_NODES",
         "The servers, as for `--node`, with commas, semicolons or spaces between them. An empty variable counts as not \
          set. Better than the option for a URL with a password, since every user of the machine can read command lines. \
          Percent-encode `#`, `,`, `/`, `?` and `%` in a password.",
     ),
-    ("SSL_CERT_FILE", "The certificates to trust for rediss:// servers, instead of those of the system."),
+    ("REDISCLI_AUTH", "The password for nodes whose URL has none, unless `--password-file` is given."),
+    ("REDIS_URL", "Not used. If it is set and no node is named, redislock says so."),
+    (
+        "SSL_CERT_FILE",
+        "The certificates to trust for TLS instead of those of the system, unless `--cacert` is given.",
+    ),
     ("REDISLOCK_KEY", "Set for the command of `exec`: the key; several with spaces between them."),
     ("REDISLOCK_OWNER", "Set for the command of `exec`: the owner that holds the lock."),
     (
@@ -115,10 +122,14 @@ const ENVIRONMENT: [(&str, &str); 5] = [
     ),
 ];
 
-const EXAMPLES: [(&str, &str); 9] = [
+const EXAMPLES: [(&str, &str); 10] = [
     (
         "Run a backup, unless another machine does already:",
         "redislock exec -n -k backup -- tar -cf /srv/backup.tar /srv/data",
+    ),
+    (
+        "Send a report from cron once, though the clocks of the machines differ by seconds:",
+        "redislock exec -n -E 0 -k report --hold-at-least 1m -- ./report.sh",
     ),
     (
         "Deploy one after the other, and wait up to ten minutes:",

@@ -27,7 +27,12 @@ pub(crate) fn urls(values: &[String], from_variable: bool) -> Result<Vec<String>
     }
 }
 
-pub(crate) fn without_login(url: &str) -> String {
+/// Whether a value names no node.
+pub(crate) fn is_empty(value: &str) -> bool {
+    redislock_client::node_urls(value).is_ok_and(|urls| urls.is_empty())
+}
+
+fn without_login(url: &str) -> String {
     let url = url.split('?').next().unwrap_or_default();
     match (url.find("://"), url.rfind('@')) {
         (Some(scheme), Some(at)) => format!("{}{}", &url[..scheme + 3], &url[at + 1..]),

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use redislock_testkit::{
-    Builder, Clock, Cluster, Server, Version, cmd, every_server, follow, heed_signals, newest_module,
+    Builder, Clock, Cluster, Server, Version, cmd, every_server, follow, heed_signals, login, newest_module,
     wait_in_sync,
 };
 use serde_json::Value;
@@ -41,6 +41,9 @@ impl Diagnosis {
             let command = command.as_str().unwrap();
             let mut shell = Command::new("sh");
             shell.args(["-c", command]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            if command.contains(&format!("--user {}", login::USER)) {
+                shell.env("REDISCLI_AUTH", login::PASSWORD);
+            }
             let mut shell = shell.spawn().unwrap();
             shell.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
             let output = shell.wait_with_output().unwrap();
@@ -65,10 +68,11 @@ fn is_well(urls: &[&str]) {
 }
 
 /// The rule that finds a fault, and the commands that make it.
-const FAULTS: [(&str, &[&str]); 9] = [
+const FAULTS: [(&str, &[&str]); 10] = [
     ("eviction", &["CONFIG SET maxmemory-policy allkeys-lru"]),
     ("persistence", &["CONFIG SET appendfsync everysec"]),
     ("persistence", &["CONFIG SET appendonly no"]),
+    ("persistence", &["CONFIG SET no-appendfsync-on-rewrite yes"]),
     ("preamble", &["CONFIG SET aof-use-rdb-preamble no"]),
     ("timeout", &["CONFIG SET timeout 300"]),
     ("keepalive", &["CONFIG SET tcp-keepalive 0"]),
@@ -78,8 +82,9 @@ const FAULTS: [(&str, &[&str]); 9] = [
     ("access", &["ACL SETUSER app on >secret ~* +@all -@admin"]),
 ];
 
-/// Faults of settings that Redis 6.2 takes from its configuration only.
-const LATER_FAULTS: [(&str, &[&str]); 2] = [
+/// Faults of settings that Redis 6.2 lacks, or takes from its configuration only.
+const LATER_FAULTS: [(&str, &[&str]); 3] = [
+    ("client-eviction", &["CONFIG SET maxmemory-clients 100mb"]),
     ("waiters", &["CONFIG SET lock.max-waiters 1"]),
     ("quarantine", &["CONFIG SET lock.quarantine yes", "CONFIG SET appendonly no"]),
 ];
@@ -113,6 +118,24 @@ every_server! {
         drop(others);
     }
 
+    /// The doctor and the server agree on whether a restart loses a transaction.
+    fn a_default_user_that_cannot_replay_the_aof_is_found(version) {
+        let server = good(version).default_user_off().start();
+        let loses_a_transaction = || {
+            let script = "redis.call('SET', 'a', 'v') redis.call('SET', 'b', 'v')";
+            cmd!(server.connect(), "EVAL", script, 0).nil();
+            server.restart();
+            cmd!(server.connect(), "DEL", "a", "b").int() == 0
+        };
+
+        let found = doctor(&[&server.url()], &[]);
+        assert_eq!(found.rules() == ["replay"], loses_a_transaction(), "{:?}", found.findings);
+
+        found.mend("");
+        is_well(&[&server.url()]);
+        assert!(!loses_a_transaction());
+    }
+
     fn a_failed_save_is_found_until_one_works(version) {
         let server = good(version).start();
         let mut admin = server.connect();
@@ -130,7 +153,9 @@ every_server! {
     }
 
     fn replicas_are_looked_at_without_being_named(version) {
-        let (primary, replica) = (good(version).start(), good(version).start());
+        // Without a quarantine, only the setting `replicas` would satisfy the doctor.
+        let start = || good(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).start();
+        let (primary, replica) = (start(), start());
         follow(&replica, &primary);
         let found = doctor(&[&primary.url()], &[]);
         assert_eq!(found.rules(), ["replicas"]);
@@ -247,8 +272,8 @@ fn an_old_module_is_named_and_its_locks_are_listed() {
 
 #[test]
 fn the_primary_is_found_through_sentinels() {
-    let (primary, replica) =
-        (good(Version::first()).config("timeout", 60).start(), good(Version::first()).start());
+    let good = || good(Version::first()).module_args(["quarantine", "yes", "max-ttl", "60000"]);
+    let (primary, replica) = (good().config("timeout", 60).start(), good().start());
     follow(&replica, &primary);
     wait_in_sync(&primary, &replica);
     let sentinel = sentinel(&primary);

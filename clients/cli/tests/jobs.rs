@@ -198,7 +198,7 @@ fn ctrl_c_frees_the_lock_and_spares_a_daemon_that_the_command_has_started() {
 #[test]
 fn a_job_that_is_stopped_while_it_waits_leaves_the_line_and_comes_back() {
     let (dir, server) = (tempdir().unwrap(), server());
-    let waiting = |count: &str| wait_until("so many wait", || server.info("blocked_clients") == count);
+    let waiting = |count: &str| wait_until("so many wait", || server.info("lock_waiters") == count);
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
     let terminal = Terminal::new(&server, dir.path());
     terminal.enter("redislock exec --key k --wait forever -- echo \"ran $((1 + 1))\"");
@@ -447,7 +447,7 @@ fn a_program_that_was_replaced_while_it_waited_runs_its_command() {
     waiting.args(["exec", "--key", "k", "--wait", "forever", "--", "echo", "ran"]);
     let waiting =
         waiting.env("REDISLOCK_NODES", server.url()).stdout(std::process::Stdio::piped()).spawn().unwrap();
-    wait_until("it waits", || server.info("blocked_clients") == "1");
+    wait_until("it waits", || server.info("lock_waiters") == "1");
     std::fs::write(dir.path().join("new"), "a newer program").unwrap();
     std::fs::rename(dir.path().join("new"), &copy).unwrap();
     cmd!(server.connect(), "LOCK.RELEASE", "k", "other");

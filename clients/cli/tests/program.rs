@@ -46,7 +46,7 @@ fn exec_gives_75_when_the_lock_is_not_granted_in_time() {
         assert_eq!((code(&output), text(&output.stdout).as_str()), (75, ""), "{output:?}");
         assert!(began.elapsed() < SOON);
     }
-    assert_eq!(server.info("blocked_clients"), "0");
+    assert_eq!(server.info("lock_waiters"), "0");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn exec_waits_for_its_turn() {
     let server = server();
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
     let child = exec(&[&server], &["--wait", "forever"], "echo ran").spawn().unwrap();
-    wait_until("it waits", || server.info("blocked_clients") == "1");
+    wait_until("it waits", || server.info("lock_waiters") == "1");
     cmd!(server.connect(), "LOCK.RELEASE", "k", "other");
     let output = child.wait_with_output().unwrap();
     assert_eq!((code(&output), text(&output.stdout).as_str()), (0, "ran\n"));
@@ -143,10 +143,10 @@ fn exec_gives_up_its_wait_at_a_signal() {
     let server = server();
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
     let mut child = exec(&[&server], &["--wait", "forever"], "true").spawn().unwrap();
-    wait_until("it waits", || server.info("blocked_clients") == "1");
+    wait_until("it waits", || server.info("lock_waiters") == "1");
     signal(child.id(), "TERM");
     assert_eq!(end(&mut child), 143);
-    assert_eq!(server.info("blocked_clients"), "0");
+    assert_eq!(server.info("lock_waiters"), "0");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn info_list_waiters_and_break_in_text_and_json() {
     let fence = cmd!(holder, "LOCK.ACQUIRE", "orders:1", "A", 60_000).int();
     let mut waiter = server.connect();
     redislock_testkit::send!(waiter, "LOCK.ACQUIRE", "orders:1", "B", 60_000, "WAIT", 0);
-    wait_until("it waits", || server.info("blocked_clients") == "1");
+    wait_until("it waits", || server.info("lock_waiters") == "1");
     let run = |args: &[&str]| {
         let output = redislock(&[&server]).args(args).output().unwrap();
         assert_eq!(code(&output), 0, "{args:?}: {output:?}");
@@ -348,7 +348,7 @@ fn acquire_leaves_the_whole_lease_to_the_process_that_releases() {
     assert_eq!(shell("redislock acquire -n -k a", &server).0, 75);
     let call = "acquire -k a -k b -t 1h -w forever --json";
     let waiter = redislock(&[&server]).args(call.split(' ')).spawn().unwrap();
-    wait_until("it waits", || server.info("blocked_clients") == "1");
+    wait_until("it waits", || server.info("lock_waiters") == "1");
     assert_eq!(shell("redislock release a --owner other", &server).0, 76);
     succeeds("redislock release a --owner first", &server);
     let grant: serde_json::Value =

@@ -17,7 +17,7 @@ fn run(servers: &[&Server], args: &[&str]) -> String {
 }
 
 fn waits_for(server: &Server, requests: &str) {
-    wait_until("they wait", || server.info("blocked_clients") == requests);
+    wait_until("they wait", || server.info("lock_waiters") == requests);
 }
 
 /// `web-7` holds `orders:42`, and two wait for it; one of them is first in line for `free`, which nobody holds.
@@ -256,11 +256,7 @@ fn all_that_an_owner_has_is_taken_away_at_every_node_of_a_cluster() {
         clients.push(waiter);
     }
     let waiting = || {
-        cluster
-            .nodes()
-            .iter()
-            .map(|node| node.info("blocked_clients").parse::<usize>().unwrap())
-            .sum::<usize>()
+        cluster.nodes().iter().map(|node| node.info("lock_waiters").parse::<usize>().unwrap()).sum::<usize>()
     };
     wait_until("all wait", || waiting() == keys.len());
     let url = cluster.node(0).url().replace("redis://", "redis-cluster://");

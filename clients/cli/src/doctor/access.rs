@@ -61,9 +61,9 @@ fn open_door(server: &Facts) -> Finding {
     server.finding("password", "the user default has no password", why, vec![command])
 }
 
-struct User<'a> {
-    name: &'a str,
-    is_on: bool,
+pub(super) struct User<'a> {
+    pub(super) name: &'a str,
+    pub(super) is_on: bool,
     has_no_password: bool,
     /// Rules in the order in which they count; each list that allows a command is enough.
     rules: Vec<Vec<&'a str>>,
@@ -71,12 +71,21 @@ struct User<'a> {
 
 impl<'a> User<'a> {
     /// Reads a line such as `user app on #1f.. ~* &* +@all -@dangerous (~x +get)`.
-    fn read(line: &'a str) -> Option<Self> {
+    pub(super) fn read(line: &'a str) -> Option<Self> {
         let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
         let lists = rules.split(['(', ')']).map(|list| list.split_whitespace().collect::<Vec<_>>());
         let rules: Vec<_> = lists.collect();
         let has = |word: &str| rules.first().is_some_and(|words| words.contains(&word));
         Some(Self { name, is_on: has("on"), has_no_password: has("nopass"), rules })
+    }
+
+    /// Whether it has all keys, and all commands except some that have nothing to do with locks.
+    pub(super) fn is_unrestricted(&self, server: &Facts) -> bool {
+        let has_all = |rules: &Vec<&str>| rules.contains(&"~*") && rules.contains(&"+@all");
+        // COMMAND INFO may be denied to the doctor.
+        let may_lock = self.may(server, TAKES) || !server.categories.contains_key(TAKES);
+
+        self.rules.iter().any(has_all) && may_lock
     }
 
     /// Whether it may send a command that this server has, for some keys.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::facts::Facts;
+use crate::client::Endpoint;
 use crate::client::redis::aio::MultiplexedConnection;
 use crate::client::redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisResult,
-    Value, cmd, from_redis_value, from_redis_value_ref,
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, RedisResult, Value, cmd,
+    from_redis_value, from_redis_value_ref,
 };
 
 /// One server to look at.
@@ -38,7 +39,7 @@ impl Place {
             }
             other => vec!["-s".into(), other.to_string()],
         };
-        if let Some(user) = self.info.redis_settings().username() {
+        if let Some(user) = self.info.redis_settings().username().filter(|user| *user != "default") {
             options.extend(["--user".into(), user.to_owned()]);
         }
         options
@@ -100,29 +101,32 @@ pub(super) fn in_url(host: &str) -> String {
 }
 
 /// The servers that a `--node` means: itself, the primary that Sentinels name, or all members of a cluster.
-pub(super) async fn servers(url: &str, limit: Duration) -> RedisResult<Vec<Place>> {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    if !matches!(scheme, "redis-sentinel" | "redis-cluster") {
-        return Ok(vec![Place { info: url.into_connection_info()?, is_node: true, is_spare: false }]);
-    }
-    let (login, rest) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
-    let at = |login: &str, host: &str| -> RedisResult<_> {
-        let info = format!("redis://{login}{host}").into_connection_info()?;
-        Ok(Place { info, is_node: false, is_spare: false })
-    };
-    let mut parts = rest.split('/');
-    let (hosts, service) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+pub(super) async fn servers(endpoint: Endpoint, limit: Duration) -> RedisResult<Vec<Place>> {
+    let place = |info| Place { info, is_node: false, is_spare: false };
     let mut outcome = Ok(Vec::new());
-    for host in hosts.split(',') {
-        outcome = if scheme == "redis-sentinel" {
-            primary(&at("", host)?, service, &at(login, host)?, limit).await
-        } else {
-            members(&at(login, host)?, limit).await
-        };
-        if outcome.is_ok() {
-            break;
+
+    match endpoint {
+        Endpoint::Server(info) => return Ok(vec![Place { is_node: true, ..place(info) }]),
+        Endpoint::Sentinels { sentinels, service, primary: login } => {
+            for sentinel in sentinels {
+                outcome = primary(&place(sentinel), &service, &place(login.clone()), limit).await;
+                if outcome.is_ok() {
+                    break;
+                }
+            }
         }
+        Endpoint::Cluster(seeds) => {
+            for seed in seeds {
+                outcome = members(&place(seed), limit).await;
+                if outcome.is_ok() {
+                    break;
+                }
+            }
+        }
+        // The command line gives only URLs.
+        _ => {}
     }
+
     outcome
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Use;
 use super::facts::Facts;
+use super::failover;
 use super::finding::Finding;
 use super::places::in_url;
 
@@ -23,12 +24,15 @@ pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
         preamble(server),
         saving(server),
         idle(server),
+        client_eviction(server),
         keepalive(server),
         clients(server),
         round_trip(server, usage),
     ];
     let of_module = [quarantine(server), waiters(server), panics(server)];
-    of_server.into_iter().chain(of_module).flatten().collect()
+    let others = of_server.into_iter().chain(of_module).flatten();
+
+    failover::examine(server).into_iter().chain(others).collect()
 }
 
 /// INFO tells nothing where the user may not ask: then nothing is known to be missing.
@@ -85,8 +89,10 @@ fn link(server: &Facts) -> Option<Finding> {
     })
 }
 
+/// For a module that lacks the setting `replicas`.
 fn replicas(server: &Facts) -> Option<Finding> {
-    let needs_none = server.number("min-replicas-to-write") == Some(0);
+    let needs_none =
+        server.number("min-replicas-to-write") == Some(0) && server.setting("lock.replicas").is_none();
     (!server.is_replica() && server.count("connected_slaves") > 0 && needs_none).then(|| {
         let why = "A primary that is cut off from its replicas goes on granting locks, and so does the replica that takes \
                    its place. With 1 it stops after min-replicas-max-lag seconds.";
@@ -107,7 +113,7 @@ fn eviction(server: &Facts) -> Option<Finding> {
 }
 
 fn persistence(server: &Facts) -> Option<Finding> {
-    if server.setting("lock.quarantine") == Some("yes") {
+    if has_quarantine(server) {
         return None;
     }
     let (problem, settings): (_, &[_]) = match (server.info("aof_enabled"), server.setting("appendfsync")) {
@@ -117,11 +123,23 @@ fn persistence(server: &Facts) -> Option<Finding> {
         ("1", Some(when)) if when != "always" => {
             (format!("appendfsync is {when}"), &[("appendfsync", "always")])
         }
+        ("1", _) if skips_syncs(server) => {
+            ("no-appendfsync-on-rewrite is yes".into(), &[("no-appendfsync-on-rewrite", "no")])
+        }
         _ => return None,
     };
     let why = "After a crash the server has forgotten the last grants, and grants these locks again. The setting \
                `quarantine yes` of the module is the other way, without the cost of a write for each grant.";
     Some(server.finding("persistence", problem, why, server.set(settings)))
+}
+
+/// Whether the append-only file is not synced while a child saves or rewrites, whatever `appendfsync` says.
+fn skips_syncs(server: &Facts) -> bool {
+    server.setting("no-appendfsync-on-rewrite") == Some("yes")
+}
+
+fn has_quarantine(server: &Facts) -> bool {
+    server.setting("lock.quarantine") == Some("yes") || failover::configured(server).is_some()
 }
 
 fn preamble(server: &Facts) -> Option<Finding> {
@@ -158,6 +176,17 @@ fn idle(server: &Facts) -> Option<Finding> {
         let commands = server.set(&[("timeout", "0")]);
         server.finding("timeout", format!("timeout is {seconds} seconds"), why, commands)
     })
+}
+
+fn client_eviction(server: &Facts) -> Option<Finding> {
+    // The value may be a percentage.
+    let limit = server.setting("maxmemory-clients").filter(|limit| !matches!(*limit, "0" | "0%"))?;
+    let why = "When all connections together use more memory than that, the server closes the largest ones. A lock that \
+               is held with SESSION ends with its connection, while its holder may still work. If you need the limit, \
+               keep it far above the usual total, or send CLIENT NO-EVICT ON over such connections.";
+    let commands = server.set(&[("maxmemory-clients", "0")]);
+
+    Some(server.finding("client-eviction", format!("maxmemory-clients is {limit}"), why, commands))
 }
 
 fn keepalive(server: &Facts) -> Option<Finding> {
@@ -204,10 +233,12 @@ fn waiters(server: &Facts) -> Option<Finding> {
 /// The quarantine lasts for max-ttl, by default a day. A server with `appendfsync always` has no quarantine after a start, but
 /// it has one after a promotion.
 fn quarantine(server: &Facts) -> Option<Finding> {
-    let keeps_all = server.info("aof_enabled") == "1" && server.setting("appendfsync") == Some("always");
+    let keeps_all = server.info("aof_enabled") == "1"
+        && server.setting("appendfsync") == Some("always")
+        && !skips_syncs(server);
     let is_alone = !server.is_replica() && server.count("connected_slaves") == 0;
     let longest = server.number("lock.max-ttl").filter(|longest| *longest > LONGEST_QUARANTINE)?;
-    (server.setting("lock.quarantine") == Some("yes") && !(keeps_all && is_alone)).then(|| {
+    (has_quarantine(server) && !(keeps_all && is_alone)).then(|| {
         let time = humantime::format_duration(Duration::from_millis(longest));
         let why = "For so long after a start or a promotion nobody gets a new lock. Set max-ttl to the longest ttl that your \
                    programs ask for; an hour is still long.";

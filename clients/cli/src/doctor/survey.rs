@@ -6,25 +6,29 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::access::{ADMINISTERS, FOR_OPERATORS, TAKES};
 use super::facts::{Clock, Facts};
 use super::places::{Place, servers};
+use crate::client::Endpoint;
 use crate::client::redis::aio::MultiplexedConnection;
 use crate::client::redis::{
     Cmd, FromRedisValue, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
     from_redis_value_ref,
 };
-use crate::nodes::without_login;
 
 /// How often a server is asked for the time. The quickest answer is the best for its clock, the one in the middle is the
 /// usual one.
 const LOOKS: usize = 7;
 
-const SETTINGS: [&str; 11] = [
+const SETTINGS: [&str; 15] = [
+    "cluster-migration-barrier",
+    "cluster-allow-replica-migration",
     "appendfsync",
+    "no-appendfsync-on-rewrite",
     "save",
     "stop-writes-on-bgsave-error",
     "min-replicas-to-write",
     "timeout",
     "tcp-keepalive",
     "maxclients",
+    "maxmemory-clients",
     "bind",
     "protected-mode",
     "aclfile",
@@ -41,13 +45,13 @@ pub(super) struct Survey {
 }
 
 /// Looks at the servers behind these addresses, at their replicas, and at members of their clusters that have no slots.
-pub(super) async fn look(urls: &[String], limit: Duration) -> Survey {
+pub(super) async fn look(nodes: Vec<(String, Endpoint)>, limit: Duration) -> Survey {
     let mut survey = Survey::default();
     let mut places = VecDeque::new();
-    for url in urls {
-        match servers(url, limit).await {
+    for (name, endpoint) in nodes {
+        match servers(endpoint, limit).await {
             Ok(found) => places.extend(found),
-            Err(error) => survey.silent.push((without_login(url), words(&error))),
+            Err(error) => survey.silent.push((name, words(&error))),
         }
     }
     let mut names: HashSet<_> = places.iter().map(Place::name).collect();

@@ -24,6 +24,7 @@ fn good(name: &str) -> Facts {
         ("timeout", "0"),
         ("tcp-keepalive", "10"),
         ("maxclients", "10000"),
+        ("maxmemory-clients", "0"),
         ("lock.max-ttl", "86400000"),
         ("lock.max-waiters", "10000"),
         ("lock.quarantine", "no"),
@@ -90,10 +91,13 @@ fn each_fault_of_a_server_is_found_with_what_mends_it() {
         ("maxmemory_policy:volatile-ttl", "eviction", "CONFIG SET maxmemory-policy noeviction"),
         ("aof_enabled:0", "persistence", "CONFIG SET appendfsync always"),
         ("appendfsync everysec", "persistence", "CONFIG SET appendfsync always"),
+        ("no-appendfsync-on-rewrite yes", "persistence", "CONFIG SET no-appendfsync-on-rewrite no"),
         ("aof-use-rdb-preamble no", "preamble", "CONFIG SET aof-use-rdb-preamble yes"),
         ("aof_last_write_status:err", "saving", ""),
         ("rdb_last_bgsave_status:err", "saving", "BGSAVE"),
         ("timeout 300", "timeout", "CONFIG SET timeout 0"),
+        ("maxmemory-clients 1048576", "client-eviction", "CONFIG SET maxmemory-clients 0"),
+        ("maxmemory-clients 5%", "client-eviction", "CONFIG SET maxmemory-clients 0"),
         ("tcp-keepalive 0", "keepalive", "CONFIG SET tcp-keepalive 10"),
         ("tcp-keepalive 300", "keepalive", "CONFIG SET tcp-keepalive 10"),
         ("connected_clients:8000", "clients", "CONFIG SET maxclients 20000"),
@@ -164,4 +168,38 @@ fn the_clock_that_differs_from_most_is_the_wrong_one() {
     assert_eq!(found(&[-2000]), ["0: the clock is 2.0 s behind"]);
     assert_eq!(found(&[1, 5000, 2]), ["1: the clock is 5.0 s ahead"]);
     assert_eq!(found(&[5000, 5001, 5002]), ["0: the clock of this machine is 5.0 s behind"]);
+}
+
+#[test]
+fn what_breaks_the_setting_replicas_is_found() {
+    let primary = "lock.replicas 2, lock.max-ttl 60000, aof_enabled:0, connected_slaves:2, lock_replicas_online:2, \
+                   lock_majority:1, cluster_enabled:1, cluster-migration-barrier 2";
+    let replica =
+        format!("{primary}, role:slave, connected_slaves:0, master_link_status:up, lock_settings_differ:0");
+
+    let found = |good: &str, fault: &str| {
+        let server = Facts { is_node: false, ..with(format!("{good}, {fault}").trim_end_matches(", ")) };
+        rules(&[server])
+    };
+
+    assert!(found(primary, "").is_empty() && found(&replica, "").is_empty());
+    assert!(found(primary, "cluster-migration-barrier 1, cluster-allow-replica-migration no").is_empty());
+
+    assert_eq!(found(primary, "lock_replicas_online:1"), ["replica-count"]);
+    assert_eq!(found(primary, "lock_replicas_online:3, lock_majority:0"), ["replica-count", "majority"]);
+    assert_eq!(found(primary, "lock_quarantine:1500, lock_quarantine_cause:start"), ["in-quarantine"]);
+    assert_eq!(found(primary, "lock.max-ttl 86400000"), ["quarantine"]);
+    assert_eq!(found(primary, "cluster-migration-barrier 1"), ["migration"]);
+    assert_eq!(found(&replica, "connected_slaves:1"), ["chain"]);
+    assert_eq!(found(&replica, "lock_settings_differ:1"), ["settings"]);
+    assert_eq!(found(&replica, "-lock_settings_differ"), ["settings"]);
+}
+
+#[test]
+fn the_setting_replicas_is_recommended_where_there_are_replicas() {
+    let found = examine(&[with("lock.replicas 0, connected_slaves:2, min-replicas-to-write 1")], 1, &USE);
+    let [finding] = &found[..] else { panic!("{found:?}") };
+
+    assert!(finding.why.contains("`replicas 2 max-ttl 60000`"), "{finding:?}");
+    assert!(rules(&[with("lock.replicas 0")]).is_empty());
 }

@@ -34,6 +34,21 @@ impl Stats {
         self.0.get(name)?.parse().ok()
     }
 
+    /// Whether the server grants now, and why not. `None` without the settings `replicas` and `quarantine`.
+    pub(crate) fn state(&self) -> Option<String> {
+        let quarantine = self.number("lock_quarantine")?;
+        let cause = self.0.get("lock_quarantine_cause").map_or("", String::as_str);
+
+        Some(match self.number("lock_majority") {
+            Some(0) => "no majority".to_owned(),
+            _ if quarantine > 0 => {
+                format!("quarantine {}s ({})", quarantine.div_ceil(1000), cause.escape_default())
+            }
+            Some(_) => "majority".to_owned(),
+            None => "-".to_owned(),
+        })
+    }
+
     /// How often each of [`RATES`] happened a second since then. `None` where a counter is missing, or began anew.
     pub(crate) fn rates_since(&self, earlier: &Self, time: Duration) -> [Option<f64>; 5] {
         RATES.map(|(_, name)| {
@@ -127,6 +142,20 @@ mod tests {
     fn rates_are_differences_over_time() {
         let rates = Stats::parse(LATER).rates_since(&Stats::parse(EARLIER), Duration::from_secs(4));
         assert_eq!(rates, [Some(5.0), None, None, None, None]);
+    }
+
+    #[test]
+    fn the_state_says_why_a_server_grants_nothing() {
+        let state = |majority, left| {
+            let info =
+                format!("lock_majority:{majority}\r\nlock_quarantine:{left}\r\nlock_quarantine_cause:start");
+            Stats::parse(&info).state().unwrap()
+        };
+
+        assert_eq!(state(1, 0), "majority");
+        assert_eq!(state(0, 0), "no majority");
+        assert_eq!(state(1, 58_001), "quarantine 59s (start)");
+        assert_eq!(Stats::parse(LATER).state(), None);
     }
 
     #[test]

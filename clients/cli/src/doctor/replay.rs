@@ -1,0 +1,123 @@
+//! Servers that replay the transactions of their append-only file with the rights of the default user
+//! (valkey-io/valkey#3983).
+
+use std::ops::Range;
+
+use super::access::User;
+use super::facts::Facts;
+use super::finding::Finding;
+
+/// Major, minor and patch.
+type Version = [u32; 3];
+
+const AFFECTED_REDIS: Range<Version> = [7, 0, 0]..[8, 6, 0];
+const AFFECTED_VALKEY: Range<Version> = [7, 0, 0]..[9, 1, 2];
+
+/// From these versions of the server and the module on, the module lets its own records through.
+const FIRST_SERVER_THAT_KEEPS_LOCKS: Version = [7, 0, 6];
+const FIRST_MODULE_THAT_KEEPS_LOCKS: u32 = 300;
+
+pub(super) fn examine(server: &Facts) -> Vec<Finding> {
+    restricted_default_user(server).into_iter().collect()
+}
+
+fn restricted_default_user(server: &Facts) -> Option<Finding> {
+    let version = affected_version(server).filter(|_| server.info("aof_enabled") == "1")?;
+    let mut users = server.users.iter().filter_map(|line| User::read(line));
+    let user = users.find(|user| user.name == "default").filter(|user| !user.is_unrestricted(server))?;
+
+    let keeps_locks = version >= FIRST_SERVER_THAT_KEEPS_LOCKS
+        && server.module().is_some_and(|module| module >= FIRST_MODULE_THAT_KEEPS_LOCKS);
+    let loss = match keeps_locks {
+        true => {
+            "Grants survive, but other commands in MULTI or scripts are lost, also a RENAME or RESTORE of a lock."
+        }
+        false => "Locks are lost, and are granted again. So are other commands in MULTI or scripts.",
+    };
+    let why = format!(
+        "After a restart, this server skips each command in a transaction of its append-only file that the default \
+         user may not run. {loss} Turn that user off and give it all rights, which then no new connection can use, or \
+         upgrade to Redis 8.6 or Valkey 9.1.2."
+    );
+
+    // A user that is on would pass these rights on to its clients.
+    let commands = match user.is_on {
+        true => Vec::new(),
+        false => {
+            let change = server.send(&["ACL", "SETUSER", "default", "~*", "&*", "+@all"]);
+            [change].into_iter().chain(server.keep_users()).collect()
+        }
+    };
+
+    Some(server.finding("replay", "the default user may not replay the append-only file", why, commands))
+}
+
+/// The server's version, if it has the bug.
+fn affected_version(server: &Facts) -> Option<Version> {
+    let (text, affected) = match server.info("valkey_version") {
+        "" => (server.info("redis_version"), AFFECTED_REDIS),
+        text => (text, AFFECTED_VALKEY),
+    };
+    let mut numbers = text.split(['.', '-']).map(|number| number.parse().ok());
+    let version = [numbers.next()??, numbers.next()??, numbers.next()??];
+
+    affected.contains(&version).then_some(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OFF: &str = "off resetchannels -@all";
+
+    fn server(version: &str, module: u32, default_user: &str) -> Facts {
+        let info = format!("redis_version:7.2.4\n{version}\naof_enabled:1\nmodule:name=lock,ver={module}");
+
+        Facts {
+            info: Facts::read_info(&info),
+            users: vec!["user app on nopass ~* +@all".to_owned(), format!("user default {default_user}")],
+            ..Facts::default()
+        }
+    }
+
+    #[test]
+    fn only_servers_with_the_bug_and_an_append_only_file_are_found() {
+        for (version, is_found) in [
+            ("redis_version:6.2.14", false),
+            ("redis_version:7.0.15", true),
+            ("redis_version:8.4.2", true),
+            ("redis_version:8.6.0", false),
+            ("redis_version:8.10.0", false),
+            ("valkey_version:9.1.0", true),
+            ("valkey_version:9.1.2", false),
+        ] {
+            let mut server = server(version, 300, OFF);
+            assert_eq!(examine(&server).len(), usize::from(is_found), "{version}");
+
+            server.info.insert("aof_enabled".into(), "0".into());
+            assert_eq!(examine(&server), [], "{version}");
+        }
+    }
+
+    #[test]
+    fn only_a_user_that_is_off_is_given_all_rights() {
+        let commands =
+            |user| examine(&server("valkey_version:9.1.0", 300, user)).pop().map(|found| found.commands);
+
+        assert_eq!(commands(OFF).unwrap(), ["redis-cli ACL SETUSER default '~*' '&*' +@all"]);
+        assert_eq!(commands("on nopass ~cache:* +@all"), Some(Vec::new()));
+        assert_eq!(commands("off ~* &* +@all"), None);
+        assert_eq!(commands("on #1f2e ~* &* +@all -@dangerous"), None);
+    }
+
+    #[test]
+    fn it_says_whether_locks_are_lost() {
+        for (version, module, loses_locks) in
+            [("7.0.15", 300, false), ("7.0.15", 200, true), ("7.0.5", 300, true)]
+        {
+            let found = examine(&server(&format!("redis_version:{version}"), module, OFF));
+
+            assert_eq!(found[0].why.contains("Locks are lost"), loses_locks, "{version} {module}");
+        }
+    }
+}

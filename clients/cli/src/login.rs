@@ -1,0 +1,147 @@
+//! Passwords and certificates, which stand in files or in the environment: every user can read a command line.
+
+use std::path::{Path, PathBuf};
+
+use redislock_client::LockerBuilder;
+use redislock_client::redis::{ClientTlsConfig, TlsCertificates};
+
+use crate::exit::{Failure, USAGE};
+
+/// The variable in which `redis-cli` looks for its password.
+const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Login and TLS")]
+pub(crate) struct Login {
+    /// The ACL user, for nodes whose URL has no login
+    #[arg(long, value_name = "NAME", global = true)]
+    user: Option<String>,
+
+    /// A file with the password, for nodes whose URL has none [default: the variable REDISCLI_AUTH]
+    #[arg(long, value_name = "FILE", global = true)]
+    password_file: Option<PathBuf>,
+
+    /// The ACL user for the Sentinels themselves
+    #[arg(long, value_name = "NAME", global = true)]
+    sentinel_user: Option<String>,
+
+    /// A file with the password of the Sentinels themselves
+    #[arg(long, value_name = "FILE", global = true)]
+    sentinel_password_file: Option<PathBuf>,
+
+    /// The certificate authorities to trust, in PEM format [default: those of the system]
+    #[arg(long, value_name = "FILE", global = true)]
+    cacert: Option<PathBuf>,
+
+    /// The client certificate, in PEM format
+    #[arg(long, value_name = "FILE", global = true)]
+    cert: Option<PathBuf>,
+
+    /// The private key of the client certificate, in PEM format
+    #[arg(long, value_name = "FILE", global = true)]
+    key_file: Option<PathBuf>,
+}
+
+impl Login {
+    /// Reads the files, and gives their contents to the locker.
+    pub(crate) fn apply(&self, mut builder: LockerBuilder) -> Result<LockerBuilder, Failure> {
+        let password = match &self.password_file {
+            Some(file) => Some(read_password("--password-file", file)?),
+            None => std::env::var(PASSWORD_VARIABLE).ok().filter(|password| !password.is_empty()),
+        };
+
+        match (password, &self.user) {
+            // A server without a password refuses `AUTH password`, but accepts `AUTH default password`. So a variable
+            // that is set for another server does no harm.
+            (Some(password), user) => builder = builder.login(user.as_deref().or(Some("default")), password),
+            (None, Some(_)) => return Err(wrong("--user needs --password-file or REDISCLI_AUTH")),
+            (None, None) => {}
+        }
+
+        match (&self.sentinel_password_file, &self.sentinel_user) {
+            (Some(file), user) => {
+                builder =
+                    builder.sentinel_login(user.as_deref(), read_password("--sentinel-password-file", file)?);
+            }
+            (None, Some(_)) => return Err(wrong("--sentinel-user needs --sentinel-password-file")),
+            (None, None) => {}
+        }
+
+        Ok(match self.certificates()? {
+            Some(certificates) => builder.certificates(certificates),
+            None => builder,
+        })
+    }
+
+    /// The options that give `redis-cli` the same certificates.
+    pub(crate) fn tls_options(&self) -> Vec<String> {
+        let files = [("--cacert", &self.cacert), ("--cert", &self.cert), ("--key", &self.key_file)];
+
+        files
+            .into_iter()
+            .filter_map(|(option, file)| Some([option.to_owned(), file.as_ref()?.display().to_string()]))
+            .flatten()
+            .collect()
+    }
+
+    fn certificates(&self) -> Result<Option<TlsCertificates>, Failure> {
+        let root_cert = self.cacert.as_deref().map(|file| read("--cacert", file)).transpose()?;
+
+        let client_tls = match (&self.cert, &self.key_file) {
+            (Some(cert), Some(key)) => Some(ClientTlsConfig {
+                client_cert: read("--cert", cert)?,
+                client_key: read("--key-file", key)?,
+            }),
+            (None, None) => None,
+            _ => return Err(wrong("--cert and --key-file go together")),
+        };
+
+        let is_given = root_cert.is_some() || client_tls.is_some();
+        Ok(is_given.then_some(TlsCertificates { client_tls, root_cert }))
+    }
+}
+
+fn wrong(message: impl Into<String>) -> Failure {
+    Failure::new(USAGE, message)
+}
+
+fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(file).map_err(|error| wrong(format!("{option} {}: {error}", file.display())))
+}
+
+fn read_password(option: &str, file: &Path) -> Result<String, Failure> {
+    let bytes = read(option, file)?;
+
+    password_in(&bytes).map_err(|problem| wrong(format!("{option} {}: {problem}", file.display())))
+}
+
+/// Editors add a line ending, and some add a byte order mark. Spaces may belong to the password.
+fn password_in(bytes: &[u8]) -> Result<String, &'static str> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "the file is not UTF-8")?;
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+
+    if password.is_empty() {
+        return Err("the file is empty");
+    }
+    if password.contains(['\n', '\0']) {
+        return Err("the file must have one line of text, the password");
+    }
+
+    Ok(password.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_read_as_editors_save_it() {
+        for saved in ["a b ", "a b \n", "a b \r\n", "\u{feff}a b \r\n\r\n"] {
+            assert_eq!(password_in(saved.as_bytes()).as_deref(), Ok("a b "), "{saved:?}");
+        }
+
+        for wrong in [&b""[..], b"\n", b"user\npassword\n", b"\xff\xfea\0"] {
+            assert!(password_in(wrong).is_err(), "{wrong:?}");
+        }
+    }
+}

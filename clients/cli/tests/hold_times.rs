@@ -1,0 +1,91 @@
+//! For how long `exec` holds its lock, and what it says when it can't get an answer.
+
+mod support;
+
+use redislock_testkit::cmd;
+use serde_json::Value;
+use support::*;
+
+fn last_event(stderr: &[u8]) -> Value {
+    serde_json::from_str(text(stderr).lines().last().expect("an event")).expect("JSON")
+}
+
+/// The supervisor's second argument is the time at which it would end the command, in nanoseconds since the boot.
+#[test]
+fn only_max_hold_limits_how_long_a_command_runs() {
+    let server = settings().module_args(["max-ttl", "360000000"]).start();
+    let script = r#"tr '\0' '\n' </proc/$PPID/cmdline | sed -n 3p; cut -d ' ' -f 1 /proc/uptime"#;
+
+    let hours_allowed = |options: &[&str]| {
+        let output = exec(&[&server], options, script).output().unwrap();
+        let numbers: Vec<f64> = text(&output.stdout).lines().map(|line| line.parse().unwrap()).collect();
+        (numbers[0] / 1e9 - numbers[1]) / 3600.0
+    };
+
+    assert!(hours_allowed(&["--ttl", "100h"]) > 90.0);
+    assert!(hours_allowed(&["--ttl", "100h", "--max-hold", "2h"]) < 2.1);
+}
+
+#[test]
+fn a_short_job_runs_once_with_hold_at_least() {
+    let server = server();
+    let run = |options: &[&str]| exec(&[&server], options, "echo ran").output().unwrap();
+
+    for _ in 0..2 {
+        assert_eq!(text(&run(&["-n"]).stdout), "ran\n");
+    }
+
+    let first = run(&["-n", "--hold-at-least", "10m", "--json"]);
+    assert_eq!((code(&first), text(&first.stdout).as_str()), (0, "ran\n"));
+    let event = last_event(&first.stderr);
+    assert!(event["event"] == "kept" && event["result"] == "ok", "{event}");
+
+    let second = run(&["-n", "--hold-at-least", "10m"]);
+    assert_eq!((code(&second), text(&second.stdout).as_str()), (75, ""));
+    assert!((500_000..=600_000).contains(&cmd!(server.connect(), "PTTL", "k").int()));
+}
+
+#[test]
+fn a_job_that_outlasts_hold_at_least_releases_at_its_end() {
+    let server = server();
+
+    let output = exec(&[&server], &["--hold-at-least", "10ms", "--json"], "sleep 0.1").output().unwrap();
+
+    let event = last_event(&output.stderr);
+    assert!(
+        event["event"] == "released" && event["result"] == "ok" && event["outcome"] == "Ok(Freed)",
+        "{event}"
+    );
+    assert!(!is_locked(&server, "k"));
+}
+
+#[test]
+fn hold_at_least_is_refused_where_it_can_not_be_kept() {
+    let server = server();
+
+    for options in
+        [&["--hold-at-least", "1m", "--session"][..], &["--hold-at-least", "2m", "--max-hold", "1m"]]
+    {
+        assert_eq!(code(&exec(&[&server], options, "true").output().unwrap()), 64, "{options:?}");
+    }
+    assert_eq!(server.info("lock_grants"), "0");
+}
+
+#[test]
+fn an_outage_is_not_reported_as_a_held_lock() {
+    let server = server();
+    let call = format!("command redislock -u {} exec -k k -w 400ms -E 0 echo ran", server.url());
+
+    cmd!(server.connect(), "CONFIG", "SET", "maxmemory", 1).ok();
+    let (status, _, told) = shell(&call, &server);
+    assert_eq!(status, 69, "{told}");
+
+    cmd!(server.connect(), "CONFIG", "SET", "maxmemory", 0).ok();
+    server.stop_signal();
+    let (status, _, told) = shell(&call, &server);
+    assert_eq!(status, 69, "{told}");
+
+    server.resume();
+    cmd!(server.connect(), "LOCK.ACQUIRE", "held", "A", 600_000).int();
+    assert_eq!(succeeds("redislock exec -k held -n -E 0 echo ran", &server), "");
+}
