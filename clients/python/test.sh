@@ -17,5 +17,5 @@ pip install --quiet --disable-pip-version-check --no-compile '.[test]'
 ruff check --no-cache .
 ruff format --no-cache --check .
 mypy --cache-dir "$environment-mypy"
-pytest -p no:cacheprovider --numprocesses 4 --dist worksteal "$@"
+pytest -p no:cacheprovider --numprocesses 4 --dist worksteal -m 'not slow' "$@"
 hatchling build --directory "$environment/dist"

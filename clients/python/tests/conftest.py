@@ -2,8 +2,10 @@
 
 import asyncio
 import inspect
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import Any
 
 import pytest
@@ -52,14 +54,14 @@ class Front:
 
     def __init__(self, kind: Any):
         self.kind = kind
-        self.errors = redis if issubclass(kind, (redis.Redis, redis.asyncio.Redis)) else valkey
+        self.errors = valkey if kind.__module__.startswith("valkey") else redis
         self.is_async = inspect.iscoroutinefunction(kind.execute_command)
+        self.library = self.errors.asyncio if self.is_async else self.errors
         self._loop = asyncio.new_event_loop() if self.is_async else None
         self._clients: list[Any] = []
 
     def client(self, port: int, **options: Any) -> Any:
-        self._clients.append(self.kind(port=port, **options))
-        return self._clients[-1]
+        return self.adopt(self.kind(port=port, **options))
 
     def lock(self, port: int, name: str = "orders:42", **options: Any) -> Any:
         return redislock.Lock(self.client(port), name, **options)
@@ -72,6 +74,43 @@ class Front:
 
     def leave(self, lock: Any, raised: BaseException | None = None) -> Any:
         return self.do((lock.__aexit__ if self.is_async else lock.__exit__)(raised and type(raised), raised, None))
+
+    def start(self, call: Callable[[], Any]) -> Any:
+        """Makes a call in a thread or task of its own, and returns a future."""
+        if self.is_async:
+            return self._loop.create_task(call())
+        outcome = Future()
+
+        def run() -> None:
+            try:
+                outcome.set_result(call())
+            except Exception as error:
+                outcome.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        return outcome
+
+    def result(self, future: Any) -> Any:
+        self.until(future.done)
+        return future.result()
+
+    def inside(self, lock: Any, call: Callable[[], Any]) -> Any:
+        """Makes a call in a `with` block of the lock. With asyncio this is a coroutine."""
+
+        async def in_a_task() -> Any:
+            async with lock:
+                result = call()
+                return await result if inspect.isawaitable(result) else result
+
+        if self.is_async:
+            return in_a_task()
+        with lock:
+            return call()
+
+    def adopt(self, client: Any) -> Any:
+        """Has a client closed at the end of the test."""
+        self._clients.append(client)
+        return client
 
     def sleep(self, seconds: float) -> None:
         """Lets time pass, in which the event loop goes on."""

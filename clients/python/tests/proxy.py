@@ -10,7 +10,7 @@ class Proxy:
     """Passes bytes on, and does harm when told."""
 
     def __init__(self, port: int):
-        self._target = port
+        self.target = port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         self.links: list[_Link] = []
@@ -35,7 +35,10 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
-                _Link(self, client, socket.create_connection(("127.0.0.1", self._target)))
+                try:
+                    _Link(self, client, socket.create_connection(("127.0.0.1", self.target)))
+                except OSError:
+                    client.close()
 
     def cut(self) -> None:
         """Cuts all links. New ones are served."""

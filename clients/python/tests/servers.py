@@ -22,9 +22,11 @@ PORTS = cycle(range(FIRST_PORT, FIRST_PORT + 100))
 class Server:
     """A server in a folder of its own, ended with the `with` block."""
 
-    def __init__(self, version: str, *options: str, sentinel: str = "", module: bool = True):
+    def __init__(
+        self, version: str, *options: str, sentinel: str = "", module: bool = True, settings: tuple[str, ...] = ()
+    ):
         self.version = version
-        self._options = (*options, "--loadmodule", MODULE) if module and not sentinel else options
+        self._options = (*options, "--loadmodule", MODULE, *settings) if module and not sentinel else options
         self._sentinel = sentinel
 
     def __enter__(self) -> "Server":
@@ -68,6 +70,11 @@ class Server:
         """Who holds a lock, as LOCK.INFO tells."""
         info = as_map(self.admin.execute_command("LOCK.INFO", key))
         return [as_map(holder) for holder in info.get("holders", [])]
+
+    def calls(self, command: str) -> int:
+        """How often the server has run a command."""
+        counts = {name.lower(): count for name, count in self.admin.info("commandstats").items()}
+        return counts.get(f"cmdstat_{command}", {}).get("calls", 0)
 
     def waiters(self, key: str) -> int:
         return len(self.admin.execute_command("LOCK.WAITERS", key))

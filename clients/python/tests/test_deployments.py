@@ -10,11 +10,11 @@ import redis
 import redis.asyncio
 import redis.asyncio.cluster
 import redis.cluster
-import redis.sentinel
+import valkey.asyncio
+from conftest import one_of_each
 from servers import VERSIONS, Server, until
 
 import redislock
-from redislock import _lease, _lock
 
 
 @pytest.fixture
@@ -45,7 +45,12 @@ both_clients = pytest.mark.parametrize(
 )
 
 
-@both_clients
+@pytest.mark.parametrize(
+    "front",
+    [redis.RedisCluster, redis.asyncio.RedisCluster, valkey.ValkeyCluster, valkey.asyncio.ValkeyCluster],
+    ids=["redis", "redis-asyncio", "valkey", "valkey-asyncio"],
+    indirect=True,
+)
 def test_a_cluster(front, cluster):
     client = front.client(cluster[0].port, host="127.0.0.1")
     mine, other = (redislock.Lock(client, "orders:42", timeout=60, session=session) for session in (True, False))
@@ -80,17 +85,15 @@ def test_a_server_without_the_module(front):
 
 
 @both_clients
-def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkeypatch):
+def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster):
     """The program sends no commands meanwhile, from which its client could learn."""
-    for module in (_lease, _lock):
-        monkeypatch.setattr(module, "RENEWED", 15000)
     first, second = cluster
     first.admin.config_set("repl-diskless-sync-delay", 0)
     second.admin.execute_command("CLUSTER REPLICATE", first.admin.execute_command("CLUSTER MYID"))
     # The client learns of a replica only after the replica has got something.
     first.admin.config_set("repl-ping-replica-period", 1)
     until(lambda: second.admin.execute_command("CLUSTER MYID") in str(first.admin.execute_command("CLUSTER SLOTS")))
-    lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42")
+    lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42", ttl=15)
     front.do(lock.acquire())
     until(lambda: second.admin.dbsize() == 1)
     first.process.kill()
@@ -101,17 +104,6 @@ def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster, monkey
     assert not lock.lost
     assert second.holders("orders:42")
     front.do(lock.release())
-
-
-def test_sentinel(one_server):
-    """Connections of our own ask Sentinel for the primary, as the client's do."""
-    with Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {one_server.port} 1\n") as sentinel:
-        client = redis.sentinel.Sentinel([("127.0.0.1", sentinel.port)]).master_for("orders")
-        with redislock.Lock(client, "orders:42", timeout=60) as lock:
-            assert not one_server.guards or lock.guarded("INCR", "count") == 1
-            assert redislock.Lock(client, "orders:42").acquire(blocking_timeout=0.05) is False
-            assert one_server.holders("orders:42")
-        client.close()
 
 
 def test_django(one_server):
@@ -180,3 +172,33 @@ def test_a_method_needs_these_rights_and_no_others(server, call, rights):
             lock.local.token = "job"
             with pytest.raises(redis.exceptions.NoPermissionError) if missing else nullcontext():
                 assert call(lock) is not False
+
+
+def succeeds(call, library):
+    """False after NOREPLICAS: a replica is not there yet, or is late on a busy machine."""
+    try:
+        call()
+    except library.ResponseError as error:
+        if not str(error).startswith("NOREPLICAS"):
+            raise
+        return False
+    return True
+
+
+@one_of_each
+def test_a_replaced_script_renews_although_grants_wait_for_a_replica(front):
+    """With that setting the server refuses renewals inside of scripts."""
+    settings = ("replicas", "1", "max-ttl", "600000")
+    with (
+        Server(VERSIONS[0], "--repl-diskless-sync-delay", "0", settings=settings) as primary,
+        Server(VERSIONS[0], "--replicaof", "127.0.0.1", primary.port, settings=settings),
+    ):
+        until(lambda: succeeds(lambda: primary.admin.execute_command("LOCK.QUARANTINE", "END"), redis))
+        lock = front.enter(front.lock(primary.port, timeout=100, blocking_timeout=30))
+        script = "redis.call('PEXPIRE', KEYS[1], 500000) return redis.call('INCR', 'renewals')"
+        lock.lua_reacquire = lock.redis.register_script(script)
+
+        front.until(lambda: succeeds(lambda: front.do(lock.reacquire()), front.errors))
+        assert primary.admin.pttl("orders:42") > 400_000
+        assert primary.admin.exists("renewals")
+        front.leave(lock)

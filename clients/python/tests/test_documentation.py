@@ -66,8 +66,10 @@ def test_the_fixture_of_the_readme(server, tmp_path):
     subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=os.environ | found, check=True)
 
 
-def test_the_readme_has_no_link_that_leads_nowhere_in_a_registry():
-    assert re.findall(r"\]\((?!#|https://).*", README) == []
+def test_the_links_of_the_readme_lead_to_files():
+    links = re.findall(r"\]\((?!#|https://)([^#)]+)", README)
+    assert links
+    assert [link for link in links if not Path(__file__).parents[1].joinpath(link).exists()] == []
 
 
 def test_one_import_is_enough_for_asyncio():
@@ -80,10 +82,10 @@ def public_names():
         for name in module.__all__:
             kind = getattr(module, name)
             yield f"{module.__name__}.{name}", kind
-            for member, value in inspect.getmembers(kind):
+            for member, value in inspect.getmembers(kind) if inspect.isclass(kind) else []:
                 function = value.fget if isinstance(value, property) and module is redislock else value
                 ours = inspect.isfunction(function) and function.__module__.startswith("redislock")
-                if ours and not member.startswith("_"):
+                if ours and (member == "__call__" or not member.startswith("_")):
                     yield f"{module.__name__}.{name}.{member}", value
 
 

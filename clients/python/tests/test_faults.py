@@ -46,9 +46,10 @@ def test_the_release_is_repeated_after_the_client_has_sent_a_request_twice(front
 def test_a_timeout_that_is_shorter_than_a_round_trip_ends_the_wait(front, proxy):
     proxy.delay = 0.01
     lock = front.lock(proxy.port, timeout=0.005, sleep=0)
-    assert front.do(lock.acquire(blocking=False)) is False
-    with pytest.raises(front.errors.exceptions.LockError, match="too short"):
-        front.do(lock.acquire())
+    for limit in (0, 600, None):
+        with pytest.raises(front.errors.exceptions.LockError, match="too short"):
+            front.do(lock.acquire(blocking_timeout=limit))
+    assert front.do(front.lock(proxy.port, timeout=60).acquire())
 
 
 @pytest.fixture
@@ -60,9 +61,11 @@ def lock(front, proxy, monkeypatch):
 
 @one_of_each
 def test_a_release_that_failed_can_be_tried_again(front, proxy, one_server, lock, monkeypatch):
+    proxy.silent = True
     proxy.silence()
     with pytest.raises(front.errors.TimeoutError):
         front.do(lock.release())
+    proxy.silent = False
     front.until(lambda: not one_server.holders("orders:42"))
     monkeypatch.undo()
     front.do(lock.release())
@@ -85,12 +88,12 @@ def test_a_block_ends_while_the_server_is_away(front, proxy, one_server, lock, c
     front.until(lambda: not one_server.holders("orders:42"))
 
 
-def test_only_a_client_that_locks_often_gets_a_connection_for_releases(front, proxy, one_server):
+def test_a_free_lock_needs_no_private_connection(front, proxy, one_server):
     lock = front.lock(proxy.port, timeout=600)
-    for number in range(1, _release.OPENS + 3):
+    for _ in range(40):
         front.leave(front.enter(lock))
-        assert len(proxy.links) == (1 if number < _release.OPENS else 2)
-    assert proxy.links[1].requests.count(b"LOCK.RELEASE") == 3
+    assert len(proxy.links) == 1
+
     proxy.lose_reply_to = b"LOCK.RELEASE"
     front.leave(front.enter(lock))
     assert not one_server.holders("orders:42")

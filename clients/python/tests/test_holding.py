@@ -6,10 +6,10 @@ from contextlib import suppress
 
 import pytest
 from conftest import one_of_each
-from servers import until
+from servers import VERSIONS, Server, until
 
 import redislock
-from redislock import _lease, _lock
+from redislock import _clock, _lease, _lock
 
 # Long enough for a busy machine, where a process may get no processor for a while.
 LEASE = 6000
@@ -52,7 +52,7 @@ def test_a_look_right_before_a_timeout_does_not_renew(front, one_server):
     lock = front.lock(one_server.port, timeout=1, on_lost=print)
     front.enter(lock)
     lease = lock._lease()
-    front.sleep(max(0, lease.until - lease.pace / 2 - _lease.now()))
+    front.sleep(max(0, lease.until - lease.pace / 2 - _clock.now()))
     front.do(look() if front.is_async else lock._link.keeper.look())
     front.sleep(lease.pace)
     assert lock.lost
@@ -95,8 +95,6 @@ def test_a_renewal_that_hangs_is_sent_elsewhere(front, proxy, short):
     """A connection dies without a word; others can be made."""
     lock = front.lock(proxy.port)
     front.do(lock.acquire())
-    # This wait leaves an idle connection, which the renewal takes.
-    assert not front.do(lock.acquire(blocking_timeout=0.1))
     proxy.silence()
     granted_until = lock.local.lease.until
     front.until(lambda: lock.local.lease.until > granted_until)
@@ -108,58 +106,97 @@ def test_the_drift_allowance_is_one_per_cent_and_two_milliseconds():
 
 
 @one_of_each
-@pytest.mark.parametrize(("timeout", "command"), [(None, b"LOCK.RENEW"), (600, b"PING")])
-def test_the_connection_of_a_session_is_never_idle(front, proxy, short, timeout, command):
+@pytest.mark.parametrize("timeout", [None, 600])
+def test_the_connection_of_a_session_is_never_idle(front, proxy, timeout):
     lock = front.lock(proxy.port, timeout=timeout, session=True)
     front.do(lock.acquire())
     tie = next(link for link in proxy.links if b"SESSION" in link.requests)
     at_the_grant = len(tie.requests)
-    front.until(lambda: command in tie.requests[at_the_grant:])
+    front.until(lambda: b"PING" in tie.requests[at_the_grant:])
     front.do(lock.release())
 
 
-@pytest.fixture
-def waited(front, proxy):
-    """A lock that is held. The first link is its client's own, and a wait has left the second one idle."""
-    lock = front.enter(front.lock(proxy.port, timeout=600))
-    front.until(lambda: not front.do(lock.acquire(blocking_timeout=0.1)) and len(proxy.links) > 1)
-    return lock
-
-
-@pytest.mark.parametrize("end", ["closed", "silent"])
-def test_a_session_takes_no_connection_that_has_ended(front, proxy, waited, end):
-    proxy.links[1].silent = True
+@pytest.mark.parametrize("end", ["closed", pytest.param("silent", marks=pytest.mark.slow)])
+@one_of_each
+def test_a_session_gets_a_new_connection_if_the_last_one_has_ended(front, proxy, one_server, end):
+    lock = front.lock(proxy.port, timeout=600, session=True)
+    front.leave(front.enter(lock))
+    old = next(link for link in proxy.links if b"SESSION" in link.requests)
+    old.silent = True
     if end == "closed":
-        proxy.links[1].cut()
-    assert front.do(redislock.Lock(waited.redis, "other", timeout=60, session=True).acquire(blocking=False))
-    assert b"SESSION" not in proxy.links[1].requests
+        old.cut()
+
+    assert front.do(lock.acquire(blocking=False))
+    assert one_server.holders("orders:42")[0]["session"] == 1
+    front.do(lock.release())
 
 
-def test_a_client_that_has_waited_replaces_a_closed_connection_at_the_next_release(front, proxy, waited):
-    proxy.links[1].cut()
-    front.leave(waited)
-    assert b"LOCK.RELEASE" in proxy.links[2].requests
+@one_of_each
+def test_a_new_session_follows_a_client_whose_address_leads_to_another_server(front, proxy):
+    client = front.client(proxy.port)
+    first = redislock.Lock(client, "first", timeout=600, session=True)
+    assert front.do(first.acquire())
+    with Server(VERSIONS[0]) as other:
+        proxy.target = other.port
+        proxy.links[0].cut()
+        second = redislock.Lock(client, "second", timeout=600, session=True)
+        assert front.do(second.acquire(blocking_timeout=60))
+        assert other.holders("second")[0]["session"] == 1
+
+        front.do(second.release())
+        with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+            front.do(first.release())
 
 
-def test_a_closed_connection_hides_no_loss_from_the_release(front, proxy, one_server, waited):
-    proxy.links[1].cut()
+def test_a_reply_that_a_failed_pipeline_left_behind_is_no_grant(front, one_server):
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    one_server.admin.set("price", "unknown")
+    client = front.client(one_server.port)
+    client.set_response_callback("GET", lambda reply, **_: int(reply))
+    lock = redislock.Lock(client, "orders:42", timeout=600)
+
+    # The reply to INCR stays unread, and looks like the fencing token 1.
+    with pytest.raises(ValueError, match="unknown"):
+        front.do(client.pipeline(transaction=False).get("price").incr("visits").execute())
+    assert not front.do(lock.acquire(blocking=False))
+
+    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+    assert front.do(lock.acquire(blocking=False))
+
+
+def test_a_closed_connection_hides_no_loss_from_the_release(front, proxy, one_server):
+    lock = front.enter(front.lock(proxy.port, timeout=600))
+    proxy.cut()
     one_server.admin.execute_command("LOCK.BREAK", "orders:42")
     with pytest.raises(front.errors.exceptions.LockNotOwnedError):
-        front.leave(waited)
+        front.leave(lock)
 
 
-def test_a_session_that_is_released_before_its_thread_reads_leaves_no_thread(one_server, monkeypatch):
-    lock = redislock.Lock(one_server.admin, "orders:42", timeout=60, session=True)
-    keeper, works = lock._link.keeper, []
-    with monkeypatch.context() as patch:
-        patch.setattr(keeper, "start", works.append)
-        lock.acquire()
-    lock.release()
-    threads = [keeper.start(work) for work in works]
-    assert threads
-    until(lambda: not any(thread.is_alive() for thread in threads))
+@pytest.mark.slow
+@one_of_each
+def test_all_sessions_share_one_connection_and_are_lost_with_it(front, proxy, one_server):
+    client = front.client(proxy.port)
+    told = []
+    locks = [redislock.Lock(client, f"key:{n}", session=True, on_lost=lambda: told.append(1)) for n in range(20)]
+    for lock in locks:
+        assert front.do(lock.acquire())
+    assert len({one_server.holders(lock.name)[0]["client"] for lock in locks}) == 1
+
+    # Neither a release nor a dropped lock ends the others.
+    front.do(locks.pop().release())
+    del lock
+    locks.pop()
+    gc.collect()
+    front.until(lambda: one_server.admin.dbsize() == 18)
+    assert not any(lock.lost for lock in locks)
+
+    # The server may end a silent connection, and the client would never hear of it.
+    next(link for link in proxy.links if b"SESSION" in link.requests).silent = True
+    front.until(lambda: len(told) == 18)
+    assert all(lock.lost for lock in locks)
 
 
+@one_of_each
 def test_a_session_that_is_over_leaves_no_connection(front, one_server):
     """One lock lapses and is acquired again, another one is dropped."""
     client = front.client(one_server.port, client_name="leader")

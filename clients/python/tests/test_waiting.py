@@ -1,10 +1,13 @@
-"""Waiting in the server's line."""
+"""Waiting in the server's queue."""
 
 import threading
+import uuid
+from functools import partial
 
 import pytest
 import redis
 import redis.asyncio
+from conftest import one_of_each
 from servers import VERSIONS, Server, until
 
 import redislock
@@ -69,3 +72,174 @@ def test_only_a_wait_with_a_limit_outlasts_an_error_that_passes(front):
         relief.start()
         assert front.do(lock.acquire(blocking_timeout=60))
         relief.join()
+
+
+def queue_up(front, server, client, count, served):
+    """Starts waiters behind a rival, one after the other. Each notes its number when it has the lock."""
+    server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    waiters = []
+    for number in range(count):
+        lock = redislock.Lock(client, "orders:42", timeout=20, blocking_timeout=600)
+        waiters.append(front.start(partial(front.inside, lock, partial(served.append, number))))
+        front.until(lambda: server.waiters("orders:42") == len(waiters))
+    return waiters
+
+
+def serve(front, server, waiters):
+    server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+    for waiter in waiters:
+        front.result(waiter)
+
+
+@one_of_each
+def test_a_crowd_leaves_connections_for_other_programs(front):
+    with Server(VERSIONS[0], "--maxclients", "20") as server:
+        server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+        lock = front.lock(server.port, timeout=20)
+        waiters = [front.start(partial(front.inside, lock, list)) for _ in range(300)]
+        front.until(lambda: server.waiters("orders:42") == 300 or any(waiter.done() for waiter in waiters))
+
+        # Eight for requests, the reader, and this one.
+        assert len(server.admin.client_list()) <= 10
+        serve(front, server, waiters)
+        assert server.admin.info("stats")["rejected_connections"] == 0
+
+
+def test_a_hand_off_needs_no_renewal(front, proxy, one_server):
+    serve(front, one_server, queue_up(front, one_server, front.client(proxy.port), 3, []))
+    requests = b"".join(link.requests for link in proxy.links)
+    assert requests.count(b"LOCK.RELEASE") == 3
+    assert b"LOCK.RENEW" not in requests
+
+
+@one_of_each
+def test_a_long_lease_is_short_until_its_grant_has_arrived(front, proxy, one_server):
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    waiter = front.start(front.lock(proxy.port, timeout=3600).acquire)
+    front.until(lambda: one_server.waiters("orders:42"))
+    serve(front, one_server, [waiter])
+
+    assert b"30000\r\n$4\r\nHOLD" in b"".join(link.requests for link in proxy.links)
+    assert one_server.admin.pttl("orders:42") > 3_000_000
+
+
+@one_of_each
+def test_waiters_keep_their_order_when_the_server_forgets_its_queue(front):
+    with Server(VERSIONS[0]) as server:
+        served = []
+        waiters = queue_up(front, server, front.client(server.port), 20, served)
+        server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
+        assert server.waiters("orders:42") == 0
+        server.admin.execute_command("REPLICAOF", "NO", "ONE")
+
+        front.until(lambda: server.waiters("orders:42") == 20)
+        serve(front, server, waiters)
+        assert served == list(range(20))
+
+
+@one_of_each
+def test_without_the_right_to_a_mailbox_waiting_works_and_is_logged_once(front, one_server, caplog):
+    user = uuid.uuid4().hex
+    one_server.admin.execute_command("ACL", "SETUSER", user, "on", ">secret", "~*", "+@all", "-lock.next")
+    client = front.client(one_server.port, username=user, password="secret")
+    served = []
+    serve(front, one_server, queue_up(front, one_server, client, 3, served))
+
+    assert served == [0, 1, 2]
+    front.until(lambda: "+lock.next" in caplog.text)
+    assert caplog.text.count("+lock.next") == 1
+
+
+@one_of_each
+@pytest.mark.slow
+def test_a_quarantine_is_no_refusal_and_ends_no_wait(front):
+    with Server(VERSIONS[0], settings=("quarantine", "yes", "max-ttl", "3000")) as server:
+        lock = front.lock(server.port, timeout=3)
+        # The quarantine of the start may be over on a slow machine, and a promotion begins another one.
+        server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
+        server.admin.execute_command("REPLICAOF", "NO", "ONE")
+        with pytest.raises(front.errors.ResponseError, match="QUARANTINE"):
+            front.do(lock.acquire(blocking=False))
+        assert front.do(lock.acquire())
+
+
+@pytest.mark.slow
+@one_of_each
+def test_a_wait_on_a_server_that_hangs_is_no_refusal(front, proxy, one_server):
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    lock = redislock.Lock(front.client(proxy.port, socket_timeout=None), "orders:42", blocking_timeout=3)
+    waiter = front.start(lock.acquire)
+    front.until(lambda: one_server.waiters("orders:42") or waiter.done())
+    proxy.silent = True
+    proxy.silence()
+    with pytest.raises(front.errors.TimeoutError):
+        front.result(waiter)
+
+
+def test_a_request_that_was_never_sent_is_not_cleaned_up(front, one_server):
+    with Server(VERSIONS[0]) as gone:
+        client = front.client(gone.port, retry=None)
+    with pytest.raises(front.errors.ConnectionError):
+        front.do(redislock.Lock(client, "orders:42", timeout=600).acquire(blocking_timeout=0.05))
+
+    # A release that is still owed would go to the client's new address.
+    before = one_server.calls("lock.release")
+    client.connection_pool.connection_kwargs["port"] = one_server.port
+    client.connection_pool.reset()
+    front.sleep(1.5)
+    assert one_server.calls("lock.release") == before
+    front.leave(front.enter(redislock.Lock(client, "orders:42", timeout=600)))
+    assert one_server.calls("lock.release") == before + 1
+
+
+@pytest.mark.parametrize("token", [None, "job-7"])
+@pytest.mark.parametrize("has_mailbox", [True, False])
+def test_closing_the_client_ends_its_waits(front, one_server, token, has_mailbox):
+    user = uuid.uuid4().hex
+    right = "+lock.next" if has_mailbox else "-lock.next"
+    one_server.admin.execute_command("ACL", "SETUSER", user, "on", ">secret", "~*", "+@all", right)
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    client = front.client(one_server.port, username=user, password="secret")
+    lock = redislock.Lock(client, "orders:42", timeout=600)
+    waiters = [front.start(partial(lock.acquire, token=token and f"{token}:{number}")) for number in range(5)]
+    front.until(lambda: one_server.waiters("orders:42") == 5)
+
+    front.do(client.aclose() if front.is_async else client.close())
+    for waiter in waiters:
+        with pytest.raises(front.errors.ConnectionError, match="was closed"):
+            front.result(waiter)
+    front.until(lambda: user not in [connection["user"] for connection in one_server.admin.client_list()])
+    front.until(lambda: one_server.waiters("orders:42") == 0)
+
+    # The client is as it was, and can be used again.
+    front.until(lambda: not {"close", "aclose"} & set(vars(client)))
+    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+    assert front.do(lock.acquire(blocking=False))
+
+
+def test_closing_a_client_that_was_given_its_pool_ends_no_wait(front, one_server):
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    owner_of_the_pool = front.client(one_server.port)
+    client = front.kind(connection_pool=owner_of_the_pool.connection_pool)
+    waiter = front.start(redislock.Lock(client, "orders:42", timeout=600).acquire)
+    front.until(lambda: one_server.waiters("orders:42") == 1)
+
+    front.do(client.aclose() if front.is_async else client.close())
+    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+
+    assert front.result(waiter)
+
+
+@one_of_each
+def test_closing_the_client_finishes_its_releases(front, proxy, one_server):
+    client = front.client(proxy.port, retry=None, socket_timeout=0.5)
+    lock = redislock.Lock(client, "orders:42", timeout=600, blocking_timeout=60)
+    front.enter(lock)
+    proxy.silent = True
+    proxy.silence()
+    front.leave(lock)
+    assert one_server.holders("orders:42")
+
+    proxy.silent = False
+    front.do(client.aclose() if front.is_async else client.close())
+    assert not one_server.holders("orders:42")

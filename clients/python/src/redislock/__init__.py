@@ -7,6 +7,7 @@
 """
 
 from . import asyncio as asyncio
+from ._report import Event, set_metrics_hook
 from ._sync import Lock, Redis
 
-__all__ = ["Lock", "Redis"]
+__all__ = ["Event", "Lock", "Redis", "set_metrics_hook"]

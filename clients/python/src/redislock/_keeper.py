@@ -1,45 +1,59 @@
-"""Looks after leases in the background: renews them, and tells of those that are lost."""
+"""Looks after leases in the background: renews them, repeats releases, and tells of leases that are lost."""
 
 import abc
 import math
-import threading
+import os
+import sys
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from ._lease import Lease, now
-from ._link import IDLE, Connection, Connections
+from ._clock import STALL, now
+from ._closing import Closing
+from ._lease import Lease
+from ._library import code_of
+from ._link import Server, confirms
+from ._report import logger, measure, warn
+from ._runtime import Command, Runtime, Signal
 
 # The longest rest while something is held, in seconds: timers stand still while the machine is suspended.
 REST = 1.0
 # For so many seconds the network may still deliver a request that the client has given up.
 STRAY = 60.0
-# The longest silence on a connection that a lease is tied to, in seconds: proxies and servers close idle ones.
-BEAT = 1.0
 
 
-class Keeper(abc.ABC):
-    """What is due, and when. The fronts add what waits and what runs things: a thread, or an event loop.
+class _Debt:
+    """A release that the background has to send."""
 
-    Leases are held weakly: who drops a lock without releasing it ends its renewal.
+    def __init__(self, keeper: "Keeper", lease: Lease):
+        self.lease = lease
+        self.is_client_closing = False
+        self.is_client_closed = False
+        self._keeper = keeper
+
+    def stop(self) -> None:
+        """The client closes, so this is the last chance to send the release through it."""
+        self.is_client_closing = True
+        self.lease.look_at = 0.0
+        self._keeper.wake(0.0)
+
+
+class Keeper(Runtime):
+    """What is due, and when. The subclasses add what waits for that moment: a thread, or a timer of the event loop.
+
+    Leases are held weakly: a program that drops a lock without releasing it ends its renewal.
     """
 
-    def __init__(self) -> None:
-        self._held: weakref.WeakSet[Lease] = weakref.WeakSet()
-        self._owed: set[Lease] = set()
-        self._idle: set[Connections] = set()
-        self._mutex = threading.RLock()
+    def __init__(self, close_method: str, wrap_close: Callable[[Any, Any], Any]):
+        super().__init__()
+        self.closing = Closing(self, close_method, wrap_close)
+        # Each lease with what warns if the program drops it.
+        self._held: weakref.WeakKeyDictionary[Lease, weakref.finalize[Any, Lease] | None] = weakref.WeakKeyDictionary()
+        self._owed: dict[Lease, _Debt] = {}
         # When `look` is called next.
         self._following = math.inf
-
-    @abc.abstractmethod
-    def start(self, work: Coroutine[Any, Any, None]) -> object:
-        """Runs something in the background, and returns the thread or task."""
-
-    @abc.abstractmethod
-    def call(self, notice: Callable[[], object]) -> None:
-        """Calls a function of the user's, from where it holds nobody up."""
 
     @abc.abstractmethod
     def wake(self, moment: float) -> None:
@@ -47,32 +61,34 @@ class Keeper(abc.ABC):
 
     def watch(self, lease: Lease) -> None:
         """Looks after a lease from now on."""
-        with self._mutex:
-            self._held.add(lease)
-        self.wake(lease.look_at)
+        warns = lease.renews and lease.session is None
+        with self.mutex:
+            self._held[lease] = _warn_when_dropped(lease) if warns else None
 
-    def owe(self, lease: Lease, pause: float = 0.0) -> None:
+        if lease.lost:
+            self.lose(lease, "its session has ended")
+        else:
+            self.wake(lease.look_at)
+
+    def owe(self, lease: Lease, pause: float = 0.0, at_once: bool = False) -> None:
         """Sends a release again until it is answered, or the lease is over."""
         lease.released = True
-        lease.look_at = now() + max(pause, lease.pace)
-        with self._mutex:
-            self._owed.add(lease)
+        lease.look_at = now() if at_once else now() + max(pause, lease.pace)
+        with self.mutex:
+            if lease not in self._owed:
+                debt = self._owed[lease] = _Debt(self, lease)
+                self.closing.add(lease.link.client, debt)
         self.wake(lease.look_at)
-
-    def sweep(self, connections: Connections) -> None:
-        """Closes connections when they have been idle for a while."""
-        if connections not in self._idle:
-            with self._mutex:
-                self._idle.add(connections)
-                # A Python that shuts down starts no thread, and closes the connections anyway.
-                with suppress(RuntimeError):
-                    self.wake(connections.idle_since + IDLE)
 
     def forget(self, lease: Lease) -> None:
         """Leaves a lease alone from now on."""
-        with self._mutex:
-            self._held.discard(lease)
-            self._owed.discard(lease)
+        with self.mutex:
+            if warning := self._held.pop(lease, None):
+                warning.detach()
+            if debt := self._owed.pop(lease, None):
+                self.closing.remove(lease.link.client, debt)
+        if lease.session is not None:
+            lease.session.discard(lease)
 
     def settle(self, lease: Lease) -> None:
         """Ends the care for a lease whose release was answered.
@@ -86,103 +102,188 @@ class Keeper(abc.ABC):
         elif lease in self._owed:
             self.forget(lease)
 
-    def lose(self, lease: Lease) -> None:
-        """Notes that a lease is over, and tells its holder once. Who released it has lost nothing."""
-        with self._mutex:
-            held = lease in self._held
+    def lose(self, lease: Lease, reason: str) -> None:
+        """Notes that a lease is over, and tells its holder once. A holder that has released it has lost nothing."""
+        with self.mutex:
+            was_watched = lease in self._held
             self.forget(lease)
-        if lease.tie is not None:
-            lease.tie.hang_up()
-        if not lease.released:
+            if lease.released:
+                return
             lease.lost = True
-            if held and lease.on_lost is not None:
-                self.call(lease.on_lost)
+            report_end(lease, reason)
+
+        if was_watched and lease.on_lost is not None:
+            self.call(lease.on_lost)
 
     def look(self) -> float:
         """Does what is due, and returns when to look again."""
         moment = now()
         following = math.inf
-        due: dict[Connections, list[Lease]] = {}
-        with self._mutex:
+        due: dict[tuple[Server, bool], list[Lease]] = {}
+
+        with self.mutex:
             for lease in [*self._held, *self._owed]:
                 until = max(lease.until, lease.gave_up + STRAY) if lease.released else lease.until
                 if moment >= until:
-                    self.lose(lease)
+                    self.lose(lease, "no renewal got through in time" if lease.renews else "its timeout is over")
                     continue
-                # A lease with a timeout just ends, and a tied one is renewed over its own connection.
-                tended = lease.released or (lease.renews and lease.tie is None)
-                # What is due soon goes along, so that many leases make few requests.
-                if tended and moment >= lease.look_at - lease.pace:
-                    lease.look_at = moment + 5 * lease.pace
-                    with suppress(Exception):
-                        due.setdefault(lease.link.connections(), []).append(lease)
-                following = min(following, until, lease.look_at if tended else until)
-            for connections in [*self._idle]:
-                if moment >= connections.idle_since + IDLE:
-                    self._idle.discard(connections)
-                    self.start(connections.clear())
-                else:
-                    following = min(following, connections.idle_since + IDLE)
-        for connections, leases in due.items():
-            self.start(self._tend(connections, leases))
+                following = min(following, until)
+
+                # A lease with a timeout just ends.
+                if not lease.released and not lease.renews:
+                    continue
+                # What is due soon goes along, so that many leases need few threads or tasks.
+                if moment >= lease.look_at - lease.pace / 2:
+                    lease.look_at = moment + 8 * lease.pace
+                    due.setdefault((lease.link.server(), self._may_use_client(lease)), []).append(lease)
+                following = min(following, lease.look_at)
+
+        for (server, may_use_client), leases in due.items():
+            self.start(self._tend(server, leases, may_use_client))
         return following
 
-    async def _tend(self, connections: Connections, leases: list[Lease]) -> None:
-        """Renews a group of leases, or gives them back, in one go. Silence ends it before their next turn."""
-        began = now()
-        commands = [lease.upkeep() for lease in leases]
-        try:
-            replies = await connections.exchange(commands, 5 * min(lease.pace for lease in leases))
-        except Exception:
-            link = leases[0].link
-            if hasattr(link.client, "get_node_from_key"):
-                # A replica may have taken over. The client of a cluster finds it when a command of its own fails.
-                with suppress(Exception):
-                    await link.ask("EXISTS", link.name)
-            for lease in leases:
-                lease.look_at = now() + 2 * lease.pace
-                self.wake(lease.look_at)
-            return
-        for lease, command, reply in zip(leases, commands, replies, strict=True):
-            await self._note(lease, command, reply, began)
+    def _may_use_client(self, lease: Lease) -> bool:
+        debt = self._owed.get(lease)
+        return lease.link.shares_client() and not (debt and debt.is_client_closed)
 
-    async def _note(self, lease: Lease, command: tuple[object, ...], reply: object, began: float) -> None:
-        """Acts on the reply to a renewal or a release."""
-        known = reply is not None
-        if isinstance(reply, Exception):
-            # A slot that moved, a server that is no longer the primary: the client finds its way by itself.
-            try:
-                known = await lease.link.known(lease.link.ask(*command))
-            except Exception:
-                return
-        if command[0] == "LOCK.RELEASE":
-            self.settle(lease)
-        elif not lease.released and (not known or lease.is_lost() or not lease.confirm(began, lease.ttl)):
-            self.lose(lease)
+    async def _tend(self, server: Server, leases: list[Lease], may_use_client: bool) -> None:
+        """Renews or releases leases of one server.
 
-    async def keep_tie(self, held: "weakref.ref[Lease]", connection: Connection, pace: float) -> None:
-        """Keeps the connection busy that a lease is tied to, and loses the lease when the connection ends.
-
-        Others only hang up. If they closed the connection, the client would open it again for the next command.
+        The client may be of no help: its pool is exhausted, or it hangs on a dead connection. What it has not done
+        after a sixth of the lease is sent on a private connection.
         """
+        unanswered = dict.fromkeys(leases)
+        limit = 5 * min(lease.pace for lease in leases)
+
+        if may_use_client:
+            done = self.signal()
+            self.start(self._tend_through_client(server, unanswered, now() + limit, done))
+            await done.wait(limit)
+
+        if unanswered:
+            try:
+                await self._tend_privately(server, unanswered, is_certain=not may_use_client)
+            except Exception as error:
+                _warn_of_failure(server, leases[0], error)
+
+        for lease in [*unanswered]:
+            self._try_again(lease)
+        for lease in leases:
+            debt = self._owed.get(lease)
+            if debt is not None and debt.is_client_closing:
+                debt.is_client_closed = True
+                self.closing.remove(lease.link.client, debt)
+
+    async def _tend_through_client(
+        self, server: Server, unanswered: dict[Lease, None], deadline: float, done: Signal
+    ) -> None:
+        for lease in [*unanswered]:
+            link = lease.link
+            if now() > deadline:
+                break
+            if not self._is_tended(lease):
+                unanswered.pop(lease, None)
+                continue
+
+            await link.follow_sentinel(server)
+            began = now()
+            is_release = lease.released
+            try:
+                # A command that the closing of the client interrupts would open its pool again.
+                with self.closing.delayed(link.client):
+                    held = [await link.holds(link.ask(*command)) for command in _upkeep(lease)]
+            except link.errors.ResponseError as error:
+                _warn_of_failure(server, lease, error)
+                self._try_again(lease)
+            except Exception as error:
+                _warn_of_failure(server, lease, error)
+                break
+            else:
+                self._note(lease, is_release, all(held), began)
+            unanswered.pop(lease, None)
+        done.set()
+
+    async def _tend_privately(self, server: Server, unanswered: dict[Lease, None], is_certain: bool) -> None:
+        """A private connection lacks the client's hooks, such as a key prefix. So a no from there proves little."""
+        leases = [lease for lease in [*unanswered] if self._is_tended(lease)]
+        if not leases:
+            return
+
+        connection = await leases[0].link.connect(server.database)
         try:
-            with suppress(Exception):
-                while True:
-                    with suppress(connection.silence):
-                        await connection.read(min(BEAT, 2 * pace))
-                    await self._beat(held(), connection)
+            began = now()
+            batches = [(lease, lease.released, _upkeep(lease)) for lease in leases]
+            commands = [command for _, _, upkeep in batches for command in upkeep]
+            replies = iter(await connection.exchange(commands, STALL))
         finally:
             await connection.close()
-        # Once the owner has released the lock, this is no loss. The background may still have to send the release.
-        if (lease := held()) is not None and not lease.released:
-            self.lose(lease)
 
-    async def _beat(self, lease: Lease | None, connection: Connection) -> None:
-        """Sends the renewal if it is due, and PING otherwise. If no reply comes, the end of the lease hangs up."""
-        began = now()
-        due = lease and lease.renews and not lease.released and began >= lease.look_at - lease.pace
-        command = lease.renewal() if lease and due else ("PING",)
-        await connection.send(command)
-        reply = await connection.reply(None)
-        if lease and due:
-            await self._note(lease, command, reply, began)
+        for lease, is_release, upkeep in batches:
+            own = [next(replies) for _ in upkeep]
+            errors = [reply for reply in own if isinstance(reply, Exception)]
+            if failures := [error for error in errors if code_of(error) != "WRONGTYPE"]:
+                _warn_of_failure(server, lease, failures[0])
+                continue
+
+            held = not errors and all(confirms(reply) for reply in own)
+            if held or is_certain:
+                self._note(lease, is_release, held, began)
+                unanswered.pop(lease, None)
+
+    def _is_tended(self, lease: Lease) -> bool:
+        return lease in self._owed or lease in self._held
+
+    def _try_again(self, lease: Lease) -> None:
+        lease.look_at = now() + 2 * lease.pace
+        self.wake(lease.look_at)
+
+    def _note(self, lease: Lease, is_release: bool, held: bool, began: float) -> None:
+        """Acts on the reply to a renewal or a release that was sent at `began`."""
+        if is_release:
+            self.settle(lease)
+        elif lease.released or (held and began < lease.confirmed_at):
+            return
+        elif not held:
+            self.lose(lease, "the server no longer has it")
+        elif lease.is_lost() or not lease.confirm(began, lease.ttl):
+            self.lose(lease, "no renewal got through in time")
+
+
+def report_end(lease: Lease, reason: str) -> None:
+    """Reports once that a lease was released, or that it was lost for this reason."""
+    granted_at, lease.granted_at = lease.granted_at, None
+    if granted_at is None:
+        return
+    if lease.lost:
+        warn("The lock %r is lost: %s", lease.link.name, reason)
+    measure("lost" if lease.lost else "released", lease.link.name, lease.waited, now() - granted_at)
+
+
+def _upkeep(lease: Lease) -> list[Command]:
+    return lease.clean_up() if lease.released else [lease.renewal()]
+
+
+def _warn_of_failure(server: Server, lease: Lease, error: Exception) -> None:
+    if lease.released:
+        server.warn("The release of %r failed, and is tried again: %s", lease.link.name, error)
+    else:
+        server.warn("The renewal of %r failed, and is tried again: %s", lease.link.name, error)
+
+
+def _warn_when_dropped(lease: Lease) -> "weakref.finalize[Any, Lease]":
+    """redis-py holds a lock without a timeout for ever, so a program may never have kept the object."""
+    finalizer = weakref.finalize(lease, partial(_warn_of_drop, lease.link.name, lease.ttl, lease.pid))
+    finalizer.atexit = False
+    return finalizer
+
+
+def _warn_of_drop(name: Any, ttl: int, pid: int) -> None:
+    # This runs in the garbage collector, where a queue for another thread could deadlock.
+    if pid == os.getpid() and not sys.is_finalizing():
+        with suppress(Exception):
+            logger.warning(
+                "The lock %r was dropped without a release. It is not renewed any more, and others can take it within "
+                "%g seconds. Keep the lock object for as long as you need the lock",
+                name,
+                ttl / 1000,
+            )

@@ -1,329 +1,270 @@
-"""What a lock needs of a client, and connections of its own beside the client's."""
+"""How one lock reaches its server: through the program's client, or on a private connection that follows it."""
 
 import abc
-import os
+import math
 import re
-import select
-import socket
-import weakref
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
-from functools import cache, partial
-from importlib import import_module
-from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from ._lease import now
-from ._origin import origin
+from ._clock import STALL, now
+from ._gate import WIDTH, Gate
+from ._library import advice_for, code_of, errors_of, is_transient, pool_arguments, text_of
+from ._report import warn
+from ._runtime import Command, Connection
 
 if TYPE_CHECKING:
     from ._keeper import Keeper
+    from ._mailbox import Mailbox
+    from ._session import Session
 
 T = TypeVar("T")
 
-# How long a connection of ours may take for a step that the server does at once, in seconds.
-STALL = 5.0
-# How many idle connections are kept for each of the client's pools, and for how many seconds.
-KEPT = 8
-IDLE = 15.0
-# One of so many releases that find no idle connection of ours opens one. So a client that locks often saves the thread
-# or task of each release, and a client that lives for one web request leaves no connection behind.
-OPENS = 16
-# A write of fewer bytes to an open connection never waits, so it needs no timeout.
-SHORT = 4096
-# Finds within half a minute that the other machine is gone.
-_KEEPALIVE = {
-    getattr(socket, name): value
-    for name, value in {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}.items()
-    if hasattr(socket, name)
-}
-# Settings of the client's connections that a wait can't live with, or that belong to the client's pool.
-_NOT_OURS = ("retry", "maint", "oss_", "orig_", "cache", "client_cache", "health_check")
-# The server can't serve now, and may do so soon. The client makes classes of some codes, and leaves others in the text.
-_PASSING_KINDS = ("OutOfMemoryError", "ReadOnlyError", "AskError", "TryAgainError", "ClusterError", "ClusterException")
-_PASSING_CODES = re.compile(
-    "(MOVED|ASK|TRYAGAIN|CLUSTERDOWN|UNBLOCKED|REPLACED|BUSY|MASTERDOWN|NOREPLICAS|MISCONF|QUEUEFULL) "
-)
-# What a server without the module says, and what the client of a cluster says for it.
-_NO_MODULE = re.compile(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist")
+# The same warning about one server is logged once in so many seconds, however many locks it concerns.
+QUIET = 10.0
+# While locks are in use, Sentinel is asked for the primary so often, in seconds.
+SENTINEL_INTERVAL = 1.0
 
 
-@cache
-def errors_of(kind: type) -> Any:
-    """The exceptions of the library that a client comes from: redis-py's, or valkey-py's."""
-    roots = (base.__module__.partition(".")[0] for base in kind.__mro__)
-    return import_module(next((root for root in roots if root in ("redis", "valkey")), "redis") + ".exceptions")
+class Server:
+    """What all locks share that use one connection pool, or one node of a cluster client."""
 
+    def __init__(self, keeper: "Keeper", pool: Any, errors: Any):
+        self.keeper = keeper
+        self.gate = Gate(keeper, getattr(pool, "max_connections", None) or 2 * WIDTH, errors.TimeoutError)
+        self.mailbox: Mailbox | None = None
+        self.session: Session | None = None
+        # When the server last said that it has no mailboxes, or none for this user.
+        self.no_mailbox_at = -math.inf
+        # The database that the client said it has selected, and whether it may be asked.
+        self.database: int | None = None
+        self.tells_database = True
+        self.sentinel_due = 0.0 if hasattr(pool, "get_master_address") and pool.is_master else math.inf
+        self._warned_at: dict[str, float] = {}
 
-@cache
-def pool_arguments(kind: type) -> tuple[str, ...]:
-    """What `get_connection` of a pool must be given: older versions want the name of a command, newer ones warn."""
-    name = signature(kind.get_connection).parameters.get("command_name")  # type: ignore[attr-defined]
-    return ("LOCK",) if name is not None and name.default is Parameter.empty else ()
-
-
-def pack(command: Sequence[object], encoder: Any) -> bytes:
-    """A command as the server reads it. This is quicker than the client's own way."""
-    parts = [b"*%d\r\n" % len(command)]
-    for word in command:
-        data = word if type(word) is bytes else encoder.encode(word)
-        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
-    return b"".join(parts)
-
-
-class Connection(abc.ABC):
-    """A connection without the client's timeouts and resends. Who meets any trouble but silence closes it."""
-
-    def __init__(self, source: Any, errors: Any):
-        self.silence = errors.TimeoutError
-        self._refusal = errors.ResponseError
-        options = {name: value for name, value in source.connection_kwargs.items() if not name.startswith(_NOT_OURS)}
-        options["socket_timeout"] = STALL
-        if "path" not in options:
-            options["socket_connect_timeout"] = options.get("socket_connect_timeout") or STALL
-            options |= {"socket_keepalive": True, "socket_keepalive_options": _KEEPALIVE}
-        self.raw = source.connection_class(**options)
-        # What CLIENT LIST shows: a name that the user has set, or who we are.
-        self._name = None if options.get("client_name") else origin()
-        _open.add(self)
-
-    @abc.abstractmethod
-    async def _send(self, data: bytes) -> None: ...
-
-    @abc.abstractmethod
-    async def read(self, limit: float | None) -> Any:
-        """The next reply. Raises the client's TimeoutError after `limit` seconds; the connection stays open then."""
-
-    async def send(self, *commands: Sequence[object]) -> None:
-        """Sends commands. The first call connects."""
-        if name := self._name:
-            self._name = None
-            await self.send(("CLIENT", "SETNAME", name))
-            # Who may not name connections has some without a name.
-            await self.reply(STALL)
-        await self._send(b"".join([pack(command, self.raw.encoder) for command in commands]))
-
-    async def reply(self, limit: float | None) -> Any:
-        """As `read`, but returns an error of the server."""
-        try:
-            return await self.read(limit)
-        except self._refusal as error:
-            return error.with_traceback(None)
-
-    @abc.abstractmethod
-    async def close(self) -> None:
-        """Closes the connection."""
-
-    async def leave(self) -> None:
-        """Closes a connection whose place in the server's line another one takes over, once the server has said so."""
-        try:
-            with suppress(Exception):
-                await self.read(1.0)
-        finally:
-            await self.close()
-
-    @abc.abstractmethod
-    def fileno(self) -> int:
-        """The file descriptor of the socket, or -1."""
-
-    def is_open(self) -> bool:
-        """False if the other side has closed this idle connection, which makes it readable."""
-        if (number := self.fileno()) < 0:
-            return False
-        if not hasattr(select, "poll"):
-            return not select.select([number], [], [], 0)[0]
-        poll = select.poll()
-        poll.register(number, select.POLLIN)
-        return not poll.poll(0)
-
-    def hang_up(self) -> None:
-        """Ends the connection from any thread. Who reads from it notices, and closes it."""
-        number = self.fileno()
-        with suppress(OSError), socket.fromfd(number, socket.AF_INET, socket.SOCK_STREAM) as copy:
-            # If the reader has closed the connection meanwhile, the number may be that of another one.
-            if self.fileno() == number:
-                copy.shutdown(socket.SHUT_RDWR)
-
-
-_open: weakref.WeakSet[Connection] = weakref.WeakSet()
-
-
-def _hang_up_in_child() -> None:
-    """Closes a forked child's copies of our sockets: the server would take them for its parent, alive and waiting."""
-    nothing = os.open(os.devnull, os.O_RDWR)
-    for connection in list(_open):
-        if (copy := connection.fileno()) >= 0:
-            os.dup2(nothing, copy, inheritable=False)
-    os.close(nothing)
-
-
-def after_fork(begin_anew: Callable[[], None]) -> None:
-    """Has a function called in each forked child, where there are such."""
-    if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_child=begin_anew)
-
-
-after_fork(_hang_up_in_child)
-
-
-class Connections:
-    """The connections of our own that are kept beside one pool of the client's."""
-
-    def __init__(self, source: Any, link: "Link"):
-        self.new = partial(link.connection_kind, source, link.errors)
-        self.keeper = link.keeper
-        # After so many seconds without a reply the client gives a request up.
-        self.patience: float = source.connection_kwargs.get("socket_timeout") or STALL
-        self.idle: list[Connection] = []
-        self.idle_since = 0.0
-        # After so many more releases that find no idle connection, a release opens one.
-        self.opens_in = OPENS
-
-    async def spare(self) -> Connection | None:
-        """An idle connection that is still open."""
-        try:
-            while not (connection := self.idle.pop()).is_open():
-                await connection.close()
-        except IndexError:
-            return None
-        return connection
-
-    async def take(self) -> Connection:
-        """An idle connection, or a new one."""
-        return await self.spare() or self.new()
-
-    async def keep(self, connection: Connection) -> None:
-        """Takes a connection back that owes no reply."""
-        if len(self.idle) >= KEPT:
-            return await connection.close()
-        self.idle.append(connection)
-        self.idle_since = now()
-        self.keeper.sweep(self)
-
-    async def drop(self, connection: Connection) -> None:
-        """Closes a connection that failed. The idle ones may be dead for the same reason."""
-        await connection.close()
-        await self.clear()
-
-    async def clear(self) -> None:
-        """Closes what is idle."""
-        while connection := await self.spare():
-            await connection.close()
-
-    async def exchange(
-        self, commands: Sequence[Sequence[object]], limit: float, on: Connection | None = None
-    ) -> list[Any]:
-        """Sends commands once, and returns their replies, errors of the server among them. `limit` is for a reply."""
-        connection = on or await self.take()
-        try:
-            await connection.send(*commands)
-            replies = [await connection.reply(limit) for _ in commands]
-        except BaseException:
-            await self.drop(connection)
-            raise
-        await self.keep(connection)
-        return replies
+    def warn(self, message: str, *arguments: object) -> None:
+        """Logs a warning, unless the same message was logged a moment ago."""
+        if now() - self._warned_at.get(message, -math.inf) >= QUIET:
+            self._warned_at[message] = now()
+            warn(message, *arguments)
 
 
 class Link(abc.ABC):
-    """How one lock talks to its server. A front that blocks implements these, too: its coroutines never suspend."""
-
-    connection_kind: type[Connection]
+    """A client and the keys of one lock."""
 
     def __init__(self, client: Any, name: Any):
         self.client = client
         self.name = name
+        self.keys = tuple(dict.fromkeys(name)) if isinstance(name, list | tuple) else (name,)
         self.errors = errors_of(client.__class__)
         self.trouble = (self.errors.ConnectionError, self.errors.TimeoutError, OSError)
+        # The client of a cluster has no pool of its own.
+        self.pool: Any = getattr(client, "connection_pool", None)
 
     @property
     @abc.abstractmethod
     def keeper(self) -> "Keeper":
-        """Who looks after leases and connections in the background."""
-
-    def connections(self) -> Connections:
-        """The connections of our own to the server that has this key. A forked process and a new loop begin anew."""
-        source = home = getattr(self.client, "connection_pool", None)
-        name = "_redislock"
-        if source is None:
-            # A cluster's node has a client with a pool. With asyncio the node is the pool, and takes no attributes.
-            source = self.client.get_node_from_key(self.name)
-            if hasattr(self.client, "get_redis_connection"):
-                source = home = self.client.get_redis_connection(source).connection_pool
-            else:
-                home, name = self.client, f"_redislock_{source.name}"
-        connections: Connections | None = getattr(home, name, None)
-        if connections is None or connections.keeper is not self.keeper:
-            connections = Connections(source, self)
-            setattr(home, name, connections)
-        return connections
-
-    def encode(self, token: object) -> bytes:
-        """The bytes that the client sends for a token."""
-        return token if isinstance(token, bytes) else bytes(self.client.get_encoder().encode(token))
-
-    def fail(self, message: str, kind: str = "LockError") -> NoReturn:
-        """Raises an error about this lock."""
-        raise getattr(self.errors, kind)(message, lock_name=self.name)
-
-    def may_pass(self, error: Exception) -> bool:
-        """Whether the same request may work a little later."""
-        if isinstance(error, self.trouble):
-            return not isinstance(error, self.errors.AuthenticationError)
-        kinds = (kind.__name__ for kind in type(error).__mro__)
-        return any(kind.endswith(_PASSING_KINDS) for kind in kinds) or bool(_PASSING_CODES.match(str(error)))
+        """The runtime of the caller, which also looks after leases."""
 
     @abc.abstractmethod
     async def result(self, call: Any) -> Any:
         """The result of a call of the client or the lock: with asyncio it is awaited."""
 
-    async def ask(self, *command: object) -> Any:
-        """Runs a command as the client does, which may send it several times."""
+    @abc.abstractmethod
+    def task(self) -> object:
+        """Something that is equal for all calls from one thread, or from one task."""
+
+    def shares_client(self) -> bool:
+        """Whether the background may use the client while the program does."""
+        return True
+
+    def encode(self, word: object) -> bytes:
+        """The bytes that the client sends for a token or a key."""
+        return word if isinstance(word, bytes) else bytes(self.client.get_encoder().encode(word))
+
+    def fail(self, message: str, kind: str = "LockError") -> NoReturn:
+        """Raises an error about this lock."""
+        raise getattr(self.errors, kind)(message, lock_name=self.name)
+
+    def is_transient(self, error: BaseException) -> bool:
+        """Whether the same request may work a little later."""
+        return is_transient(error, self.errors)
+
+    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
+        """Waits for `work`, and raises the library's TimeoutError after `seconds`."""
+        return await self.keeper.within(seconds, work, self.errors.TimeoutError)
+
+    # Which server has the lock.
+
+    def server(self) -> Server:
+        """The shared state for the server that has this lock. A forked process and a new event loop begin anew."""
+        home = self.pool
+        attribute = "_redislock"
+        if home is None:
+            home = self.client
+            # A client that doesn't know the slot yet finds it with its next command.
+            with suppress(Exception):
+                attribute = f"_redislock_{self.client.get_node_from_key(self.keys[0]).name}"
+
+        keeper = self.keeper
+        server: Server | None = getattr(home, attribute, None)
+        if server is not None and server.keeper is keeper:
+            return server
+
+        with keeper.mutex:
+            server = getattr(home, attribute, None)
+            if server is None or server.keeper is not keeper:
+                server = Server(keeper, self.source_or_none(), self.errors)
+                setattr(home, attribute, server)
+            return server
+
+    def source(self) -> Any:
+        """What makes the client's connections to that server: a pool, or the node of an asyncio cluster client."""
+        if self.pool is not None:
+            return self.pool
+        node = self.client.get_node_from_key(self.keys[0])
+        client_of = getattr(self.client, "get_redis_connection", None) or getattr(
+            self.client, "get_valkey_connection", None
+        )
+        return client_of(node).connection_pool if client_of else node
+
+    def source_or_none(self) -> Any:
+        """As `source`, but None while a cluster client doesn't know the slot."""
+        with suppress(Exception):
+            return self.source()
+        return None
+
+    async def follow_sentinel(self, server: Server, patience: float = 0.0) -> None:
+        """Has the client's pool ask Sentinel for the primary, if that is due. Waits `patience` for the answer.
+
+        By itself the pool asks only when it connects. After a planned failover it would lock on the old primary for
+        ten more seconds, while newer clients lock on the new one.
+        """
+        if now() < server.sentinel_due:
+            return
+        # One question at a time, unless it hangs.
+        server.sentinel_due = now() + STALL
+        answered = server.keeper.signal()
+
+        async def ask() -> None:
+            with suppress(Exception):
+                await self.result(self.pool.get_master_address())
+            server.sentinel_due = now() + SENTINEL_INTERVAL
+            answered.set()
+
+        server.keeper.start(ask())
+        if patience:
+            await answered.wait(patience)
+
+    def has_left(self, connection: Connection) -> bool:
+        """Whether Sentinel has led the client to another server than that of a private connection."""
+        primary = getattr(self.pool, "master_address", None)
+        return primary is not None and tuple(primary) != (connection.raw.host, connection.raw.port)
+
+    # Commands through the program's client.
+
+    async def execute(self, *command: object) -> Any:
+        """Runs a command through the client, which may send it several times. The caller has a permit of the gate."""
         try:
             return await self.result(self.client.execute_command(*command))
         except Exception as error:
-            if not (found := _NO_MODULE.match(str(error))):
-                raise
-            raise self.errors.ResponseError(
-                f"unknown command '{found[1] or found[2]}': the server lacks the redislock module. `make release` in "
-                "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file"
-            ) from None
+            if advice_for(error):
+                raise self.explained(error) from None
+            raise
 
-    async def known(self, reply: Awaitable[Any]) -> bool:
-        """Whether the server knows the holder that a command names. It knows none where another value lies by now."""
+    def explained(self, error: Exception) -> Exception:
+        """The error, or one with advice if the setup of the server has caused it."""
+        advice = advice_for(error)
+        return self.errors.ResponseError(advice) if advice else error
+
+    async def ask(self, *command: object, deadline: float = 0.0) -> Any:
+        """Runs a command of a holder through the client, ahead of the requests for locks."""
+        gate = self.server().gate
+        permit = await gate.enter(urgent=True, deadline=deadline)
+        answered = False
         try:
-            return await reply is not None
+            reply = await self.execute(*command)
+            answered = True
+            return reply
+        finally:
+            gate.leave(permit, answered)
+
+    async def holds(self, reply: Awaitable[Any]) -> bool:
+        """Whether the reply to a renewal or release says that the owner held all keys."""
+        try:
+            return confirms(await reply)
         except self.errors.ResponseError as error:
-            if str(error).startswith("WRONGTYPE"):
+            # Another value has replaced the lock.
+            if code_of(error) == "WRONGTYPE":
                 return False
             raise
 
+    async def database(self) -> int | None:
+        """The database that the client uses, which `select()` may have changed. None if the client can't tell."""
+        server = self.server()
+        if self.pool is not None and server.tells_database:
+            try:
+                info = text_of(await self.ask("CLIENT", "INFO"))
+            except self.errors.ResponseError as error:
+                if self.is_transient(error):
+                    raise
+                server.tells_database = False
+            else:
+                server.database = int(re.findall(r" db=(\d+)", info)[0])
+        return server.database
+
+    # Commands that must not be sent twice.
+
     async def once(self, *command: object) -> Any:
-        """Sends a command once, on a connection of the client's."""
-        pool = getattr(self.client, "connection_pool", None)
-        if pool is None:
-            return await self.once_on_ours(*command)
-        connection = await self.result(pool.get_connection(*pool_arguments(pool.__class__)))
+        """Runs a command without the client's resends, so that it runs once at most."""
+        if getattr(self.client, "connection", None) is not None:
+            # The client has a single connection, and may have selected another database than that of its pool.
+            database = await self.database()
+            if database is not None and database != int(self.pool.connection_kwargs.get("db", 0)):
+                return await self._once_in(database, command)
+
         try:
-            await self.result(connection.send_command(*command))
-            return await self.result(connection.read_response())
+            return await self._once(command)
+        except self.errors.AskError:
+            if self.pool is not None:
+                raise
+        # The slot has moved, and nothing ran. The client of a cluster learns the new node from a command of its own.
+        await self.ask("EXISTS", self.keys[0])
+        return await self._once(command)
+
+    async def _once(self, command: Command) -> Any:
+        source = self.source()
+        if not hasattr(source, "get_connection"):
+            return await source.execute_command(*command)
+
+        raw = await self.result(source.get_connection(*pool_arguments(source.__class__)))
+        try:
+            await self.result(raw.send_command(*command))
+            return await self.result(raw.read_response())
         finally:
-            await self.result(pool.release(connection))
+            await self.result(source.release(raw))
 
-    @abc.abstractmethod
-    async def sleep(self, seconds: float) -> None:
-        """Lets time pass."""
+    async def _once_in(self, database: int, command: Command) -> Any:
+        connection = await self.connect(database)
+        try:
+            return await connection.call(command, self.pool.connection_kwargs.get("socket_timeout"))
+        finally:
+            await connection.close()
 
-    @abc.abstractmethod
-    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
-        """Runs something in the background, and waits for its result. Raises the client's TimeoutError after that."""
+    # Private connections.
 
-    async def once_on_ours(self, *command: object) -> Any:
-        """As `once`, on a connection of ours. The client of a cluster learns of a moved slot by its own commands."""
-        for attempt in (1, 2):
-            (reply,) = await self.connections().exchange([command], STALL)
-            if not isinstance(reply, Exception):
-                return reply
-            if attempt == 2 or not isinstance(reply, (self.errors.MovedError, self.errors.AskError)):
-                raise reply
-            await self.ask("EXISTS", self.name)
+    async def connect(self, database: int | None = None, source: Any = None) -> Connection:
+        """Opens a private connection, by default to the server that has this lock. The caller closes it."""
+        connection = await self.keeper.connection_class.open(source or self.source(), self.errors)
+        try:
+            if database is not None and database != int(connection.raw.db or 0):
+                await connection.call(("SELECT", database), STALL)
+        except BaseException:
+            await connection.close()
+            raise
+        return connection
+
+
+def confirms(reply: Any) -> bool:
+    """Whether the reply to a renewal or release, for one key or for several, names a holder of each key."""
+    return None not in reply if isinstance(reply, list) else reply is not None

@@ -3,6 +3,7 @@
 import os
 import threading
 import weakref
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -18,6 +19,8 @@ class Hold:
     token: Any = None
     lease: Lease | None = None
     in_block: bool = False
+    # The thread or task that called `acquire`.
+    caller: object = None
 
     def is_open(self) -> bool:
         """Whether its release is still to come."""
@@ -78,6 +81,25 @@ class Local:
         own = latest and self.own()
         return own if own and own.is_open() else latest or Hold()
 
+    def catch_up(self, is_exclusive: bool) -> None:
+        """Has a task that inherited a lease go on with the next one of the same caller, once the first is over.
+
+        That is the task that renews in a leader's loop. A lease that another task has acquired stays that task's.
+        """
+        own = self.own()
+        latest: Hold | None = getattr(self._latest, "hold", None)
+        if own is None or latest is None or own is latest or own.caller is None or own.caller != latest.caller:
+            return
+        # A later exclusive grant proves that the earlier lease is over, even if nobody has noticed yet.
+        if is_exclusive or (own.lease is not None and own.lease.is_lost()):
+            ticket = Ticket()
+            self._holds[ticket] = latest
+            self._ticket.set(ticket)
+
+    def clear(self, hold: Hold) -> None:
+        """Notes a release."""
+        hold.token = None
+
     @property
     def lease(self) -> Lease | None:
         """What `lost` and `fence` tell of. A loss stays visible after the release. Every thread may look."""
@@ -98,3 +120,37 @@ class Local:
             hold.token = token
         else:
             self.keep(Ticket(), Hold(token))
+
+
+class ReplacedLocal(Local):
+    """Serves a lock whose `local` the program has replaced. The `token` of that object says which hold is meant."""
+
+    def __init__(self, replacement: Any, encode: Callable[[Any], bytes]):
+        super().__init__(per_thread=False)
+        self.replacement = replacement
+        self._encode = encode
+        self._by_owner: dict[bytes, Hold] = {}
+
+    def keep(self, ticket: Ticket, hold: Hold) -> None:
+        super().keep(ticket, hold)
+        if hold.token is not None:
+            self.replacement.token = hold.token
+        if hold.lease is not None:
+            for owner, earlier in [*self._by_owner.items()]:
+                if not earlier.is_open() or (earlier.lease is not None and earlier.lease.is_lost()):
+                    self._by_owner.pop(owner, None)
+            self._by_owner[hold.lease.owner] = hold
+
+    def hold(self) -> Hold:
+        token = getattr(self.replacement, "token", None)
+        if token is None:
+            return Hold()
+        hold = self._by_owner.get(self._encode(token)) or Hold()
+        hold.token = token
+        return hold
+
+    def clear(self, hold: Hold) -> None:
+        # Another thread may have acquired the lock meanwhile.
+        if getattr(self.replacement, "token", None) == hold.token:
+            self.replacement.token = None
+        hold.token = None

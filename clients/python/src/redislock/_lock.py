@@ -1,25 +1,29 @@
 """What a lock does, written once for both fronts."""
 
-import logging
 import math
 import os
-import weakref
 from asyncio import CancelledError
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
+from contextvars import ContextVar
 from typing import Any, Generic, Literal, NoReturn, TypeVar
 
-from ._lease import RENEWED, Lease, now, sure_end
+from ._acquisition import Acquisition, Deadlock
+from ._blocks import enter_block
+from ._clock import now
+from ._lease import RENEWED, Lease, sure_end
+from ._library import code_of
 from ._link import Link
-from ._local import Hold, Local, Ticket
+from ._local import Hold, Local, ReplacedLocal, Ticket
 from ._origin import new_owner
 from ._release import release
-from ._request import Request
+from ._report import logger, measure, warn
 from ._scripts import EXTEND, REACQUIRE, RELEASE
-
-logger = logging.getLogger("redislock")
 
 Key = str | bytes | memoryview
 L = TypeVar("L")
+
+# The cycle that ended the caller's last wait. `acquire` can only return False, and a `with` block is to name it.
+_cycle: ContextVar[str] = ContextVar("redislock.cycle", default="")
 
 
 class LockLogic:
@@ -38,7 +42,7 @@ class LockLogic:
     def __init__(
         self,
         redis: Any,
-        name: Key,
+        name: Key | Sequence[Key],
         timeout: float | None = None,
         sleep: float = 0.1,
         blocking: bool = True,
@@ -50,8 +54,9 @@ class LockLogic:
         limit: int | None = None,
         session: bool = False,
         on_lost: Callable[[], object] | None = None,
+        ttl: float | None = None,
     ):
-        self._link = self._link_class(redis, name)
+        self._last_link = self._link_class(redis, name)
         # valkey-py's Lock has the second name.
         self.redis = self.valkey = redis
         self.name: Any = name
@@ -63,11 +68,43 @@ class LockLogic:
         self.raise_on_release_error = raise_on_release_error
         self.session = session
         self.on_lost = on_lost
-        self.local: Any = Local(self.thread_local)
+        self.ttl = ttl
+        self._local = Local(self.thread_local)
+
         self._mode: tuple[object, ...] = ("SHARED",) if shared or limit is not None else ()
         if limit is not None:
             self._mode += ("LIMIT", limit)
+
+        self._check_arguments()
         self.register_scripts()
+
+    def _check_arguments(self) -> None:
+        keys = self._last_link.keys
+        if not keys:
+            raise ValueError("A lock needs at least one name")
+        if len(keys) > 1 and self._mode:
+            raise ValueError("A lock on several names is exclusive: it takes neither `shared` nor `limit`")
+        if self.ttl is not None and self.timeout:
+            raise ValueError("`ttl` is the lease of a lock that is renewed, and a lock with a `timeout` is not")
+        if self.ttl is not None and not 0 < self.ttl < math.inf:
+            raise ValueError(f"`ttl` must be a positive number of seconds, not {self.ttl!r}")
+
+    @property
+    def _link(self) -> Link:
+        # As with redis-py, a program may give a lock, or a copy of it, another name or client.
+        link = self._last_link
+        if link.client is not self.redis or link.name is not self.name:
+            link = self._last_link = self._link_class(self.redis, self.name)
+        return link
+
+    @property
+    def local(self) -> Any:
+        """Holds `token`, the owner under which the caller has the lock. A program may replace it, as in redis-py."""
+        return self._local.replacement if isinstance(self._local, ReplacedLocal) else self._local
+
+    @local.setter
+    def local(self, value: Any) -> None:
+        self._local = value if isinstance(value, Local) else ReplacedLocal(value, self._link.encode)
 
     @property
     def fence(self) -> int:
@@ -84,7 +121,8 @@ class LockLogic:
         """Whether the lock ended, or may have ended, before it was released.
 
         This machine's clock decides, so it is right although the server can't be reached, and after the process was
-        stopped. It turns true a little before the server can give the lock to somebody else, and stays true.
+        stopped. It turns true a little before the lease expires in the server, and stays true. A lock that somebody
+        breaks or deletes is noticed only at the next renewal or call.
 
         >>> with client.lock("orders:42", timeout=10) as lock:
         ...     lock.lost
@@ -103,13 +141,13 @@ class LockLogic:
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Any:
         """The work of `extend`."""
         ttl = int(additional_time * 1000)
-        script = EXTEND.replacement(self, self.local.token, ttl, "1" if replace_ttl else "0")
+        script = EXTEND.replacement(self, self._local.token, ttl, "1" if replace_ttl else "0")
         return self._deliver(self._renew("extend", ttl, script, adds=not replace_ttl))
 
     def do_reacquire(self) -> Any:
         """The work of `reacquire`."""
         ttl = int((self.timeout or 0) * 1000)
-        script = REACQUIRE.replacement(self, self.local.token, ttl)
+        script = REACQUIRE.replacement(self, self._local.token, ttl)
         return self._deliver(self._renew("reacquire", ttl, script, adds=False))
 
     async def _acquire(
@@ -122,12 +160,12 @@ class LockLogic:
         end = math.inf if wait is None else now() + wait
         if getattr(self.do_acquire, "__func__", None) is LockLogic.do_acquire:
             return await self._request(token, end, sleep, sets_token=True)
-        # The program's own do_acquire decides each try, so there is no wait in the server's line.
+        # The program's own do_acquire decides each try, so there is no wait in the server's queue.
         owner = self._owner(token)
         while not await self._link.result(self.do_acquire(owner)):
             if now() + sleep >= end:
                 return False
-            await self._link.sleep(sleep)
+            await self._link.keeper.sleep(sleep)
         self.local.token = owner
         return True
 
@@ -135,56 +173,78 @@ class LockLogic:
         return new_owner() if token is None else self._link.encode(token)
 
     async def _request(self, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
-        ttl = math.ceil(round(self.timeout * 1000, 3)) if self.timeout else RENEWED
+        link = self._link
+        seconds = self.timeout or self.ttl
+        ttl = math.ceil(round(seconds * 1000, 3)) if seconds else RENEWED
         if ttl >= 0 >= sure_end(0, ttl):
-            self._link.fail(f"The timeout is too short: {self.timeout} s is within the drift allowance, 1 % and 2 ms")
-        lease = Lease(self._link, self._owner(token), ttl, renews=not self.timeout, on_lost=self.on_lost)
-        request = Request(lease, self._mode, self.session, chosen=token is not None)
-        return await request.run(end, sleep, lambda granted: self._keep(granted, sets_token))
+            link.fail(f"The timeout is too short: {seconds} s is within the drift allowance, 1 % and 2 ms")
 
-    def _keep(self, lease: Lease, sets_token: bool) -> None:
-        self.local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease))
-        keeper = self._link.keeper
-        if lease.renews or lease.on_lost or lease.tie:
-            keeper.watch(lease)
-        if (tie := lease.tie) is not None:
-            # A lock that is dropped ends with its connection.
-            keeper.start(keeper.keep_tie(weakref.ref(lease, lambda _: tie.hang_up()), tie, lease.pace))
+        lease = Lease(link, self._owner(token), ttl, renews=not self.timeout, on_lost=self.on_lost)
+        lease.chosen = token is not None
+        began = now()
+
+        try:
+            acquisition = Acquisition(lease, self._mode, self.session, end)
+            if await acquisition.run(sleep, lambda granted: self._keep(granted, sets_token, began)):
+                return True
+            _cycle.set("")
+        except Deadlock as cycle:
+            warn("The wait for %r would never end: %s", self.name, str(cycle))
+            if end == math.inf:
+                link.fail(str(cycle))
+            _cycle.set(f": {cycle}")
+
+        measure("refused", self.name, now() - began)
+        return False
+
+    def _keep(self, lease: Lease, sets_token: bool, began: float) -> None:
+        link = lease.link
+        self._local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease, caller=link.task()))
+
+        lease.granted_at = now()
+        lease.waited = lease.granted_at - began
+        measure("granted", self.name, lease.waited)
+
+        if lease.renews or lease.on_lost or lease.session:
+            link.keeper.watch(lease)
 
     async def _release(self) -> None:
-        hold = self.local.hold()
+        hold = self._local.hold()
         if hold.token is None or hold.is_inherited():
             self._link.fail("Cannot release a lock that's not owned or is already unlocked.")
         # After any other error the token stays, so that the caller can try again.
         try:
             await self._link.result(self.do_release(hold.token))
         except self._link.errors.LockNotOwnedError:
-            hold.token = None
+            self._local.clear(hold)
             raise
-        hold.token = None
+        self._local.clear(hold)
 
     async def _release_owner(self, token: str | bytes) -> None:
-        lease = self._lease_of(token)
-        if not await release(lease, RELEASE.replacement(self, token)) or lease.lost:
-            lease.lost = True
+        if not await release(self._lease_of(token), RELEASE.replacement(self, token)):
             self._not_owned("release")
 
-    def _enter(self, granted: bool) -> None:
+    def _enter(self, granted: bool, stays_with_caller: bool) -> None:
+        """The start of a `with` block. `stays_with_caller` says that nobody else is meant to release the lock."""
         if not granted:
-            self._link.fail("Unable to acquire lock within the time specified")
-        self.local.hold().in_block = True
+            self._link.fail(f"Unable to acquire lock within the time specified{_cycle.get()}")
+
+        hold = self._local.hold()
+        hold.in_block = True
+        if stays_with_caller and hold.lease is not None and not hold.lease.chosen:
+            enter_block(hold.lease)
 
     async def _leave(self, raised: BaseException | None) -> None:
         """The end of a `with` block. In a process that was forked inside of it, the lock is the parent's."""
-        own = self.local.own()
-        hold = own if own and own.in_block else self.local.hold()
+        own = self._local.own()
+        hold = own if own and own.in_block else self._local.hold()
         hold.in_block = False
         if hold.is_inherited():
             return
         lost = hold.lease is not None and (hold.lease.lost or now() >= hold.lease.until)
         try:
             # The block has released its lease already, and another task or thread has acquired since.
-            if hold.token is None and self.local.token is not None:
+            if hold.token is None and self._local.token is not None:
                 self._not_owned("release")
             await self._link.result(self.release())
         except self._link.errors.LockError:
@@ -192,15 +252,16 @@ class LockLogic:
                 raise
             logger.warning("Lock was unlocked or no longer owned when exiting context manager.")
         except Exception as error:
-            if not self._link.may_pass(error):
+            if not self._link.is_transient(error):
                 raise
-            hold.token = None
+            self._local.clear(hold)
             logger.warning("The release of %r failed, and goes on in the background: %s", self.name, error)
             # A cancellation is how on_lost stops a task.
             if lost and self.raise_on_release_error and isinstance(raised, CancelledError | None):
                 self._not_owned("release")
 
     def _check_timeout(self, action: str) -> None:
+        self._local.catch_up(is_exclusive=not self._mode)
         self._required(f"Cannot {action} an unlocked lock")
         if self.timeout is None:
             self._link.fail(f"Cannot {action} a lock with no timeout")
@@ -211,12 +272,9 @@ class LockLogic:
         lease = self._required(f"Cannot {action} an unlocked lock")
         if script and not lease.lost:
             self._expect(lease, ttl)
-            if not await link.result(script()):
-                link.keeper.lose(lease)
-            # Only the server knows what the script has done.
-            ttl = await link.ask("PTTL", self.name)
+            ttl = await self._run_renewal_script(lease, script)
         elif adds:
-            ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await link.ask("PTTL", self.name))
+            ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await link.ask("PTTL", link.keys[0]))
         began = now()
         self._expect(lease, ttl)
         if lease.lost or not await self._holds(lease, ttl):
@@ -225,49 +283,66 @@ class LockLogic:
             lease.confirm(began, ttl)
         return True
 
+    async def _run_renewal_script(self, lease: Lease, script: Callable[[], Any]) -> int:
+        """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
+        link = lease.link
+        try:
+            if not await link.result(script()):
+                link.keeper.lose(lease, "the server no longer has it")
+        except link.errors.ResponseError as error:
+            if code_of(error) != "DEFERRED":
+                raise
+            return int(str(error).split()[1])
+        return int(await link.ask("PTTL", link.keys[0]))
+
     def _expect(self, lease: Lease, ttl: int) -> None:
         """The server may make the lease as short as `ttl` although its reply is lost."""
         if ttl > 0:
             lease.until = min(lease.until, sure_end(now(), ttl))
-            if lease.on_lost or lease.tie:
+            if lease.on_lost or lease.session:
                 self._link.keeper.wake(lease.until)
 
     async def _holds(self, lease: Lease, ttl: int = 0) -> bool:
         """Whether the server knows this holder, whose lease becomes `ttl` where that is positive."""
+        link = lease.link
         # A fencing token is never lowered, so 0 is just a look.
-        command = ("LOCK.RENEW", self.name, lease.owner, ttl) if ttl > 0 else ("LOCK.FENCE", self.name, lease.owner, 0)
-        holds = await self._link.known(self._link.ask(*command))
-        if not holds:
-            self._link.keeper.lose(lease)
-        return holds
+        commands = [lease.renewal(ttl)] if ttl > 0 else [("LOCK.FENCE", key, lease.owner, 0) for key in link.keys]
+        for command in commands:
+            if not await link.holds(link.ask(*command)):
+                link.keeper.lose(lease, "the server no longer has it")
+                return False
+        return True
 
     async def _locked(self) -> bool:
-        return bool(await self._link.ask("EXISTS", self.name))
+        return bool(await self._link.ask("EXISTS", *self._link.keys))
 
     async def _owned(self) -> bool:
+        self._local.catch_up(is_exclusive=not self._mode)
         lease = self._held()
         return lease is not None and await self._holds(lease)
 
     async def _guarded(self, command: tuple[Any, ...]) -> Any:
         lease = self._required("Cannot guard a command with an unlocked lock")
+        link = lease.link
         try:
-            reply = await self._link.once("LOCK.GUARD", self.name, lease.owner, *command)
-        except self._link.errors.ResponseError as error:
-            if str(error).startswith("NOTHELD"):
-                self._link.keeper.lose(lease)
+            reply = await link.once("LOCK.GUARD", link.keys[0], lease.owner, *command)
+        except link.errors.ResponseError as error:
+            if code_of(error) == "NOTHELD":
+                link.keeper.lose(lease, "the server no longer has it")
                 self._not_owned("guard a command with")
             raise
+
         callbacks = getattr(self.redis, "response_callbacks", {})
         return callbacks[command[0]](reply) if command[0] in callbacks else reply
 
     def _held(self) -> Lease | None:
         """What is held here, also under a token that was put into `local` by hand. A forked process holds nothing."""
-        hold = self.local.hold()
+        hold = self._local.hold()
         return None if hold.token is None or hold.is_inherited() else self._lease_of(hold.token)
 
     def _lease_of(self, token: str | bytes) -> Lease:
         """The caller's lease if it has this owner. Otherwise a stand-in for a lease that was acquired elsewhere."""
-        hold: Hold = self.local.hold()
+        hold: Hold = self._local.hold()
         if hold.lease and hold.lease.is_of(token) and hold.is_open() and not hold.is_inherited():
             return hold.lease
         lease = Lease(self._link, self._link.encode(token), RENEWED)
@@ -279,7 +354,7 @@ class LockLogic:
         return self._held() or self._link.fail(problem)
 
     def _lease(self) -> Lease:
-        lease: Lease | None = self.local.lease
+        lease: Lease | None = self._local.lease
         if lease is None or lease.pid != os.getpid():
             self._link.fail("This lock has not been acquired")
         return lease
@@ -295,7 +370,7 @@ class MakesLocks(Generic[L]):
 
     def lock(
         self,
-        name: Key,
+        name: Key | Sequence[Key],
         timeout: float | None = None,
         sleep: float = 0.1,
         blocking: bool = True,

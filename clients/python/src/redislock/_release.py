@@ -3,8 +3,12 @@
 from collections.abc import Callable
 from typing import Any
 
-from ._lease import Lease, now
-from ._link import OPENS, STALL
+from ._clock import STALL, now
+from ._keeper import report_end
+from ._lease import Lease
+from ._library import CommandName
+from ._link import confirms
+from ._shortcut import Shortcut
 
 
 async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
@@ -15,47 +19,61 @@ async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
     try:
         lease.released = True
         keeper.forget(lease)
+
         held = None if script else await _on_idle_connection(lease)
         if held is None:
             # The client may try to connect for minutes, and nothing can interrupt it.
-            held = await link.within(began + STALL - now(), _by_client(lease, script))
+            held = await link.within(began + STALL - now(), _through_client(lease, script))
         keeper.settle(lease)
+
         # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
-        return held or (lease.unsure and began < lease.until)
+        if not held and not (lease.unsure and began < lease.until):
+            lease.lost = True
+        return not lease.lost
     except BaseException:
         lease.unsure = True
         keeper.owe(lease)
         raise
     finally:
-        if lease.tie is not None:
-            lease.tie.hang_up()
+        report_end(lease, "it had ended before its release")
 
 
 async def _on_idle_connection(lease: Lease) -> bool | None:
-    """None if there is no such connection, or no clear answer."""
+    """The usual case, which needs no thread or task for its time limit. None if it gave no clear answer."""
     link = lease.link
+    gate = link.server().gate
+    permit = await gate.enter(urgent=True, deadline=0.0)
+    held = None
     try:
-        connections = link.connections()
-        if (connection := await connections.spare()) is None:
-            return None
-        (reply,) = await connections.exchange([lease.upkeep()], min(connections.patience, STALL / 2), connection)
-    except Exception as error:
-        if not link.may_pass(error):
-            raise
-        lease.unsure |= isinstance(error, link.trouble)
-        return None
-    return None if isinstance(reply, Exception) else reply is not None
+        if shortcut := await Shortcut.find(link):
+            held = confirms(await shortcut.call(lease.release(), STALL / 2))
+    except link.errors.ResponseError:
+        # The client knows what to do about a redirection or a demoted primary, and raises all other errors again.
+        pass
+    except link.trouble:
+        lease.unsure = True
+    finally:
+        gate.leave(permit, answered=held is not None)
+    return held
 
 
-async def _by_client(lease: Lease, script: Callable[[], Any] | None) -> bool:
+async def _through_client(lease: Lease, script: Callable[[], Any] | None) -> bool:
     link = lease.link
     if script:
         return bool(await link.result(script()))
+
+    verb, *arguments = lease.release()
+    name = CommandName(verb)
     try:
-        connections = link.connections()
-        opens = connections.opens_in == 1
-        connections.opens_in = connections.opens_in - 1 or OPENS
-        return await link.known((link.once_on_ours if opens else link.once)(*lease.upkeep()))
-    except Exception as error:
-        lease.unsure |= isinstance(error, link.trouble)
-    return await link.known(link.ask(*lease.upkeep()))
+        held = await link.holds(link.ask(name, *arguments))
+    except link.trouble:
+        # Not every client sends a command again after a broken connection.
+        lease.unsure = True
+        held = await link.holds(link.ask(name, *arguments))
+    lease.unsure |= name.sent > 1
+
+    if not held and len(link.keys) > 1:
+        # LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
+        for command in lease.clean_up():
+            await link.holds(link.ask(*command))
+    return held

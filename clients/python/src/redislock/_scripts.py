@@ -8,6 +8,7 @@ import redis.lock
 
 # Those scripts take the lock for a string. This goes before them, and turns their commands on it into LOCK commands.
 _ADAPTER = """
+local deferred
 local function adapt(call)
     return function(command, ...)
         local key, time = ...
@@ -19,19 +20,36 @@ local function adapt(call)
         elseif name == 'del' or name == 'unlink' then
             return (call('LOCK.RELEASE', key, ARGV[1], 'ALL') and 1 or 0) + (time and call(name, select(2, ...)) or 0)
         elseif name == 'pexpire' or name == 'expire' then
-            return call('LOCK.RENEW', key, ARGV[1], math.max(1, time * (name == 'expire' and 1000 or 1))) and 1 or 0
+            local ttl = math.max(1, time * (name == 'expire' and 1000 or 1))
+            local fence = redis.pcall('LOCK.RENEW', key, ARGV[1], ttl)
+            if type(fence) == 'table' and fence.err:find('wait for the replicas') then
+                fence = call('LOCK.FENCE', key, ARGV[1], 0)
+                deferred = fence and ttl
+            elseif type(fence) == 'table' then
+                fence = call('LOCK.RENEW', key, ARGV[1], ttl)
+            end
+            return fence and 1 or 0
         end
         return call(command, ...)
     end
 end
 local redis = setmetatable({call = adapt(redis.call), pcall = adapt(redis.pcall)}, {__index = redis})
 local server = redis
+local result = (function()
+"""
+# With the server's setting `replicas` no script can renew. It runs to its end, and leaves the renewal to the lock.
+_ENDING = """
+end)()
+if deferred then
+    return {err = string.format('DEFERRED %d with the setting replicas, renew by extend() or reacquire()', deferred)}
+end
+return result
 """
 
 
 def _adapted(client: Any, text: str | bytes) -> Any:
     text = text if isinstance(text, str) else text.decode()
-    return client.register_script(_ADAPTER + text.removeprefix(_ADAPTER))
+    return client.register_script(_ADAPTER + text.removeprefix(_ADAPTER).removesuffix(_ENDING) + _ENDING)
 
 
 class Script:
@@ -53,6 +71,8 @@ class Script:
         script = vars(lock).get(self._name) or getattr(type(lock), self._name)
         if script is self and getattr(lock, self._text) in self._usual:
             return None
+        if isinstance(lock.name, list | tuple):
+            raise TypeError(f"A lock on several names can't use a replaced {self._name}")
         script = getattr(lock, self._name)
         if isinstance(getattr(script, "script", None), str | bytes):
             script = _adapted(lock.redis, script.script)

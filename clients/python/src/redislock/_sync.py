@@ -1,147 +1,27 @@
 """The lock and the client for programs that block."""
 
-import math
-import sys
-import threading
-import time
-from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
-from inspect import iscoroutinefunction
+from collections.abc import Callable
+from functools import wraps
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 
 import redis.lock
 from redis import Redis as BlockingClient
 
-from ._keeper import REST, Keeper
-from ._lease import now
-from ._link import SHORT, STALL, Connection, Link, after_fork
-from ._lock import LockLogic, MakesLocks, logger
+from ._lock import LockLogic, MakesLocks
+from ._threads import ThreadLink, finish, run
 from .asyncio import Lock as AsyncLock
 
 T = TypeVar("T")
+P = ParamSpec("P")
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine to its end in one go: what it awaits blocks, and never suspends."""
-    try:
-        work.send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    raise RuntimeError("a coroutine of the blocking front suspended")
-
-
-def spawn(name: str, work: Callable[[], object]) -> threading.Thread:
-    """Starts a thread that doesn't keep the process alive."""
-    # Before Python 3.12 the start would hang.
-    if sys.is_finalizing():
-        raise RuntimeError("can't start a thread while Python shuts down")
-    thread = threading.Thread(target=work, name=f"redislock-{name}", daemon=True)
-    thread.start()
-    return thread
-
-
-class ThreadConnection(Connection):
-    """A connection that blocks."""
-
-    async def _send(self, data: bytes) -> None:
-        if len(data) >= SHORT and self.raw._sock is not None:
-            self.raw._sock.settimeout(STALL)
-        self.raw.send_packed_command([data])
-
-    async def read(self, limit: float | None) -> Any:
-        # A change costs a system call.
-        if self.raw._sock.gettimeout() != limit:
-            self.raw._sock.settimeout(limit)
-        return self.raw.read_response(disconnect_on_error=False)
-
-    async def close(self) -> None:
-        self.raw.disconnect()
-
-    def fileno(self) -> int:
-        socket = self.raw._sock
-        return -1 if socket is None else socket.fileno()
-
-
-class ThreadKeeper(Keeper):
-    """One thread for the process, which does nothing that can hang. Requests get threads of their own."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._changed = threading.Condition(self._mutex)
-        self._thread: threading.Thread | None = None
-
-    def start(self, work: Coroutine[Any, Any, None]) -> threading.Thread:
-        return spawn("request", lambda: run(work))
-
-    def call(self, notice: Callable[[], object]) -> None:
-        spawn("on-lost", notice)
-
-    def wake(self, moment: float) -> None:
-        with self._changed:
-            if moment < self._following:
-                self._following = moment
-                self._changed.notify()
-            if self._thread is None:
-                self._thread = spawn("keeper", self._run)
-
-    def _run(self) -> None:
-        while True:
-            with self._changed:
-                while (rest := self._following - now()) > 0:
-                    self._changed.wait(None if math.isinf(rest) else min(rest, REST))
-                self._following = math.inf
-            try:
-                self.wake(self.look())
-            except Exception:
-                logger.exception("Looking after locks failed, and is tried again")
-                self.wake(now() + REST)
-
-
-_keeper = ThreadKeeper()
-
-
-def _forget_parent() -> None:
-    global _keeper
-    _keeper = ThreadKeeper()
-
-
-after_fork(_forget_parent)
-
-
-class ThreadLink(Link):
-    """A client that blocks."""
-
-    connection_kind = ThreadConnection
-
-    @property
-    def keeper(self) -> Keeper:
-        return _keeper
-
-    async def result(self, call: Any) -> Any:
-        return call
-
-    async def sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
-
-    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
-        outcome: Future[T] = Future()
-
-        def finish() -> None:
-            try:
-                outcome.set_result(run(work))
-            except Exception as error:
-                outcome.set_exception(error)
-
-        try:
-            spawn("request", finish).join(seconds)
-        except RuntimeError:
-            # Programs release in `atexit` and `__del__`, where Python may start no thread.
-            finish()
-        if not outcome.done():
-            raise self.errors.TimeoutError(f"No reply within {seconds:.1f} seconds")
-        return outcome.result()
+def _is_for_asyncio(client: Any) -> bool:
+    if isinstance(client, BlockingClient):
+        return False
+    # A tracer may have wrapped one of the methods in a plain function.
+    return any(iscoroutinefunction(getattr(client, method, None)) for method in ("execute_command", "aclose"))
 
 
 class Lock(LockLogic, redis.lock.Lock):
@@ -153,13 +33,15 @@ class Lock(LockLogic, redis.lock.Lock):
 
     All arguments of redis-py's `Lock` mean what they mean there, but for these:
 
-    - `timeout`: without one the lease is 30 seconds, and is renewed in the background until the lock is released or
+    - `name`: a list of names locks them all at once, or none.
+    - `timeout`: without one the lease is renewed in the background until the lock is released or
       dropped. So a process that dies frees its locks. With one, nothing is renewed.
     - `sleep`: waiting happens in the server, first come, first served. This is only the first pause between two tries
       while the server lets nobody wait, and one second at most.
 
     These are new:
 
+    - `ttl`: the lease of a lock without a `timeout`, in seconds; 30 by default.
     - `shared`: whether others that ask for a shared lock may hold it at the same time.
     - `limit`: how many may hold it at the same time, at the most; implies `shared`.
     - `session`: whether the lease ends as soon as the connection of this process ends, not only by time.
@@ -177,16 +59,35 @@ class Lock(LockLogic, redis.lock.Lock):
     # Type checkers are to know this class alone.
     if not TYPE_CHECKING:
 
-        def __new__(cls, redis, *args, **options):
-            """With a client of asyncio the lock is one of `redislock.asyncio`."""
-            if isinstance(redis, BlockingClient) or not iscoroutinefunction(redis.execute_command):
+        def __new__(cls, *args, **options):
+            """With a client of asyncio the lock is one of `redislock.asyncio`. A subclass may take any arguments."""
+            if not _is_for_asyncio(args[0] if args else options.get("redis")):
                 return super().__new__(cls)
             if cls is not Lock:
                 raise TypeError("for a client of asyncio, derive from redislock.asyncio.Lock")
-            return AsyncLock(redis, *args, **options)
+            return AsyncLock(*args, **options)
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """As a decorator, the lock runs each call of a function in a `with` block.
+
+        >>> @client.lock("report", timeout=10)
+        ... def write_report():
+        ...     return "done"
+        >>> write_report()
+        'done'
+        """
+        if iscoroutinefunction(function) or isgeneratorfunction(function) or isasyncgenfunction(function):
+            raise TypeError("A blocking lock decorates plain functions: the body of this one would run without it")
+
+        @wraps(function)
+        def locked(*args: P.args, **options: P.kwargs) -> T:
+            with self:
+                return function(*args, **options)
+
+        return locked
 
     def __enter__(self) -> "Lock":
-        self._enter(self.acquire())
+        self._enter(self.acquire(), stays_with_caller=self.thread_local)
         return self
 
     def __exit__(
@@ -285,3 +186,11 @@ class Redis(MakesLocks[Lock], redis.Redis):
     """
 
     _lock_class = Lock
+
+    def close(self) -> None:
+        """Ends this client's waits for locks, finishes its releases, and closes it. Locks that are held stay so.
+
+        >>> redislock.Redis.from_url(url).close()
+        """
+        finish(self)
+        super().close()

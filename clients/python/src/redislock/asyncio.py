@@ -7,125 +7,22 @@
 True
 """
 
-import asyncio
-import math
-from collections.abc import AsyncGenerator, Callable, Coroutine
-from contextlib import suppress
-from functools import update_wrapper
+from collections.abc import Callable, Coroutine
+from functools import update_wrapper, wraps
+from inspect import iscoroutinefunction
 from types import FunctionType, MethodType, TracebackType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 
 import redis.asyncio.lock
 
-from ._keeper import REST, Keeper
-from ._lease import now
-from ._link import SHORT, STALL, Connection, Link
 from ._local import Ticket
 from ._lock import LockLogic, MakesLocks
+from ._tasks import TaskLink, finish
 
 __all__ = ["Lock", "Redis"]
 
 T = TypeVar("T")
-
-
-class TaskConnection(Connection):
-    """A connection of an event loop."""
-
-    async def _send(self, data: bytes) -> None:
-        # A timeout costs a task.
-        self.raw.socket_timeout = None if self.raw.is_connected and len(data) < SHORT else STALL
-        await self.raw.send_packed_command([data])
-
-    async def read(self, limit: float | None) -> Any:
-        self.raw.socket_timeout = limit
-        return await self.raw.read_response(disconnect_on_error=False)
-
-    async def close(self) -> None:
-        await self.raw.disconnect(nowait=True)
-
-    def fileno(self) -> int:
-        writer = self.raw._writer
-        return -1 if writer is None or writer.is_closing() else writer.get_extra_info("socket").fileno()
-
-
-class TaskKeeper(Keeper):
-    """Timers and tasks of one event loop."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._timer: asyncio.TimerHandle | None = None
-        self._tasks: set[asyncio.Task[Any]] = set()
-        # A loop that shuts down closes the generators that were begun in it.
-        self._end = self._close_at_the_end()
-        with suppress(StopIteration):
-            anext(self._end).send(None)
-
-    async def _close_at_the_end(self) -> AsyncGenerator[None, None]:
-        try:
-            yield
-        finally:
-            # The loop has cancelled its tasks, but the timer may have started another one since.
-            self._following = -math.inf
-            if self._timer is not None:
-                self._timer.cancel()
-            await asyncio.gather(*(task for task in [*self._tasks] if task.cancel()), return_exceptions=True)
-            for connections in [*self._idle]:
-                await connections.clear()
-
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
-
-    def call(self, notice: Callable[[], object]) -> None:
-        asyncio.get_running_loop().call_soon(notice)
-
-    def wake(self, moment: float) -> None:
-        if moment < self._following:
-            self._following = moment
-            if self._timer is not None:
-                self._timer.cancel()
-            rest = min(max(moment - now(), 0), REST)
-            self._timer = asyncio.get_running_loop().call_later(rest, self._tick)
-
-    def _tick(self) -> None:
-        following, self._following = self._following, math.inf
-        self.wake(self.look() if now() >= following else following)
-
-
-def keeper_of_loop() -> TaskKeeper:
-    """The keeper of the running event loop. It refers to its loop, so only the loop keeps it, and both end together."""
-    loop: Any = asyncio.get_running_loop()
-    keeper: TaskKeeper | None = getattr(loop, "_redislock", None)
-    if keeper is None:
-        keeper = loop._redislock = TaskKeeper()
-    return keeper
-
-
-class TaskLink(Link):
-    """A client for asyncio."""
-
-    connection_kind = TaskConnection
-
-    @property
-    def keeper(self) -> Keeper:
-        return keeper_of_loop()
-
-    async def result(self, call: Any) -> Any:
-        return await call
-
-    async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
-
-    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
-        task = keeper_of_loop().start(work)
-        # asyncio would log an error that comes after the caller has left.
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())
-        await asyncio.wait([task], timeout=seconds)
-        if task.cancel():
-            raise self.errors.TimeoutError(f"No reply within {seconds:.1f} seconds")
-        return task.result()
+P = ParamSpec("P")
 
 
 class _ForCaller:
@@ -147,12 +44,14 @@ class _ForCaller:
         return self if lock is None else MethodType(self, lock)
 
     def __call__(self, lock: "Lock", *args: Any, **options: Any) -> Coroutine[Any, Any, bool]:
-        async def acquire(ticket: Ticket) -> bool:
+        async def acquire(ticket: Ticket, caller: object) -> bool:
             if granted := await self._acquire(lock, *args, **options):
-                lock.local.keep(ticket, lock.local.hold())
+                hold = lock._local.hold()
+                hold.caller = caller
+                lock._local.keep(ticket, hold)
             return granted
 
-        return acquire(lock.local.begin())
+        return acquire(lock._local.begin(), lock._link.task())
 
 
 class Lock(LockLogic, redis.asyncio.lock.Lock):
@@ -168,8 +67,21 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
     _link_class = TaskLink
     _deliver = staticmethod(lambda work: work)
 
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """As a decorator, the lock runs each call of a coroutine function in an `async with` block."""
+        if not iscoroutinefunction(function):
+            raise TypeError("A lock for asyncio decorates functions that are defined with `async def`")
+
+        @wraps(function)
+        async def locked(*args: P.args, **options: P.kwargs) -> T:
+            async with self:
+                result: T = await function(*args, **options)
+                return result
+
+        return locked
+
     async def __aenter__(self) -> "Lock":
-        self._enter(await self.acquire())
+        self._enter(await self.acquire(), stays_with_caller=True)
         return self
 
     async def __aexit__(
@@ -228,3 +140,8 @@ class Redis(MakesLocks[Lock], redis.asyncio.Redis):  # type: ignore[misc]
     """
 
     _lock_class = Lock
+
+    async def aclose(self, close_connection_pool: bool | None = None) -> None:
+        """Ends this client's waits for locks, finishes its releases, and closes it. Locks that are held stay so."""
+        await finish(self, close_connection_pool)
+        await super().aclose(close_connection_pool)

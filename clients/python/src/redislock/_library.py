@@ -1,0 +1,107 @@
+"""What the package knows about redis-py and valkey-py: versions, errors, and the habits of their clients."""
+
+import re
+import sys
+from functools import cache
+from importlib import import_module
+from inspect import Parameter, signature
+from types import FunctionType
+from typing import Any
+
+OLDEST = {"redis": (5, 0, 2), "valkey": (6, 0, 0)}
+
+# The libraries make classes of some error codes, and leave the others in the text.
+_TRANSIENT_CLASSES = (
+    "OutOfMemoryError",
+    "ReadOnlyError",
+    "AskError",
+    "TryAgainError",
+    "ClusterError",
+    "ClusterException",
+)
+_TRANSIENT_CODES = {
+    *("ASK", "BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "MOVED", "NOMAILBOX"),
+    *("NOREPLICAS", "OOM", "QUARANTINE", "QUEUEFULL", "READONLY", "REPLACED", "TRYAGAIN", "UNBLOCKED"),
+}
+# What a server without the module says, and what the client of a cluster says for it.
+_NO_MODULE = re.compile(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist")
+
+
+@cache
+def errors_of(client_class: type) -> Any:
+    """The exceptions of the library that a client comes from. Refuses a version that is known to fail."""
+    roots = (base.__module__.partition(".")[0] for base in client_class.__mro__)
+    library = next((root for root in roots if root in OLDEST), "redis")
+
+    installed = import_module(library).__version__
+    if tuple(int(number) for number in re.findall(r"\d+", installed)[:3]) < OLDEST[library]:
+        oldest = ".".join(str(number) for number in OLDEST[library])
+        raise RuntimeError(f"redislock needs version {oldest} or later of the package {library}, not {installed}")
+
+    return import_module(f"{library}.exceptions")
+
+
+def code_of(error: BaseException) -> str:
+    """The first word of a server's error, such as `DEADLOCK`."""
+    return str(error).partition(" ")[0]
+
+
+def is_transient(error: BaseException, errors: Any) -> bool:
+    """Whether the same request may work a little later."""
+    if isinstance(error, (errors.ConnectionError, errors.TimeoutError, OSError)):
+        return not isinstance(error, errors.AuthenticationError)
+    if code_of(error) in _TRANSIENT_CODES:
+        return True
+    return any(kind.__name__.endswith(_TRANSIENT_CLASSES) for kind in type(error).__mro__)
+
+
+def advice_for(error: Exception) -> str | None:
+    """A better text for an error that the setup of the server causes."""
+    text = str(error)
+    if found := _NO_MODULE.match(text):
+        return (
+            f"unknown command '{found[1] or found[2]}': the server lacks the redislock module. `make release` in "
+            "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file"
+        )
+    if text.startswith("ttl must be") and "max-ttl" not in text:
+        return f"{text}. The server's setting lock.max-ttl is the upper limit"
+    return None
+
+
+def text_of(word: bytes | str) -> str:
+    """A string of a reply, whether or not the client decodes replies."""
+    return word if isinstance(word, str) else word.decode(errors="replace")
+
+
+def is_hooked(instance: Any, method: str = "execute_command") -> bool:
+    """Whether a subclass, a tracer or a proxy stands between the program and this method of the library."""
+    function = getattr(type(instance), method, None)
+    if type(function) is not FunctionType or hasattr(function, "__wrapped__"):
+        return True
+    return not function.__module__.startswith(("redis.", "valkey.")) or method in instance.__dict__
+
+
+def records_metrics() -> bool:
+    """Whether the program has switched on the metrics that redis-py records for each command."""
+    is_enabled = getattr(sys.modules.get("redis.observability.recorder"), "is_enabled", None)
+    return bool(is_enabled and is_enabled())
+
+
+@cache
+def pool_arguments(pool_class: type) -> tuple[str, ...]:
+    """What `get_connection` of a pool must be given: older versions want the name of a command, newer ones warn."""
+    name = signature(pool_class.get_connection).parameters.get("command_name")  # type: ignore[attr-defined]
+    return ("LOCK",) if name is not None and name.default is Parameter.empty else ()
+
+
+class CommandName(str):
+    """The name of a command that counts how often it was sent.
+
+    A client hides its resends, but it encodes the name for each one, and only once it has a connection.
+    """
+
+    sent = 0
+
+    def encode(self, encoding: str = "utf-8", errors: str = "strict") -> bytes:
+        self.sent += 1
+        return str.encode(self, encoding, errors)

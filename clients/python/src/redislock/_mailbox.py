@@ -1,0 +1,243 @@
+"""Any number of waiters on one connection.
+
+A request that names a mailbox never blocks: the server queues it, and puts its outcome into the mailbox later. One
+reader for each server collects the outcomes with LOCK.NEXT, and wakes their waiters.
+"""
+
+import itertools
+import math
+from collections import OrderedDict
+from dataclasses import dataclass
+from typing import Any
+
+from ._clock import STALL, now
+from ._library import text_of
+from ._link import Link, Server
+from ._report import warn
+from ._runtime import Connection, Signal
+
+# How long a read blocks in the server, in milliseconds.
+READ = 1000
+# A connection is taken for dead after so many seconds without a reply. The mailbox outlives its last read by five.
+SILENCE = 4.0
+# For so many seconds the server keeps a mailbox whose connection has closed.
+GRACE = 2.0
+# The reader stays for so many seconds after its last waiter, since a lock that was contended is often so again.
+LINGER = 2.0
+# A server that had no mailboxes is asked again after so many seconds, since it may have been upgraded.
+RETRY_UNSUPPORTED = 60.0
+
+
+class AskAgain(Exception):
+    """The wait ended without a decision. Asking again is safe, and keeps the queue position if there still is one."""
+
+
+@dataclass
+class Grant:
+    """The server's yes. The lease lasts for `ttl` milliseconds from a moment after `began`; 0 if that is unknown."""
+
+    fence: int
+    began: float = 0.0
+    ttl: int = 0
+
+
+class Waiter:
+    """One request in a mailbox."""
+
+    def __init__(self, mailbox: "Mailbox", number: int, keys: tuple[Any, ...], signal: Signal):
+        self.mailbox = mailbox
+        self.number = number
+        self.keys = keys
+        self.signal = signal
+        self.is_decided = False
+        # None is a refusal.
+        self.outcome: Grant | Exception | None = None
+        # After the end of the mailbox: the waiters for the same keys that still have to ask again, in their order.
+        self._turns: OrderedDict[Waiter, None] = OrderedDict()
+
+    def decide(self, outcome: Grant | Exception | None) -> None:
+        """Wakes the waiter with its outcome."""
+        self.outcome = outcome
+        self.is_decided = True
+        self.signal.set()
+
+    def line_up(self, turns: "OrderedDict[Waiter, None]") -> None:
+        """Has the waiter ask again only after those in `turns`, so that the server's new queue has the old order."""
+        turns[self] = None
+        self._turns = turns
+
+    def has_turn(self) -> bool:
+        """Whether all that were ahead of this waiter have asked again."""
+        with self.mailbox.mutex:
+            return self not in self._turns or next(iter(self._turns)) is self
+
+    def pass_turn(self) -> None:
+        """Lets the next waiter ask again."""
+        with self.mailbox.mutex:
+            self._turns.pop(self, None)
+            if self._turns:
+                next(iter(self._turns)).signal.set()
+
+
+def join_mailbox(link: Link, signal: Signal) -> Waiter | None:
+    """A new waiter in the mailbox of the lock's server, which is opened if need be. None if there are no mailboxes."""
+    server = link.server()
+    with server.keeper.mutex:
+        if now() < server.no_mailbox_at + RETRY_UNSUPPORTED:
+            return None
+        if server.mailbox is None:
+            server.mailbox = Mailbox(link, server)
+        return server.mailbox.join(link.keys, signal)
+
+
+class Mailbox:
+    """A mailbox in one server, and its reader. Once it has ended, the next waiter opens another one."""
+
+    def __init__(self, link: Link, server: Server):
+        self.server = server
+        self.mutex = server.keeper.mutex
+        # The server's name for the mailbox, once it exists there.
+        self.name: bytes | str | None = None
+        self._link = link
+        self._source = link.source()
+        self._connection: Connection | None = None
+        self._cursor = 0
+        self._numbers = itertools.count(1)
+        self._waiters: dict[int, Waiter] = {}
+        self._used_at = now()
+        self._has_ended = False
+
+        server.keeper.start(self._run())
+        server.keeper.closing.add(link.client, self, is_connection=True)
+
+    def new_number(self) -> int:
+        """An id for a request."""
+        with self.mutex:
+            return next(self._numbers)
+
+    def join(self, keys: tuple[Any, ...], signal: Signal) -> Waiter:
+        """Registers a waiter. That comes before its request, since an outcome can overtake the reply PENDING."""
+        waiter = Waiter(self, self.new_number(), keys, signal)
+        self._waiters[waiter.number] = waiter
+        return waiter
+
+    def leave(self, waiter: Waiter) -> None:
+        """Forgets a waiter. An outcome that still comes for it is ignored."""
+        with self.mutex:
+            self._waiters.pop(waiter.number, None)
+            self._used_at = now()
+
+    def end(self, reason: object) -> None:
+        """Stops reading, and has all waiters ask again."""
+        with self.mutex:
+            if self._has_ended:
+                return
+            self._has_ended = True
+            self.server.mailbox = None
+
+            turns: dict[tuple[Any, ...], OrderedDict[Waiter, None]] = {}
+            for waiter in self._waiters.values():
+                if not waiter.is_decided:
+                    waiter.line_up(turns.setdefault(waiter.keys, OrderedDict()))
+                    waiter.decide(AskAgain(str(reason)))
+
+        if (connection := self._connection) is not None:
+            connection.hang_up()
+
+    def stop(self) -> None:
+        """The client that opened the mailbox closes. Other clients of the same pool may still wait in it."""
+        with self.mutex:
+            if self._waiters:
+                self.server.keeper.closing.remove(self._link.client, self)
+            else:
+                self.end("the client was closed")
+
+    async def _run(self) -> None:
+        reason: object = "the reader was cancelled"
+        try:
+            await self._open()
+            while self._is_needed():
+                await self._read_or_reconnect()
+        except Exception as error:
+            reason = f"{type(error).__name__}: {error}"
+        finally:
+            self.end(reason)
+            await self._disconnect()
+            self.server.keeper.closing.remove(self._link.client, self)
+
+    async def _open(self) -> None:
+        link = self._link
+        self._connection = await link.connect(source=self._source)
+        try:
+            name, self._cursor, _ = await self._connection.call(("LOCK.NEXT", "NEW", 0), STALL)
+        except link.errors.ResponseError as error:
+            if not link.is_transient(error):
+                self._note_unsupported(error)
+            raise
+
+        with self.mutex:
+            self.name = name
+            for waiter in self._waiters.values():
+                waiter.signal.set()
+
+    def _note_unsupported(self, error: Exception) -> None:
+        if self.server.no_mailbox_at == -math.inf:
+            is_denied = isinstance(error, self._link.errors.NoPermissionError)
+            missing = "the ACL right +lock.next" if is_denied else "version 0.3.0 of the redislock module"
+            warn("Without %s, each wait for a lock needs a connection of its own (%s)", missing, error)
+        self.server.no_mailbox_at = now()
+
+    def _is_needed(self) -> bool:
+        with self.mutex:
+            if not self._waiters and now() > self._used_at + LINGER:
+                self.end("nobody waits")
+            return not self._has_ended
+
+    async def _read_or_reconnect(self) -> None:
+        """Reads once. After a broken connection the server keeps all positions for a while, so it reconnects."""
+        deadline = math.inf
+        while not self._has_ended:
+            try:
+                return await self._read()
+            except self._link.trouble:
+                await self._disconnect()
+                if now() > deadline or not self._waiters:
+                    raise
+
+            if deadline == math.inf:
+                deadline = now() + GRACE
+            else:
+                await self.server.keeper.sleep(0.1)
+
+    async def _read(self) -> None:
+        link = self._link
+        if self._connection is None:
+            self._connection = await link.connect(source=self._source)
+
+        await link.follow_sentinel(self.server)
+        if link.has_left(self._connection):
+            raise AskAgain("Sentinel names another primary")
+
+        began = now()
+        reply = await self._connection.call((b"LOCK.NEXT", self.name, self._cursor, b"WAIT", READ), SILENCE)
+        _, self._cursor, outcomes = reply
+
+        with self.mutex:
+            for number, verdict, *details in outcomes:
+                waiter = self._waiters.get(number)
+                if waiter is not None and not waiter.is_decided:
+                    waiter.decide(self._outcome(text_of(verdict), details, began))
+
+    def _outcome(self, verdict: str, details: list[Any], began: float) -> Grant | Exception | None:
+        if verdict == "granted":
+            fence, _holds, ttl, *_ = details
+            return Grant(fence, began, ttl)
+        if verdict == "refused":
+            return None
+        error: Exception = self._link.errors.ResponseError(text_of(details[0]))
+        return error
+
+    async def _disconnect(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            await connection.close()

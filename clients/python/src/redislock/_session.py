@@ -1,0 +1,200 @@
+"""One private connection for all leases with `session=True` on one server. They end when it does."""
+
+import copy
+import weakref
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._clock import STALL, now
+from ._lease import Lease
+from ._link import Link, Server, confirms
+from ._runtime import Command, Connection, Signal
+
+# The longest silence on the connection, in seconds: proxies and servers close idle ones.
+BEAT = 1.0
+# The connection stays open for so many seconds after its last lease.
+LINGER = 2.0
+
+
+@dataclass
+class _Request:
+    """A lease that is to be bound."""
+
+    lease: Lease
+    database: int | None
+    signal: Signal
+    # The server's reply, once there is one.
+    replies: list[Any] = field(default_factory=list)
+
+
+async def bind(lease: Lease) -> Any:
+    """Gives a lease its full length, binds it to the connection, and returns the server's reply to that renewal."""
+    link = lease.link
+    server = link.server()
+    request = _Request(lease, await link.database(), server.keeper.signal())
+
+    with server.keeper.mutex:
+        if server.session is None:
+            server.session = Session(link, server)
+        server.session.submit(request)
+
+    await request.signal.wait(2 * STALL)
+    if not request.replies:
+        raise link.errors.TimeoutError("The connection for sessions does not answer")
+    (reply,) = request.replies
+    if isinstance(reply, Exception):
+        raise link.explained(reply)
+    return reply
+
+
+class Session:
+    """Only its own thread or task uses the connection. Once it has ended, the next lease opens another one."""
+
+    def __init__(self, link: Link, server: Server):
+        self._link = link
+        self._server = server
+        self._keeper = server.keeper
+        self._source = link.source()
+        self._alarm = self._keeper.alarm()
+        self._requests: list[_Request] = []
+        # Each bound lease, with a copy by which it is released if the program drops it.
+        self._leases: dict[weakref.ref[Lease], Lease] = {}
+        self._has_dropped = False
+        self._database = 0
+        self._idle_until = now() + LINGER
+
+        self._keeper.start(self._run())
+        self._keeper.closing.add(link.client, self, is_connection=True)
+
+    def submit(self, request: _Request) -> None:
+        """Has a lease bound."""
+        self._requests.append(request)
+        self._alarm.set()
+
+    def discard(self, lease: Lease) -> None:
+        """Forgets a lease that is over."""
+        with self._keeper.mutex:
+            self._leases.pop(weakref.ref(lease), None)
+            self._idle_until = now() + LINGER
+
+    def stop(self) -> None:
+        """The client that opened the connection closes. Locks that are still held stay so."""
+        with self._keeper.mutex:
+            self._idle_until = 0.0
+            self._alarm.set()
+            if self._leases:
+                self._keeper.closing.remove(self._link.client, self)
+
+    async def _run(self) -> None:
+        connection = None
+        reason: Exception = self._link.errors.ConnectionError("The connection for sessions was closed")
+        try:
+            connection = await self._link.connect(source=self._source)
+            self._database = int(connection.raw.db or 0)
+            await self._serve(connection)
+        except Exception as error:
+            reason = error.with_traceback(None)
+        finally:
+            # The holders must know before the server can hand their locks off.
+            self._end(reason)
+            if connection is not None:
+                await connection.close()
+            self._alarm.close()
+            self._keeper.closing.remove(self._link.client, self)
+
+    async def _serve(self, connection: Connection) -> None:
+        beat_at = now() + BEAT
+        while self._is_needed():
+            if not await self._alarm.wait(connection, max(0.0, beat_at - now())):
+                raise self._link.errors.ConnectionError("The server closed the connection for sessions")
+
+            await self._link.follow_sentinel(self._server)
+            if self._link.has_left(connection):
+                raise self._link.errors.ConnectionError("Sentinel names another primary")
+
+            self._release_dropped()
+            if self._requests:
+                await self._bind(connection)
+            if now() >= beat_at:
+                await connection.exchange([("PING",)], STALL)
+                beat_at = now() + BEAT
+
+    def _is_needed(self) -> bool:
+        with self._keeper.mutex:
+            if self._leases or self._requests or now() < self._idle_until:
+                return True
+            self._retire()
+            return False
+
+    def _retire(self) -> None:
+        """Has the next lease open another connection. This one stays for the leases that it has."""
+        if self._server.session is self:
+            self._server.session = None
+
+    async def _bind(self, connection: Connection) -> None:
+        """Binds the waiting leases that are in the same database as the first, in one round trip."""
+        with self._keeper.mutex:
+            database = self._requests[0].database
+            requests = [request for request in self._requests if request.database == database]
+
+        if database is not None and database != self._database:
+            await connection.call(("SELECT", database), STALL)
+            self._database = database
+        commands: list[Command] = [(*request.lease.renewal(), "SESSION") for request in requests]
+        replies = await connection.exchange(commands, STALL)
+
+        with self._keeper.mutex:
+            for request, reply in zip(requests, replies, strict=True):
+                if not confirms(reply) or isinstance(reply, self._link.errors.ReadOnlyError):
+                    # The client may have moved on to another server.
+                    self._retire()
+                elif not isinstance(reply, Exception):
+                    self._add(request.lease)
+                request.replies.append(reply)
+                request.signal.set()
+            self._requests = [request for request in self._requests if not request.replies]
+            self._idle_until = now() + LINGER
+            if self._requests:
+                self._alarm.set()
+
+    def _add(self, lease: Lease) -> None:
+        # Its acquisition may have given up meanwhile.
+        if not lease.released:
+            twin = Lease(lease.link, lease.owner, lease.ttl)
+            twin.chosen = lease.chosen
+            self._leases[weakref.ref(lease, self._note_dropped)] = twin
+            lease.session = self
+
+    def _note_dropped(self, _: object) -> None:
+        self._has_dropped = True
+        self._alarm.set()
+
+    def _release_dropped(self) -> None:
+        if not self._has_dropped:
+            return
+        self._has_dropped = False
+
+        with self._keeper.mutex:
+            dropped = [self._leases.pop(reference) for reference in [*self._leases] if reference() is None]
+            self._idle_until = 0.0
+        for twin in dropped:
+            # A token that the program chose may hold the lock anew. Its lease ends with the connection, or by time.
+            if not twin.chosen:
+                twin.until = now() + twin.ttl / 1000
+                self._keeper.owe(twin, at_once=True)
+
+    def _end(self, reason: Exception) -> None:
+        with self._keeper.mutex:
+            self._retire()
+
+            for request in self._requests:
+                request.replies.append(copy.copy(reason))
+                request.signal.set()
+            self._requests = []
+
+            # Telling a holder takes a while, so all leases are marked first.
+            leases = [lease for reference in self._leases if (lease := reference()) and not lease.released]
+            for lease in leases:
+                lease.lost = True
+        for lease in leases:
+            self._keeper.lose(lease, f"its session has ended ({reason})")

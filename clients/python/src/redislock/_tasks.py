@@ -1,0 +1,212 @@
+"""The runtime for asyncio: tasks and timers of the running event loop."""
+
+import asyncio
+import math
+import weakref
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from ._clock import STALL, now
+from ._keeper import REST, Keeper
+from ._link import Link
+from ._runtime import SHORT, Alarm, Connection, Signal
+
+T = TypeVar("T")
+
+
+class TaskSignal(Signal):
+    """An `asyncio.Event` with a timeout that needs no task."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> None:
+        timer = None if seconds == math.inf else asyncio.get_running_loop().call_later(seconds, self._event.set)
+        try:
+            await self._event.wait()
+        finally:
+            self._event.clear()
+            if timer is not None:
+                timer.cancel()
+
+
+class TaskAlarm(Alarm):
+    """A signal, and a read that only the end of the connection completes."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._signal = TaskSignal()
+
+    def set(self) -> None:
+        # The loop may be closed.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._signal.set)
+
+    async def wait(self, idle: Connection, seconds: float) -> bool:
+        read = self._loop.create_task(idle.raw._reader.read(1))
+        read.add_done_callback(lambda _: None if read.cancelled() else self._signal.set())
+        try:
+            await self._signal.wait(seconds)
+        finally:
+            read.cancel()
+            await asyncio.gather(read, return_exceptions=True)
+        return read.cancelled()
+
+    def close(self) -> None:
+        pass
+
+
+class TaskConnection(Connection):
+    """A connection of an event loop."""
+
+    async def _connect(self) -> None:
+        await self.raw.connect()
+
+    async def _send(self, data: bytes) -> None:
+        # A timeout costs a task.
+        self.set_timeout(None if len(data) < SHORT else STALL)
+        await self.raw.send_packed_command([data], check_health=False)
+
+    async def _read(self, limit: float | None) -> Any:
+        self.raw.socket_timeout = limit
+        began = now()
+        try:
+            return await self.raw.read_response(disconnect_on_error=False)
+        except self._errors.TimeoutError:
+            # A timer that fires much too late shows that the program blocked the loop. The reply may be there.
+            if limit is None or now() < began + limit + 0.1:
+                raise
+        self.raw.socket_timeout = 0.5
+        return await self.raw.read_response(disconnect_on_error=False)
+
+    async def has_unread_replies(self) -> bool:
+        # valkey-py's check overlooks the buffer of the stream.
+        stream = self.raw._reader
+        if stream is not None and stream._buffer:
+            return True
+
+        can_read = getattr(self.raw, "can_read", None) or self.raw.can_read_destructive
+        return bool(await can_read())
+
+    def set_timeout(self, timeout: float | None) -> None:
+        self.raw.socket_timeout = timeout
+
+    async def close(self) -> None:
+        await self.raw.disconnect(nowait=True)
+
+    def fileno(self) -> int:
+        writer = self.raw._writer
+        if writer is None or writer.is_closing() or self.raw._reader.at_eof():
+            return -1
+        number: int = writer.get_extra_info("socket").fileno()
+        return number
+
+
+def finish_before(client: Any, aclose: Callable[..., Any]) -> Callable[..., Any]:
+    """An `aclose` that first ends the client's waits, and finishes its releases."""
+
+    async def finish_and_close(*arguments: Any, **options: Any) -> Any:
+        await finish(client, arguments[0] if arguments else options.get("close_connection_pool"))
+        return await aclose(*arguments, **options)
+
+    return finish_and_close
+
+
+async def finish(client: Any, close_connection_pool: bool | None) -> None:
+    """Ends the client's waits, and finishes its releases, if its pool is about to close."""
+    await keeper_of_loop().closing.finish(client, close_connection_pool)
+
+
+class TaskKeeper(Keeper):
+    """Timers and tasks of one event loop."""
+
+    connection_class = TaskConnection
+
+    def __init__(self) -> None:
+        super().__init__("aclose", finish_before)
+        self._timer: asyncio.TimerHandle | None = None
+        self._tasks: set[asyncio.Task[Any]] = set()
+        # A loop that shuts down closes the generators that were begun in it.
+        self._end = self._close_at_the_end()
+        with suppress(StopIteration):
+            anext(self._end).send(None)
+
+    async def _close_at_the_end(self) -> AsyncGenerator[None, None]:
+        try:
+            yield
+        finally:
+            # The loop has cancelled its tasks, but the timer may have started another one since.
+            self._following = -math.inf
+            if self._timer is not None:
+                self._timer.cancel()
+            await asyncio.gather(*(task for task in [*self._tasks] if task.cancel()), return_exceptions=True)
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def call(self, notice: Callable[[], object]) -> None:
+        asyncio.get_running_loop().call_soon(notice)
+
+    def signal(self) -> Signal:
+        return TaskSignal()
+
+    def alarm(self) -> Alarm:
+        return TaskAlarm()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
+        task = self.start(work)
+        # asyncio would log an error that comes after the caller has left.
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        await asyncio.wait([task], timeout=seconds)
+        if task.cancel():
+            raise timeout_error(f"No reply within {seconds:.1f} seconds")
+        return task.result()
+
+    def wake(self, moment: float) -> None:
+        if moment < self._following:
+            self._following = moment
+            if self._timer is not None:
+                self._timer.cancel()
+            rest = min(max(moment - now(), 0), REST)
+            self._timer = asyncio.get_running_loop().call_later(rest, self._tick)
+
+    def _tick(self) -> None:
+        following, self._following = self._following, math.inf
+        self.wake(self.look() if now() >= following else following)
+
+
+def keeper_of_loop() -> TaskKeeper:
+    """The keeper of the running event loop. It refers to its loop, so only the loop keeps it, and both end together."""
+    loop: Any = asyncio.get_running_loop()
+    keeper: TaskKeeper | None = getattr(loop, "_redislock", None)
+    if keeper is None:
+        keeper = loop._redislock = TaskKeeper()
+    return keeper
+
+
+class TaskLink(Link):
+    """A client for asyncio."""
+
+    @property
+    def keeper(self) -> Keeper:
+        return keeper_of_loop()
+
+    async def result(self, call: Any) -> Any:
+        return await call
+
+    def task(self) -> object:
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:
+            return None
+        return task and weakref.ref(task)

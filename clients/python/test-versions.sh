@@ -1,0 +1,39 @@
+#!/usr/bin/env bash
+# What `make test-all` adds to test.sh: the oldest supported libraries, the slow tests, and the two ways to install.
+# REDISLOCK_MODULE is the module to load, and the first of REDISLOCK_SERVERS is the server.
+set -euo pipefail
+target=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python-versions
+for path in REDISLOCK_MODULE REDISLOCK_SERVERS_DIR; do
+    [[ -z ${!path:-} ]] || export "$path=$(realpath "${!path}")"
+done
+servers=${REDISLOCK_SERVERS:-default}
+export REDISLOCK_SERVERS=${servers%%,*}
+unset PYTHONDONTWRITEBYTECODE PYTHONPATH
+export PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+
+cd "$(dirname "$0")"
+package=$PWD
+rm -rf "$target"
+python3 -m venv "$target/environment"
+export PATH=$target/environment/bin:$PATH
+pip install --no-compile 'pytest>=9,<10' 'pytest-xdist>=3,<4' 'redis>=8,<9' 'valkey>=6,<7'
+
+# The tests of the README's first lock run in a folder of their own, so they find only the installed package.
+run_tests() {
+    (cd "$target" && pytest -q -p no:cacheprovider "$package/tests" "$@")
+}
+
+echo "python: the newest libraries, and the package from a git URL"
+pip install --no-compile "git+file://$(git rev-parse --show-toplevel)@$(git rev-parse HEAD)#subdirectory=clients/python"
+run_tests -k 'test_released_examples and first_lock'
+pip uninstall --yes redislock
+
+echo "python: the newest libraries, the package from a wheel, and the slow tests"
+pip wheel --no-deps --wheel-dir "$target/dist" .
+pip install --no-compile "$target"/dist/redislock-*.whl
+run_tests --numprocesses 4 --dist worksteal -m slow
+
+echo "python: the oldest libraries"
+pip install --no-compile redis==5.0.2 valkey==6.0.0
+# The frameworks have their own demands on redis-py, and test.sh has run them.
+run_tests --numprocesses 4 --dist worksteal -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent'

@@ -1,0 +1,104 @@
+"""Log lines, the metrics hook, and errors that name their cause."""
+
+import gc
+import logging
+import subprocess
+import sys
+import threading
+
+import pytest
+from conftest import one_of_each
+from servers import VERSIONS, Server
+
+import redislock
+
+
+@pytest.fixture
+def set_hook():
+    yield redislock.set_metrics_hook
+    redislock.set_metrics_hook(None)
+
+
+def test_the_hook_hears_of_each_end_once(front, one_server, set_hook, caplog):
+    events = []
+    set_hook(lambda event: event.name == "measured" and events.append(event))
+    lock = front.enter(front.lock(one_server.port, "measured", timeout=60))
+    assert not front.do(front.lock(one_server.port, "measured").acquire(blocking_timeout=0.05))
+    front.leave(lock)
+
+    front.enter(lock)
+    one_server.admin.execute_command("LOCK.BREAK", "measured")
+    assert not front.do(lock.owned())
+    with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+        front.leave(lock)
+    front.enter(lock)
+
+    front.until(lambda: len(events) >= 6)
+    assert [event.kind for event in events] == ["granted", "refused", "released", "granted", "lost", "granted"]
+    assert 0 < events[1].waited <= events[2].held
+    front.until(lambda: "'measured' is lost: the server no longer has it" in caplog.text)
+
+
+@one_of_each
+@pytest.mark.slow
+def test_a_hook_and_a_log_handler_that_block_or_fail_stop_no_renewal(front, one_server, set_hook):
+    go_on = threading.Event()
+
+    def block_and_fail(_):
+        go_on.wait()
+        raise RuntimeError("broken")
+
+    set_hook(block_and_fail)
+    logging.getLogger("redislock").addFilter(block_and_fail)
+    try:
+        client = front.client(one_server.port)
+        broken, kept = (front.enter(redislock.Lock(client, name, ttl=6)) for name in ("broken", "kept"))
+        one_server.admin.execute_command("LOCK.BREAK", "broken")
+        front.until(lambda: broken.lost)
+        until_now = kept.local.lease.until
+        front.until(lambda: kept.lost or kept.local.lease.until > until_now)
+        front.leave(kept)
+    finally:
+        logging.getLogger("redislock").removeFilter(block_and_fail)
+        go_on.set()
+
+
+@one_of_each
+@pytest.mark.slow
+def test_a_failing_renewal_and_a_wait_on_a_replica_are_logged(front, caplog):
+    with Server(VERSIONS[0]) as server:
+        lock = front.enter(front.lock(server.port, "held", ttl=6))
+        server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
+        waiter = front.start(front.lock(server.port, "wanted", timeout=60, blocking_timeout=600).acquire)
+        front.until(lambda: "The renewal of 'held' failed, and is tried again: ReadOnlyError" in caplog.text)
+        front.until(lambda: "The wait for 'wanted' was interrupted, and goes on: ReadOnlyError" in caplog.text)
+
+        server.admin.execute_command("REPLICAOF", "NO", "ONE")
+        assert front.result(waiter)
+        lock.raise_on_release_error = False
+        front.leave(lock)
+
+
+def test_only_a_renewed_lock_that_is_dropped_while_held_is_logged(front, one_server, caplog):
+    front.leave(front.enter(front.lock(one_server.port, "released")))
+    assert front.do(front.lock(one_server.port, "expiring", timeout=60).acquire())
+    assert front.do(front.lock(one_server.port, "only-one").acquire())
+    gc.collect()
+    assert "'only-one' was dropped" in caplog.text
+    assert "'released'" not in caplog.text
+    assert "'expiring'" not in caplog.text
+
+
+@pytest.mark.parametrize("options", [{"timeout": 172_800}, {"ttl": 172_800, "session": True}], ids=str)
+def test_a_lease_above_the_limit_names_the_setting(front, one_server, options):
+    with pytest.raises(front.errors.ResponseError, match="max-ttl"):
+        front.do(front.lock(one_server.port, **options).acquire())
+    front.until(lambda: one_server.admin.dbsize() == 0)
+
+
+@pytest.mark.parametrize(("version", "works"), [("4.6.0", False), ("5.0.1", False), ("5.0.2", True), ("99.0b1", True)])
+def test_a_library_is_refused_only_for_being_too_old(version, works):
+    program = f"import redis, redislock; redis.__version__ = {version!r}; redislock.Lock(redis.Redis(), 'unused')"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert (done.returncode == 0) == works
+    assert works or "needs version 5.0.2 or later" in done.stderr
