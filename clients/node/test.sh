@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds and packs the package in a fresh folder, installs it into another one, and runs the tests against that.
 # REDISLOCK_MODULE is the module that the servers load; a word after the command runs the tests whose file has it.
+# REDISLOCK_LIBRARIES=all adds the oldest supported versions of ioredis and node-redis to the newest.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)

@@ -1,205 +1,369 @@
-import type { Arg } from "./clients.js";
-import { codeOf, LockLostError, LockNotGrantedError, mayPass, NoAnswerError } from "./errors.js";
-import { ANSWER_TIME, type Line, type Link } from "./link.js";
-import type { Terms } from "./options.js";
+import { type Arg, ignore } from "./drivers/driver.js";
+import {
+  codeOf,
+  isTransient,
+  LockLostError,
+  LockNotGrantedError,
+  LocksClosedError,
+  LockUnavailableError,
+  messageOf,
+  NoAnswerError,
+  WaitInterrupted,
+} from "./errors.js";
+import { Lease, type Request } from "./lease.js";
+import type { Mailbox, Outcome, Ticket } from "./mailbox.js";
 import { newOwner } from "./origin.js";
-import { unless } from "./signals.js";
-import { backoff, later, now, validity, within } from "./time.js";
+import type { Server } from "./server.js";
+import { onAbort } from "./signals.js";
+import { ANSWER_TIME, now, validity, within } from "./time.js";
+
+/** The longest ttl that a waiter asks for, in milliseconds. It limits how long a dead waiter can block its key. */
+const LONGEST_WAITING_TTL = 30_000;
+/** The ttl of a grant that only counts after a renewal: that of a session, and that of a blocking wait. */
+const PROVISIONAL_TTL = 2000;
+/** If this many grants were over when they arrived, the ttl is too short for the link. */
+const MOST_LATE_GRANTS = 3;
+
+/** The server has said yes. Without a `deadline`, a renewal must first give the lease its full ttl. */
+interface Grant {
+  deadline?: number;
+}
+
+/** A grant was over before it could be used. */
+class LateGrant extends Error {}
+
+let acquisitions = 0;
 
 /**
- * The lease of a grant that may never be heard, in milliseconds: it is renewed to its full length as soon as it was
- * heard, and is over soon where the one who waited is gone.
+ * One call of `acquire` or `takeOver`. An attempt has three steps: ask, wait if somebody else has the lock, and confirm
+ * the grant. After a transient error the attempt is repeated, which is always safe, since the owner stays the same.
  */
-const UNHEARD_TTL = 2000;
-/** After so many milliseconds without a word a waiter asks again on another connection, and keeps its place. */
-const PATIENCE = 60_000;
-
-/** One request for a lock, from the first question until it is granted or given up. */
 export class Acquisition {
-  /** When the lease was asked for: it ends no sooner than its ttl after that. */
-  asked = 0;
-  /** The connection that the lease is tied to, with `session`. */
-  tied?: Line;
+  /** For its scope. */
+  index = 0;
+  readonly #request: Request;
+  readonly #order = ++acquisitions;
+  readonly #began = now();
   readonly #end: number;
-  readonly #interruptions: number;
-  #waiting?: Promise<boolean>;
-  /** The connection of the newest wait, until it has answered. */
-  #line?: Line;
-  /** What the server had to say, where it was not just that somebody else holds the lock. */
-  #trouble?: unknown;
+  #lease: Lease;
+  /** Whether the server may have a grant or a queued request of this owner. */
+  #needsCleanUp = false;
+  /** The request that was sent, and is not answered yet. */
+  #unanswered?: Promise<unknown>;
+  /** The errors since the request was last queued. */
+  #failures = 0;
+  #lateGrants = 0;
+  #stopped?: { reason: unknown };
+  #rejectStep?: (reason: unknown) => void;
 
-  constructor(
-    readonly link: Link,
-    readonly key: Arg,
-    readonly terms: Terms,
-    public owner = newOwner(),
-  ) {
-    terms.signal?.throwIfAborted();
-    this.#end = now() + terms.wait;
-    this.#interruptions = link.interruptions();
+  constructor(request: Request, owner = newOwner()) {
+    this.#request = request;
+    this.#end = this.#began + request.terms.wait;
+    this.#lease = new Lease(request, owner);
   }
 
-  /** Tries at once, then waits in the server's line. Resolves with the fencing token. */
-  async grant(): Promise<number> {
-    const { ttl, session } = this.terms;
-    for (let tries = 0; ; tries++) {
-      try {
-        if (tries > 0) await this.#heard(backoff(tries - 1));
-        this.asked = now();
-        const reply = await this.#heard(this.link.ask(this.key, this.#reenter(session ? UNHEARD_TTL : ttl)));
-        if (reply && !session) return this.#timely((reply as unknown[])[1]);
-        if (!reply && !(await this.#wait())) throw this.#refusal();
-        return this.#timely(await this.#confirm());
-      } catch (error) {
-        if (this.tied) this.#changeOwner();
-        if (this.#mayRetry(error)) continue;
-        const isClean = tries === 0 && error instanceof LockNotGrantedError && !this.#mayComeLate();
-        if (!isClean) this.#withdraw().catch(() => {});
-        throw codeOf(error) && error === this.#trouble ? this.#refusal() : error;
-      }
-    }
+  /** Takes the lock. After a failure, nothing stays behind in the server. */
+  acquire(): Promise<Lease> {
+    return this.#run(false);
   }
 
-  /** Goes on with what the owner holds already. After an error the owner keeps that, so the caller can try again. */
-  async takeOver(): Promise<number> {
-    for (let tries = 0; ; tries++) {
-      try {
-        const fence = await this.#confirm();
-        if (fence === null) break;
-        return this.#timely(fence);
-      } catch (error) {
-        if (codeOf(error) === "WRONGTYPE") break;
-        if (!this.#mayRetry(error)) throw error;
-      }
-      await this.#heard(backoff(tries));
-    }
-    throw new LockLostError(`${this.key} is lost: the server says that ${this.owner} does not hold it`);
+  /** Goes on with what the owner holds already. After a failure the owner keeps that, so the caller can try again. */
+  takeOver(): Promise<Lease> {
+    return this.#run(true);
   }
 
-  /** Waits for the release for a short time only. Rejects with `lost`, or if the server says that nothing was held. */
-  async release(lost?: LockLostError): Promise<void> {
+  /** Makes the call reject with `reason` at once. */
+  stop(reason: unknown): void {
+    this.#stopped ??= { reason };
+    this.#rejectStep?.(reason);
+  }
+
+  async #run(isTakeOver: boolean): Promise<Lease> {
+    const { scope, terms } = this.#request;
+    const { signal } = terms;
+    signal?.throwIfAborted();
+    scope.enter(this);
+    const unwatch = signal && onAbort(signal, () => this.stop(signal.reason));
+
     try {
-      const wasHeld = await within(this.#giveBack(), ANSWER_TIME);
-      if (!wasHeld) throw new LockLostError(`${this.key} was lost before its release`);
-    } catch (error) {
-      if (!lost && !(error instanceof NoAnswerError)) throw error;
-    }
-    if (lost) throw lost;
-  }
-
-  /**
-   * Gives back every hold, and ends the wait. Tries for as long as the lease may run. False when the server says that
-   * nothing was held; a command that was sent twice can't tell.
-   * A request that comes late would take the lock for nobody. So all is given back again after `pause`, then after
-   * twice that, and so on, as long as that is sooner than the end of such a lease.
-   */
-  async #giveBack(owner = this.owner, pause = 1000): Promise<boolean> {
-    const { link, key } = this;
-    const { ttl } = this.terms;
-    let end: number | undefined;
-    const interruptions = link.interruptions();
-    for (let tries = 0; ; tries++) {
-      try {
-        const left = await link.ask(key, ["lock.release", key, owner, "ALL"]);
-        if (this.#mayComeLate() && pause < ttl) later(pause, () => this.#giveBack(owner, 2 * pause).catch(() => {}));
-        return left !== null || link.interruptions() !== interruptions;
-      } catch (error) {
-        if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
-        end ??= now() + ttl;
-        if (!mayPass(error) || !link.driver.isOpen() || now() > end) throw error;
+      for (;;) {
+        try {
+          const deadline = await (isTakeOver ? this.#renewHeld() : this.#attempt());
+          this.#accept(deadline);
+          if (!isTakeOver) this.#lease.report("granted");
+          return this.#lease;
+        } catch (error) {
+          if (!isTakeOver && this.#lease.session) this.#changeOwner();
+          await this.#prepareRetry(error);
+        }
       }
-      await backoff(tries);
+    } catch (error) {
+      if (!isTakeOver) this.#withdraw().catch(ignore);
+      throw error;
+    } finally {
+      unwatch?.();
+      scope.leave(this);
     }
   }
 
-  /** A tie that has failed may still run, and would end this owner's next lease with its connection. */
-  #changeOwner(): void {
-    this.#giveBack().catch(() => {});
-    this.owner = newOwner();
-    this.tied = undefined;
+  /** Resolves with the deadline of the lease. */
+  async #attempt(): Promise<number> {
+    const { link, terms } = this.#request;
+    const { key } = this.#lease;
+    const server = link.serverOf(key);
+    const ttl = terms.session ? Math.min(terms.ttl, PROVISIONAL_TTL) : terms.ttl;
+
+    // 1. Ask. With an open mailbox, the request of step 2 does that as well, which saves a round trip.
+    let grant: Grant | undefined;
+    if (!server.hasOpenMailbox || ttl > LONGEST_WAITING_TTL || now() >= this.#end) {
+      const askOnce = () => this.#send(this.#lease.takeCommand(ttl), ttl);
+      grant = (await this.#step(server.gate.pass(key, askOnce))) as Grant | undefined;
+      if (!grant && now() >= this.#end) throw this.#refusal();
+    }
+
+    // 2. Wait in the server's queue.
+    grant ??= await this.#wait(Math.min(ttl, LONGEST_WAITING_TTL));
+    if (!grant) throw this.#refusal();
+
+    // 3. Confirm a lease that is shorter than the program asked for, or is not bound to its session yet.
+    return grant.deadline ?? this.#confirm();
   }
 
-  /** Whether a request may still be on its way, on a connection that the client has given up. */
-  #mayComeLate(): boolean {
-    return this.link.interruptions() !== this.#interruptions;
+  /** Sends a request for the lock through the program's client. Undefined means that somebody else has it. */
+  async #send(command: Arg[], ttl: number): Promise<Grant | "pending" | undefined> {
+    if (this.#stopped) return undefined; // it was cancelled at the gate, and nobody listens
+    const { link } = this.#request;
+    const lease = this.#lease;
+    const resends = link.driver.resends();
+    const askedAt = now();
+
+    try {
+      const reply = await (this.#unanswered = link.ask(lease.key, command));
+      if (reply === null) return undefined;
+
+      this.#needsCleanUp = true;
+      if (!Array.isArray(reply) && `${reply}` === "PENDING") return "pending";
+      return this.#grant(Array.isArray(reply) ? reply[1] : reply, ttl, askedAt + validity(ttl));
+    } catch (error) {
+      if (!codeOf(error)) lease.mayComeLate = true;
+      return this.#grantIfHeld(error);
+    } finally {
+      this.#unanswered = undefined;
+      if (link.driver.resends() !== resends) lease.mayComeLate = true;
+    }
   }
 
-  /** Whether asking again can mend the error, and time is left for that. */
-  #mayRetry(error: unknown): boolean {
-    const isFinal = error instanceof LockNotGrantedError || this.terms.signal?.aborted || !mayPass(error);
-    if (isFinal || !this.link.driver.isOpen()) return false;
-    if (codeOf(error)) this.#trouble = error;
-    return now() < this.#end;
+  async #wait(ttl: number): Promise<Grant | undefined> {
+    const { link, terms } = this.#request;
+    const { key } = this.#lease;
+
+    const server = await this.#step(link.connectedServerOf(key));
+    const mailbox = await this.#step(server.mailbox(key, this.#order, terms));
+    return mailbox ? this.#waitInMailbox(server, mailbox, ttl) : this.#waitBlocking(server);
+  }
+
+  async #waitInMailbox(server: Server, mailbox: Mailbox, ttl: number): Promise<Grant | undefined> {
+    const lease = this.#lease;
+    let ticket: Ticket | undefined;
+
+    const enqueue = async () => {
+      if (this.#stopped) return undefined;
+      ticket = mailbox.expect(lease.releaseCommand());
+      return this.#send([...lease.takeCommand(ttl), ...this.#waitOption(), ...ticket.via], ttl);
+    };
+
+    try {
+      const reply = await this.#step(server.gate.pass(lease.key, enqueue));
+      if (reply !== "pending") return reply;
+
+      this.#failures = 0;
+      return this.#grantOf(await this.#step(this.#untilTimeIsOver(ticket!.outcome)), ttl);
+    } catch (error) {
+      // The request went to another server than the mailbox is in. A module before 0.3.0 does not know VIA.
+      if (codeOf(error) !== "NOMAILBOX" && !messageOf(error).startsWith("ERR unknown option")) throw error;
+
+      // In a cluster that was a redirection, and the mailbox still serves the node's other slots.
+      const interruption = new WaitInterrupted(messageOf(error), { cause: error });
+      if (!this.#request.link.driver.isCluster) mailbox.end(interruption);
+      throw interruption;
+    } finally {
+      ticket?.discard();
+    }
+  }
+
+  #grantOf(outcome: Outcome, ttl: number): Grant | undefined {
+    switch (outcome.type) {
+      case "granted":
+        return this.#grant(outcome.fence, ttl, outcome.readAt + validity(outcome.lease));
+      case "refused":
+        this.#needsCleanUp = false;
+        return undefined;
+      case "error":
+        if (messageOf(outcome.error).startsWith("TRYAGAIN the lease ended")) throw new LateGrant();
+        return this.#grantIfHeld(outcome.error);
+    }
+  }
+
+  /** The fallback without a mailbox. Only the renewal that follows shows that the program's client has the lock. */
+  async #waitBlocking(server: Server): Promise<Grant | undefined> {
+    const { link, terms } = this.#request;
+    const lease = this.#lease;
+    const connection = server.blockingConnection(await this.#step(link.database(lease.key)));
+
+    try {
+      await this.#step(connection.ready);
+      this.#needsCleanUp = true;
+      const command = [...lease.takeCommand(Math.min(terms.ttl, PROVISIONAL_TTL)), ...this.#waitOption()];
+      const reply = await this.#step(this.#untilTimeIsOver(connection.send(command)));
+
+      this.#needsCleanUp = reply !== null;
+      return reply === null ? undefined : {};
+    } catch (error) {
+      return this.#grantIfHeld(error);
+    } finally {
+      connection.close();
+    }
+  }
+
+  async #confirm(): Promise<number> {
+    const deadline = await this.#renew();
+    if (deadline !== undefined) return deadline;
+
+    // Of several keys some may still be held, and the owner could then never take all of them.
+    if (this.#request.keys.length > 1 && !this.#lease.session) this.#changeOwner();
+    throw new LateGrant();
+  }
+
+  async #renewHeld(): Promise<number> {
+    const deadline = await this.#renew().catch((error) => {
+      if (codeOf(error) !== "WRONGTYPE") throw error;
+    });
+    if (typeof deadline === "number") return deadline;
+
+    const { name, owner } = this.#lease;
+    throw new LockLostError(`${name} is lost: the server says that ${owner} does not hold it`);
+  }
+
+  /** Gives the lease its full ttl, and binds it with `session`. Undefined if the owner does not hold the lock. */
+  async #renew(): Promise<number | undefined> {
+    const { link, terms } = this.#request;
+    const lease = this.#lease;
+    if (!terms.session) return this.#step(lease.renew());
+
+    const session = await this.#step(link.sessionConnection(lease.key));
+    const deadline = await this.#step(lease.bind(session));
+    if (session.isRetired) throw new NoAnswerError("the connection of the session was given up");
+    return deadline;
+  }
+
+  /** `ttl` is what the request asked for. */
+  #grant(fence: unknown, ttl: number, deadline: number): Grant {
+    const { terms } = this.#request;
+    this.#lease.fence = Number(fence);
+    return ttl === terms.ttl && !terms.session ? { deadline } : {};
+  }
+
+  /** LOCK.MACQUIRE answers HELD if an earlier copy of the request was granted. */
+  #grantIfHeld(error: unknown): Grant {
+    if (codeOf(error) !== "HELD") throw error;
+    this.#needsCleanUp = true;
+    return {};
+  }
+
+  #accept(deadline: number): void {
+    const lease = this.#lease;
+    const time = now();
+    if (time >= deadline) throw new LateGrant();
+
+    lease.deadline = deadline;
+    lease.grantedAt = time;
+    lease.waited = time - this.#began;
   }
 
   #refusal(): LockNotGrantedError {
-    const text = `${this.key} was not granted within ${this.terms.wait} ms`;
-    return new LockNotGrantedError(text, { cause: this.#trouble });
+    const lease = this.#lease;
+    lease.waited = now() - this.#began;
+    lease.report("refused");
+    return new LockNotGrantedError(`${lease.name} was not granted within ${this.#request.terms.wait} ms`);
   }
 
-  /** Renews the lease to its full ttl, and ties it with `session`. Null if the owner does not hold the lock. */
-  async #confirm(): Promise<unknown> {
-    const { link, key, terms } = this;
-    if (terms.session) this.tied = await this.#heard(link.line("steady", key));
-    this.asked = now();
-    const renewal = ["LOCK.RENEW", key, this.owner, `${terms.ttl}`];
-    return this.#heard(this.tied?.ask([...renewal, "SESSION"]) ?? link.ask(key, renewal));
+  /** Resolves when it is time for the next attempt. Rejects with the program's error if there is to be none. */
+  async #prepareRetry(error: unknown): Promise<void> {
+    const { link, terms } = this.#request;
+    const { key, name } = this.#lease;
+
+    if (this.#stopped) throw this.#stopped.reason;
+    if (error instanceof LockNotGrantedError || error instanceof LockLostError || !isTransient(error)) throw error;
+
+    if (error instanceof LateGrant) {
+      if (++this.#lateGrants < MOST_LATE_GRANTS && now() < this.#end && link.driver.isOpen()) return;
+      throw new NoAnswerError(
+        `the grant of ${name} came too late: a ttl of ${terms.ttl} ms may be too short for this link`,
+      );
+    }
+
+    const isInterruption = error instanceof WaitInterrupted;
+    if (!link.driver.isOpen())
+      throw isInterruption ? new LocksClosedError("the client was closed during the wait") : error;
+
+    // An interrupted wait says nothing about the lock. So even if the time is over, one last request asks for it.
+    if (now() >= this.#end) {
+      if (isInterruption) return;
+      if (!codeOf(error)) throw error;
+      throw new LockUnavailableError(`the server can't grant ${name} now: ${messageOf(error)}`, { cause: error });
+    }
+
+    const server = link.serverOf(key);
+    if (!isInterruption || this.#failures > 2) {
+      server.warnOfTrouble(terms, `the request for ${name} failed, and is tried again: ${messageOf(error)}`);
+    }
+    await this.#step(server.pause(this.#failures++));
   }
 
-  #timely(fence: unknown): number {
-    if (fence !== null && now() < this.asked + validity(this.terms.ttl)) return Number(fence);
-    throw new NoAnswerError(`the grant of ${this.key} came too late`);
+  /** A binding that got no answer may still run, and would end this owner's next lease with its connection. */
+  #changeOwner(): void {
+    this.#lease.giveBack({ endsWait: true }).catch(ignore);
+    this.#lease = new Lease(this.#request, newOwner());
+    this.#needsCleanUp = false;
   }
 
-  #reenter(ttl: number): Arg[] {
-    const { shared, limit } = this.terms;
-    // ioredis is quicker with names in lower case, so the two commands of a free lock have them.
-    const request = ["lock.reenter", this.key, this.owner, `${Math.min(ttl, this.terms.ttl)}`, "HOLD", "1"];
-    if (shared || limit) request.push("SHARED");
-    if (limit) request.push("LIMIT", `${limit}`);
-    return request;
-  }
+  /** Ends the wait, and releases a grant that crossed its end. A request that was never sent needs neither. */
+  async #withdraw(): Promise<void> {
+    const { scope } = this.#request;
+    const lease = this.#lease;
+    const unanswered = this.#unanswered;
+    if (!unanswered && !this.#needsCleanUp && !lease.mayComeLate) return;
 
-  /**
-   * Rejects after a long silence, since the connection may be dead without a word. Then the same request is sent on
-   * another one, which takes over the place in the line.
-   */
-  async #wait(): Promise<boolean> {
-    const left = this.#end - now();
-    if (left <= 0) return false;
-    this.#waiting = this.#waitInLine();
-    return this.#heard(left > PATIENCE + ANSWER_TIME ? within(this.#waiting, PATIENCE) : this.#waiting);
-  }
-
-  /**
-   * Runs on when nobody listens any more, so that the connection is used again, or closed. After a long silence it
-   * keeps the place in the line until another connection has it. A dead one is closed in the end.
-   */
-  async #waitInLine(): Promise<boolean> {
-    const line = await this.link.line("waiting", this.key);
-    this.#line = line;
+    scope.beginRelease();
     try {
-      const left = Math.ceil(this.#end - now());
-      if (left <= 0 || this.terms.signal?.aborted) return false;
-      const limit = left > Number.MAX_SAFE_INTEGER ? "0" : `${left}`; // the server's 0 is without limit
-      const request = [...this.#reenter(UNHEARD_TTL), "WAIT", limit];
-      return (await line.ask(request, Math.min(left, 10 * PATIENCE) + ANSWER_TIME)) !== null;
+      await lease.giveBack({ endsWait: true });
+
+      // The release may have overtaken that request, on its way through a cluster or a new connection.
+      if (!unanswered) return;
+      await unanswered.catch(ignore);
+      await lease.giveBack({ endsWait: true });
     } finally {
-      if (this.#line === line) this.#line = undefined;
-      this.link.giveBack(line);
+      scope.endRelease();
     }
   }
 
-  #heard<T>(answer: Promise<T>): Promise<T> {
-    return unless(this.terms.signal, answer);
+  #waitOption(): Arg[] {
+    // For the server, 0 means no limit.
+    const left = Math.max(1, Math.ceil(this.#end - now()));
+    return ["WAIT", left > Number.MAX_SAFE_INTEGER ? "0" : `${left}`];
   }
 
-  /** Leaves neither a place in the line behind nor a grant that crossed with the end of the patience. */
-  async #withdraw(): Promise<void> {
-    await this.#giveBack();
-    if (!this.#waiting) return;
-    // The server has answered the wait by now, unless the request is still on its way.
-    await within(this.#waiting, ANSWER_TIME).catch(() => this.#line?.close());
-    await this.#giveBack();
+  /** The server ends the wait. This limit is for a server that stays silent. */
+  #untilTimeIsOver<T>(outcome: Promise<T>): Promise<T> {
+    return within(outcome, Math.max(0, Math.ceil(this.#end - now())) + ANSWER_TIME);
+  }
+
+  /** The outcome of one step, unless `stop` comes first. */
+  #step<T>(step: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#rejectStep = reject;
+      step.then(resolve, reject);
+      if (this.#stopped) reject(this.#stopped.reason);
+    });
   }
 }

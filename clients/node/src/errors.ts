@@ -1,8 +1,13 @@
 import { inspect } from "node:util";
 
-/** The lock was not granted in time: somebody else holds it, or the server makes no new holders now (see `cause`). */
+/** The server said that somebody else has the lock, and the time to wait is over. An outage is never this error. */
 export class LockNotGrantedError extends Error {
   override readonly name = "LockNotGrantedError";
+}
+
+/** The server answered, but could not grant locks: it is out of memory or a replica, for example. See `cause`. */
+export class LockUnavailableError extends Error {
+  override readonly name = "LockUnavailableError";
 }
 
 /** The lock is no longer held: its lease is over, or the server says that this holder does not hold it. */
@@ -15,31 +20,62 @@ export class NoAnswerError extends Error {
   override readonly name = "NoAnswerError";
 }
 
+/** The wait was ended by `close()`, or because the program closed its client. */
+export class LocksClosedError extends Error {
+  override readonly name = "LocksClosedError";
+}
+
+/** A wait broke off although the server may be healthy, so the request must be sent again. Programs never see it. */
+export class WaitInterrupted extends Error {}
+
 /** The error for an argument of the wrong type. It shows no object, since a client has its password in it. */
 export function wrongType(name: string, right: string, value: unknown): TypeError {
   return new TypeError(`${name} must be ${right}, not ${inspect(value, { depth: -1, maxStringLength: 40 })}`);
 }
 
-/** Adds the cause and the cure to the error of a server that knows no LOCK command. */
+export const messageOf = (error: unknown): string => String((error as Error)?.message || error);
+
+/** Adds the cause and the cure to those errors of a server that don't name them. */
 export function explained(error: unknown): unknown {
-  const unknown = /^ERR unknown command .LOCK\.\w+./i.exec(String((error as Error)?.message));
-  const cure = 'Build it from the source of redislock: see "What it needs" in the README of redislock-client';
-  return unknown ? new Error(`${unknown[0]}: the server lacks the redislock module. ${cure}`, { cause: error }) : error;
+  const message = messageOf(error);
+
+  const unknown = /^ERR unknown command .LOCK\.\w+./i.exec(message);
+  if (unknown) {
+    const cure = 'Build it from the source of redislock: see "What it needs" in the README of redislock-client';
+    return new Error(`${unknown[0]}: the server lacks the redislock module. ${cure}`, { cause: error });
+  }
+
+  if (message.startsWith("ERR ttl must be between") && !message.includes("max-ttl")) {
+    (error as Error).message += ": the upper limit is the module's setting max-ttl";
+  }
+  return error;
 }
 
 /** The code at the start of a server's error, such as `WRONGTYPE`; nothing for an error of the connection. */
-export const codeOf = (error: unknown): string | undefined =>
-  /^[A-Z]{3,}(?= )/.exec(String((error as Error)?.message))?.[0];
+export const codeOf = (error: unknown): string | undefined => /^[A-Z]{3,}(?= )/.exec(messageOf(error))?.[0];
 
-// The server can't serve now, or another one has to: it granted nothing, and may do so soon. REPLACED comes when an
-// older request for the same lock reaches the server late.
-const PASSING = new RegExp(
-  "^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN|UNBLOCKED|REPLACED|" +
-    "LOADING|BUSY|READONLY|MASTERDOWN|NOREPLICAS|MISCONF|OOM|QUEUEFULL|QUARANTINE)$",
-);
+/** With these codes the server has granted nothing, but it or another server may do so soon. */
+const TRANSIENT = new Set([
+  "ASK",
+  "BUSY",
+  "CLUSTERDOWN",
+  "LOADING",
+  "MASTERDOWN",
+  "MISCONF",
+  "MOVED",
+  "NOMAILBOX",
+  "NOREPLICAS",
+  "OOM",
+  "QUARANTINE",
+  "QUEUEFULL",
+  "READONLY",
+  "REPLACED",
+  "TRYAGAIN",
+  "UNBLOCKED",
+]);
 
 /** Whether it makes sense to ask again: after every error but the server's word that the request is wrong. */
-export function mayPass(error: unknown): boolean {
+export function isTransient(error: unknown): boolean {
   const code = codeOf(error);
-  return code === undefined || PASSING.test(code);
+  return code === undefined || TRANSIENT.has(code);
 }

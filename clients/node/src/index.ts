@@ -3,7 +3,8 @@
  * @module
  */
 export type { Client } from "./clients.js";
-export { LockLostError, LockNotGrantedError, NoAnswerError } from "./errors.js";
+export { LockLostError, LockNotGrantedError, LocksClosedError, LockUnavailableError, NoAnswerError } from "./errors.js";
 export type { Lock } from "./lock.js";
 export { Locks } from "./locks.js";
 export type { LockOptions } from "./options.js";
+export type { LockEvent, Logger } from "./reports.js";

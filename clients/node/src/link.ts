@@ -1,103 +1,34 @@
+import { type EventEmitter, errorMonitor } from "node:events";
 import { isAnyArrayBuffer, isStringObject, isUint8Array } from "node:util/types";
-import { type Arg, type Client, type Connection, type Driver, driverOf } from "./clients.js";
-import { codeOf, explained, mayPass, NoAnswerError, wrongType } from "./errors.js";
-import { origin } from "./origin.js";
-import { later, within } from "./time.js";
+import { type Client, driverOf } from "./clients.js";
+import type { SessionConnection } from "./connection.js";
+import type { Arg, Driver, Home } from "./drivers/driver.js";
+import { codeOf, explained, isTransient, messageOf, NoAnswerError, wrongType } from "./errors.js";
+import { Server } from "./server.js";
+import { ANSWER_TIME, now, within } from "./time.js";
 
-/** How long a server may take to answer what does not wait, in milliseconds. */
-export const ANSWER_TIME = 5000;
-/** How long a connection is kept that nobody uses, in milliseconds. */
-const IDLE_TIME = 30_000;
-/** Proxies and servers close idle connections. So one that has leases sends a PING after so many milliseconds. */
-const PING_TIME = 1000;
+/** A node of a cluster that is silent for this many milliseconds may have been replaced. */
+const SUSPICION_TIME = 1000;
 
-/** A connection of our own, which nothing else of the program uses. */
-export class Line {
-  readonly ready: Promise<this>;
-  /** What is called when the connection ends: the leases that end with it. */
-  readonly #leases = new Set<() => void>();
-  readonly #connection: Connection;
-  /** It closes a connection that is idle, and sends the PINGs of one that is steady. */
-  timer?: NodeJS.Timeout;
+const EXPLAINED = { explain: explained };
 
-  /** `silent` means that it did not answer in time, or only as a replica. Then it is only kept for its leases. */
-  constructor(
-    readonly link: Link,
-    readonly home: object,
-    readonly database: number | undefined,
-    public state: "waiting" | "idle" | "steady" | "silent",
-  ) {
-    if (!link.driver.isOpen()) throw new NoAnswerError("the client was closed meanwhile");
-    this.#connection = link.driver.connect(home, database, () => this.#closed());
-    link.lines.add(this);
-    this.ready = within(this.#connection.ready, ANSWER_TIME).then(() => {
-      // It goes ahead of the first command. Who may not do this has no name.
-      if (!this.#connection.isNamed) this.#tell("CLIENT", "SETNAME", origin);
-      return this;
-    });
-    this.ready.catch(() => this.close());
-    if (state === "steady") this.timer = setInterval(() => this.#leases.size && this.#tell("PING"), PING_TIME).unref();
-  }
-
-  /** Sends a command whose answer nobody waits for. */
-  #tell(...command: Arg[]): void {
-    this.#connection.send(command).catch(() => {});
-  }
-
-  /** Sends a command. A connection that stays silent for more than `ms` is closed, as soon as no lease ends with it. */
-  async ask(command: Arg[], ms = ANSWER_TIME): Promise<unknown> {
-    try {
-      return await within(this.#connection.send(command), ms);
-    } catch (error) {
-      // The program's client may have gone to the new primary: it does so by the same name, or behind a proxy.
-      if (error instanceof NoAnswerError || codeOf(error) === "READONLY") this.state = "silent";
-      this.#closeSilent();
-      throw explained(error);
-    }
-  }
-
-  /** Calls `lose` when the connection ends, and keeps the connection from being idle until then. */
-  tie(lose: () => void): void {
-    if (this.link.lines.has(this)) this.#leases.add(lose);
-    else lose();
-  }
-
-  /** Forgets a lease that is over. */
-  untie(lose: () => void): void {
-    this.#leases.delete(lose);
-    this.#closeSilent();
-  }
-
-  #closeSilent(): void {
-    if (this.state === "silent" && this.#leases.size === 0) this.close();
-  }
-
-  close(): void {
-    this.#connection.close();
-    this.#closed();
-  }
-
-  #closed(): void {
-    this.link.lines.delete(this);
-    clearTimeout(this.timer);
-    for (const lose of this.#leases) lose();
-    this.#leases.clear();
-  }
-}
-
-/** The way to the servers: the program's own client, and connections that are made after its model. */
+/** The way to the servers: the program's own client, and what is kept for each of its servers. */
 export class Link {
   static readonly #links = new WeakMap<Client, Link>();
   readonly driver: Driver;
-  /** Our connections that are open. */
-  readonly lines = new Set<Line>();
-  #failures = 0;
+  readonly #servers = new WeakMap<Home, Server>();
+  /** The servers that may have private connections, which end with the client. */
+  readonly #inUse = new Set<Server>();
+  /** Why the client last failed to connect. */
+  #lastError?: unknown;
+  #nextRefresh = 0;
 
   private constructor(client: Client) {
     this.driver = driverOf(client);
     this.driver.onClose(() => {
-      for (const line of this.lines) line.close();
+      for (const server of this.#inUse) server.close();
     });
+    (client as unknown as EventEmitter).on(errorMonitor, (error) => (this.#lastError = error));
   }
 
   /** One for each client, however many objects lock with it. */
@@ -117,52 +48,86 @@ export class Link {
     return Buffer.concat([prefix, key].map((part) => Buffer.from(part as string)));
   }
 
-  /** Sends a command by the program's own connection. */
+  /** The same for several keys, each of them once. */
+  allPrefixed(keys: readonly Arg[]): Arg[] {
+    const prefixed = keys.map((key) => this.prefixed(key));
+    const byBytes = new Map(prefixed.map((key) => [Buffer.from(key as string).toString("latin1"), key]));
+    return [...byBytes.values()];
+  }
+
+  /** Sends a command through the program's client. */
   ask(key: Arg, command: Arg[]): Promise<unknown> {
-    return within(this.driver.send(key, command), ANSWER_TIME, this.#failed);
+    const reply = this.driver.send(key, command);
+    if (this.driver.isCluster) this.#refreshSlotsWhileSilent(key, reply);
+    return within(reply, ANSWER_TIME, EXPLAINED);
   }
 
-  readonly #failed = (error: unknown): unknown => {
-    if (!codeOf(error)) this.#failures++;
-    return explained(error);
-  };
-
-  /** How often the program's own connection was lost, or did not answer. */
-  interruptions(): number {
-    return this.driver.interruptions() + this.#failures;
+  /** The server that the program's client would send a command for `key` to. */
+  serverOf(key: Arg): Server {
+    const home = this.driver.home(key);
+    return this.#servers.get(home) ?? this.#addServer(home);
   }
 
-  /**
-   * A `waiting` connection is for one command that waits. The caller must give it back, or close it.
-   * The `steady` one is shared by commands that must not be sent twice, and by leases that end with their connection.
-   * Each database has its own. Without the number `known`, the database is taken that the program uses now.
-   */
-  async line(state: "waiting" | "steady", key: Arg, known?: number): Promise<Line> {
-    const home = await this.driver.home(key);
-    if (!home) throw new NoAnswerError("the cluster does not say yet who has the key");
-    const database = known ?? this.driver.database(home) ?? (await this.#selected(key));
-    const usable = state === "waiting" ? "idle" : "steady";
-    for (const line of this.lines) {
-      if (line.state !== usable || line.home !== home || line.database !== database) continue;
-      if (line.state === "idle") clearTimeout(line.timer);
-      line.state = state;
-      return line.ready;
-    }
-    return new Line(this, home, database, state).ready;
+  /** The same, once the client is connected to it. Only then can a private connection follow the client. */
+  async connectedServerOf(key: Arg): Promise<Server> {
+    if (!this.driver.home(key).isReady()) await this.#connect(key);
+
+    const server = this.serverOf(key);
+    this.#inUse.add(server);
+    return server;
   }
 
-  giveBack(line: Line): void {
-    if (!this.lines.has(line)) return;
-    line.state = "idle";
-    line.timer = later(IDLE_TIME, () => line.close());
+  /** The connection for sessions and guarded writes. Without `database`, it is in the one that the program uses now. */
+  async sessionConnection(key: Arg, database?: number): Promise<SessionConnection> {
+    const selected = database ?? (await this.database(key));
+    return (await this.connectedServerOf(key)).sessionConnection(selected);
   }
 
-  /** Asks the server for the database. The client's options don't know what SELECT did since. */
-  async #selected(key: Arg): Promise<number | undefined> {
+  /** The database that the program uses now. The client's options don't know what SELECT did since. */
+  async database(key: Arg): Promise<number | undefined> {
+    const known = this.driver.home(key).database();
+    if (known !== undefined) return known;
+
     const info = await this.ask(key, ["CLIENT", "INFO"]).catch((error) => {
-      if (mayPass(error)) throw error; // who may not ask has the database of the options
+      if (isTransient(error)) throw error; // a user who may not ask has the database of the options
     });
     const selected = /\bdb=(\d+)/.exec(String(info))?.[1];
     return selected ? Number(selected) : undefined;
+  }
+
+  #addServer(home: Home): Server {
+    // The nodes of a cluster come and go.
+    for (const other of this.#inUse) {
+      if (!other.isInUse) this.#inUse.delete(other);
+    }
+
+    const server = new Server(this.driver, home, (key) => this.#connect(key));
+    this.#servers.set(home, server);
+    return server;
+  }
+
+  /** A PING waits in the client's offline queue in place of the requests, so the client's own settings apply. */
+  async #connect(key: Arg): Promise<void> {
+    try {
+      await this.ask(key, ["PING"]);
+    } catch (error) {
+      if (codeOf(error)) return; // any reply shows that there is a connection
+      if (!(error instanceof NoAnswerError) || !this.#lastError) throw error;
+
+      const cause = this.#lastError;
+      throw new NoAnswerError(`${error.message}: the client is not connected (${messageOf(cause)})`, { cause });
+    }
+  }
+
+  async #refreshSlotsWhileSilent(key: Arg, reply: Promise<unknown>): Promise<void> {
+    const isSilent = (error: unknown): boolean => error instanceof NoAnswerError;
+
+    for (let waited = 0; waited < ANSWER_TIME; waited += SUSPICION_TIME) {
+      if (!(await within(reply, SUSPICION_TIME).then(() => false, isSilent))) return;
+      if (now() < this.#nextRefresh || !this.driver.isOpen()) continue;
+
+      this.#nextRefresh = now() + SUSPICION_TIME / 2;
+      this.driver.refreshSlots?.(key);
+    }
   }
 }

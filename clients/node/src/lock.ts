@@ -1,15 +1,29 @@
-import type { Acquisition } from "./acquisition.js";
-import type { Arg } from "./clients.js";
-import { codeOf, LockLostError, mayPass, wrongType } from "./errors.js";
+import type { SessionConnection, SessionHolder } from "./connection.js";
+import type { Arg } from "./drivers/driver.js";
+import { codeOf, LockLostError, messageOf, wrongType } from "./errors.js";
+import type { Lease } from "./lease.js";
 import { withPrefix } from "./prefix.js";
+import { warn } from "./reports.js";
 import { askingFor } from "./signals.js";
-import { later, now, validity } from "./time.js";
+import { backoff, later, now, validity } from "./time.js";
 
 function wordOf(arg: unknown): Arg {
   if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
   if (arg !== undefined && !ArrayBuffer.isView(arg) && !`${arg}`.startsWith("[object ")) return `${arg ?? ""}`;
   throw wrongType("each word of a guarded command", "a string, a Buffer or a number", arg);
 }
+
+/** Through a Proxy, a getter can't reach private fields. It can reach a function under this key, which can. */
+const GET_SIGNAL = Symbol("getSignal");
+
+/** A getter of each object, not of the class: so `{ ...lock }` copies the signal. */
+const SIGNAL_PROPERTY = {
+  enumerable: true,
+  configurable: true,
+  get(this: { [GET_SIGNAL](): AbortSignal }): AbortSignal {
+    return this[GET_SIGNAL]();
+  },
+};
 
 /** A lock that is held, and renewed in the background. */
 export class Lock {
@@ -21,21 +35,17 @@ export class Lock {
    * after the release.
    */
   declare readonly signal: AbortSignal;
-  /** A getter of each object, not of the class: so `{ ...lock }` copies the signal. */
-  static readonly #signal = {
-    enumerable: true,
-    configurable: true,
-    get(this: Lock) {
-      return this.#controller?.signal ?? this.#makeSignal();
-    },
-  };
-  readonly #request: Acquisition;
-  readonly #disconnected = (): void => this.#lose("its connection ended");
+  /** @internal */
+  readonly [GET_SIGNAL] = (): AbortSignal => this.#controller?.signal ?? this.#makeSignal();
+  #lease!: Lease;
+  /** When `maxHold` is reached. */
+  #holdEnd = 0;
   /** The database that it is in, once a guarded write has asked for it. */
   #database?: number;
-  /** When the lease was last asked for. It counts from then: when the server began it is not known. */
-  #renewed = 0;
+  #sessionHolder?: SessionHolder;
+  #isMoving = false;
   #renewal?: NodeJS.Timeout;
+  #isRenewalFailing = false;
   #controller?: AbortController;
   #alarm?: NodeJS.Timeout;
   #isHandingOver = false;
@@ -43,19 +53,25 @@ export class Lock {
   #released?: Promise<void>;
 
   /** @internal It is made while the server works on the request, so that the caller does not wait for that. */
-  constructor(request: Acquisition) {
-    Object.defineProperty(this, "signal", Lock.#signal);
-    this.#request = request;
+  constructor() {
+    Object.defineProperty(this, "signal", SIGNAL_PROPERTY);
   }
 
   /** @internal The request was granted. */
-  begin(fence: number): this {
-    const { asked, terms, tied } = this.#request;
-    (this as { fence: number }).fence = fence;
-    this.#renewed = asked;
-    // A third of the ttl after it was asked for, however long the answer took.
-    if (terms.renew) this.#renewAfter(asked + terms.ttl / 3 - now());
-    tied?.tie(this.#disconnected);
+  begin(lease: Lease): this {
+    const { ttl, maxHold, renew } = lease.request.terms;
+    this.#lease = lease;
+    (this as { fence: number }).fence = lease.fence;
+
+    // The lease began then at the earliest, however long its grant took to arrive.
+    const began = lease.deadline - validity(ttl);
+    this.#holdEnd = began + maxHold;
+    if (renew) this.#renewAfter(began + ttl / 3 - lease.grantedAt);
+
+    if (lease.session) {
+      this.#sessionHolder = { lose: () => this.#lose("its connection ended"), move: () => this.#moveSession() };
+      lease.session.bind(this.#sessionHolder);
+    }
     return this;
   }
 
@@ -66,45 +82,46 @@ export class Lock {
    */
   renew(): Promise<void>;
   async renew(ttl?: unknown): Promise<void> {
-    if (typeof ttl === "number" && ttl !== this.#request.terms.ttl)
+    const lease = this.#lease;
+    if (typeof ttl === "number" && ttl !== lease.request.terms.ttl) {
       throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
+    }
     this.#check();
-    const { link, key, owner, terms, tied } = this.#request;
-    const renewal = ["LOCK.RENEW", key, owner, `${terms.ttl}`];
-    const asked = now();
+
     try {
-      // After a failover or the move of a slot, only the program's client knows where the lock is.
-      const follow = (error: unknown) =>
-        codeOf(error) && mayPass(error) ? link.ask(key, renewal) : Promise.reject(error);
-      const fence = await (tied?.ask(renewal).catch(follow) ?? link.ask(key, renewal));
-      if (fence === null) this.#lose("the server says that it is not held");
-      else if (!this.#loseIfLapsed()) this.#renewed = Math.max(this.#renewed, asked);
+      const deadline = await lease.renew();
+      if (deadline === undefined) this.#lose("the server says that it is not held");
+      else if (!this.#loseIfExpired()) lease.deadline = Math.max(lease.deadline, deadline);
     } catch (error) {
-      if (codeOf(error) !== "WRONGTYPE") throw this.#loseIfLapsed() ?? error;
+      if (codeOf(error) !== "WRONGTYPE") throw this.#loseIfExpired() ?? error;
       this.#lose("somebody wrote over it");
     }
-    if (this.#loseIfLapsed()) throw this.#lost;
+
+    if (this.#loseIfExpired()) throw this.#lost;
   }
 
   /**
    * Runs a command in the server if the lock is still held there, at that very moment, and resolves with its reply: so
-   * a holder that was stopped or cut off can't write what Redis holds. Redis 7.0 and later.
+   * a holder that was stopped or cut off can't write what Redis holds. Redis 7.0 and later, and a lock of one key.
    * Keys get the client's key prefix. In a cluster they must be in the slot of the lock.
    * Rejects with a {@link LockLostError} when the lock is lost. The command is never sent twice: when the connection
    * ends before the reply, the client's error says so, and the command may have run.
    */
   async guarded(command: string, ...args: (Arg | number)[]): Promise<unknown> {
+    const { key, owner, request } = this.#lease;
     const words = [command, ...args].flat().map(wordOf);
+    if (request.keys.length > 1) throw new TypeError("guarded() checks one key, so it needs a lock from acquire()");
     this.#check();
-    const { link, key, owner } = this.#request;
-    const line = await link.line("steady", key, this.#database);
-    this.#database = line.database;
-    const guarded = await withPrefix(link, key, words);
+
+    const guarded = await withPrefix(request.link, key, words);
+    const connection = await request.link.sessionConnection(key, this.#database);
+    this.#database = connection.database;
+
     try {
-      return await line.ask(["LOCK.GUARD", key, owner, ...guarded]);
+      return await connection.ask(["LOCK.GUARD", key, owner, ...guarded]);
     } catch (error) {
       if (codeOf(error) === "NOTHELD") this.#lose("the server says that it is not held");
-      throw this.#loseIfLapsed() ?? error;
+      throw this.#loseIfExpired() ?? error;
     }
   }
 
@@ -114,30 +131,35 @@ export class Lock {
    * Rejects as {@link renew} does, and then the lock is not handed over.
    */
   async handOver(): Promise<string> {
-    if (this.#request.tied)
+    if (this.#lease.session) {
       throw new TypeError("a lock with session ends with this process, so it can't be handed over");
+    }
+
     // This renewal must be the last one: a later one could shorten the lease that the other process relies on.
     this.#isHandingOver = true;
     await this.renew().finally(() => (this.#isHandingOver = false));
     this.#check();
+
     this.#stopTimers();
     this.#released = Promise.resolve();
-    return this.#request.owner;
+    return this.#lease.owner;
   }
 
   /**
-   * Gives the lock back; the next in line has it at once. Resolves when the server has answered; without an answer
+   * Releases the lock; the next waiter has it at once. Resolves when the server has answered; without an answer
    * after 5 seconds, and then it goes on trying in the background. Rejects with a {@link LockLostError} when the lock
    * had been lost before. Calling it again changes nothing.
    */
   release(): Promise<void> {
     if (this.#released) return this.#released;
-    const lost = this.#loseIfLapsed();
+    const lost = this.#loseIfExpired();
     this.#stopTimers();
+
     // A listener of the signal may have released it just now.
-    this.#released ??= this.#request.release(lost);
-    const { tied } = this.#request;
-    if (tied) this.#released = this.#released.finally(() => tied.untie(this.#disconnected));
+    this.#released ??= this.#lease.release(lost);
+
+    const { session } = this.#lease;
+    if (session) this.#released = this.#released.finally(() => session.unbind(this.#sessionHolder!));
     return this.#released;
   }
 
@@ -152,14 +174,61 @@ export class Lock {
   }
 
   #renewAfter(ms: number): void {
-    this.#renewal = later(ms, () => {
-      this.#renewAfter(this.#request.terms.ttl / 3);
-      if (this.#isHandingOver) return;
-      this.renew().catch(() => {
-        clearTimeout(this.#renewal);
-        if (!this.#lost && !this.#released) this.#renewAfter(this.#request.terms.ttl / 10);
-      });
-    });
+    this.#renewal = later(ms, () => this.#renewInBackground());
+  }
+
+  async #renewInBackground(): Promise<void> {
+    const { name, request } = this.#lease;
+    const { terms } = request;
+
+    // The next renewal does not wait for this one, whose connection may be silent.
+    this.#renewAfter(terms.ttl / 3);
+    if (this.#isHandingOver) return;
+
+    try {
+      await this.renew();
+      this.#isRenewalFailing = false;
+    } catch (error) {
+      clearTimeout(this.#renewal);
+      if (this.#lost || this.#released) return;
+      this.#renewAfter(terms.ttl / 10);
+
+      if (!this.#isRenewalFailing)
+        warn(terms, `the renewal of ${name} failed, and is tried again: ${messageOf(error)}`);
+      this.#isRenewalFailing = true;
+    }
+  }
+
+  /** Binds the lease to a new connection, which leads to the server that the program's client uses now. */
+  async #moveSession(): Promise<void> {
+    if (this.#isMoving) return;
+    const lease = this.#lease;
+    const former = lease.session!;
+
+    this.#isMoving = true;
+    const next = await this.#nextSessionConnection(former.database);
+    if (!next) return;
+
+    // After an error it is unknown which connection the lease ends with.
+    const deadline = await lease.bind(next).catch(() => undefined);
+    if (deadline === undefined) this.#lose("its session could not follow the client to its new connection");
+    else if (!this.#released) next.bind(this.#sessionHolder!);
+
+    former.unbind(this.#sessionHolder!);
+    this.#isMoving = false;
+    if (next.isRetired) this.#moveSession();
+  }
+
+  /** Undefined if the lock ends before the server can be reached. */
+  async #nextSessionConnection(database: number | undefined): Promise<SessionConnection | undefined> {
+    const { key, request } = this.#lease;
+    const isOver = () => this.#released || this.#loseIfExpired();
+
+    for (let failures = 0; !isOver(); failures++) {
+      const connection = await request.link.sessionConnection(key, database).catch(() => backoff(failures));
+      if (connection && !isOver()) return connection;
+    }
+    return undefined;
   }
 
   /** The signal and its timer are costly, and most holders never ask for them. */
@@ -167,35 +236,34 @@ export class Lock {
     this.#controller = new AbortController();
     if (this.#lost) this.#controller.abort(this.#lost);
     this.#watch();
-    return askingFor(() => this.#loseIfLapsed(), this.#controller.signal);
+    return askingFor(() => this.#loseIfExpired(), this.#controller.signal);
   }
 
   #watch(): void {
-    if (!this.#loseIfLapsed() && !this.#released) this.#alarm = later(this.#timeLeft(), () => this.#watch());
+    if (!this.#loseIfExpired() && !this.#released) this.#alarm = later(this.#timeLeft(), () => this.#watch());
   }
 
   #timeLeft(): number {
-    const { asked, terms } = this.#request;
-    return Math.min(asked + terms.maxHold, this.#renewed + validity(terms.ttl)) - now();
+    return Math.min(this.#holdEnd, this.#lease.deadline) - now();
   }
 
   /** Asks the clock, and returns the loss if there is one. */
-  #loseIfLapsed(): LockLostError | undefined {
+  #loseIfExpired(): LockLostError | undefined {
     if (this.#timeLeft() > 0) return this.#lost;
-    const { asked, terms } = this.#request;
-    this.#lose(now() >= asked + terms.maxHold ? "maxHold is reached" : "it was not renewed in time");
+    this.#lose(now() >= this.#holdEnd ? "maxHold is reached" : "it was not renewed in time");
     return this.#lost;
   }
 
   #lose(why: string): void {
     if (this.#lost || this.#released) return;
     this.#stopTimers();
-    this.#lost = new LockLostError(`${this.#request.key} is lost: ${why}`);
+    this.#lost = new LockLostError(`${this.#lease.name} is lost: ${why}`);
+    this.#lease.reportEnd(this.#lost);
     this.#controller?.abort(this.#lost);
   }
 
   #check(): void {
-    if (this.#released) throw new LockLostError(`${this.#request.key} has been released or handed over`);
-    if (this.#loseIfLapsed()) throw this.#lost;
+    if (this.#released) throw new LockLostError(`${this.#lease.name} has been released or handed over`);
+    if (this.#loseIfExpired()) throw this.#lost;
   }
 }

@@ -1,19 +1,19 @@
-import { setMaxListeners } from "node:events";
 import { wrongType } from "./errors.js";
+import type { Reporting } from "./reports.js";
 
 /** How a lock is asked for. All times are whole milliseconds. */
-export interface LockOptions {
+export interface LockOptions extends Reporting {
   /** The lease: how long the lock outlives a holder that died. From 3. Default: 30,000. */
   ttl?: number;
   /** How long to wait for the lock: 0 tries once, `Infinity` waits without limit. Default: 10,000. */
   wait?: number;
-  /** Ends the wait, and leaves neither a lock nor a place in the line behind. A lock that is held stays. */
+  /** Ends the wait, and leaves neither a lock nor a queued request behind. A lock that is held stays. */
   signal?: AbortSignal;
-  /** Stands together with other shared holders; an exclusive one stands alone. Default: false. */
+  /** A read lock: shared holders exclude only exclusive ones. Default: false. */
   shared?: boolean;
   /** A semaphore: shared by so many holders at most. Use one number everywhere: the smallest of all holders counts. */
   limit?: number;
-  /** The lock also ends with the process's connection: the next in line need not wait for the ttl. Default: false. */
+  /** The lock also ends with the process's connection: the next waiter need not wait for the ttl. Default: false. */
   session?: boolean;
   /** Renews the lease in the background, at a third of its ttl. Default: true. */
   renew?: boolean;
@@ -25,7 +25,7 @@ export interface LockOptions {
 export type Terms = LockOptions & typeof DEFAULTS;
 
 export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
-const NAMES = [...Object.keys(DEFAULTS), "limit", "signal"];
+const NAMES = [...Object.keys(DEFAULTS), "limit", "signal", "logger", "onEvent"];
 
 /** Checks `options`, and puts them over `base`. An option that is undefined is not given. */
 export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
@@ -34,20 +34,29 @@ export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
   const { ttl = base.ttl, wait = base.wait, maxHold = base.maxHold, limit = base.limit } = options;
   const { shared = base.shared, session = base.session, renew = base.renew, signal = base.signal } = options;
   if (signal && signal.aborted === undefined) throw wrongType("signal", "an AbortSignal", signal);
-  // One signal may end many waits: that is no leak that Node.js should warn of.
-  if (signal) setMaxListeners(0, signal);
-  const places = limit && (Number(`${limit}`) || limit);
+  const { logger = base.logger, onEvent = base.onEvent } = options;
+  checkReporting(options);
+  const permits = limit && (Number(`${limit}`) || limit);
   return {
     // The drift allowance leaves nothing of a shorter lease.
     ttl: number("ttl", ttl, isWhole(ttl, 3), "a whole number of milliseconds, from 3"),
     wait: Number(wait) === 0 ? 0 : number("wait", wait, wait > 0, "a number of milliseconds, from 0, or Infinity"),
     maxHold: number("maxHold", maxHold, maxHold > 0, "a number of milliseconds, more than 0"),
-    limit: places === undefined ? places : number("limit", places, isWhole(places, 1), "a whole number, from 1"),
+    limit: permits === undefined ? permits : number("limit", permits, isWhole(permits, 1), "a whole number, from 1"),
     shared: flag("shared", shared),
     session: flag("session", session),
     renew: flag("renew", renew),
     signal: signal || undefined,
+    logger,
+    onEvent,
   };
+}
+
+export function checkReporting({ logger, onEvent }: Reporting): void {
+  if (logger !== undefined && typeof logger?.warn !== "function") {
+    throw wrongType("logger", "an object with a method warn, such as console", logger);
+  }
+  if (onEvent !== undefined && typeof onEvent !== "function") throw wrongType("onEvent", "a function", onEvent);
 }
 
 export function checkNames(options: object, names: string[]): void {

@@ -1,4 +1,4 @@
-import type { Arg } from "./clients.js";
+import type { Arg } from "./drivers/driver.js";
 import type { Link } from "./link.js";
 
 /** What COMMAND INFO says: name, arity, flags, the places of the first and the last key, the step between keys, ... */

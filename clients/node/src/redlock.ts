@@ -6,10 +6,13 @@ import { EventEmitter } from "node:events";
 import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
 import { LockNotGrantedError, wrongType } from "./errors.js";
+import { Lease, MOST_KEYS, needsOneByOne, type Request } from "./lease.js";
 import { Link } from "./link.js";
 import { Lock as Held } from "./lock.js";
-import { checkNames, DEFAULTS, number, termsOf } from "./options.js";
+import { checkNames, checkReporting, DEFAULTS, number, termsOf } from "./options.js";
 import { newOwner } from "./origin.js";
+import type { Reporting } from "./reports.js";
+import { Scope } from "./scope.js";
 import { askingFor } from "./signals.js";
 import { now, validity } from "./time.js";
 
@@ -21,11 +24,19 @@ const SETTINGS = {
   automaticExtensionThreshold: 500,
 };
 
-/** A request waits in line for `retryCount` times `retryDelay`, with -1 without limit. The rest has no effect. */
-export type Settings = typeof SETTINGS;
+/** A request waits for `retryCount` times `retryDelay`, with -1 without limit. The other numbers have no effect. */
+export type Settings = typeof SETTINGS & Reporting;
 export type RedlockAbortSignal = AbortSignal & { error?: Error };
-/** `attempts` is always empty: nobody polls or votes. */
-export type ExecutionResult = { attempts: readonly never[] };
+/** What the one server said. `votesAgainst` has a {@link ResourceLockedError} only if somebody else has the lock. */
+export type ExecutionStats = {
+  readonly membershipSize: number;
+  readonly quorumSize: number;
+  readonly votesFor: Set<Client>;
+  readonly votesAgainst: Map<Client, Error>;
+};
+/** One entry for each call that asked the server, since nobody polls. */
+type Attempts = readonly Promise<ExecutionStats>[];
+export type ExecutionResult = { attempts: Attempts };
 type Routine<T> = (signal: RedlockAbortSignal) => Promise<T> | T;
 
 /** Somebody else holds a resource. It comes with the event `error`, and as the cause of an {@link ExecutionError}. */
@@ -38,7 +49,7 @@ export class ExecutionError extends Error {
   override readonly name = "ExecutionError";
   constructor(
     message: string,
-    readonly attempts: readonly never[] = [],
+    readonly attempts: Attempts = [],
   ) {
     super(message);
   }
@@ -50,7 +61,7 @@ export class Lock {
     readonly redlock: Redlock,
     readonly resources: string[],
     readonly value: string,
-    readonly attempts: readonly never[],
+    readonly attempts: Attempts,
     public expiration: number,
   ) {}
 
@@ -66,48 +77,55 @@ export class Lock {
 export default class Redlock extends EventEmitter {
   readonly clients: Set<Client>;
   readonly settings: Settings;
+  readonly #client: Client;
   readonly #link: Link;
-  /** The requests behind the resources of a lock. Only they know whether a copy of them may still reach the server. */
-  readonly #granted = new WeakMap<string[], Acquisition[]>();
+  readonly #scope = new Scope();
+  /** The leases behind the resources of a lock. Only they know whether a request may still reach the server. */
+  readonly #granted = new WeakMap<string[], Lease[]>();
 
   constructor(clients: Iterable<Client>, settings?: Partial<Settings>) {
     super();
     this.clients = new Set(clients?.[Symbol.iterator] ? clients : []);
     if (this.clients.size !== 1) throw new TypeError("write new Redlock([client]): it locks in one server or cluster");
-    this.#link = Link.of([...this.clients][0]!);
+
+    this.#client = [...this.clients][0]!;
+    this.#link = Link.of(this.#client);
     this.settings = settingsOf(SETTINGS, settings);
   }
 
   /** Takes all resources for `duration` milliseconds, or none. The lock is not renewed. */
   async acquire(resources: string[], duration: number, settings?: Partial<Settings>): Promise<Lock> {
-    const requests = this.#requests(resources, duration, settings);
-    const last = requests.at(-1)!;
-    last.terms.renew = false;
-    // The others are renewed during the wait for it. `handOver` ends their renewals, and gives them the full duration.
-    await this.#take(requests, (earlier) => earlier.handOver());
-    const lock = new Lock(this, [...resources], last.owner, [], expiration(last.asked, duration));
-    this.#granted.set(lock.resources, requests);
+    const request = this.#request(resources, duration, settings);
+    const { leases } = await this.#take(request, false).catch(this.#fail);
+
+    const { owner, deadline } = leases.at(-1)!;
+    const lock = new Lock(this, [...resources], owner, this.#attempts(), wallClockTime(deadline));
+    this.#granted.set(lock.resources, leases);
     return lock;
   }
 
   /** Lets the lock run for `duration` milliseconds from now, and returns the object that replaces it. */
   async extend(lock: Lock, duration: number, settings?: Partial<Settings>): Promise<Lock> {
-    const requests = this.#requests(lock?.resources, duration, settings, lock?.value);
+    const request = this.#request(lock?.resources, duration, settings);
     if (lock.expiration < Date.now()) throw new ExecutionError(`the lock of ${lock.resources} has expired`);
-    const end = expiration(now(), duration);
+
     // A shorter duration may count in the server even if its reply is lost.
+    const end = wallClockTime(now() + validity(duration));
     lock.expiration = Math.min(lock.expiration, end);
-    await Promise.all(requests.map((request) => request.takeOver())).catch(this.#fail);
+    await new Acquisition(request, lock.value).takeOver().catch(this.#fail);
+
     lock.expiration = 0;
-    return new Lock(this, lock.resources, lock.value, [], end);
+    return new Lock(this, lock.resources, lock.value, this.#attempts(), end);
   }
 
   async release(lock: Lock, settings?: Partial<Settings>): Promise<ExecutionResult> {
-    const requests =
-      this.#granted.get(lock?.resources) ?? this.#requests(lock?.resources, DEFAULTS.ttl, settings, lock?.value);
+    const leases = this.#granted.get(lock?.resources) ?? [
+      new Lease(this.#request(lock?.resources, DEFAULTS.ttl, settings), lock.value),
+    ];
+
     lock.expiration = 0;
-    await releaseAll(requests).catch(this.#fail);
-    return { attempts: [] };
+    await releaseAll(leases).catch(this.#fail);
+    return { attempts: this.#attempts() };
   }
 
   /** Runs `routine` under a lock that is renewed. Its signal aborts when any of the resources is lost. */
@@ -116,8 +134,9 @@ export default class Redlock extends EventEmitter {
   async using<T>(resources: string[], duration: number, ...rest: unknown[]): Promise<T> {
     const routine = rest.pop() as Routine<T>;
     if (typeof routine !== "function") throw wrongType("the last argument", "a function", routine);
-    const requests = this.#requests(resources, duration, rest[0] as Settings);
-    const held = await this.#take(requests, (earlier) => earlier.signal.throwIfAborted());
+    const request = this.#request(resources, duration, rest[0] as Settings);
+    const { held } = await this.#take(request, true).catch(this.#fail);
+
     let result: T;
     try {
       result = await routine(signalOf(held));
@@ -125,59 +144,106 @@ export default class Redlock extends EventEmitter {
       await releaseAll(held).catch(() => {});
       throw error;
     }
+
     await releaseAll(held).catch(this.#fail);
     return result;
   }
 
-  /** Closes the client. */
+  /** Ends all waits, lets the releases finish, and closes the client. */
   async quit(): Promise<void> {
-    for (const client of this.clients) await (client as Client & { quit(): unknown }).quit();
-  }
+    await this.#scope.endWaits();
 
-  /** Sorted, so that two callers never wait for each other. */
-  #requests(resources: string[], ttl: number, settings?: Partial<Settings>, owner = newOwner()): Acquisition[] {
-    if (!Array.isArray(resources) || !resources.length) throw wrongType("resources", "an array of keys", resources);
-    if (typeof ttl !== "number") throw wrongType("duration", "a number of milliseconds", ttl);
-    const { retryCount, retryDelay } = settingsOf(this.settings, settings);
-    const wait = retryCount === -1 ? Infinity : Math.max(retryCount, 0) * Math.max(retryDelay, 1);
-    const terms = termsOf({ ttl, wait, maxHold: Infinity });
-    // node-redlock takes numbers, too, and people lock by the ids of their rows.
-    const keys = new Set(resources.map((key) => (typeof key === "number" ? `${key}` : key)));
-    return [...keys].sort().map((key) => new Acquisition(this.#link, this.#link.prefixed(key), { ...terms }, owner));
-  }
-
-  /** Takes one resource after the other. The earlier ones are renewed meanwhile, and confirmed in the end. */
-  async #take(requests: Acquisition[], confirm: (earlier: Held) => unknown): Promise<Held[]> {
-    const held: Held[] = [];
-    try {
-      for (const request of requests) held.push(new Held(request).begin(await request.grant()));
-      await Promise.all(held.slice(0, -1).map(confirm));
-      return held;
-    } catch (error) {
-      // A lock that `confirm` has handed over is released by its request only.
-      await Promise.allSettled([...held, ...requests.slice(0, held.length)].map((lock) => lock.release()));
-      return this.#fail(error as Error);
+    // What `createSentinel` of node-redis makes has only `close`.
+    for (const client of this.clients as Set<Client & { quit?(): unknown; close(): unknown }>) {
+      await (client.quit ? client.quit() : client.close());
     }
   }
 
+  #request(resources: string[], ttl: number, settings?: Partial<Settings>): Request {
+    if (!Array.isArray(resources) || !resources.length) throw wrongType("resources", "an array of keys", resources);
+    if (typeof ttl !== "number") throw wrongType("duration", "a number of milliseconds", ttl);
+
+    const { retryCount, retryDelay, logger, onEvent } = settingsOf(this.settings, settings);
+    const wait = retryCount === -1 ? Infinity : Math.max(retryCount, 0) * Math.max(retryDelay, 1);
+    const terms = termsOf({ ttl, wait, maxHold: Infinity, logger, onEvent });
+
+    // node-redlock takes numbers, too, and people lock by the ids of their rows.
+    const names = resources.map((key) => (typeof key === "number" ? `${key}` : key));
+    return { link: this.#link, scope: this.#scope, keys: this.#link.allPrefixed(names.sort()), terms };
+  }
+
+  /** Takes all keys with one command, where the server allows that. */
+  async #take(request: Request, keepsRenewing: boolean): Promise<Taken> {
+    if (request.keys.length <= MOST_KEYS) {
+      try {
+        const lease = await new Acquisition(request).acquire();
+        return { leases: [lease], held: keepsRenewing ? [new Held().begin(lease)] : [] };
+      } catch (error) {
+        if (request.keys.length === 1 || !needsOneByOne(error)) throw error;
+      }
+    }
+    return takeOneByOne(request, keepsRenewing);
+  }
+
+  /** The statistics of node-redlock, for one attempt at one server. */
+  #attempts(error?: Error): Attempts {
+    const votesFor = new Set(error ? [] : [this.#client]);
+    const votesAgainst = new Map(error ? [[this.#client, error]] : []);
+    return [Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst })];
+  }
+
   readonly #fail = (error: Error): never => {
-    const cause = error instanceof LockNotGrantedError && !error.cause ? new ResourceLockedError(error.message) : error;
+    const cause = error instanceof LockNotGrantedError ? new ResourceLockedError(error.message) : error;
     if (this.listenerCount("error") > 0) this.emit("error", cause);
-    throw Object.assign(new ExecutionError(error.message), { cause });
+    throw Object.assign(new ExecutionError(error.message, this.#attempts(cause)), { cause });
   };
 }
 
+/** What was granted. `held` renews it, if that was asked for. */
+interface Taken {
+  leases: Lease[];
+  held: Held[];
+}
+
+/** The keys are sorted, so two callers never wait for each other. The earlier ones are renewed during the wait. */
+async function takeOneByOne(request: Request, keepsRenewing: boolean): Promise<Taken> {
+  const owner = newOwner();
+  const leases: Lease[] = [];
+  const held: Held[] = [];
+
+  try {
+    for (const key of request.keys) {
+      const lease = await new Acquisition({ ...request, keys: [key] }, owner).acquire();
+      leases.push(lease);
+      if (keepsRenewing || leases.length < request.keys.length) held.push(new Held().begin(lease));
+    }
+
+    // `handOver` ends the renewals of the earlier keys, and gives them the full duration.
+    await Promise.all(held.map((lock) => (keepsRenewing ? lock.signal.throwIfAborted() : lock.handOver())));
+    return { leases, held };
+  } catch (error) {
+    // A lock that was handed over is released by its lease only.
+    await Promise.allSettled(held.map((lock) => lock.release()));
+    await Promise.allSettled(leases.map((lease) => lease.giveBack()));
+    throw error;
+  }
+}
+
 function settingsOf(base: Settings, settings: Partial<Settings> = {}): Settings {
-  checkNames(settings, Object.keys(SETTINGS));
+  checkNames(settings, [...Object.keys(SETTINGS), "logger", "onEvent"]);
+  checkReporting(settings);
+
   const given = Object.entries(settings).filter(([, value]) => value !== undefined);
-  for (const [name, value] of given) number(name, value, !Number.isNaN(value), "a number");
+  for (const [name, value] of given) {
+    if (name in SETTINGS) number(name, value, !Number.isNaN(value), "a number");
+  }
   return { ...base, ...Object.fromEntries(given) };
 }
 
-const expiration = (asked: number, ttl: number): number => Math.floor(Date.now() + asked + validity(ttl) - now());
+/** A time of our clock as one of `Date.now()`. */
+const wallClockTime = (time: number): number => Math.floor(Date.now() + time - now());
 
-const releaseAll = (locks: (Held | Acquisition)[]): Promise<unknown> =>
-  Promise.all(locks.map((lock) => lock.release()));
+const releaseAll = (locks: (Held | Lease)[]): Promise<unknown> => Promise.all(locks.map((lock) => lock.release()));
 
 function signalOf(held: Held[]): RedlockAbortSignal {
   const any = new AbortController();

@@ -1,12 +1,26 @@
-/** The outcome of `work`, unless `signal` aborts. */
-export function unless<T>(signal: AbortSignal | undefined, work: Promise<T>): Promise<T> {
-  if (!signal) return work;
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    signal.addEventListener("abort", abort);
-    work.then(resolve, reject).then(() => signal.removeEventListener("abort", abort));
-    if (signal.aborted) abort();
-  });
+/** One signal may end thousands of waits, and adding a listener to it takes time for each one that it has. */
+const watches = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>();
+
+/** Calls `callback` when `signal` aborts. Returns the function that ends this. */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  if (!watches.has(signal)) {
+    const callbacks = new Set<() => void>();
+    const listener = (): void => {
+      for (const each of callbacks) each();
+    };
+    watches.set(signal, { callbacks, listener });
+    signal.addEventListener("abort", listener);
+  }
+
+  const { callbacks, listener } = watches.get(signal)!;
+  callbacks.add(callback);
+
+  return () => {
+    callbacks.delete(callback);
+    if (callbacks.size > 0) return;
+    watches.delete(signal);
+    signal.removeEventListener("abort", listener);
+  };
 }
 
 /** A timer sends the event, and is late when the process was busy or stopped. So each look at `signal` asks anew. */

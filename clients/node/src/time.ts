@@ -3,6 +3,9 @@ import { performance } from "node:perf_hooks";
 import timers from "node:timers";
 import { NoAnswerError } from "./errors.js";
 
+/** How long a server may take to answer a command that does not block, in milliseconds. */
+export const ANSWER_TIME = 5000;
+
 const LONGEST_TIMER = 2 ** 31 - 1;
 
 // Node's monotonic clock stands still while the machine sleeps, and the server's does not. The wall clock tells that
@@ -34,17 +37,34 @@ export const later = (ms: number, run: () => void): NodeJS.Timeout =>
 export const backoff = (tries: number): Promise<void> =>
   new Promise((resolve) => void later(Math.random() * Math.min(1000, 50 * 2 ** tries), resolve));
 
+// A test's fake clock must not replace these two: all locks of the process depend on them.
+const { setTimeout: realTimeout, setImmediate: realImmediate } = timers;
+
+/** Resolves after the promises that are settled now have run all their callbacks. */
+export const nextIteration = (): Promise<void> => new Promise((resolve) => realImmediate(resolve));
+
+interface Limit {
+  /** Undefined once it has its answer. */
+  work?: Promise<unknown>;
+  ms: number;
+  keepsProcessAlive: boolean;
+  fail(error: unknown): void;
+}
+
 // Most answers come within a millisecond, and a timer for each would cost more than all the rest of a lock. So one
-// timer starts the timers of those that are still missing. A test's fake clock must not replace it: all depend on it.
-const { setTimeout: realTimeout } = timers;
-const unstarted: { work?: Promise<unknown>; ms: number; fail(error: unknown): void }[] = [];
+// timer starts the timers of those that are still missing.
+const unstarted: Limit[] = [];
 
 function startTimers(): void {
-  for (const { work, ms, fail } of unstarted.splice(0)) {
+  for (const { work, ms, keepsProcessAlive, fail } of unstarted.splice(0)) {
     if (!work) continue;
+
     // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
     let last: NodeJS.Immediate;
-    const timer = setTimeout(() => (last = setImmediate(fail, new NoAnswerError(`no answer within ${ms} ms`))), ms);
+    const expire = () => (last = setImmediate(fail, new NoAnswerError(`no answer within ${ms} ms`)));
+    const timer = setTimeout(expire, Math.min(ms, LONGEST_TIMER));
+    if (!keepsProcessAlive) timer.unref();
+
     const stop = (): void => {
       clearTimeout(timer);
       clearImmediate(last);
@@ -53,16 +73,26 @@ function startTimers(): void {
   }
 }
 
-/** The outcome of `work`, unless it takes longer than about `ms`. Each error passes through `failed`. */
-export function within<T>(work: Promise<T>, ms: number, failed?: (error: unknown) => unknown): Promise<T> {
+interface WithinOptions {
+  /** Every error passes through this function. */
+  explain?: (error: unknown) => unknown;
+  /** Default: true. */
+  keepsProcessAlive?: boolean;
+}
+
+/** The outcome of `work`, or a NoAnswerError if it takes longer than about `ms`. */
+export function within<T>(work: Promise<T>, ms: number, options?: WithinOptions): Promise<T> {
   return new Promise((resolve, reject) => {
-    const limit: (typeof unstarted)[0] = { work, ms, fail: (error) => reject(failed ? failed(error) : error) };
+    const explain = options?.explain;
+    const fail = (error: unknown): void => reject(explain ? explain(error) : error);
+    const limit: Limit = { work, ms, keepsProcessAlive: options?.keepsProcessAlive ?? true, fail };
     if (unstarted.push(limit) === 1) realTimeout(startTimers, 10);
+
     work.then((answer) => {
       // Nearly always it is the last one, and then nothing of it has to stay in memory.
       if (unstarted.length > 1 && unstarted.at(-1) === limit) unstarted.pop();
       limit.work = undefined;
       resolve(answer);
-    }, limit.fail);
+    }, fail);
   });
 }

@@ -21,6 +21,8 @@ const WRONG_OPTIONS: [unknown, RegExp][] = [
   [{ maxHold: "5000" }, /^TypeError: maxHold/],
   [{ shared: "false" }, /^TypeError: shared must be true or false/],
   [{ signal: new AbortController() }, /^TypeError: signal must be an AbortSignal/],
+  [{ logger: console.warn }, /^TypeError: logger must be an object with a method warn/],
+  [{ onEvent: "granted" }, /^TypeError: onEvent must be a function/],
   [{ ttl: 2 }, /^RangeError: ttl must be .* from 3/],
   [{ ttl: 10.5 }, /^RangeError: ttl/],
   [{ wait: NaN }, /^RangeError: wait/],
@@ -95,6 +97,12 @@ describe("arguments", () => {
     assert.deepEqual(Object.keys(copy), ["fence", "signal"]);
     await server.admin.del("copied");
     await assert.rejects(lock.renew(), (error) => error === copy.signal.reason);
+  });
+
+  test("the signal can be read through a Proxy", async () => {
+    const lock = await new Locks(server.admin).acquire("proxied");
+    assert.equal(new Proxy(lock, {}).signal, lock.signal);
+    await lock.release();
   });
 
   test("of Redlock", () =>

@@ -3,8 +3,9 @@ import { after, before, describe, test } from "node:test";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { LockNotGrantedError, Locks } from "redislock-client";
-import { all, ioredis, quiet } from "./libraries.js";
-import { hasGuard, type Server, startCluster } from "./servers.js";
+import Redlock from "redislock-client/redlock";
+import { all, ioredis, nodeRedis5, quiet } from "./libraries.js";
+import { eventually, hasGuard, type Server, startCluster, startMember } from "./servers.js";
 
 describe("in a cluster", () => {
   let nodes: Server[];
@@ -30,6 +31,19 @@ describe("in a cluster", () => {
       assert.doesNotMatch(errors.join(), /MOVED/, "a command went to the wrong node");
       opened.close();
       others.close();
+    });
+
+    test(`${library.name} takes keys of different slots for node-redlock only`, async (t) => {
+      const { client, close } = await library.openCluster(nodes[0]!.port);
+      t.after(close);
+      await new Locks(client).usingAll(["{x}a", "{x}b"], {}, () => {});
+      await assert.rejects(new Locks(client).acquireAll(["a", "b"]), /CROSSSLOT/);
+
+      const lock = await (await new Redlock([client]).acquire(["a", "b"], 60_000)).extend(60_000);
+      for (const key of ["a", "b"])
+        await assert.rejects(new Locks(client).acquire(key, { wait: 0 }), LockNotGrantedError);
+      await lock.release();
+      for (const key of ["a", "b"]) await new Locks(client).using(key, { wait: 0 }, () => {});
     });
 
     test(`${library.name} follows a slot that moves away while it waits`, async () => {
@@ -74,4 +88,40 @@ describe("in a cluster", () => {
     first.disconnect();
     second.destroy();
   });
+});
+
+describe("a primary that hangs", { concurrency: true }, () => {
+  // node-redis 5.0.0 has no way to make it reload its slots.
+  for (const library of all.filter((library) => library !== nodeRedis5)) {
+    test(`${library.name} goes on with the replica that takes over`, async (t) => {
+      const nodes = await startCluster();
+      const [hung, replica] = [nodes[0]!, await startMember()];
+      t.after(() => Promise.all([...nodes, replica].map((node) => node.stop())));
+
+      const id = String(await hung.admin.call("CLUSTER", "MYID"));
+      for (const { port } of nodes) await replica.admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
+      await eventually(() => replica.admin.call("CLUSTER", "REPLICATE", id).then(Boolean, () => false));
+      await eventually(async () => /known_nodes:4/.test(String(await replica.admin.call("CLUSTER", "INFO"))));
+
+      // The key "b" is in a slot of the first node.
+      const { client, close } = await library.openCluster(nodes[1]!.port);
+      t.after(close);
+      const locks = new Locks(client, { ttl: 600_000, wait: Infinity, logger: { warn() {} } });
+      const lock = await locks.acquire("b");
+      const waiting = locks.using("b", {}, ({ fence }) => fence);
+      await hung.until("b", (info) => info?.waiters === 1);
+      await eventually(async () => (await replica.admin.dbsize().catch(() => 0)) === 1);
+
+      hung.process.kill("SIGSTOP");
+      await replica.admin.call("CLUSTER", "FAILOVER", "TAKEOVER");
+      await eventually(() =>
+        lock.renew().then(
+          () => true,
+          () => false,
+        ),
+      );
+      await lock.release();
+      assert.ok((await waiting) > lock.fence);
+    });
+  }
 });

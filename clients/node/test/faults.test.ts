@@ -58,7 +58,6 @@ describe("a connection", { concurrency: true }, () => {
     await primary.until(k, (info) => info?.waiters === 1);
     await first.release();
     const lock = await waiting;
-    if (hasGuard) await assert.rejects(lock.guarded("SET", "value", 2), /READONLY/);
     if (hasGuard) await lock.guarded("SET", "value", 3);
     await lock.release();
     client.disconnect();

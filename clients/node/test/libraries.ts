@@ -1,9 +1,12 @@
 /** The client libraries, each in its oldest and its newest supported version. */
-import { once } from "node:events";
 import { Cluster, Redis } from "ioredis";
 import Redis5, { Cluster as Cluster5 } from "ioredis-5";
-import { createClient, createCluster } from "redis";
-import { createClient as createClient5, createCluster as createCluster5 } from "redis-5";
+import { createClient, createCluster, createSentinel } from "redis";
+import {
+  createClient as createClient5,
+  createCluster as createCluster5,
+  createSentinel as createSentinel5,
+} from "redis-5";
 import type { Client } from "redislock-client";
 
 export interface Opened {
@@ -15,7 +18,16 @@ export interface Library {
   name: string;
   open(port: number): Promise<Opened>;
   openCluster(port: number): Promise<Opened>;
+  /** A client that follows the primary "primary" of the Sentinel at this port. */
+  openSentinel(port: number): Promise<Opened>;
 }
+
+const ioredisSentinel = (port: number) => ({
+  name: "primary",
+  sentinels: [{ host: "127.0.0.1", port }],
+  failoverDetector: true,
+});
+const nodeRedisSentinel = (port: number) => ({ name: "primary", sentinelRootNodes: [{ host: "127.0.0.1", port }] });
 
 export const quiet = <T extends { on(event: "error", listener: () => void): unknown }>(client: T): T => {
   client.on("error", () => {});
@@ -30,7 +42,12 @@ export const ioredis: Library = {
   },
   async openCluster(port) {
     const client = quiet(new Cluster([{ host: "127.0.0.1", port }]));
-    await once(client, "ready");
+    await client.ping();
+    return { client, close: () => client.disconnect() };
+  },
+  async openSentinel(port) {
+    const client = quiet(new Redis(ioredisSentinel(port)));
+    await client.ping();
     return { client, close: () => client.disconnect() };
   },
 };
@@ -46,6 +63,11 @@ export const nodeRedis: Library = {
     await client.connect();
     return { client, close: () => client.destroy() };
   },
+  async openSentinel(port) {
+    const client = quiet(createSentinel(nodeRedisSentinel(port)));
+    await client.connect();
+    return { client, close: () => client.destroy() };
+  },
 };
 
 const ioredis5: Library = {
@@ -56,12 +78,17 @@ const ioredis5: Library = {
   },
   async openCluster(port) {
     const client = quiet(new Cluster5([{ host: "127.0.0.1", port }]));
-    await once(client, "ready");
+    await client.ping();
+    return { client, close: () => client.disconnect() };
+  },
+  async openSentinel(port) {
+    const client = quiet(new Redis5.default(ioredisSentinel(port)));
+    await client.ping();
     return { client, close: () => client.disconnect() };
   },
 };
 
-const nodeRedis5: Library = {
+export const nodeRedis5: Library = {
   name: "node-redis 5.0.0",
   async open(port) {
     const client = await quiet(createClient5({ url: `redis://127.0.0.1:${port}` })).connect();
@@ -72,7 +99,13 @@ const nodeRedis5: Library = {
     await client.connect();
     return { client, close: () => client.destroy() };
   },
+  async openSentinel(port) {
+    const client = quiet(createSentinel5(nodeRedisSentinel(port)));
+    await client.connect();
+    return { client: client as unknown as Client, close: () => client.destroy() };
+  },
 };
 
 export const current = [ioredis, nodeRedis];
-export const all = [...current, ioredis5, nodeRedis5];
+/** The oldest versions take their time only in `make test-all`. */
+export const all = process.env.REDISLOCK_LIBRARIES === "all" ? [...current, ioredis5, nodeRedis5] : current;

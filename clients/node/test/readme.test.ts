@@ -24,34 +24,41 @@ describe("the README's examples", () => {
     return (await promisify(execFile)(process.execPath, [folder + name], { env, timeout: 60_000 })).stdout;
   }
 
-  for (const page of ["current", "released"]) {
+  const pages = {
+    current: /^held under \d+\nonly here: \d+\na permit, \d+\nmany.*\nuntil.*\nboth.*\n11\ngranted .*\nreleased .*\n$/,
+    released: /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/,
+  };
+
+  for (const [page, printed] of Object.entries(pages)) {
     test(`${page}: they do what they say`, async () => {
       const output = run(`${page}/readme.js`);
       if (!hasGuard) return assert.rejects(output, /LOCK.GUARD needs/);
-      assert.match(await output, /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/);
+      assert.match(await output, printed);
       assert.match(String(await server.admin.get("orders:42:state")), /sent under \d+/);
       assert.deepEqual((await server.admin.keys("*")).sort(), ["orders:42:state", "stock:7:left"]);
     });
-
-    test(`${page}: they work after the change-over, as they did before`, async () => {
-      const before = page === "current" ? ["before-0", "before-1"] : [];
-      for (const name of [...before, "after-0", "after-1"]) {
-        await run(`${page}/${name}.js`);
-        assert.deepEqual([await server.admin.get("orders"), await server.admin.dbsize()], ["1", 1], name);
-      }
-    });
   }
+
+  // Those of today are in docs/changeover.md, which tests/recipes runs.
+  test("released: they work after the change-over, as they did before", async () => {
+    for (const name of ["after-0", "after-1"]) {
+      await run(`released/${name}.js`);
+      assert.deepEqual([await server.admin.get("orders"), await server.admin.dbsize()], ["1", 1], name);
+    }
+  });
 
   test("a program's test starts its own server", async () => {
     assert.match(await run("current/plain-0.js"), /pass 1\n/);
   });
 });
 
-test("the package stands by itself in a registry", () => {
+test("the package has its licenses, and the links of its README lead to pages", () => {
   const packed = (name: string): string => readFileSync(`node_modules/redislock-client/${name}`, "utf8");
   const source = (name: string): string => readFileSync(`${process.env.REDISLOCK_ROOT}/${name}`, "utf8");
   for (const name of ["LICENSE-MIT", "LICENSE-APACHE"]) assert.equal(packed(name), source(name));
-  assert.doesNotMatch(packed("README.md"), /\]\((?!https:|#)/, "a link that leads nowhere in a registry");
+  for (const [, path] of packed("README.md").matchAll(/\]\((?!https:)([^#)]+)/g)) {
+    assert.ok(source(`clients/node/${path}`), `the link to ${path}`);
+  }
   const address = /^repository = "(.*)"/m.exec(source("Cargo.toml"))?.[1];
   assert.equal(JSON.parse(packed("package.json")).homepage, address);
 });

@@ -46,6 +46,14 @@ for (const from of ["redlock", "redislock-client/redlock"]) {
       assert.equal(await server.admin.exists("free"), 0);
     });
 
+    test("the attempts of a refusal say that the resource is locked", async () => {
+      await redlock.acquire(["voted"], 60_000);
+      const { attempts } = await redlock.acquire(["voted"], 60_000).then(assert.fail as never, (error) => error);
+      const { membershipSize, votesFor, votesAgainst } = await attempts.at(-1);
+      assert.deepEqual([membershipSize, votesFor.size], [1, 0]);
+      assert.ok(votesAgainst.get(server.admin) instanceof ResourceLockedError);
+    });
+
     if (from !== "redlock") {
       test("the wait for one key does not shorten the lease of the next", async () => {
         const { expiration } = await redlock.acquire(["first"], 2000);

@@ -38,6 +38,16 @@ export class Server {
     );
   }
 
+  /** How often it has run commands whose names match. */
+  async calls(name: RegExp): Promise<number> {
+    const stats = [...(await this.admin.info("commandstats")).matchAll(/^cmdstat_(\S+?):calls=(\d+)/gm)];
+    return stats.filter(([, command]) => name.test(command!)).reduce((sum, [, , calls]) => sum + Number(calls), 0);
+  }
+
+  async connections(): Promise<number> {
+    return Number(/connected_clients:(\d+)/.exec(await this.admin.info("clients"))![1]);
+  }
+
   async stop(): Promise<void> {
     this.admin.disconnect();
     this.process.kill("SIGKILL");
@@ -85,9 +95,12 @@ export async function run(...lines: string[]): Promise<Server> {
   throw new Error(`the server did not start:\n${log}`);
 }
 
+export const startMember = (): Promise<Server> =>
+  run('save ""', "cluster-enabled yes", "repl-diskless-sync-delay 0", `loadmodule "${module}"`);
+
 /** Three primaries that share the slots. */
 export async function startCluster(): Promise<Server[]> {
-  const nodes = await Promise.all([0, 1, 2].map(() => run('save ""', "cluster-enabled yes", `loadmodule "${module}"`)));
+  const nodes = await Promise.all([0, 1, 2].map(startMember));
   for (const [at, { admin }] of nodes.entries()) {
     await admin.call("CLUSTER", "SET-CONFIG-EPOCH", `${at + 1}`);
     const slots = Array.from({ length: 16384 }, (_, slot) => slot).filter(

@@ -6,8 +6,9 @@ import { connect } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { promisify } from "node:util";
 import { Redis } from "ioredis";
-import { createClient, createSentinel } from "redis";
-import { type Client, LockNotGrantedError, Locks } from "redislock-client";
+import { createClient, createClientPool } from "redis";
+import { createClient as createClient4, createCluster as createCluster4 } from "redis-4";
+import { type Client, LockNotGrantedError, Locks, LockUnavailableError } from "redislock-client";
 import { all, current, ioredis, nodeRedis, quiet } from "./libraries.js";
 import { eventually, hasGuard, run, type Server, start } from "./servers.js";
 
@@ -77,6 +78,7 @@ describe("a client's settings", () => {
         const client = opened.client as Redis;
         if (!isKnown) client.call = client.call.bind(client);
         const locks = new Locks(client);
+        await client.ping();
         const { mock } = t.mock.method(client, "call");
         for (const key of ["größe", Buffer.from([255, 0, 13, 10])]) {
           assert.equal(await locks.using(key, {}, () => server.admin.exists(key)), 1);
@@ -159,7 +161,7 @@ describe("a client's settings", () => {
     const waiting = locks.acquire(k, { wait: Infinity });
     const full = await locks.acquire(k, { wait: 50 }).catch((error) => error);
     await server.admin.config("SET", "maxmemory", "0");
-    assert.ok(full instanceof LockNotGrantedError);
+    assert.ok(full instanceof LockUnavailableError);
     assert.match(String(full.cause), /OOM/);
     await (await waiting).release();
   });
@@ -225,8 +227,15 @@ describe("a client's settings", () => {
       await assert.rejects(new Locks(opened.client).acquire(k), /closed/i);
     }
     await assert.rejects(new Locks(createClient()).acquire(k), /closed/i);
-    const sentinel = createSentinel({ name: "primary", sentinelRootNodes: [{ host: "127.0.0.1", port: 1 }] });
-    for (const other of [sentinel, { duplicate: () => {} }]) assert.throws(() => new Locks(other), TypeError);
+    for (const other of [createClientPool(), { duplicate: () => {} }]) {
+      assert.throws(() => new Locks(other as Client), TypeError);
+    }
+  });
+
+  test("node-redis 4 is refused when the locker is made", () => {
+    for (const client of [createClient4(), createCluster4({ rootNodes: [] })]) {
+      assert.throws(() => new Locks(client), /^TypeError: .*node-redis 5 or later/);
+    }
   });
 
   test("CommonJS has it, too, and a program ends by itself", async () => {

@@ -4,7 +4,7 @@
  * get a grant. Here a reply counts only after an ECHO has come back right on the same connection.
  */
 import { randomUUID } from "node:crypto";
-import { NoAnswerError } from "./errors.js";
+import { NoAnswerError } from "../errors.js";
 
 /** The client of node-redis for one server. */
 export interface Node {

@@ -1,0 +1,39 @@
+/** What the cluster clients of both libraries share. */
+import { NoAnswerError } from "../errors.js";
+import { type Arg, type Home, ignore } from "./driver.js";
+import { slotOf } from "./slot.js";
+
+/** Stands in for a node while the client does not know which one has a key, or has not connected to it. */
+const UNKNOWN: Home = {
+  isReady: () => false,
+  database: () => undefined,
+  dialer() {
+    throw new NoAnswerError("the cluster client does not know yet which node has the key");
+  },
+  onInterruption: ignore,
+};
+
+/** Returns a function that gives the same Home for the same node every time. */
+export function homesOf<Node extends object>(homeOf: (node: Node) => Home): (node: Node | undefined) => Home {
+  const homes = new WeakMap<Node, Home>();
+  const unknown = { ...UNKNOWN };
+
+  return (node) => {
+    if (!node) return unknown;
+    if (!homes.has(node)) homes.set(node, homeOf(node));
+    return homes.get(node)!;
+  };
+}
+
+let lastKey = "";
+let lastSlot = slotOf(lastKey);
+
+/** The slot of a key. A lock asks for the same one several times in a row, so the last answer is kept. */
+export function cachedSlotOf(key: Arg): number {
+  if (typeof key !== "string") return slotOf(key);
+  if (key !== lastKey) {
+    lastKey = key;
+    lastSlot = slotOf(key);
+  }
+  return lastSlot;
+}

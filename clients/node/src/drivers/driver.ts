@@ -1,0 +1,50 @@
+/** What the package needs from a Redis library. No file outside this folder knows which library the program uses. */
+
+export type Arg = string | Buffer;
+
+/** A socket of our own. Once it is closed it is never opened again, and it sends nothing twice. */
+export interface Socket {
+  readonly ready: Promise<unknown>;
+  /** Whether the program has given its connections a name. */
+  readonly isNamed: boolean;
+  send(command: Arg[]): Promise<unknown>;
+  close(): void;
+}
+
+/** Opens a socket with the settings of the program's client. It calls `closed` when it ends, for whatever reason. */
+export type Dial = (database: number | undefined, closed: () => void) => Socket;
+
+/** The program's connection to one primary: the only one, or that of one shard of a cluster. */
+export interface Home {
+  /** Whether a command would be written at once, and not be kept in the library's offline queue. */
+  isReady(): boolean;
+  /** The database that the connection uses now, if the library tells. */
+  database(): number | undefined;
+  /** The way to the server that the connection leads to now. It leads there even after a Sentinel failover. */
+  dialer(): Dial;
+  /** Calls `listener` whenever the connection ends. The next one may lead to another server. */
+  onInterruption(listener: () => void): void;
+}
+
+/** The program's client. */
+export interface Driver {
+  readonly prefix: Arg;
+  readonly isCluster: boolean;
+  /** False once the program has closed its client. */
+  isOpen(): boolean;
+  /** A count that rises whenever the library may have sent a command twice without telling. */
+  resends(): number;
+  /** Sends a command through the program's client to the server that has `key`. Text may come back as Buffers. */
+  send(key: Arg, command: Arg[]): Promise<unknown>;
+  /** The connection that `send` uses for `key`. */
+  home(key: Arg): Home;
+  /** Calls `listener` when the program closes its client. */
+  onClose(listener: () => void): void;
+  /** Only for a cluster: the node of `key` is silent, so ask the others whether it was replaced. */
+  refreshSlots?(key: Arg): void;
+}
+
+/** With this TCP keep-alive time, in milliseconds, a dead link is found within 15 s even if nothing is sent. */
+export const KEEP_ALIVE = 5000;
+
+export const ignore = (): void => {};

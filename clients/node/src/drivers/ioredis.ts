@@ -1,0 +1,165 @@
+import { codeOf } from "../errors.js";
+import { cachedSlotOf, homesOf } from "./cluster.js";
+import { type Arg, type Driver, type Home, ignore, KEEP_ALIVE, type Socket } from "./driver.js";
+
+/** The parts of `Redis` and `Cluster` that are used here. */
+export interface IoRedis {
+  isCluster: boolean;
+  status: string;
+  options: {
+    keyPrefix?: Arg;
+    host?: string;
+    port?: number;
+    connectionName?: string | null;
+    enableAutoPipelining?: boolean;
+    sentinels?: unknown[] | null;
+    enableTLSForSentinelMode?: boolean;
+  };
+  slots: string[][];
+  condition?: { select: number } | null;
+  stream?: { _host?: string | null; remoteAddress?: string; remotePort?: number; unref(): void; destroy(): void };
+  nodes(role: "master"): IoRedis[];
+  refreshSlotsCache(): void;
+  call(...command: Arg[]): Promise<unknown>;
+  sendCommand(command: object): Promise<unknown>;
+  duplicate(options: object): IoRedis;
+  connect(): Promise<void>;
+  disconnect(): void;
+  on(event: string, listener: () => void): void;
+}
+
+export function ioredisDriver(client: IoRedis): Driver {
+  // After a reconnection, ioredis sends every unanswered command again.
+  let resends = 0;
+  const countResend = (): void => void resends++;
+  client.on("close", countResend);
+
+  return {
+    prefix: client.options.keyPrefix ?? "",
+    isCluster: Boolean(client.isCluster),
+    isOpen: () => client.status !== "end",
+    resends: () => resends,
+    onClose: (listener) => client.on("end", listener),
+    ...(client.isCluster ? clusterRouting(client, countResend) : singleRouting(client)),
+  };
+}
+
+type Routing = Pick<Driver, "send" | "home" | "refreshSlots">;
+
+function singleRouting(client: IoRedis): Routing {
+  // Only `call` keeps a release behind the writes that wait for the next pipeline.
+  const build = client.options.enableAutoPipelining ? undefined : builderOf(client);
+  const home = homeOf(client);
+
+  return {
+    send: (_key, command) => (build ? client.sendCommand(build(command)) : client.call(...command)),
+    home: () => home,
+  };
+}
+
+/** ioredis sends commands that it does not know to any node, and reloads all slots at every redirection. */
+function clusterRouting(cluster: IoRedis, countResend: () => void): Routing {
+  const homes = homesOf((node: IoRedis) => {
+    node.on("close", countResend);
+    return homeOf(node);
+  });
+
+  function nodeOf(key: Arg): IoRedis | undefined {
+    const address = cluster.slots[cachedSlotOf(key)]?.[0];
+    return cluster.nodes("master").find(({ options }) => `${options.host}:${options.port}` === address);
+  }
+
+  return {
+    send(key, command) {
+      return (nodeOf(key) ?? cluster).call(...command).catch((error) => {
+        if (!/^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN)$/.test(codeOf(error) ?? "")) throw error;
+        return cluster.call(...command);
+      });
+    },
+    home: (key) => homes(nodeOf(key)),
+    refreshSlots: () => cluster.refreshSlotsCache(),
+  };
+}
+
+function homeOf(client: IoRedis): Home {
+  return {
+    isReady: () => client.status === "ready",
+    // Version 5 forgets the database while it reconnects.
+    database: () => (client.status === "ready" ? client.condition?.select : undefined),
+    dialer() {
+      const address = client.options.sentinels ? currentAddress(client) : {};
+      return (database, closed) =>
+        open(client, { ...address, ...(database !== undefined && { db: database }) }, closed);
+    },
+    onInterruption: (listener) => client.on("close", listener),
+  };
+}
+
+/** During a failover, the Sentinels may name another primary than the one that the program's client still uses. */
+function currentAddress({ stream, options }: IoRedis): object {
+  return {
+    sentinels: null,
+    // TLS checks the certificate against the host name, if the Sentinel gave one.
+    host: stream?._host ?? stream?.remoteAddress,
+    port: stream?.remotePort,
+    ...(!options.enableTLSForSentinelMode && { tls: undefined }),
+  };
+}
+
+function open(model: IoRedis, overrides: object, closed: () => void): Socket {
+  const client = model.duplicate({
+    ...overrides,
+    lazyConnect: true,
+    retryStrategy: null,
+    reconnectOnError: null,
+    autoResendUnfulfilledCommands: false,
+    enableAutoPipelining: false,
+    commandTimeout: undefined,
+    socketTimeout: undefined,
+    keepAlive: KEEP_ALIVE,
+    maintNotifications: "disabled",
+  });
+
+  // `connect` only says that the connection is closed. The event has the reason, such as a wrong password.
+  let reason: unknown;
+  client.on("error", (error?: unknown) => (reason ??= error));
+  client.on("end", closed);
+
+  return {
+    ready: client.connect().then(
+      () => client.stream?.unref(),
+      (error) => Promise.reject(reason ?? error),
+    ),
+    isNamed: Boolean(client.options.connectionName),
+    send: (command) => client.call(...command),
+    close() {
+      if (client.status === "end") return;
+      client.disconnect();
+      client.stream?.destroy(); // a silent server would never finish an orderly close
+    },
+  };
+}
+
+type IoCommand = { args: Arg[]; stringifyArguments(): void; toWritable(): Arg };
+
+/**
+ * `call` flattens its arguments, which takes a twentieth of the time of a free lock. So this builds the Command of
+ * ioredis directly. Nothing if a trial does not give the right bytes: another version may build it in another way.
+ */
+function builderOf(client: IoRedis): ((words: Arg[]) => object) | undefined {
+  try {
+    // The class comes from a sample that is not sent. An import could find another version than the client has.
+    const sample = client.call.call({ options: {}, sendCommand: (made: object) => made }, "ping");
+    Promise.resolve(sample).catch(ignore); // a wrapper of `call` may fail later
+    const Command = sample.constructor as new (name?: Arg) => IoCommand;
+    const build = (words: Arg[]) => {
+      const command = new Command(words[0]);
+      command.args = words.slice(1);
+      command.stringifyArguments();
+      return command;
+    };
+    return `${build(["a", "b"]).toWritable()}` === "*2\r\n$1\r\na\r\n$1\r\nb\r\n" ? build : undefined;
+  } catch {
+    return undefined;
+  }
+}

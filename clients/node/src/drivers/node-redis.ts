@@ -1,0 +1,176 @@
+import { errorMonitor } from "node:events";
+import { cachedSlotOf, homesOf } from "./cluster.js";
+import { type Arg, type Dial, type Driver, type Home, ignore, KEEP_ALIVE } from "./driver.js";
+import { type Node, ownReply } from "./replies.js";
+
+/** What the three kinds of client have in common. */
+export interface NodeRedis {
+  isOpen: boolean;
+  _keyPrefix?: Arg;
+  on(event: string | symbol, listener: () => void): void;
+}
+
+/** What `createClient` makes. The other two kinds have one of these for each server. */
+interface Single extends NodeRedis, Node {
+  options?: { socket?: object; name?: string };
+  duplicate(options: object): Single;
+  connect(): Promise<unknown>;
+  destroy(): void;
+  unref(): void;
+}
+
+/** What `createCluster` makes. */
+interface Cluster extends NodeRedis {
+  slots?: { master: Member }[];
+  masters: Member[];
+  nodeClient(member: Member): Promise<Single>;
+  sendCommand(key: Arg, isReadonly: boolean, command: Arg[], options: object): Promise<unknown>;
+  _self?: { _slots?: { rediscover?(startWith: Single): Promise<unknown> } };
+}
+
+interface Member {
+  client?: Single;
+}
+
+/** What `createSentinel` makes. */
+interface Sentinel extends NodeRedis {
+  /** Runs `work` with the client of the primary, and runs it again if that client fails. */
+  _execute(isReadonly: boolean, work: (primary: Single) => Promise<unknown>): Promise<unknown>;
+}
+
+export function nodeRedisDriver(client: NodeRedis): Driver {
+  const driver = {
+    prefix: client._keyPrefix ?? "",
+    isCluster: "nodeClient" in client,
+    isOpen: () => client.isOpen,
+    resends: () => 0,
+    onClose: (listener: () => void) => client.on("end", listener),
+  };
+
+  if (driver.isCluster) return { ...driver, ...clusterRouting(client as Cluster) };
+  if ("getMasterNode" in client) return { ...driver, ...sentinelRouting(client as NodeRedis as Sentinel) };
+  return { ...driver, ...singleRouting(client as Single) };
+}
+
+type Routing = Pick<Driver, "send" | "home"> & Partial<Driver>;
+
+/** Replies come as the server sends them, whatever types the program has asked for. */
+const PLAIN_TYPES = { typeMapping: {} };
+
+const sendTo = (node: Single, command: Arg[]): Promise<unknown> =>
+  ownReply(node, () => node.sendCommand(command, PLAIN_TYPES));
+
+function singleRouting(client: Single): Routing {
+  const home = homeOf(client);
+
+  return {
+    send: (_key, command) => sendTo(client, command),
+    home: () => home,
+  };
+}
+
+function clusterRouting(cluster: Cluster): Routing {
+  const homes = homesOf(homeOf);
+  const memberOf = (key: Arg): Member | undefined => cluster.slots?.[cachedSlotOf(key)]?.master;
+
+  return {
+    async send(key, command) {
+      const route = () => cluster.sendCommand(key, false, command, PLAIN_TYPES);
+      const member = memberOf(key);
+      if (!member) return route();
+      return ownReply(member.client ?? (await cluster.nodeClient(member)), route);
+    },
+    home: (key) => homes(memberOf(key)?.client),
+    onClose: (listener) => cluster.on("disconnect", listener),
+    refreshSlots(key) {
+      // The library reloads its slots only after a redirection, which a silent node never sends.
+      const silent = memberOf(key);
+      const others = cluster.masters.filter((member) => member !== silent && member.client?.isReady);
+      const witness = others[Math.floor(Math.random() * others.length)]?.client;
+      if (witness) cluster._self?._slots?.rediscover?.(witness).catch(ignore);
+    },
+  };
+}
+
+function sentinelRouting(sentinel: Sentinel): Routing {
+  const listeners: (() => void)[] = [];
+  const watched = new WeakSet<Single>();
+  let primary: Single | undefined;
+  let resends = 0;
+
+  function follow(node: Single): void {
+    primary = node;
+    if (watched.has(node)) return;
+
+    watched.add(node);
+    homeOf(node).onInterruption(() => {
+      for (const listener of listeners) listener();
+    });
+  }
+
+  const home: Home = {
+    isReady: () => primary?.isReady ?? false,
+    database: () => undefined,
+    dialer: () => dialerOf(primary!),
+    onInterruption: (listener) => void listeners.push(listener),
+  };
+
+  return {
+    send(_key, command) {
+      let isSent = false;
+      return sentinel._execute(false, (node) => {
+        if (isSent) resends++;
+        isSent = true;
+        follow(node);
+        return sendTo(node, command);
+      });
+    },
+    home: () => home,
+    resends: () => resends,
+  };
+}
+
+function homeOf(client: Single): Home {
+  return {
+    isReady: () => client.isReady,
+    database: () => undefined,
+    dialer: () => dialerOf(client),
+    onInterruption(listener) {
+      // Unlike a listener for "error", this one does not change what an unhandled error does to the program.
+      client.on(errorMonitor, listener);
+      client.on("end", listener);
+    },
+  };
+}
+
+function dialerOf(model: Single): Dial {
+  return (database, closed) => {
+    const client = model.duplicate({
+      url: undefined, // its parts are among the options
+      ...(database !== undefined && { database }),
+      socket: {
+        ...model.options?.socket,
+        reconnectStrategy: false,
+        socketTimeout: undefined,
+        keepAlive: true,
+        keepAliveInitialDelay: KEEP_ALIVE,
+      },
+      commandOptions: { timeout: undefined },
+      pingInterval: undefined,
+      clientSideCache: undefined,
+      maintNotifications: "disabled",
+    });
+    client.on("error", closed);
+    client.on("end", closed);
+
+    const ready = client.connect();
+    client.unref();
+
+    return {
+      ready,
+      isNamed: Boolean(client.options?.name),
+      send: (command) => client.sendCommand(command, PLAIN_TYPES),
+      close: () => client.isOpen && client.destroy(),
+    };
+  };
+}

@@ -1,0 +1,109 @@
+import { type Arg, type Home, ignore } from "./drivers/driver.js";
+import { NoAnswerError } from "./errors.js";
+
+/** How many requests for locks may be unanswered at one server. */
+const MOST_IN_FLIGHT = 64;
+
+interface Entry {
+  key: Arg;
+  start(): void;
+  fail(error: unknown): void;
+  next?: Entry;
+}
+
+/**
+ * Lets requests for locks into the program's client in order, and a few at a time. So a crowd of waiters does not delay
+ * renewals, releases or the program's own commands, which don't pass through here.
+ *
+ * While the client is not connected, requests stay here, and not in its offline queue. One that fails here was never
+ * sent, and needs no clean-up.
+ */
+export class Gate {
+  readonly #home: Home;
+  readonly #connect: (key: Arg) => Promise<void>;
+  #inFlight = 0;
+  #first?: Entry;
+  #last?: Entry;
+  #isConnecting = false;
+  #newest?: Promise<unknown>;
+
+  /** `connect` resolves once the client is connected to the server of a key, or rejects if that takes too long. */
+  constructor(home: Home, connect: (key: Arg) => Promise<void>) {
+    this.#home = home;
+    this.#connect = connect;
+  }
+
+  /** Calls `send` in its turn. */
+  pass<T>(key: Arg, send: () => Promise<T>): Promise<T> {
+    if (!this.#first && this.#inFlight < MOST_IN_FLIGHT && this.#home.isReady()) {
+      return (this.#newest = this.#start(send));
+    }
+
+    const reply = new Promise<T>((resolve, reject) => {
+      const entry = { key, start: () => resolve(this.#start(send)), fail: reject };
+      if (this.#last) this.#last.next = entry;
+      this.#last = entry;
+      this.#first ??= entry;
+    });
+    this.#advance();
+    return (this.#newest = reply);
+  }
+
+  /** Resolves when all requests so far are answered. They share a connection, so the newest is answered last. */
+  async drained(): Promise<void> {
+    await this.#newest?.catch(ignore);
+  }
+
+  #start<T>(send: () => Promise<T>): Promise<T> {
+    this.#inFlight++;
+    const reply = send();
+    reply.then(this.#answered, this.#failed);
+    return reply;
+  }
+
+  readonly #answered = (): void => {
+    this.#inFlight--;
+    this.#advance();
+  };
+
+  readonly #failed = (error: unknown): void => {
+    // Otherwise each batch of requests would wait for a silent server in turn.
+    if (error instanceof NoAnswerError) this.#failAll(error);
+    this.#answered();
+  };
+
+  #advance(): void {
+    if (!this.#first || this.#isConnecting) return;
+    if (this.#home.isReady()) {
+      this.#admit();
+      return;
+    }
+
+    this.#isConnecting = true;
+    this.#connect(this.#first.key).then(
+      () => {
+        this.#isConnecting = false;
+        this.#admit();
+      },
+      (error) => {
+        this.#isConnecting = false;
+        this.#failAll(error);
+      },
+    );
+  }
+
+  #admit(): void {
+    while (this.#first && this.#inFlight < MOST_IN_FLIGHT) this.#take().start();
+  }
+
+  #failAll(error: unknown): void {
+    while (this.#first) this.#take().fail(error);
+  }
+
+  #take(): Entry {
+    const entry = this.#first!;
+    this.#first = entry.next;
+    if (!this.#first) this.#last = undefined;
+    return entry;
+  }
+}

@@ -1,0 +1,56 @@
+/** A TCP proxy on loopback, for what a network does between a client and its server. */
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+
+export class Relay {
+  port = 0;
+  /** The client's side of every connection so far, the oldest first. */
+  readonly sockets: Socket[] = [];
+  /** Every reply is held back for this many milliseconds. */
+  delay = 0;
+  /** While this is set, every new connection is closed at once. */
+  isDown = false;
+  /** The next request with this word runs, but its connection is cut before the reply. */
+  cutAfter?: string;
+  /** All that clients have sent. */
+  requests = "";
+
+  /** New connections lead to `target`. */
+  private constructor(public target: number) {}
+
+  static async to(target: number): Promise<Relay> {
+    const relay = new Relay(target);
+    const server = createServer({ noDelay: true }, (near) => relay.#serve(near));
+    await once(server.listen(0, "127.0.0.1").unref(), "listening");
+    relay.port = (server.address() as AddressInfo).port;
+    return relay;
+  }
+
+  #serve(near: Socket): void {
+    if (this.isDown) {
+      near.destroy();
+      return;
+    }
+
+    this.sockets.push(near);
+    const far = connect({ port: this.target, host: "127.0.0.1", noDelay: true });
+    let isDoomed = false;
+
+    near.on("data", (data) => {
+      this.requests += data;
+      if (this.cutAfter && data.includes(this.cutAfter)) {
+        isDoomed = true;
+        this.cutAfter = undefined;
+      }
+      far.write(data);
+    });
+    far.on("data", (data) => {
+      if (isDoomed) near.destroy();
+      else if (this.delay) setTimeout(() => near.write(data), this.delay);
+      else near.write(data);
+    });
+
+    near.on("error", () => {}).on("close", () => far.destroy());
+    far.on("error", () => {}).on("close", () => near.destroy());
+  }
+}
