@@ -10,173 +10,268 @@ import (
 )
 
 const (
-	// unheardTTL is the lease of a grant that its waiter may never hear of. Who hears of it renews it.
-	unheardTTL = 2 * time.Second
-	// silenceTime is when a waiter asks again on another connection, since its own may be dead. It keeps its place.
-	silenceTime = time.Minute
+	// longestWaitTTL is the longest lease that a waiter asks for, so that a dead one never blocks a key for hours.
+	longestWaitTTL = 30 * time.Second
+	// provisionalTTL is the lease of a grant that is always followed by a renewal.
+	provisionalTTL = 2 * time.Second
 	// A pause of the process makes one grant late. So many mean that a round trip takes longer than the lease.
-	lateGrants = 5
+	mostLateGrants = 5
 )
 
-// acquisition asks for a lock until it is granted or given up.
+// acquisition asks for a lock until it is granted or given up. Each try has up to three steps:
+//
+//  1. Ask without waiting. For a free lock this is all.
+//  2. After a refusal, wait in the server's queue (waiting.go).
+//  3. If the grant's lease is not the one that the program asked for, renew it (confirm).
+//
+// After a transient error it pauses and tries again. If it gives up, it withdraws whatever the server may still have.
 type acquisition struct {
 	*claim
 	patience patience
-	// unanswered is the last request for the lock, unless the server has answered it.
-	unanswered *call
-	// hangUp closes the connection of the last wait, unless the server has answered it.
-	hangUp     func()
-	wasGranted bool
-	// trouble is why the last try failed, unless the server has given a plain answer since.
-	trouble error
+	// failures counts the tries that have failed in a row.
+	failures int
+	// status is what stands in the way, as far as we know: ErrNotObtained, or an error of the server or the network.
+	status error
+	// turn is set while the request has to be queued again, in order with others.
+	turn *turn
+
+	// mayRemain is set when the server may have a position or a lease for this owner.
+	mayRemain bool
+	// inFlight is the request that was on its way when the context ended.
+	inFlight *call
+}
+
+// grant is the server's yes.
+type grant struct {
+	fence int64
+	// If hasFullTTL is set, the lease lasts for the ttl from began. Otherwise it must be renewed first.
+	hasFullTTL bool
+	began      time.Duration
 }
 
 func acquire(ctx context.Context, c *claim) (*Lock, error) {
-	a := &acquisition{claim: c, patience: patience{c.terms.RetryStrategy, now() + c.terms.Wait}, hangUp: func() {}}
-	lock, err := a.run(ctx)
-	if err != nil && (a.unanswered != nil || a.wasGranted || a.mayComeLate.Load()) {
-		go a.withdraw(context.WithoutCancel(ctx))
+	began := now()
+	a := &acquisition{
+		claim:    c,
+		patience: patience{strategy: c.terms.RetryStrategy, end: began + c.terms.Wait},
+		status:   errNoAnswer,
 	}
-	return lock, err
+
+	lock, err := a.run(ctx)
+	a.passTurn()
+
+	if err == nil {
+		lock.reportGrant(began)
+		return lock, nil
+	}
+
+	if errors.Is(err, ErrNotObtained) {
+		c.client.reporter.event(Event{Kind: EventRefused, Keys: c.keys, Waited: now() - began})
+	}
+
+	a.isWithdrawn.Store(true)
+	if a.mayRemain {
+		c.client.tasks.releaseInBackground(func() { a.withdraw(context.WithoutCancel(ctx), a.inFlight) })
+	}
+
+	return nil, err
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lock, error) {
-	for tries, late := 0, 0; ctx.Err() == nil; tries++ {
+	lateGrants := 0
+
+	for ctx.Err() == nil {
 		lock, err := a.try(ctx)
-		if err == ErrNotObtained || !mayPass(err) {
+		if err == ErrNotObtained || !transient(err) {
 			return lock, err
 		}
-		if ctx.Err() != nil {
+
+		if isOver(ctx) {
+			<-ctx.Done()
 			break
 		}
+
 		if err == errTooLate {
-			if late++; late == lateGrants {
-				return nil, fmt.Errorf("%w: the ttl is too short for this connection", err)
-			}
+			lateGrants++
 		}
-		a.trouble = err
-		if !a.patience.pause(ctx, err, tries) {
-			return nil, a.failure()
+		if lateGrants == mostLateGrants {
+			return nil, fmt.Errorf("%w: the ttl is too short for this connection", err)
+		}
+
+		a.status = err
+		if !a.pause(ctx, err) {
+			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%w: %w", a.failure(), ctx.Err())
-}
 
-// failure is no ErrNotObtained if the server is out of reach. Programs would think that somebody else does the work.
-func (a *acquisition) failure() error {
-	switch {
-	case a.trouble == nil:
-		return ErrNotObtained
-	case answered(a.trouble):
-		return fmt.Errorf("%w: %w", ErrNotObtained, a.trouble)
+	if context.Cause(ctx) == ErrClosed {
+		return nil, ErrClosed
 	}
-	return a.trouble
+
+	return nil, fmt.Errorf("%w: %w", a.status, ctx.Err())
 }
 
-// try asks on the program's client first, and after a refusal it waits in the line.
+// pause waits before the next try, or returns false if there is none.
+func (a *acquisition) pause(ctx context.Context, err error) bool {
+	if a.patience.left() > 0 {
+		a.client.reporter.warnSparingly("a request for a lock failed, and is tried again", "keys", a.keys, "error", err)
+	}
+
+	if !a.patience.pause(ctx, err, a.failures) {
+		return false
+	}
+	a.failures++
+
+	if a.turn != nil {
+		// If the time ends first, one last try finds out whether the lock is taken or the server is away.
+		_, _ = await(ctx, &a.patience, a.turn.ready, 0)
+	}
+
+	return true
+}
+
 func (a *acquisition) try(ctx context.Context) (*Lock, error) {
-	asked, ttl := now(), a.terms.TTL
-	if a.terms.Session {
-		ttl = unheardTTL
-	}
-	a.request(ctx, a.link.send, ttl)
-	reply, err := a.reply(ctx, answerTime)
-	if grant, ok := reply.([]any); ok && len(grant) == 2 && !a.terms.Session {
-		return newLock(a.claim, grant[1], asked, nil)
-	}
-	if err == ErrNotObtained && a.patience.left() > 0 {
-		a.trouble = nil
-		err = a.wait(ctx)
-	}
+	granted, err := a.askOrWait(ctx)
 	if err != nil {
 		return nil, err
 	}
-	lock, err := confirm(ctx, a.claim)
+
+	a.mayRemain = true
+	a.passTurn()
+
+	if granted.hasFullTTL && !a.terms.Session {
+		return newLock(a.claim, granted, nil)
+	}
+
+	return a.confirm(ctx)
+}
+
+func (a *acquisition) askOrWait(ctx context.Context) (grant, error) {
+	if box := a.readyMailbox(); box != nil {
+		return a.waitInMailbox(ctx, box)
+	}
+
+	granted, err := a.request(ctx, a.firstTTL())
+	if err != ErrNotObtained || a.patience.left() == 0 {
+		return granted, err
+	}
+
+	return a.wait(ctx)
+}
+
+// firstTTL is the lease for a request that does not wait.
+func (a *acquisition) firstTTL() time.Duration {
+	if a.terms.Session {
+		// Until the lease is bound to the session, nothing else would end it if the process dies.
+		return min(a.terms.TTL, provisionalTTL)
+	}
+
+	return a.terms.TTL
+}
+
+// request asks for the lock through the program's client.
+func (a *acquisition) request(ctx context.Context, ttl time.Duration, options ...any) (grant, error) {
+	call := a.newCall(requestLane)
+	call.ttl.milliseconds = ttl.Milliseconds()
+
+	reply := a.send(ctx, call, append(a.acquireCommand(a.keys, &call.ttl), options...)).wait(ctx)
+
+	switch {
+	case answered(reply.err):
+		a.learnServerKeys(call.cmd)
+	case call.ttl.abandon():
+		// It was never sent, so there is nothing to clean up.
+	case ctx.Err() != nil:
+		a.mayRemain = true
+		a.inFlight = call
+	default:
+		a.mayRemain = true
+		a.mayComeLate.Store(true)
+	}
+
+	granted, err := grantIn(reply)
+	if err == ErrNotObtained || err == errPending {
+		a.status = ErrNotObtained
+	}
+
+	granted.hasFullTTL = granted.hasFullTTL && ttl == a.terms.TTL
+
+	return granted, err
+}
+
+// errPending stands for the reply PENDING: the outcome will be in the mailbox.
+var errPending = errors.New("redislock: the request is queued")
+
+// grantIn reads the reply to a request for the lock.
+func grantIn(r reply) (grant, error) {
+	switch {
+	case errors.Is(r.err, redis.Nil):
+		return grant{}, ErrNotObtained
+	case codeOf(r.err) == "HELD":
+		// An earlier request was granted, at a time that we don't know.
+		return grant{}, nil
+	case r.err != nil:
+		return grant{}, r.err
+	case r.value == "PENDING":
+		return grant{}, errPending
+	}
+
+	token := r.value
+	if holdsAndToken, ok := token.([]any); ok && len(holdsAndToken) == 2 {
+		token = holdsAndToken[1]
+	}
+	fence, understood := token.(int64)
+
+	return grant{fence: fence, hasFullTTL: understood, began: r.sentAt}, nil
+}
+
+// confirm renews a grant to its full ttl, and binds it to the session if the terms say so.
+func (a *acquisition) confirm(ctx context.Context) (*Lock, error) {
+	var lock *Lock
+	var err error
+
+	if a.terms.Session {
+		lock, err = a.bindToSession(ctx)
+	} else {
+		lock, err = a.renewToLock(ctx)
+	}
+
+	// A renewal with SESSION that arrives late would bind the owner's next lease to a broken connection.
+	mayBindLate := a.terms.Session && !answered(err)
+	// An owner that has lost some of its keys gets HELD for as long as it has the others.
+	holdsSomeKeys := a.isMulti() && errors.Is(err, redis.Nil)
+
+	if (mayBindLate || holdsSomeKeys) && ctx.Err() == nil {
+		a.changeOwner(ctx)
+	}
+
 	if errors.Is(err, redis.Nil) {
 		return nil, errTooLate
 	}
-	if a.terms.Session && !answered(err) {
-		a.changeOwner(ctx)
-	}
+
 	return lock, err
 }
 
-// changeOwner follows a tie without an answer. If that came late, it would end the next lease with its connection.
 func (a *acquisition) changeOwner(ctx context.Context) {
 	old := a.claim
-	a.claim = &claim{link: a.link, key: a.key, owner: newOwner(a.terms.Metadata), terms: a.terms}
-	// The new owner is refused until the old one has released the lock, or its short lease is over.
-	taken, free := context.WithTimeout(ctx, unheardTTL)
-	go func() {
+	old.isWithdrawn.Store(true)
+
+	a.claim = &claim{client: old.client, keys: old.keys, owner: newOwner(old.terms.Metadata), terms: old.terms}
+	a.mayRemain = false
+
+	// The new owner is refused until the old one has released the lock, or its provisional lease is over.
+	taken, free := context.WithTimeout(ctx, provisionalTTL)
+	a.client.tasks.releaseInBackground(func() {
 		defer free()
-		_ = old.giveBack(context.WithoutCancel(ctx), old.terms.TTL)
-	}()
+		old.withdraw(context.WithoutCancel(ctx), nil)
+	})
+
 	<-taken.Done()
 }
 
-func (a *acquisition) request(ctx context.Context, send sender, ttl time.Duration, more ...any) {
-	args := []any{"LOCK.REENTER", a.key, a.owner, min(ttl, a.terms.TTL).Milliseconds(), "HOLD", 1}
-	if a.terms.Limit > 0 {
-		args = append(args, "SHARED", "LIMIT", a.terms.Limit)
-	} else if a.terms.Shared {
-		args = append(args, "SHARED")
+func (a *acquisition) passTurn() {
+	if a.turn != nil {
+		a.turn.pass()
+		a.turn = nil
 	}
-	if a.unanswered != nil {
-		a.mayComeLate.Store(true)
-		// A silent wait keeps the place in the line until the next wait has taken it.
-		time.AfterFunc(silenceTime, a.hangUp)
-	}
-	a.unanswered = start(ctx, send, append(args, more...)...)
-}
-
-func (a *acquisition) reply(ctx context.Context, limit time.Duration) (any, error) {
-	reply, err := a.unanswered.result(ctx, limit)
-	if answered(err) {
-		a.unanswered, a.wasGranted = nil, a.wasGranted || err == nil
-	}
-	if errors.Is(err, redis.Nil) {
-		return nil, ErrNotObtained
-	}
-	return reply, err
-}
-
-// wait returns nil when the lock is granted.
-func (a *acquisition) wait(ctx context.Context) error {
-	home, err := a.link.home(ctx, a.key)
-	if err != nil {
-		return err
-	}
-	send := func(ctx context.Context, cmd *redis.Cmd) { idle.send(ctx, home, cmd) }
-	connected, hangUp := context.WithCancel(context.WithoutCancel(ctx))
-	a.hangUp = hangUp
-	if left := a.patience.left(); a.patience.strategy == nil {
-		// The time is rounded up, since 0 is no limit for the server.
-		a.request(connected, send, unheardTTL, "WAIT", max(1, (left+time.Millisecond-1).Milliseconds()))
-		if left > silenceTime {
-			left = silenceTime - answerTime
-		}
-		_, err = a.reply(ctx, left+answerTime)
-		return err
-	}
-	// A strategy does not say in advance when it gives up, so the server can't end this wait.
-	a.request(connected, send, unheardTTL, "WAIT", 0)
-	for silence := now() + silenceTime; a.patience.left() > 0; {
-		if _, err = a.reply(ctx, min(a.patience.end, silence)-now()); err != errNoAnswer || now() >= silence {
-			return err
-		}
-	}
-	return ErrNotObtained
-}
-
-// withdraw leaves no place in the line behind, and no grant that nobody has heard of.
-func (a *acquisition) withdraw(ctx context.Context) {
-	if a.unanswered != nil {
-		// This release ends the wait, unless it overtakes the request.
-		_ = a.releaseOnce(ctx)
-		if _, err := a.unanswered.result(ctx, answerTime); !answered(err) {
-			a.mayComeLate.Store(true)
-		}
-		a.hangUp()
-	}
-	_ = a.giveBack(ctx, a.terms.TTL)
 }

@@ -2,69 +2,162 @@ package redislock
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
-// claim is all that one owner may have at one key: a place in the line, a lease, or a request on its way.
+// claim is all that one owner may have at its keys: a position in the queue, a lease, or a request on its way.
+// This file has its commands.
 type claim struct {
-	link       link
-	key, owner string
-	terms      Options
+	client *Client
+	keys   []string
+	owner  string
+	terms  Options
+	// rewrittenKeys is set if a hook of the program's client changes the keys, for example by adding a prefix.
+	rewrittenKeys atomic.Pointer[[]string]
 	// mayComeLate is set when a request for the lock got no answer. It could take the lock after the release.
 	mayComeLate atomic.Bool
+	// isWithdrawn is set when the acquisition has given this owner up, so that no Lock will ever rely on its lease.
+	isWithdrawn atomic.Bool
 }
 
-func (c *claim) releaseOnce(ctx context.Context) error {
-	_, err := ask(ctx, c.link.send, "LOCK.RELEASE", c.key, c.owner, "ALL")
-	return err
+func (c *claim) isMulti() bool {
+	return len(c.keys) > 1
 }
 
-// giveBack ends the lease and the wait. It returns after answerTime at the latest, and goes on for as long as the lease
-// may run. The error is the server's reply, or says that the program has closed its client.
-func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
-	began := time.Now()
-	err := c.releaseOnce(ctx)
-	if !mayPass(err) {
-		c.repeatRelease(ctx, time.Second)
-		return err
+// serverKeys returns the keys as the server knows them. Private connections need those, since they have no hooks.
+func (c *claim) serverKeys() []string {
+	if rewritten := c.rewrittenKeys.Load(); rewritten != nil {
+		return *rewritten
 	}
-	outcome := make(chan error, 1)
-	go func() {
-		outcome <- c.insist(ctx, err, began.Add(ttl))
-		c.repeatRelease(ctx, time.Second)
-	}()
-	select {
-	case err := <-outcome:
-		return err
-	case <-time.After(answerTime - time.Since(began)):
-		return nil
-	}
+
+	return c.keys
 }
 
-// insist sends a release again that has failed with err.
-func (c *claim) insist(ctx context.Context, err error, end time.Time) error {
-	mayHaveRun := false
-	for tries := 0; mayPass(err); tries++ {
-		if time.Now().After(end) {
-			return nil
+// learnServerKeys looks at what the hooks have made of a command that was answered.
+func (c *claim) learnServerKeys(cmd *redis.Cmd) {
+	sent := cmd.Args()[c.firstKeyPosition():][:len(c.keys)]
+	if slices.EqualFunc(sent, c.keys, func(arg any, key string) bool { return arg == any(key) }) {
+		return
+	}
+
+	keys := make([]string, len(sent))
+	for i, arg := range sent {
+		keys[i] = fmt.Sprintf("%s", arg)
+	}
+	c.rewrittenKeys.Store(&keys)
+}
+
+func (c *claim) firstKeyPosition() int8 {
+	if c.isMulti() {
+		return 2
+	}
+
+	return 1
+}
+
+// command begins a command for one key or for several, up to the owner.
+func (c *claim) command(forOne, forSeveral any, keys []string) []any {
+	const usualOtherArguments = 5
+	args := make([]any, 0, len(keys)+usualOtherArguments)
+
+	if c.isMulti() {
+		args = append(args, forSeveral, len(keys))
+	} else {
+		args = append(args, forOne)
+	}
+
+	for _, key := range keys {
+		args = append(args, key)
+	}
+
+	return append(args, c.owner)
+}
+
+// acquireCommand is safe to send twice: with HOLD 1 it counts once, and for several keys the reply is HELD.
+func (c *claim) acquireCommand(keys []string, ttl any) []any {
+	args := append(c.command("LOCK.REENTER", "LOCK.MACQUIRE", keys), ttl)
+
+	switch {
+	case c.isMulti():
+		return args
+	case c.terms.Limit > 0:
+		args = append(args, "SHARED", "LIMIT", c.terms.Limit)
+	case c.terms.Shared:
+		args = append(args, "SHARED")
+	}
+
+	return append(args, "HOLD", 1)
+}
+
+func (c *claim) renewCommand(keys []string, ttl any) []any {
+	return append(c.command("LOCK.RENEW", "LOCK.MRENEW", keys), ttl)
+}
+
+func (c *claim) releaseCommand(keys []string) []any {
+	args := c.command("LOCK.RELEASE", "LOCK.MRELEASE", keys)
+	if c.isMulti() {
+		return args
+	}
+
+	return append(args, "ALL")
+}
+
+func (c *claim) newCall(lane lane) *call {
+	return &call{key: c.serverKeys()[0], lane: lane}
+}
+
+// send starts a command that has all keys of the claim.
+func (c *claim) send(ctx context.Context, call *call, args []any) *call {
+	call.cmd = redis.NewCmd(ctx, args...)
+	call.cmd.SetFirstKeyPos(c.firstKeyPosition())
+
+	return call.start(ctx, &c.client.link)
+}
+
+// askAboutKey runs a command whose first argument is one key of the claim.
+func (c *claim) askAboutKey(ctx context.Context, args ...any) error {
+	call := c.newCall(holderLane)
+	call.cmd = redis.NewCmd(ctx, args...)
+	call.cmd.SetFirstKeyPos(1)
+
+	return call.start(ctx, &c.client.link).wait(ctx).err
+}
+
+// newRenewal returns a call for sendRenewal.
+func (c *claim) newRenewal(ttl time.Duration) *call {
+	renewal := c.newCall(holderLane)
+	renewal.ttl.milliseconds = ttl.Milliseconds()
+
+	return renewal
+}
+
+func (c *claim) sendRenewal(ctx context.Context, renewal *call) reply {
+	return c.send(ctx, renewal, c.renewCommand(c.keys, &renewal.ttl)).wait(ctx)
+}
+
+// number returns the reply to a renewal or a release. With several keys, Null for any of them is Null for all.
+func (r reply) number() (int64, error) {
+	if r.err != nil {
+		return 0, r.err
+	}
+
+	forEachKey, several := r.value.([]any)
+	if !several {
+		forEachKey = []any{r.value}
+	}
+
+	var number int64
+	for _, value := range forEachKey {
+		var held bool
+		if number, held = value.(int64); !held {
+			return 0, redis.Nil
 		}
-		mayHaveRun = mayHaveRun || !answered(err)
-		backOff(ctx, tries, Forever)
-		err = c.releaseOnce(ctx)
 	}
-	if mayHaveRun && saysNotHeld(err) {
-		return nil
-	}
-	return err
-}
 
-// repeatRelease frees what a late request takes for nobody, as long as that is quicker than the end of its lease.
-func (c *claim) repeatRelease(ctx context.Context, pause time.Duration) {
-	if c.mayComeLate.Load() && pause < c.terms.TTL {
-		time.AfterFunc(pause, func() {
-			c.repeatRelease(ctx, 2*pause)
-			_ = c.releaseOnce(ctx)
-		})
-	}
+	return number, nil
 }

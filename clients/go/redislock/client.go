@@ -1,6 +1,6 @@
 // Package redislock takes distributed locks in a Redis or Valkey server that has the redislock module.
 //
-// It works on go-redis 9, and has the API of github.com/bsm/redislock. Waiters stand in a line in the server, and each
+// It works on go-redis 9, and has the API of github.com/bsm/redislock. Waiters are queued in the server, and each
 // grant has a fencing token. [Client.With] runs work under a lock that is renewed.
 package redislock
 
@@ -8,27 +8,49 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// RedisClient is a *redis.Client (also of Sentinel), a *redis.ClusterClient, or a struct that embeds one of them.
-// The interface asks for less, so that a variable of the type redis.Cmdable fits, too.
+// RedisClient is a *redis.Client (also of Sentinel), a *redis.ClusterClient, or a struct that embeds one of them,
+// directly or as an interface such as redis.UniversalClient. The interface asks for less, so that a variable of the
+// type redis.Cmdable fits, too.
 type RedisClient interface {
 	redis.Scripter
 }
 
-// Client takes locks. Many goroutines may use it at once. It is cheap to make, and you need not close it.
+// Config says how a [Client] reports what happens. Logger and OnEvent are called in the background, so no lock is
+// affected if they block or panic. Reports are dropped while 65,536 of them are waiting.
+type Config struct {
+	// Logger gets warnings about lost locks, failed renewals and servers that are unavailable.
+	// The default is [slog.Default].
+	Logger *slog.Logger
+	// OnEvent is a hook for metrics. It gets one event at a time, in the order in which they happened.
+	OnEvent func(Event)
+}
+
+// Client takes locks. Many goroutines may use it at once. It is cheap to make, because all Clients of one go-redis
+// client share their connections. Call [Client.Close] before the program exits.
 type Client struct {
 	link link
-	err  error
+	// unusable says what is wrong with the go-redis client, if anything.
+	unusable error
+	reporter reporter
+	tasks    tasks
 }
 
 // New returns a Client that works through your go-redis client. If that is of a wrong kind, each request says so.
 func New(client RedisClient) *Client {
+	return NewWithConfig(client, Config{})
+}
+
+// NewWithConfig is [New] with your own logger, or with a hook for metrics.
+func NewWithConfig(client RedisClient, config Config) *Client {
 	link, err := linkOf(client)
-	return &Client{link, err}
+
+	return &Client{link: link, unusable: err, reporter: newReporter(config)}
 }
 
 // Obtain calls [Client.Obtain] on a new Client.
@@ -36,22 +58,39 @@ func Obtain(ctx context.Context, client RedisClient, key string, ttl time.Durati
 	return New(client).Obtain(ctx, key, ttl, opt)
 }
 
+// ObtainMulti calls [Client.ObtainMulti] on a new Client.
+func ObtainMulti(ctx context.Context, client RedisClient, keys []string, ttl time.Duration, opt *Options) (*Lock, error) {
+	return New(client).ObtainMulti(ctx, keys, ttl, opt)
+}
+
 // Obtain takes the lock for ttl. With nil as options it does not wait, and does not renew the lease.
 //
-// After a refusal the error is [ErrNotObtained]. When ctx ends, Obtain returns at once, and errors.Is finds the
-// context's error, too. A lock that was granted does not end with ctx.
+// The error is [ErrNotObtained] only if the server said that somebody else has the lock. When ctx ends, Obtain returns
+// at once, and errors.Is finds the context's error, too. A lock that was granted does not end with ctx.
 func (c *Client) Obtain(ctx context.Context, key string, ttl time.Duration, opt *Options) (*Lock, error) {
-	terms, err := termsOf(key, ttl, opt)
-	if err := cmp.Or(c.err, err); err != nil {
+	return c.ObtainMulti(ctx, []string{key}, ttl, opt)
+}
+
+// ObtainMulti is [Client.Obtain] for up to 1,024 keys. It takes all of them or none, and holds none while it waits.
+// The lock is exclusive, and is lost when any of its keys is. In a cluster, the keys must be in one slot.
+func (c *Client) ObtainMulti(ctx context.Context, keys []string, ttl time.Duration, opt *Options) (*Lock, error) {
+	keys = distinct(keys)
+	terms, err := termsOf(keys, ttl, opt)
+	if err := cmp.Or(c.unusable, err); err != nil {
 		return nil, err
 	}
+
 	if _, limited := ctx.Deadline(); !limited && terms.RetryStrategy != nil {
 		// Programs that were written for bsm/redislock rely on this end of an endless strategy.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, terms.TTL)
 		defer cancel()
 	}
-	return acquire(ctx, &claim{link: c.link, key: key, owner: newOwner(terms.Metadata), terms: terms})
+
+	ctx = c.tasks.beginRequest(ctx)
+	defer c.tasks.endRequest(ctx)
+
+	return acquire(ctx, &claim{client: c, keys: keys, owner: newOwner(terms.Metadata), terms: terms})
 }
 
 // With takes the lock as [Client.Obtain] does, renews it while work runs, and releases it, also after a panic.
@@ -62,12 +101,14 @@ func (c *Client) With(ctx context.Context, key string, opt *Options, work func(c
 	if work == nil {
 		return errors.New("redislock: the function for With is nil")
 	}
+
 	terms := *cmp.Or(opt, &Options{})
 	terms.AutoRefresh = true
 	lock, err := c.Obtain(ctx, key, cmp.Or(terms.TTL, defaultTTL), &terms)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer func() {
 		cancel(nil)
@@ -76,6 +117,7 @@ func (c *Client) With(ctx context.Context, key string, opt *Options, work func(c
 		}
 	}()
 	lock.lease.onEnd(cancel)
+
 	return work(leaseContext{ctx, &lock.lease}, lock)
 }
 
@@ -83,13 +125,42 @@ func (c *Client) With(ctx context.Context, key string, opt *Options, work func(c
 // that lock. The other process must not refresh or release it any more. Of the options, AutoRefresh, MaxHold and
 // Session count. The error is [ErrLockNotHeld] if the lease is over.
 func (c *Client) TakeOver(ctx context.Context, key, token string, ttl time.Duration, opt *Options) (*Lock, error) {
-	terms, err := termsOf(key, ttl, opt)
-	if err := cmp.Or(c.err, err); err != nil {
+	keys := []string{key}
+	terms, err := termsOf(keys, ttl, opt)
+	if err := cmp.Or(c.unusable, err); err != nil {
 		return nil, err
 	}
-	lock, err := confirm(ctx, &claim{link: c.link, key: key, owner: token, terms: terms})
-	if saysNotHeld(err) {
+
+	ctx = c.tasks.beginRequest(ctx)
+	defer c.tasks.endRequest(ctx)
+
+	began := now()
+	claim := &claim{client: c, keys: keys, owner: token, terms: terms}
+	lock, err := claim.takeOver(ctx)
+
+	switch {
+	case err == nil:
+		lock.reportGrant(began)
+		return lock, nil
+	case saysNotHeld(err):
 		return nil, ErrLockNotHeld
+	case context.Cause(ctx) == ErrClosed:
+		return nil, ErrClosed
 	}
-	return lock, err
+
+	return nil, err
+}
+
+// Close ends all waits of this Client with [ErrClosed], and returns when they have left their queues and all releases
+// have reached the server. If that makes no progress for 5 seconds, it returns an error; what remains in the server
+// then expires. Call it before you close the go-redis client, which it leaves open.
+//
+// Locks that are held stay held, because their work may still be running. You can refresh and release them as usual.
+func (c *Client) Close() error {
+	err := c.tasks.close()
+
+	c.link.closeIdleConnections()
+	c.reporter.flush()
+
+	return err
 }

@@ -48,13 +48,13 @@ func TestWaitersNeedNoRoomInThePoolAndUseConnectionsAgain(t *testing.T) {
 	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, PoolSize: 1, MaxActiveConns: 1}))
 	handOff(t, client, s, "k", 30, waiting)
 	handOff(t, client, s, "k", 30, waiting)
-	equal(t, strings.Count(s.ClientList(background).Val(), "/redislock.test "), 30)
+	equal(t, s.privateConnections(), 1)
 }
 
 func TestOwnConnectionsHaveTheLoginAndTheDatabaseAndNeedFewRights(t *testing.T) {
 	s, _ := setUp(t)
-	ok(t, s.Do(background, "ACL", "SETUSER", "shop", "on", ">secret", "~k", "+select", "+lock.reenter", "+lock.renew", "+lock.release").Err())
-	ok(t, s.Do(background, "ACL", "SETUSER", "default", "-lock.reenter", "-lock.renew").Err())
+	ok(t, s.Do(background, "ACL", "SETUSER", "shop", "on", ">secret", "~k", "+select", "+lock.reenter", "+lock.renew", "+lock.release", "+lock.next").Err())
+	ok(t, s.Do(background, "ACL", "SETUSER", "default", "-lock.reenter", "-lock.renew", "-lock.next").Err())
 	third := &server{Client: closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, DB: 3}))}
 	for _, options := range []*redis.Options{
 		{Protocol: 2, Username: "shop", Password: "secret"},
@@ -63,6 +63,23 @@ func TestOwnConnectionsHaveTheLoginAndTheDatabaseAndNeedFewRights(t *testing.T) 
 		options.Addr, options.DB = s.Options().Addr, 3
 		handOff(t, closing(t, redis.NewClient(options)), third, "k", 1, &redislock.Options{Wait: time.Hour, Session: true})
 	}
+}
+
+type (
+	universalWrapper struct{ redis.UniversalClient }
+	cmdableWrapper   struct{ redis.Cmdable }
+	nestedWrapper    struct{ *universalWrapper }
+)
+
+func TestWrappedClients(t *testing.T) {
+	s, _ := setUp(t)
+	opt := &redislock.Options{Wait: time.Hour, Session: true}
+
+	handOff(t, universalWrapper{s.Client}, s, "k", 1, opt)
+	handOff(t, &cmdableWrapper{s.Client}, s, "k", 1, opt)
+	handOff(t, nestedWrapper{&universalWrapper{s.Client}}, s, "k", 1, opt)
+
+	says(t, receive(t, visit(background, redislock.New(universalWrapper{}), "k", nil)), "must be or embed")
 }
 
 func TestSentinel(t *testing.T) {

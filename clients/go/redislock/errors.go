@@ -3,6 +3,7 @@ package redislock
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 
@@ -10,50 +11,92 @@ import (
 )
 
 var (
-	// ErrNotObtained means that the lock was not granted in time. From [Lock.Refresh] it means that the lock is lost.
+	// ErrNotObtained means that somebody else has the lock. From [Lock.Refresh] it means that the lock is lost.
+	// A server that is down, full or read-only causes another error.
 	ErrNotObtained = errors.New("redislock: not obtained")
 	// ErrLockNotHeld means that the lock is lost, or was released.
 	ErrLockNotHeld = errors.New("redislock: lock not held")
+	// ErrClosed means that [Client.Close] was called before the lock was granted.
+	ErrClosed = errors.New("redislock: the client is closed")
 	// ErrNoModule means that the server does not know the LOCK commands.
 	ErrNoModule = errors.New("redislock: the server lacks the redislock module: build it with `make build` in the " +
 		"redislock repository, and start the server with `--loadmodule libredislock.so` (most hosted servers can't)")
 
-	errReleased = fmt.Errorf("%w: it was released", ErrLockNotHeld)
-	errNoAnswer = errors.New("redislock: the server did not answer in time")
-	errTooLate  = errors.New("redislock: the grant came when its lease was over")
+	errReleased         = fmt.Errorf("%w: it was released", ErrLockNotHeld)
+	errNoAnswer         = errors.New("redislock: the server did not answer in time")
+	errTooLate          = errors.New("redislock: the grant came when its lease was over")
+	errAbandoned        = errors.New("redislock: the command was given up before it was sent")
+	errConnectionClosed = errors.New("redislock: the connection was closed")
+	errMoved            = errors.New("redislock: the client has moved to another server")
+	errNoMailboxes      = errors.New("redislock: LOCK.NEXT is not available")
 )
+
+// outcomeError is an error of the server that came through a mailbox.
+type outcomeError string
+
+func (e outcomeError) Error() string { return string(e) }
+
+// RedisError makes it a redis.Error, like the same error in a reply.
+func (outcomeError) RedisError() {}
+
+// codeOf returns the first word of an error of the server, or "" for any other error.
+func codeOf(err error) string {
+	if err == nil {
+		return ""
+	}
+
+	var reply redis.Error
+	if !errors.As(err, &reply) {
+		return ""
+	}
+
+	code, _, _ := strings.Cut(reply.Error(), " ")
+
+	return code
+}
 
 // answered says whether the server has replied, with a value, Null or an error. If not, the command may yet run.
 func answered(err error) bool {
-	_, fromServer := errors.AsType[redis.Error](err)
-	return err == nil || fromServer
+	return err == nil || codeOf(err) != ""
 }
 
 func saysNotHeld(err error) bool {
-	return err != nil && (errors.Is(err, redis.Nil) || redis.HasErrorPrefix(err, "WRONGTYPE"))
+	return errors.Is(err, redis.Nil) || codeOf(err) == "WRONGTYPE"
 }
 
-// mayPass says whether it makes sense to send the request again.
-func mayPass(err error) bool {
-	reply, fromServer := errors.AsType[redis.Error](err)
-	if !fromServer {
+// transient says whether it makes sense to send the request again.
+func transient(err error) bool {
+	switch codeOf(err) {
+	case "":
 		return err != nil && !errors.Is(err, redis.ErrClosed)
-	}
-	switch code, _, _ := strings.Cut(reply.Error(), " "); code {
 	case "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "UNBLOCKED", "REPLACED", "LOADING", "BUSY", "READONLY",
-		"MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", "QUEUEFULL", "QUARANTINE":
+		"MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", "QUEUEFULL", "QUARANTINE", "NOMAILBOX":
 		return true
 	}
+
 	return redis.IsMaxClientsError(err)
 }
 
+// explained adds what the program's author has to change.
 func explained(err error) error {
-	if err != nil && redis.HasErrorPrefix(err, "unknown command") {
+	switch {
+	case codeOf(err) != "ERR":
+		return err
+	case redis.HasErrorPrefix(err, "unknown command"):
 		return fmt.Errorf("%w: %w", ErrNoModule, err)
+	case redis.HasErrorPrefix(err, "ttl must be") && !strings.Contains(err.Error(), "max-ttl"):
+		return fmt.Errorf("%w: the limit is the module's setting max-ttl", err)
 	}
+
 	return err
 }
 
 func timedOut(err error) bool {
-	return err == errNoAnswer || errors.Is(err, os.ErrDeadlineExceeded)
+	return errors.Is(err, errNoAnswer) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+func dialFailed(err error) bool {
+	var failure *net.OpError
+
+	return errors.As(err, &failure) && failure.Op == "dial"
 }

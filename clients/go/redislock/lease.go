@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -20,12 +21,17 @@ type lease struct {
 	until, last time.Duration
 	// ttl is what the last renewal asked for.
 	ttl time.Duration
-	// The server may run unanswered renewals in any order, so only the shortest ttl among them is sure.
-	unanswered int
-	sure       time.Duration
-	ended      error
-	listeners  []func(error)
-	alarm      *time.Timer
+	// The server may run overlapping renewals in any order, so only the shortest ttl among them is sure.
+	inFlight int
+	sure     time.Duration
+	// doubtful is the shortest ttl of the renewals that were sent and never answered, or 0. They may arrive at any time.
+	doubtful time.Duration
+
+	ended error
+	// onLoss is a listener that needs no timer: it hears of a loss when somebody notices it.
+	onLoss    func(error)
+	listeners []func(error)
+	alarm     *time.Timer
 }
 
 // left returns for how long the lease is valid, or why it has ended.
@@ -46,23 +52,41 @@ func (l *lease) length() time.Duration {
 func (l *lease) beginRenewal(ttl time.Duration) time.Duration {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.unanswered == 0 || ttl < l.sure {
-		l.sure = ttl
+
+	if l.inFlight == 0 {
+		l.sure = cmp.Or(l.doubtful, ttl)
 	}
-	l.unanswered++
+	l.sure = min(l.sure, ttl)
+	l.inFlight++
+
 	asked := now()
-	l.ttl, l.until = ttl, min(l.until, asked+validity(ttl))
+	l.ttl = ttl
+	l.until = min(l.until, asked+validity(ttl))
 	l.setAlarm()
+
 	return asked
 }
 
-func (l *lease) finishRenewal(asked time.Duration, granted bool) {
+// finishRenewal is for a renewal that was answered or never sent. It returns the ttl that is sure.
+func (l *lease) finishRenewal(asked time.Duration, granted bool) time.Duration {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	l.unanswered--
+
+	l.inFlight--
 	if l.endIfOver() > 0 && granted {
 		l.until = min(l.last, max(l.until, asked+validity(l.sure)))
 	}
+
+	return l.sure
+}
+
+// doubtRenewal is for a renewal that was sent, and will never be answered.
+func (l *lease) doubtRenewal(ttl time.Duration) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+
+	l.inFlight--
+	l.doubtful = min(cmp.Or(l.doubtful, ttl), ttl)
 }
 
 // onEnd calls the listener once. The listener must not use the lease.
@@ -116,6 +140,9 @@ func (l *lease) tell(why error) {
 	}
 	for _, listener := range l.listeners {
 		listener(why)
+	}
+	if why != errReleased && l.onLoss != nil {
+		l.onLoss(why)
 	}
 }
 

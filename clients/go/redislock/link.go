@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -24,18 +25,76 @@ type cluster interface {
 	ReloadState(context.Context)
 }
 
-// link is the program's own client: of a server, or of a cluster.
-type link struct{ client processor }
+// link is the program's own go-redis client. All commands that change a lock go through it, so they have its server,
+// database, login and hooks.
+type link struct {
+	client processor
+	// Either cluster or single is set.
+	cluster cluster
+	single  node
+	// visited has each node of the cluster that was located, by its *nodeState.
+	visited *sync.Map
+}
+
+// deepestWrapping ends the search for a client in a struct that embeds itself.
+const deepestWrapping = 8
 
 func linkOf(client RedisClient) (link, error) {
 	if value := reflect.ValueOf(client); client == nil || value.Kind() == reflect.Pointer && value.IsNil() {
 		return link{}, errors.New("redislock: the client is nil")
 	}
-	switch client.(type) {
-	case server, cluster:
-		return link{client.(processor)}, nil
+
+	var l link
+	switch inner := unwrap(reflect.ValueOf(client), deepestWrapping).(type) {
+	case server:
+		l = link{client: inner, single: nodeOf(inner)}
+	case cluster:
+		l = link{client: inner, cluster: inner, visited: &sync.Map{}}
+	default:
+		return link{}, fmt.Errorf("redislock: the client is a %T, but must be or embed a *redis.Client or a "+
+			"*redis.ClusterClient", client)
 	}
-	return link{}, fmt.Errorf("redislock: the client is a %T, but must be a *redis.Client or a *redis.ClusterClient", client)
+
+	// A wrapper may have its own Process, for example to count commands.
+	if wrapper, ok := client.(processor); ok {
+		l.client = wrapper
+	}
+
+	return l, nil
+}
+
+// unwrap returns the server or the cluster that value is or embeds, or nil.
+func unwrap(value reflect.Value, depth int) any {
+	if value.Kind() == reflect.Interface {
+		value = value.Elem()
+	}
+
+	target := reflect.Indirect(value)
+	if !target.IsValid() || depth == 0 {
+		return nil
+	}
+
+	if value.CanInterface() {
+		switch client := value.Interface().(type) {
+		case server, cluster:
+			return client
+		}
+	}
+
+	if target.Kind() != reflect.Struct {
+		return nil
+	}
+
+	for i := range target.NumField() {
+		if !target.Type().Field(i).Anonymous {
+			continue
+		}
+		if client := unwrap(target.Field(i), depth-1); client != nil {
+			return client
+		}
+	}
+
+	return nil
 }
 
 // sentOnce keeps go-redis from sending a command again. We must know of each lost reply.
@@ -43,23 +102,61 @@ type sentOnce struct{ *redis.Cmd }
 
 func (sentOnce) NoRetry() bool { return true }
 
-func (l link) send(ctx context.Context, cmd *redis.Cmd) {
-	cmd.SetFirstKeyPos(1)
+// If this does not compile, go-redis is older than 9.19. It would ignore NoRetry, and send a guarded write twice.
+var _ = redis.Cmder.NoRetry
+
+// process runs a command, and leaves the outcome in it.
+func (l *link) process(ctx context.Context, cmd *redis.Cmd) {
 	err := l.client.Process(ctx, sentOnce{cmd})
-	if nodes, ok := l.client.(cluster); ok && !answered(err) {
+	if err != nil {
+		// A hook that refuses a command need not set its error.
+		cmd.SetErr(err)
+	}
+
+	if !answered(err) {
 		// The node may be dead, and then it does not say who has its keys now.
-		nodes.ReloadState(ctx)
+		l.reloadSlots()
 	}
 }
 
-// home returns how to connect to the server that has the key.
-func (l link) home(ctx context.Context, key string) (*redis.Options, error) {
-	if single, ok := l.client.(server); ok {
-		return single.Options(), nil
+func (l *link) reloadSlots() {
+	if l.cluster != nil {
+		l.cluster.ReloadState(context.Background())
 	}
-	node, err := l.client.(cluster).MasterForKey(ctx, key)
+}
+
+// locate returns the server that has the key. It asks a cluster only if its client has no map of the slots yet.
+func (l *link) locate(ctx context.Context, key string) (node, error) {
+	if l.cluster == nil {
+		return l.single, nil
+	}
+
+	primary, err := l.cluster.MasterForKey(ctx, key)
 	if err != nil {
-		return nil, err
+		return node{}, err
 	}
-	return node.Options(), nil
+
+	return nodeOf(primary), nil
+}
+
+// home is locate for those who are going to use a private connection, which closeIdleConnections has to find.
+func (l *link) home(ctx context.Context, key string) (node, error) {
+	found, err := l.locate(ctx, key)
+	if err == nil && l.cluster != nil {
+		l.visited.Store(found.nodeState, nil)
+	}
+
+	return found, err
+}
+
+func (l *link) closeIdleConnections() {
+	if l.single.nodeState != nil {
+		l.single.closeIdleConnections()
+	}
+
+	if l.cluster != nil {
+		for state := range l.visited.Range {
+			state.(*nodeState).closeIdleConnections()
+		}
+	}
 }

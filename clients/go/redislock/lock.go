@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -15,60 +17,85 @@ const notHeld = "the server says that it is not held"
 
 // Lock is a lock that was granted. Many goroutines may use it at once.
 type Lock struct {
-	claim    *claim
-	fence    int64
-	lease    lease
-	session  *session
+	claim     *claim
+	fence     int64
+	grantedAt time.Duration
+	lease     lease
+	// refreshes counts the calls of Refresh.
+	refreshes atomic.Int64
+	// leaveSession is nil for a lock without a session. It may be called twice.
+	leaveSession func()
+
 	lost     chan struct{}
 	makeLost sync.Once
+	done     chan struct{}
+	makeDone sync.Once
 }
 
-// confirm renews a lease to its full ttl, and ties it to a session if the terms say so.
-func confirm(ctx context.Context, c *claim) (lock *Lock, err error) {
-	var tied *session
-	send, args := c.link.send, []any{"LOCK.RENEW", c.key, c.owner, c.terms.TTL.Milliseconds()}
-	if c.terms.Session {
-		home, err := c.link.home(ctx, c.key)
-		if err != nil {
-			return nil, err
-		}
-		tied = openSession(home)
-		send, args = tied.send, append(args, "SESSION")
-	}
-	asked := now()
-	fence, err := ask(ctx, send, args...)
-	if err == nil {
-		lock, err = newLock(c, fence, asked, tied)
-	}
-	if err != nil && tied != nil {
-		tied.end()
-	}
-	return lock, err
-}
+// newLock makes a Lock of a grant with the full ttl. bound is the session that has the lease, or nil.
+func newLock(c *claim, granted grant, bound *session) (*Lock, error) {
+	ttl := c.terms.TTL
+	until := granted.began + validity(ttl)
+	last := granted.began + c.terms.MaxHold
 
-// newLock counts the lease from before the request, since nobody knows when the server began it.
-func newLock(c *claim, fence any, asked time.Duration, tied *session) (*Lock, error) {
-	ttl, last := c.terms.TTL, asked+c.terms.MaxHold
-	if now() >= asked+validity(ttl) {
+	l := &Lock{claim: c, fence: granted.fence, grantedAt: now()}
+	if l.grantedAt >= until {
 		return nil, errTooLate
 	}
-	l := &Lock{claim: c, session: tied}
-	l.lease = lease{key: c.key, ttl: ttl, until: min(last, asked+validity(ttl)), last: last}
-	l.fence, _ = fence.(int64)
-	if tied != nil {
-		go l.keepSession()
+	l.lease = lease{key: c.keys[0], ttl: ttl, until: min(until, last), last: last, onLoss: l.reportLoss}
+
+	if bound != nil {
+		if !bound.protect(&l.lease) {
+			return nil, errConnectionClosed
+		}
+		l.stayIn(bound)
 	}
+
 	if c.terms.AutoRefresh {
-		go l.keepRenewing(asked + ttl/3 - now())
+		go l.keepRenewing(granted.began + ttl/3 - l.grantedAt)
 	}
+
 	return l, nil
 }
 
-// Key returns the key of the lock.
-func (l *Lock) Key() string { return l.claim.key }
+// reportGrant is told when the request began.
+func (l *Lock) reportGrant(began time.Duration) {
+	reporter := &l.claim.client.reporter
+	if reporter.onEvent == nil {
+		return
+	}
 
-// Keys returns the one key of the lock.
-func (l *Lock) Keys() []string { return []string{l.claim.key} }
+	reporter.event(Event{Kind: EventGranted, Keys: l.claim.keys, Waited: l.grantedAt - began})
+
+	// With a listener, the lease notices its end even if the program never looks.
+	l.lease.onEnd(func(error) {})
+}
+
+// stayIn keeps the session open until the server has got the release. After a loss, the holder has the rest of the
+// lease to stop its work.
+func (l *Lock) stayIn(bound *session) {
+	l.leaveSession = sync.OnceFunc(func() { bound.leave(&l.lease) })
+
+	l.lease.onEnd(func(why error) {
+		if why != errReleased {
+			time.AfterFunc(l.claim.terms.TTL, l.leaveSession)
+		}
+	})
+}
+
+func (l *Lock) reportLoss(why error) {
+	reporter := &l.claim.client.reporter
+	held := now() - l.grantedAt
+
+	reporter.warn("a lock was lost", "keys", l.claim.keys, "held", held, "error", why)
+	reporter.event(Event{Kind: EventLost, Keys: l.claim.keys, Held: held, Err: why})
+}
+
+// Key returns the key of the lock. After [Client.ObtainMulti] it is the first one.
+func (l *Lock) Key() string { return l.claim.keys[0] }
+
+// Keys returns all keys of the lock.
+func (l *Lock) Keys() []string { return slices.Clone(l.claim.keys) }
 
 // Token returns the owner, as LOCK.INFO shows it and [Client.TakeOver] needs it. The fencing token is [Lock.Fence].
 func (l *Lock) Token() string { return l.claim.owner }
@@ -86,7 +113,7 @@ func (l *Lock) Err() error {
 	return err
 }
 
-// Lost returns a channel that is closed when the lock is lost. A release does not close it.
+// Lost returns a channel that is closed when the lock is lost. A release does not close it: see [Lock.Done].
 func (l *Lock) Lost() <-chan struct{} {
 	l.makeLost.Do(func() {
 		l.lost = make(chan struct{})
@@ -100,22 +127,41 @@ func (l *Lock) Lost() <-chan struct{} {
 	return l.lost
 }
 
+// Done returns a channel that is closed when the lock is lost or released. [Lock.Err] then says which.
+func (l *Lock) Done() <-chan struct{} {
+	l.makeDone.Do(func() {
+		l.done = make(chan struct{})
+		l.lease.onEnd(func(error) { close(l.done) })
+	})
+	_ = l.Err() // The alarm is late after the process was stopped.
+
+	return l.done
+}
+
 // TTL asks the server whether the lock is held. It returns for how long you may rely on it, or 0.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l == nil {
 		return 0, ErrLockNotHeld
 	}
-	if _, err := ask(ctx, l.claim.link.send, "LOCK.FENCE", l.Key(), l.Token(), 0); saysNotHeld(err) {
-		l.lease.lose(notHeld)
-	} else if err != nil {
-		return 0, err
+
+	for _, key := range l.claim.keys {
+		err := l.claim.askAboutKey(ctx, "LOCK.FENCE", key, l.Token(), 0)
+		if saysNotHeld(err) {
+			l.lease.lose(notHeld)
+			break
+		}
+		if err != nil {
+			return 0, err
+		}
 	}
+
 	left, _ := l.lease.left()
+
 	return left, nil
 }
 
 // Refresh renews the lease: it ends ttl from now. The error is [ErrNotObtained] if the lock is lost.
-// After an error that may pass it tries again, for as long as Wait or RetryStrategy of the options say.
+// After a transient error it tries again, for as long as Wait or RetryStrategy of the options say.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) error {
 	if l == nil {
 		return ErrNotObtained
@@ -126,14 +172,24 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 	if l.claim.terms.AutoRefresh && ttl != l.claim.terms.TTL {
 		return fmt.Errorf("redislock: the lock is renewed in the background, so its ttl stays %v", l.claim.terms.TTL)
 	}
+
 	opt = cmp.Or(opt, &Options{})
-	patience := patience{opt.RetryStrategy, now() + min(opt.Wait, Forever)}
+	ttl = min(ttl, Forever)
+	patience := patience{strategy: opt.RetryStrategy, end: now() + min(opt.Wait, Forever)}
+	refresh := l.refreshes.Add(1)
+
 	for tries := 0; ; tries++ {
-		err := l.renew(ctx, min(ttl, Forever))
+		end := now() + ttl
+		isSure, err := l.renew(ctx, ttl)
 		if l.Err() != nil {
 			return ErrNotObtained
 		}
-		if !mayPass(err) || ctx.Err() != nil || !patience.pause(ctx, err, tries) {
+
+		if err == nil && !isSure {
+			l.renewUntil(end, refresh)
+		}
+
+		if !transient(err) || ctx.Err() != nil || !patience.pause(ctx, err, tries) {
 			return err
 		}
 	}
@@ -141,12 +197,18 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 
 // Guarded runs a command only if the server finds the lock held at that moment. Otherwise its error wraps
 // [ErrLockNotHeld]. The command is never sent twice: after an error of the connection, it may or may not have run.
-// It needs Redis 7.0 or later, or Valkey. In a cluster its keys must be in the slot of the lock.
+// It needs Redis 7.0 or later, or Valkey. In a cluster its keys must be in the slot of the lock. Of a lock with several
+// keys, the server checks the first one.
 func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 	cmd := redis.NewCmd(ctx, append([]any{"LOCK.GUARD", l.Key(), l.Token()}, args...)...)
-	if cmd.SetErr(l.Err()); cmd.Err() == nil {
-		l.claim.link.send(ctx, cmd)
+	cmd.SetFirstKeyPos(1)
+
+	if err := l.Err(); err != nil {
+		cmd.SetErr(err)
+		return cmd
 	}
+
+	l.claim.client.link.process(ctx, cmd)
 	if redis.HasErrorPrefix(cmd.Err(), "NOTHELD") {
 		l.lease.lose(notHeld)
 		cmd.SetErr(l.Err())
@@ -168,16 +230,25 @@ func (l *Lock) Release(ctx context.Context) error {
 }
 
 func (l *Lock) release(ctx context.Context) error {
-	ended := l.lease.end(errReleased)
-	if ended == errReleased {
-		return ended
+	lost := l.lease.end(errReleased)
+	if lost == errReleased {
+		return errReleased
 	}
+
 	err := l.claim.giveBack(context.WithoutCancel(ctx), l.lease.length())
-	if l.session != nil {
-		l.session.end()
+	if l.leaveSession != nil {
+		l.leaveSession()
 	}
-	if saysNotHeld(err) {
+
+	switch reporter := &l.claim.client.reporter; {
+	case lost != nil:
+		return lost
+	case saysNotHeld(err):
 		err = l.lease.loss(notHeld)
+		l.reportLoss(err)
+	case reporter.onEvent != nil:
+		reporter.event(Event{Kind: EventReleased, Keys: l.claim.keys, Held: now() - l.grantedAt})
 	}
-	return cmp.Or(ended, err)
+
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -17,11 +18,13 @@ const (
 	shortestTTL = 3 * time.Millisecond
 	// The server takes owners of up to 512 bytes.
 	longestMetadata = 256
+	// This is the limit of LOCK.MACQUIRE.
+	mostKeys = 1024
 )
 
 // Options say how to ask for a lock. Nil is the same as the zero value.
 type Options struct {
-	// Wait is how long to wait in the line. The default is not to wait. The context can end the wait earlier.
+	// Wait is how long to wait in the queue. The default is not to wait. The context can end the wait earlier.
 	Wait time.Duration
 	// RetryStrategy is another way to say how long to wait: until the strategy gives up or the context ends. If the
 	// context has no deadline, the wait lasts for one ttl at most.
@@ -36,16 +39,16 @@ type Options struct {
 	Shared bool
 	// Limit makes the lock a semaphore: at most so many holders share it.
 	Limit int
-	// Session ties the lease to a connection of its own. When the process dies, the next waiter has the lock at once.
+	// Session binds the lease to a private connection. When the process dies, the next waiter has the lock at once.
 	Session bool
 	// Metadata becomes the end of the owner's name, where operators see it. It has at most 256 bytes.
 	Metadata string
 }
 
 // termsOf checks a request, and returns its options with the ttl and all defaults.
-func termsOf(key string, ttl time.Duration, opt *Options) (Options, error) {
+func termsOf(keys []string, ttl time.Duration, opt *Options) (Options, error) {
 	terms := *cmp.Or(opt, &Options{})
-	if err := cmp.Or(checkTTL(ttl), terms.check(key, ttl)); err != nil {
+	if err := cmp.Or(checkTTL(ttl), terms.check(keys, ttl)); err != nil {
 		return terms, err
 	}
 	if terms.AutoRefresh {
@@ -56,10 +59,14 @@ func termsOf(key string, ttl time.Duration, opt *Options) (Options, error) {
 	return terms, nil
 }
 
-func (o *Options) check(key string, ttl time.Duration) error {
+func (o *Options) check(keys []string, ttl time.Duration) error {
 	switch {
-	case key == "":
+	case len(keys) == 0 || len(keys) > mostKeys:
+		return fmt.Errorf("redislock: there are %d keys, but there must be 1 to %d", len(keys), mostKeys)
+	case slices.Contains(keys, ""):
 		return errors.New("redislock: the key is empty")
+	case len(keys) > 1 && (o.Shared || o.Limit > 0):
+		return errors.New("redislock: a lock with several keys is exclusive: leave Shared and Limit out")
 	case o.TTL != 0 && o.TTL != ttl:
 		return fmt.Errorf("redislock: the ttl is %v, but Options.TTL is %v: leave Options.TTL out", ttl, o.TTL)
 	case o.Wait != 0 && o.RetryStrategy != nil:
@@ -74,6 +81,25 @@ func (o *Options) check(key string, ttl time.Duration) error {
 		return fmt.Errorf("redislock: Metadata has %d bytes, but may have at most %d", len(o.Metadata), longestMetadata)
 	}
 	return nil
+}
+
+// distinct returns a copy of the keys without repetitions, which the server would refuse.
+func distinct(keys []string) []string {
+	if len(keys) == 1 {
+		return []string{keys[0]}
+	}
+
+	var kept []string
+	seen := make(map[string]bool, len(keys))
+
+	for _, key := range keys {
+		if !seen[key] {
+			seen[key] = true
+			kept = append(kept, key)
+		}
+	}
+
+	return kept
 }
 
 func checkTTL(ttl time.Duration) error {

@@ -78,11 +78,14 @@ func TestADeadlineGivesBothErrors(t *testing.T) {
 	s, locker := setUp(t)
 	obtain(t, locker, "k", nil)
 	endless := &redislock.Options{RetryStrategy: redislock.LinearBackoff(10 * time.Millisecond)}
-	ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
+	// It is a refusal only if the server has answered by then, so the time must outlast a stall.
+	const limit = 8 * time.Second
+	ctx, cancel := context.WithTimeout(background, limit)
 	defer cancel()
-	wraps(t, receive(t, visit(ctx, locker, "k", endless)), redislock.ErrNotObtained, context.DeadlineExceeded)
-	_, err := locker.Obtain(background, "k", 100*time.Millisecond, endless)
+	withDeadline := visit(ctx, locker, "k", endless)
+	_, err := locker.Obtain(background, "k", limit, endless)
 	wraps(t, err, redislock.ErrNotObtained, context.DeadlineExceeded)
+	wraps(t, receive(t, withDeadline), redislock.ErrNotObtained, context.DeadlineExceeded)
 	s.awaitWaiters(t, "k", 0)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -20,24 +21,63 @@ import (
 	"redislock"
 )
 
-// bound is how long a test waits for something that must happen. Leases of an hour can't lapse in this time.
+// bound is how long a test waits for something that must happen. Leases of an hour can't expire in this time.
 const bound = time.Minute
 
 var (
-	background = context.Background()
-	waiting    = &redislock.Options{Wait: redislock.Forever}
+	background  = context.Background()
+	thisProcess = os.Getpid()
+	waiting     = &redislock.Options{Wait: redislock.Forever}
 )
 
 func TestMain(m *testing.M) {
 	logging.Disable()
-	status, end := m.Run(), time.Now().Add(bound)
-	for status == 0 && goleak.Find() != nil {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+
+	status := runWithServerForExamples(m)
+
+	for end := time.Now().Add(bound); status == 0 && goleak.Find() != nil; {
 		if time.Now().After(end) {
 			fmt.Println(goleak.Find())
 			status = 1
 		}
 	}
+
 	os.Exit(status)
+}
+
+// runWithServerForExamples starts a server that has only a Unix socket, so it needs no port.
+func runWithServerForExamples(m *testing.M) int {
+	folder, err := os.MkdirTemp("", "examples")
+	if err != nil {
+		panic(err)
+	}
+	defer func() { _ = os.RemoveAll(folder) }()
+
+	address = filepath.Join(folder, "socket")
+	command := exec.Command(serverProgram(), "-")
+	command.Stdin = strings.NewReader(fmt.Sprintf("port 0\ndir %q\nunixsocket %q\n%s", folder, address, withModule()))
+	if err := command.Start(); err != nil {
+		panic(err)
+	}
+	defer func() {
+		_ = command.Process.Kill()
+		_ = command.Wait()
+	}()
+
+	for end := time.Now().Add(bound); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if _, err := os.Stat(address); err == nil {
+			return m.Run()
+		}
+	}
+
+	panic("the server for the examples does not start")
+}
+
+func serverProgram() string {
+	name, _, _ := strings.Cut(cmp.Or(os.Getenv("REDISLOCK_SERVERS"), "default"), ",")
+
+	return filepath.Join(cmp.Or(os.Getenv("REDISLOCK_SERVERS_DIR"), "../../../target/servers"), name, "redis-server")
 }
 
 // server is a real server, and a client of it.
@@ -64,14 +104,12 @@ var ports atomic.Int64
 // startServer tries ports until the server gets one. They are low, since a cluster also needs the port 10,000 above.
 // Each suite has its own ports. Another one may need a port again on which nothing listens now.
 func startServer(t *testing.T, settings string, flags ...string) *server {
-	name, _, _ := strings.Cut(cmp.Or(os.Getenv("REDISLOCK_SERVERS"), "default"), ",")
-	program := filepath.Join(cmp.Or(os.Getenv("REDISLOCK_SERVERS_DIR"), "../../../target/servers"), name, "redis-server")
 	var log strings.Builder
 	for range 20 {
 		folder, port := t.TempDir(), 10800+(os.Getpid()+int(ports.Add(1)))%100
 		file := filepath.Join(folder, "redis.conf")
 		ok(t, os.WriteFile(file, fmt.Appendf(nil, "bind 127.0.0.1\nport %d\ndir %q\nunixsocket socket\n%s", port, folder, settings), 0o600))
-		command := exec.CommandContext(t.Context(), program, append([]string{file}, flags...)...)
+		command := exec.CommandContext(t.Context(), serverProgram(), append([]string{file}, flags...)...)
 		log.Reset()
 		command.Stdout, command.Stderr = &log, &log
 		ok(t, command.Start())
@@ -114,6 +152,15 @@ func (s *server) awaitWaiters(t *testing.T, key string, count int) {
 
 func (s *server) info(section, name string) string {
 	return s.InfoMap(background, section).Item(section, name)
+}
+
+// calls says how often the server has run a command.
+func (s *server) calls(command string) (count int) {
+	statistics := strings.ToLower(s.Info(background, "commandstats").Val())
+	_, line, _ := strings.Cut(statistics, "cmdstat_"+command+":")
+	_, _ = fmt.Sscanf(line, "calls=%d", &count)
+
+	return count
 }
 
 // dialing returns a client whose sockets are wrapped.

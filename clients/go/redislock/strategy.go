@@ -3,11 +3,12 @@ package redislock
 import (
 	"cmp"
 	"context"
+	"strconv"
 	"sync/atomic"
 	"time"
 )
 
-// RetryStrategy says for how long a request waits. The request stays in the server's line during the pauses, and has
+// RetryStrategy says for how long a request waits. The request stays in the server's queue during the pauses, and has
 // the lock as soon as it is its turn. New programs use [Options.Wait].
 type RetryStrategy interface {
 	// NextBackoff returns how much longer to wait before it is called again. Zero ends the wait.
@@ -72,4 +73,61 @@ func (p *patience) pause(ctx context.Context, err error, tries int) bool {
 	backOff(ctx, tries, left)
 	// Even a request that does not wait gets a second try if the pool gave it a broken connection.
 	return left > 0 || tries == 0 && !answered(err) && !timedOut(err)
+}
+
+// serverTimeout returns the argument of WAIT.
+func (p *patience) serverTimeout() any {
+	if p.strategy != nil {
+		// A strategy does not say in advance when it gives up, so the server can't end this wait.
+		return 0
+	}
+
+	return timeoutArgument{end: p.end}
+}
+
+// timeoutArgument is computed when go-redis writes it, since a request may spend a part of its time at the gate.
+type timeoutArgument struct{ end time.Duration }
+
+// String rounds the time up to milliseconds, since 0 is no limit for the server.
+func (t timeoutArgument) String() string {
+	left := t.end - now() + time.Millisecond - 1
+
+	return strconv.FormatInt(max(1, left.Milliseconds()), 10)
+}
+
+// MarshalBinary is how go-redis writes an argument.
+func (t timeoutArgument) MarshalBinary() ([]byte, error) {
+	return []byte(t.String()), nil
+}
+
+// await returns the next value of a channel, unless the context or the patience ends first. The server ends a wait that
+// has a timeout, and has the grace period to say so; then the error is errNoAnswer. When a strategy gives up, the error
+// is ErrNotObtained.
+func await[T any](ctx context.Context, p *patience, from <-chan T, grace time.Duration) (T, error) {
+	var nothing T
+
+	expired := errNoAnswer
+	if p.strategy != nil {
+		expired = ErrNotObtained
+		grace = 0
+	}
+
+	timer := time.NewTimer(p.left() + grace)
+	defer timer.Stop()
+
+	for {
+		select {
+		case value := <-from:
+			return value, nil
+		case <-ctx.Done():
+			return nothing, ctx.Err()
+		case <-timer.C:
+		}
+
+		left := p.left()
+		if left == 0 {
+			return nothing, expired
+		}
+		timer.Reset(left + grace)
+	}
 }

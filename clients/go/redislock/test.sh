@@ -1,17 +1,28 @@
 #!/usr/bin/env bash
-# Lints the package, and tests it on each server of REDISLOCK_SERVERS. Arguments go to `go test`, as in `-run Cluster`.
+# Lints the package, and tests it on each server of REDISLOCK_SERVERS with the newest Go and go-redis, and on the first
+# one with the oldest. Arguments go to `go test`, as in `-run Cluster`.
 set -euo pipefail
 cd "$(dirname "$0")"
+# shellcheck source=clients/go/redislock/versions.sh
+. ./versions.sh
+
 root=$(cd ../../.. && pwd)
 export REDISLOCK_SERVERS_DIR=${REDISLOCK_SERVERS_DIR:-$root/target/servers}
 export REDISLOCK_MODULE=${REDISLOCK_MODULE:-$root/target/release/libredislock.so}
+servers=${REDISLOCK_SERVERS:-default}
 
 gofmt -d .
-go mod tidy -diff
+with_oldest go mod tidy -diff
+with_newest go mod tidy -diff
 # With the same flag as the tests, the libraries are compiled once.
-go vet -race ./...
-servers=${REDISLOCK_SERVERS:-default}
+with_newest go vet -race ./...
+
+# The tests wait much more than they compute.
+flags=(-count 1 -timeout 30m -parallel 12)
+
+# The README's install is tested here, to show that it raises neither version.
+REDISLOCK_SERVERS=${servers%%,*} with_oldest go test -vet off "${flags[@]}" "$@" .
+
 for server in ${servers//,/ }; do
-    # The test of the README compiles the libraries again, which takes minutes on a busy machine.
-    REDISLOCK_SERVERS=$server go test -race -count 1 -timeout 30m -parallel 4 "$@" ./...
+    REDISLOCK_SERVERS=$server with_newest go test -race "${flags[@]}" -skip Readme "$@" .
 done

@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -18,22 +18,34 @@ import (
 	"redislock"
 )
 
+// program is what a connect order makes.
+type program struct {
+	client redis.UniversalClient
+	locker *redislock.Client
+}
+
+// request is what an acquire order makes.
 type request struct {
-	cancel context.CancelFunc
-	ttl    time.Duration
-	lock   atomic.Pointer[redislock.Lock]
+	keys    []string
+	ttl     time.Duration
+	options redislock.Options
+	cancel  context.CancelFunc
+	lock    atomic.Pointer[redislock.Lock]
 }
 
 var (
-	clients  = map[string]*redis.Client{}
+	programs = map[string]program{}
 	requests = map[string]*request{}
 )
 
 func main() {
 	logging.Disable()
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+
 	for orders := bufio.NewScanner(os.Stdin); orders.Scan(); {
 		words := strings.Fields(orders.Text())
 		run := prepare(words[0], words[1], words[2:])
+
 		go func() { fmt.Println(words[0], run()) }()
 	}
 }
@@ -42,46 +54,86 @@ func main() {
 func prepare(id, verb string, words []string) func() string {
 	switch verb {
 	case "connect":
-		client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + words[0]})
-		clients[words[0]] = client
+		client := newClient("127.0.0.1:"+words[0], strings.Join(words[1:], " "))
+		programs[words[0]] = program{client: client, locker: redislock.New(client)}
+
 		return func() string { return answer(client.Ping(context.Background()).Err()) }
+	case "close":
+		closing := programs[words[0]]
+
+		return func() string { return answer(errors.Join(closing.locker.Close(), closing.client.Close())) }
 	case "acquire":
+		locker := programs[words[0]].locker
 		ctx, cancel := context.WithCancel(context.Background())
-		r, client := &request{cancel: cancel, ttl: millis(words[2])}, clients[words[0]]
+
+		r := parseRequest(words[1:])
+		r.cancel = cancel
 		requests[id] = r
-		return func() string { return r.acquire(ctx, client, words[1], options(words[3], words[4:])) }
+
+		return func() string { return r.acquire(ctx, locker) }
 	}
+
 	r := requests[words[0]]
+
 	return func() string { return answer(r.obey(verb, words[1:])) }
 }
 
-func options(wait string, flags []string) *redislock.Options {
-	has := func(flag string) bool { return slices.Contains(flags, flag) }
-	opt := &redislock.Options{Wait: millis(wait), AutoRefresh: has("renew"), Session: has("session"), Shared: has("shared")}
-	for _, flag := range flags {
-		if limit, found := strings.CutPrefix(flag, "limit="); found {
-			opt.Limit, _ = strconv.Atoi(limit)
-		}
+func newClient(address, kind string) redis.UniversalClient {
+	if name, found := strings.CutPrefix(kind, "sentinel="); found {
+		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: name, SentinelAddrs: []string{address}})
 	}
-	return opt
+
+	if kind == "cluster" {
+		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{address}})
+	}
+
+	return redis.NewClient(&redis.Options{Addr: address})
 }
 
-func (r *request) acquire(ctx context.Context, client *redis.Client, key string, opt *redislock.Options) string {
-	switch lock, err := redislock.Obtain(ctx, client, key, r.ttl, opt); {
+// parseRequest reads KEY TTL WAIT [OPTION ...].
+func parseRequest(words []string) *request {
+	r := &request{keys: []string{words[0]}, ttl: millis(words[1])}
+	r.options.Wait = millis(words[2])
+
+	for _, option := range words[3:] {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "renew":
+			r.options.AutoRefresh = true
+		case "session":
+			r.options.Session = true
+		case "shared":
+			r.options.Shared = true
+		case "limit":
+			r.options.Limit, _ = strconv.Atoi(value)
+		case "also":
+			r.keys = append(r.keys, value)
+		}
+	}
+
+	return r
+}
+
+func (r *request) acquire(ctx context.Context, locker *redislock.Client) string {
+	lock, err := locker.ObtainMulti(ctx, r.keys, r.ttl, &r.options)
+
+	switch {
 	case err == nil:
 		r.lock.Store(lock)
 		return fmt.Sprint("granted ", lock.Fence())
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled), errors.Is(err, redislock.ErrClosed):
 		return "cancelled"
 	case errors.Is(err, redislock.ErrNotObtained):
 		return "refused"
-	default:
-		return answer(err)
 	}
+
+	return answer(err)
 }
 
 func (r *request) obey(verb string, words []string) error {
-	switch ctx, lock := context.Background(), r.lock.Load(); verb {
+	ctx := context.Background()
+	lock := r.lock.Load()
+
+	switch verb {
 	case "cancel":
 		r.cancel()
 		return nil
@@ -97,6 +149,7 @@ func (r *request) obey(verb string, words []string) error {
 	case "guard":
 		return lock.Guarded(ctx, "INCR", words[0]).Err()
 	}
+
 	return fmt.Errorf("unknown order %q", verb)
 }
 
@@ -107,10 +160,13 @@ func answer(err error) string {
 	case errors.Is(err, redislock.ErrLockNotHeld), errors.Is(err, redislock.ErrNotObtained):
 		return "lost"
 	}
-	return fmt.Sprint("error ", err)
+
+	// An answer has one line, and joined errors have several.
+	return "error " + strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
 func millis(word string) time.Duration {
 	duration, _ := time.ParseDuration(word + "ms")
+
 	return duration
 }

@@ -1,0 +1,205 @@
+package redislock_test
+
+// What a program is told when the server can't grant or renew a lock.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"redislock"
+)
+
+func isNoRefusal(t *testing.T, err error, cause string) {
+	t.Helper()
+	says(t, err, cause)
+
+	if errors.Is(err, redislock.ErrNotObtained) {
+		t.Fatalf("an outage counts as a refusal: %v", err)
+	}
+}
+
+func TestAServerThatRefusesWritesIsNoRefusal(t *testing.T) {
+	s, locker := setUp(t)
+
+	for code, setting := range map[string]string{"OOM": "maxmemory", "NOREPLICAS": "min-replicas-to-write"} {
+		ok(t, s.ConfigSet(background, setting, "1").Err())
+
+		for _, opt := range []*redislock.Options{
+			nil,
+			{Wait: 100 * time.Millisecond},
+			{RetryStrategy: redislock.LimitRetry(redislock.LinearBackoff(time.Millisecond), 3)},
+		} {
+			isNoRefusal(t, receive(t, visit(background, locker, "k", opt)), code)
+		}
+
+		ok(t, s.ConfigSet(background, setting, "0").Err())
+		ok(t, receive(t, visit(background, locker, "k", nil)))
+	}
+}
+
+func TestADeadlineWithAHungServerIsNoRefusal(t *testing.T) {
+	s, locker := setUp(t)
+	ok(t, s.process.Signal(syscall.SIGSTOP))
+
+	ctx, cancel := context.WithTimeout(background, 400*time.Millisecond)
+	defer cancel()
+
+	err := receive(t, visit(ctx, locker, "k", waiting))
+	isNoRefusal(t, err, "did not answer")
+	wraps(t, err, context.DeadlineExceeded)
+
+	ok(t, s.process.Signal(syscall.SIGCONT))
+	ok(t, receive(t, visit(background, locker, "k", waiting)))
+}
+
+func TestACrowdDoesNotWaitForAHungServerOneByOne(t *testing.T) {
+	s, _ := setUp(t)
+	locker := redislock.New(closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, PoolSize: 2})))
+	ok(t, s.process.Signal(syscall.SIGSTOP))
+
+	failures := make(chan struct{})
+	go func() {
+		defer close(failures)
+
+		var outcomes []<-chan error
+		for i := range 200 {
+			outcomes = append(outcomes, visit(background, locker, fmt.Sprint(i), nil))
+		}
+
+		for _, outcome := range outcomes {
+			if err := <-outcome; err == nil || errors.Is(err, redislock.ErrNotObtained) {
+				t.Error("a hung server is reported as", err)
+			}
+		}
+	}()
+
+	receive(t, failures)
+}
+
+func TestARequestThatWasNeverSentIsNotReleased(t *testing.T) {
+	s, _ := setUp(t)
+
+	var isUp atomic.Bool
+	var releases atomic.Int64
+	nowhere := t.TempDir() + "/nobody"
+
+	client := closing(t, redis.NewClient(&redis.Options{
+		Addr: s.Options().Addr,
+		Dialer: func(_ context.Context, network, address string) (net.Conn, error) {
+			if isUp.Load() {
+				return net.Dial(network, address)
+			}
+
+			return net.Dial("unix", nowhere)
+		},
+	}))
+	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if cmd.Name() == "lock.release" {
+			releases.Add(1)
+		}
+
+		return next(ctx, cmd)
+	}))
+
+	var outcomes []<-chan error
+	for i := range 3000 {
+		// Some give up while go-redis is still dialing.
+		ctx, cancel := context.WithTimeout(background, time.Duration(i)*time.Millisecond)
+		defer cancel()
+
+		outcomes = append(outcomes, visit(ctx, redislock.New(client), "k", nil))
+	}
+	for _, outcome := range outcomes {
+		isNoRefusal(t, receive(t, outcome), "")
+	}
+
+	isUp.Store(true)
+	ok(t, receive(t, visit(background, redislock.New(client), "k", waiting)))
+	equal(t, releases.Load(), 1)
+}
+
+func TestATTLAboveTheLimitNamesTheSetting(t *testing.T) {
+	s, locker := setUp(t)
+
+	for _, opt := range []*redislock.Options{nil, waiting, {Wait: time.Hour, Session: true}} {
+		_, err := locker.Obtain(background, "k", 48*time.Hour, opt)
+		isNoRefusal(t, err, "max-ttl")
+		s.awaitFree(t, "k")
+	}
+
+	says(t, obtain(t, locker, "k", nil).Refresh(background, 48*time.Hour, nil), "max-ttl")
+}
+
+// keeper is a socket that keeps the first renewal for later, and breaks.
+type keeper struct {
+	net.Conn
+	once *sync.Once
+	kept chan string
+}
+
+func (k keeper) Write(request []byte) (count int, err error) {
+	if strings.Contains(string(request), "LOCK.RENEW") {
+		k.once.Do(func() {
+			k.kept <- string(request)
+			err = os.ErrDeadlineExceeded
+		})
+	}
+	if err != nil {
+		return 0, err
+	}
+
+	return k.Conn.Write(request)
+}
+
+func TestARefreshHoldsThoughAShorterOneIsUnanswered(t *testing.T) {
+	const short = 9 * time.Second
+
+	s, _ := setUp(t)
+	once, kept := &sync.Once{}, make(chan string, 1)
+	client := s.dialing(t, func(socket net.Conn) net.Conn { return keeper{Conn: socket, once: once, kept: kept} })
+	lock := obtain(t, redislock.New(client), "k", nil)
+
+	wraps(t, lock.Refresh(background, short, nil), os.ErrDeadlineExceeded)
+	ok(t, lock.Refresh(background, time.Hour, nil))
+
+	// The short renewal arrives after all.
+	late, err := net.Dial("tcp", s.Options().Addr)
+	ok(t, err)
+	_, err = io.WriteString(late, receive(t, kept)+"QUIT\r\n")
+	ok(t, err)
+	replies, err := io.ReadAll(late)
+	ok(t, errors.Join(err, late.Close()))
+	says(t, string(replies), fmt.Sprint(lock.Fence()))
+
+	time.Sleep(short + time.Second)
+	ok(t, lock.Release(background))
+}
+
+func TestARefreshCountsInFullOnceTheShorterOneIsAnswered(t *testing.T) {
+	s, locker := setUp(t)
+	lock := obtain(t, locker, "k", nil)
+	ok(t, s.process.Signal(syscall.SIGSTOP))
+
+	ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
+	defer cancel()
+	wraps(t, lock.Refresh(ctx, 10*time.Minute, nil), context.DeadlineExceeded)
+
+	ok(t, s.process.Signal(syscall.SIGCONT))
+	until(t, func() bool {
+		ok(t, lock.Refresh(background, time.Hour, nil))
+		left, err := lock.TTL(background)
+
+		return err == nil && left > 50*time.Minute
+	})
+}

@@ -1,0 +1,234 @@
+package redislock
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	// readWait is how long one read blocks in the server.
+	readWait = 2 * time.Second
+	// readTime is when a read counts as unanswered. It leaves time to reconnect before the mailbox expires.
+	readTime = 2 * readWait
+	// mailboxLife is how long the server keeps a mailbox at most, counted from the last reply that we got.
+	mailboxLife = readWait + 5*time.Second
+	// recheckTime is when a server without mailboxes is asked again, since it may have been upgraded.
+	recheckTime = time.Minute
+)
+
+// reader is the goroutine of a mailbox. Its reads also tell the server that this process is alive.
+type reader struct {
+	*mailbox
+	connection *connection
+	// cursor acknowledges the outcomes that were delivered.
+	cursor int64
+}
+
+// batch is the reply to LOCK.NEXT.
+type batch struct {
+	name     string
+	cursor   int64
+	outcomes []any
+	sentAt   time.Duration
+}
+
+func (m *mailbox) run() {
+	r := &reader{mailbox: m, connection: connect(m.alive, m.home, nil)}
+
+	first, err := r.next(answerTime, "NEW", 0)
+	if err != nil {
+		m.end(r.judge(err))
+		close(m.opened)
+
+		return
+	}
+
+	m.name = first.name
+	close(m.opened)
+
+	go watchForClose(m.alive, m.home, m.stop)
+	go m.watchForChanges()
+
+	err = r.readAll()
+	if err == errClientClosed {
+		r.leaveQueues()
+	}
+
+	m.end(r.judge(err))
+}
+
+// readAll delivers outcomes until the mailbox ends, and returns why it has.
+func (r *reader) readAll() error {
+	heardAt := time.Now()
+
+	for failures := 0; r.alive.Err() == nil; {
+		read, err := r.next(readTime, r.name, r.cursor, "WAIT", readWait.Milliseconds())
+		if r.alive.Err() != nil {
+			break
+		}
+		r.setTrouble(err)
+
+		if err == nil {
+			if r.home.isClosed() {
+				// A waiter could not release what it was granted.
+				return errClientClosed
+			}
+
+			r.deliverAll(read)
+			heardAt = time.Now()
+			failures = 0
+
+			continue
+		}
+
+		r.client.link.reloadSlots()
+		if !mailboxSurvives(err) || time.Since(heardAt) > mailboxLife {
+			return err
+		}
+
+		// The waiters keep their positions if a new connection reads on in time.
+		r.client.reporter.warnSparingly("the connection for waiting failed, and is opened again", "error", err)
+		r.connection.close(err)
+		backOff(r.alive, failures, readWait/4)
+		r.connection = connect(r.alive, r.home, nil)
+		failures++
+	}
+
+	return context.Cause(r.alive)
+}
+
+func mailboxSurvives(err error) bool {
+	switch codeOf(err) {
+	case "NOMAILBOX", "UNBLOCKED", "READONLY":
+		return false
+	}
+
+	return transient(err)
+}
+
+// next sends LOCK.NEXT.
+func (r *reader) next(limit time.Duration, args ...any) (batch, error) {
+	defer r.connection.closeAfter(limit).Stop()
+
+	result := r.connection.ask(append([]any{"LOCK.NEXT"}, args...)...)
+	if result.err != nil {
+		return batch{}, result.err
+	}
+
+	fields, _ := result.value.([]any)
+	read := batch{
+		name:     element[string](fields, 0),
+		cursor:   element[int64](fields, 1),
+		outcomes: element[[]any](fields, 2),
+		sentAt:   result.sentAt,
+	}
+	if read.name == "" {
+		return batch{}, fmt.Errorf("redislock: unexpected reply to LOCK.NEXT: %v", result.value)
+	}
+
+	return read, nil
+}
+
+func (r *reader) deliverAll(read batch) {
+	for _, entry := range read.outcomes {
+		r.deliver(parseOutcome(entry, read.sentAt))
+	}
+
+	r.cursor = read.cursor
+}
+
+func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome) {
+	fields, _ := entry.([]any)
+	id = element[int64](fields, 0)
+
+	switch element[string](fields, 1) {
+	case "granted":
+		// The lease counts from when the read arrived at the server, which was after it was sent.
+		lease := time.Duration(element[int64](fields, 4)) * time.Millisecond
+
+		return id, outcome{fence: element[int64](fields, 2), validUntil: readSentAt + validity(lease)}
+	case "refused":
+		return id, outcome{err: ErrNotObtained}
+	case "error":
+		err := outcomeError(element[string](fields, 2))
+
+		switch {
+		case codeOf(err) == "HELD":
+			// An earlier request was granted. With no time left, the waiter renews the lease.
+			return id, outcome{}
+		case strings.HasPrefix(string(err), "TRYAGAIN the lease ended"):
+			return id, outcome{err: errTooLate}
+		}
+
+		// After REPLACED, a late request of the same owner has the position.
+		return id, outcome{err: err, mayRemain: codeOf(err) == "REPLACED"}
+	}
+
+	return id, outcome{err: fmt.Errorf("redislock: unexpected outcome: %v", entry), mayRemain: true}
+}
+
+// element returns the zero value if there is no such element of that type.
+func element[T any](list []any, index int) (value T) {
+	if index < len(list) {
+		value, _ = list[index].(T)
+	}
+
+	return value
+}
+
+// judge notes if an error means that this server has no mailboxes for us.
+func (r *reader) judge(err error) error {
+	if codeOf(err) != "NOPERM" && !redis.HasErrorPrefix(err, "unknown command") {
+		return err
+	}
+
+	if before := r.home.noMailboxUntil.Swap(int64(now() + recheckTime)); before == 0 {
+		r.client.reporter.warn("each waiter needs a connection of its own: "+
+			"upgrade the module to 0.3.0, and give the user the right +lock.next", "error", err)
+	}
+
+	return errNoMailboxes
+}
+
+// leaveQueues does what the waiters can't do through a closed client: it ends their requests, and releases grants.
+func (r *reader) leaveQueues() {
+	r.connection.close(errClientClosed)
+	r.connection = connect(context.Background(), r.home, nil)
+	defer r.connection.close(errClientClosed)
+	defer r.connection.closeAfter(answerTime).Stop()
+
+	last, err := r.next(answerTime, r.name, r.cursor, "CLOSE")
+	if err != nil {
+		// The server does the same by itself, a few seconds later.
+		return
+	}
+
+	for _, entry := range last.outcomes {
+		id, result := parseOutcome(entry, last.sentAt)
+
+		if granted := r.releasableClaim(id); granted != nil && result.err == nil {
+			r.connection.ask(granted.releaseCommand(granted.serverKeys())...)
+		}
+	}
+}
+
+// watchForChanges ends a mailbox that nobody needs, or whose node has lost its slots without telling us.
+func (m *mailbox) watchForChanges() {
+	every(m.alive, watchTime, func() {
+		m.closeIfIdleFor(idleTime)
+
+		waiter := m.anyClaim()
+		if waiter == nil {
+			return
+		}
+
+		current, err := m.client.link.locate(m.alive, waiter.serverKeys()[0])
+		if err == nil && current.nodeState != m.home.nodeState {
+			m.end(errMoved)
+		}
+	})
+}

@@ -1,0 +1,124 @@
+package redislock
+
+import (
+	"context"
+	"time"
+)
+
+// giveBack ends the lease. It returns after answerTime at the latest, and goes on for as long as the lease may run.
+// The error is the server's reply, or says that the program has closed its go-redis client.
+func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
+	tasks := &c.client.tasks
+	tasks.beginRelease()
+	defer tasks.endRelease()
+
+	began := time.Now()
+	first := c.newCall(holderLane)
+	first.countsTimeAtGate = true
+
+	_, err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(ctx).number()
+	if !transient(err) && !c.isPartlyOverwritten(err) {
+		c.repeatRelease(ctx, time.Second)
+		return err
+	}
+
+	outcome := make(chan error, 1)
+	tasks.releaseInBackground(func() {
+		outcome <- c.insist(ctx, c.finishRelease(ctx, first), began.Add(ttl), c.releaseOnce)
+		c.repeatRelease(ctx, time.Second)
+	})
+
+	select {
+	case err := <-outcome:
+		return err
+	case <-time.After(answerTime - time.Since(began)):
+		return nil
+	}
+}
+
+// withdraw leaves no position in the queue behind, and no grant that nobody has heard of. inFlight is a request for the
+// lock that may still be answered, or nil.
+func (c *claim) withdraw(ctx context.Context, inFlight *call) {
+	if inFlight != nil {
+		// This is enough unless it overtakes the request.
+		_ = c.withdrawOnce(ctx)
+
+		if !answered(inFlight.wait(ctx).err) {
+			c.mayComeLate.Store(true)
+		}
+	}
+
+	end := time.Now().Add(c.terms.TTL)
+	_ = c.insist(ctx, c.withdrawOnce(ctx), end, c.withdrawOnce)
+
+	c.repeatRelease(ctx, time.Second)
+}
+
+func (c *claim) finishRelease(ctx context.Context, release *call) error {
+	_, err := release.wait(ctx).number()
+
+	if c.isPartlyOverwritten(err) {
+		for _, key := range c.keys {
+			if err := c.askAboutKey(ctx, "LOCK.RELEASE", key, c.owner, "ALL"); transient(err) {
+				return err
+			}
+		}
+	}
+
+	return err
+}
+
+// isPartlyOverwritten says whether LOCK.MRELEASE has released nothing, because one of the keys has another type.
+func (c *claim) isPartlyOverwritten(err error) bool {
+	return c.isMulti() && codeOf(err) == "WRONGTYPE"
+}
+
+func (c *claim) releaseOnce(ctx context.Context) error {
+	return c.finishRelease(ctx, c.send(ctx, c.newCall(holderLane), c.releaseCommand(c.keys)))
+}
+
+func (c *claim) withdrawOnce(ctx context.Context) error {
+	if c.isMulti() {
+		// LOCK.MRELEASE ends no wait. This does, with any of the keys.
+		if err := c.askAboutKey(ctx, "LOCK.RELEASE", c.keys[0], c.owner, "ALL"); transient(err) {
+			return err
+		}
+	}
+
+	return c.releaseOnce(ctx)
+}
+
+// insist tries again after a release has ended with err, until that is no transient error or the end has come.
+func (c *claim) insist(ctx context.Context, err error, end time.Time, release func(context.Context) error) error {
+	mayHaveRun := false
+
+	for tries := 0; transient(err); tries++ {
+		if time.Now().After(end) {
+			return nil
+		}
+
+		c.client.reporter.warnSparingly("a release failed, and is tried again", "keys", c.keys, "error", err)
+		mayHaveRun = mayHaveRun || !answered(err)
+
+		backOff(ctx, tries, Forever)
+		err = release(ctx)
+	}
+
+	if mayHaveRun && saysNotHeld(err) {
+		return nil
+	}
+
+	return err
+}
+
+// repeatRelease frees what a late request takes for nobody, as long as that is quicker than the end of its lease.
+func (c *claim) repeatRelease(ctx context.Context, pause time.Duration) {
+	if !c.mayComeLate.Load() || pause >= c.terms.TTL {
+		return
+	}
+
+	time.AfterFunc(pause, func() {
+		c.repeatRelease(ctx, 2*pause)
+		_ = c.withdrawOnce(ctx)
+	})
+}

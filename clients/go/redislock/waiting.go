@@ -1,0 +1,139 @@
+package redislock
+
+import (
+	"context"
+	"errors"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// wait queues the request in the server, and returns its outcome.
+func (a *acquisition) wait(ctx context.Context) (grant, error) {
+	home, err := a.client.link.home(ctx, a.serverKeys()[0])
+	if err != nil {
+		return grant{}, err
+	}
+
+	box, err := openMailbox(ctx, a.client, home)
+	if errors.Is(err, errNoMailboxes) {
+		return a.waitOnOwnConnection(ctx, home)
+	}
+	if err != nil {
+		return grant{}, err
+	}
+
+	return a.waitInMailbox(ctx, box)
+}
+
+// readyMailbox returns a mailbox if the request can be queued at once, which saves the round trip for a refusal.
+func (a *acquisition) readyMailbox() *mailbox {
+	link := &a.client.link
+
+	// In a cluster, the node is known only when the hooks have seen the key.
+	if link.cluster != nil || a.terms.Wait == 0 || a.failures > 0 || a.firstTTL() > longestWaitTTL {
+		return nil
+	}
+
+	if box := link.single.mailbox.Load(); box != nil && box.isOpen() {
+		return box
+	}
+
+	return nil
+}
+
+func (a *acquisition) waitInMailbox(ctx context.Context, box *mailbox) (grant, error) {
+	// The ticket comes first, since the outcome may arrive before the reply to the request.
+	ticket, err := box.expect(a.claim)
+	if err != nil {
+		return grant{}, err
+	}
+
+	mayBeQueued := false
+	defer func() { a.takeTurn(box.forget(ticket, mayBeQueued)) }()
+
+	ttl := min(a.firstTTL(), longestWaitTTL)
+	granted, err := a.request(ctx, ttl, "WAIT", a.patience.serverTimeout(), "VIA", box.name, ticket.id)
+	mayBeQueued = err == errPending || a.mayRemain && !answered(err) && err != ErrNotObtained
+
+	if codeOf(err) == "NOMAILBOX" || codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option") {
+		// The request went to a server that does not have this mailbox, or has a module without mailboxes.
+		box.wasNotFound()
+		return grant{}, errMoved
+	}
+	if err != errPending {
+		return granted, err
+	}
+
+	a.failures = 0
+	a.passTurn()
+
+	result, err := await(ctx, &a.patience, ticket.outcome, answerTime)
+	if err != nil || result.mayRemain {
+		a.mayRemain = true
+	}
+
+	if err != nil {
+		// The refusal is out of date if the server has not been heard of since.
+		if trouble := box.currentTrouble(); trouble != nil {
+			a.status = trouble
+			return grant{}, trouble
+		}
+
+		return grant{}, err
+	}
+
+	a.takeTurn(result.turn)
+	if result.err != nil {
+		return grant{}, result.err
+	}
+
+	// An outcome that was long on its way may leave little of the lease. Then it is worth a renewal.
+	moment := now()
+	isFresh := result.validUntil-moment > ttl/2
+
+	return grant{
+		fence:      result.fence,
+		hasFullTTL: isFresh && ttl == a.terms.TTL,
+		began:      min(moment, result.validUntil-validity(ttl)),
+	}, nil
+}
+
+// takeTurn keeps the turn that the request has, if any, since that is the earlier one.
+func (a *acquisition) takeTurn(next *turn) {
+	switch {
+	case next == nil:
+	case a.turn == nil:
+		a.turn = next
+	default:
+		next.pass()
+	}
+}
+
+// waitOnOwnConnection is for a server that has the module 0.2.0, and for a user who may not send LOCK.NEXT.
+func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant, error) {
+	a.passTurn()
+
+	// Closing the connection ends the wait in the server.
+	connection := connect(ctx, home, nil)
+	defer connection.close(errConnectionClosed)
+	go watchForClose(connection.alive, home, connection.close)
+
+	ttl := min(a.terms.TTL, provisionalTTL)
+	args := append(a.acquireCommand(a.serverKeys(), ttl.Milliseconds()), "WAIT", a.patience.serverTimeout())
+
+	replies := make(chan reply, 1)
+	go func() { replies <- connection.ask(args...) }()
+
+	result, err := await(ctx, &a.patience, replies, answerTime)
+	if err != nil || !answered(result.err) {
+		a.mayRemain = true
+	}
+	if err != nil {
+		return grant{}, err
+	}
+
+	// The lease began at some time during the wait, so the grant has to be renewed.
+	_, err = grantIn(result)
+
+	return grant{}, err
+}
