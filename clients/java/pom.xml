@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>redislock</groupId>
   <artifactId>redislock-parent</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <packaging>pom</packaging>
   <licenses>
     <license><name>MIT</name></license>
@@ -25,6 +25,7 @@
     <root>${project.basedir}/../..</root>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <jedis.version>8.0.2</jedis.version>
+    <boot.version>4.2.0</boot.version>
     <integration.version>7.2.0</integration.version>
     <shedlock.version>7.10.1</shedlock.version>
   </properties>
@@ -39,6 +40,7 @@
   <build>
     <directory>${root}/target/clients-java/${project.artifactId}</directory>
     <resources>
+      <resource><directory>src/main/resources</directory></resource>
       <resource>
         <directory>${root}</directory>
         <includes><include>LICENSE-*</include></includes>
@@ -55,6 +57,8 @@
         <version>3.14.1</version>
         <configuration>
           <proc>none</proc>
+          <!-- Spring binds properties by the names of parameters. -->
+          <parameters>true</parameters>
           <compilerArgs>
             <arg>-Xlint:all,-classfile,-path</arg>
             <arg>-Xdoclint:all,-missing</arg>

@@ -1,17 +1,33 @@
 #!/usr/bin/env bash
 # Tests the jars on each server of REDISLOCK_SERVERS. A word after the command selects the classes whose name has it.
+# Without one, it also checks the format, installs the jars as the README says, and runs installed.sh.
 # With a JAVA_HOME of Java 21 or later, the tests' other threads are virtual threads.
 set -euo pipefail
 cd "$(dirname "$0")"
-root=$(cd ../.. && pwd)
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 classpath=$(./build.sh)
 IFS=, read -ra servers <<<"${REDISLOCK_SERVERS:-default}"
-for server in "${servers[@]}"; do
-    "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$classpath" \
-        -Dserver="${REDISLOCK_SERVERS_DIR:-$root/target/servers}/$server/redis-server" \
-        -Dmodule="${REDISLOCK_MODULE:-$root/target/release/libredislock.so}" \
-        -Djunit.jupiter.execution.timeout.default=3m \
-        -Djunit.jupiter.execution.timeout.thread.mode.default=separate_thread \
-        org.junit.platform.console.ConsoleLauncher execute --disable-banner --fail-if-no-tests --disable-ansi-colors \
-        --select-package redislock.tests --include-classname ".*${1:-}.*"
+
+if [[ $# != 0 ]]; then
+    for server in "${servers[@]}"; do ./junit.sh "$server" "$classpath" ".*$1.*"; done
+    exit
+fi
+
+mvn --batch-mode --quiet --file lint.xml spotless:check checkstyle:check
+mvn --batch-mode --quiet install
+
+# The tests wait most of their time, so two groups run side by side, each on its own ports.
+log=../../target/clients-java/installed.log
+FIRST_PORT=10700 ./installed.sh "${servers[0]}" "$classpath" >"$log" 2>&1 &
+installed=$!
+
+status=0
+./junit.sh "${servers[0]}" "$classpath" '.*' || status=$?
+for server in "${servers[@]:1}"; do
+    # What these classes test does not depend on the server's version.
+    ./junit.sh "$server" "$classpath" '(?!.*(Failover|Listener|OldLibrary|Outage|Readme)Test).*' || status=$?
 done
+
+wait "$installed" || status=$?
+cat "$log"
+exit "$status"

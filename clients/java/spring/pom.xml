@@ -3,10 +3,10 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.2.0</version>
+    <version>0.3.0</version>
   </parent>
   <artifactId>redislock-spring</artifactId>
-  <description>redislock for Spring Integration and ShedLock</description>
+  <description>The Spring Boot starter of redislock, with beans for Spring Integration and ShedLock</description>
   <properties>
     <module.name>redislock.spring</module.name>
     <root>${project.basedir}/../../..</root>
@@ -16,6 +16,19 @@
       <groupId>redislock</groupId>
       <artifactId>redislock-client</artifactId>
       <version>${project.version}</version>
+    </dependency>
+    <dependency>
+      <!-- Provided: bringing Lettuce or Redis auto-configuration would change an application's own setup. -->
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-data-redis</artifactId>
+      <version>${boot.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>${jedis.version}</version>
+      <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>org.springframework.integration</groupId>

@@ -3,7 +3,7 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.2.0</version>
+    <version>0.3.0</version>
   </parent>
   <artifactId>redislock-tests</artifactId>
   <description>Tests of both jars, with real servers and the locks that they replace</description>
@@ -63,6 +63,27 @@
             <phase>package</phase>
             <goals><goal>build-classpath</goal></goals>
             <configuration><outputFile>${project.build.directory}/classpath</outputFile></configuration>
+          </execution>
+          <execution>
+            <id>too-old</id>
+            <phase>package</phase>
+            <goals><goal>copy</goal></goals>
+            <configuration>
+              <outputDirectory>${project.build.directory}/too-old</outputDirectory>
+              <stripVersion>true</stripVersion>
+              <artifactItems>
+                <artifactItem>
+                  <groupId>io.lettuce</groupId>
+                  <artifactId>lettuce-core</artifactId>
+                  <version>5.3.7.RELEASE</version>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>redis.clients</groupId>
+                  <artifactId>jedis</artifactId>
+                  <version>3.10.0</version>
+                </artifactItem>
+              </artifactItems>
+            </configuration>
           </execution>
         </executions>
       </plugin>

@@ -2,178 +2,332 @@ package redislock;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
-import redislock.Link.Use;
+import redislock.Link.Route;
+import redislock.Node.Use;
 
-/** The requests of one owner for one lock. They all ask for hold 1, so a request that is sent twice counts once. */
+/**
+ * Gets one lock. An attempt has three steps:
+ *
+ * <ol>
+ *   <li>{@link #ask}: a free lock is granted at once.
+ *   <li>{@link #queue}: otherwise the request joins the server's queue, and its outcome arrives in the mailbox.
+ *   <li>{@link #confirm}: a lease that is shorter than wanted, or must be bound to a connection, is renewed once.
+ * </ol>
+ *
+ * <p>After a transient error another attempt follows, until the wait is over. That is always safe: the owner stays the
+ * same, so the server returns the grant or the queue position that it already has.
+ */
 final class Acquisition {
-    /** The ttl of a grant that the waiter may never hear of. It renews to the full ttl when it does. */
-    private static final int UNHEARD_TTL = 2000;
-    /** After this silence a waiter asks again on another connection, and keeps its place. */
-    private static final int PATIENCE = 60_000;
+    /** The longest lease to wait with, so that a waiter that dies at its grant does not block the key for hours. */
+    private static final int WAITING_TTL = 30_000;
+
+    /** The lease of a grant that needs a renewal anyway, and that nobody may ever hear of. */
+    private static final int PROVISIONAL_TTL = 2000;
+
     /** A pause of the process makes one grant late. So many mean that a round trip takes longer than the lease. */
     private static final int LATE_GRANTS = 5;
 
-    final Link link;
-    final String key;
-    volatile String owner;
-    final LockOptions options;
-    private final double end;
-    private final CompletableFuture<Reply> grant = new CompletableFuture<>();
-    private final Set<Channel> waiting = ConcurrentHashMap.newKeySet();
-    private volatile CompletableFuture<?> attempts = completedFuture(null);
-    /** Whether a request got no answer. It may still reach the server, and take the lock for nobody. */
-    private volatile boolean mayComeLate;
-    private int lateGrants;
+    private static final AtomicLong STARTED = new AtomicLong();
 
-    Acquisition(Link link, String key, String owner, LockOptions options) {
-        this.link = link;
-        this.key = Objects.requireNonNull(key, "key");
-        this.owner = Objects.requireNonNull(owner, "owner");
+    private final Engine engine;
+    private final LockOptions options;
+    private final long rank = STARTED.incrementAndGet();
+    private final double began = Clock.now();
+    private final double end;
+    private final CompletableFuture<Grant> result = new CompletableFuture<>();
+    private final AtomicBoolean decided = new AtomicBoolean();
+    private volatile Claim claim;
+
+    // Attempts follow one another, so these fields have one user at a time.
+    private int failures;
+    private int lateGrants;
+    private boolean foundHeld;
+
+    /** Ends the current wait in this process. */
+    private volatile Runnable stopWaiting = () -> {};
+
+    Acquisition(Engine engine, List<String> keys, LockOptions options) {
+        this.engine = engine;
         this.options = Objects.requireNonNull(options, "options");
-        this.end = Clock.now() + options.wait;
+        this.end = began + options.wait;
+        this.claim = new Claim(engine, keys, Origin.newOwner(), options.ttl);
     }
 
-    /** Completes with the reply that began the full lease. After an error nothing is held. */
-    CompletableFuture<Reply> start() {
-        attempts = attempt(0).whenComplete((reply, error) -> {
-            if (error == null) grant.complete(reply);
-            else grant.completeExceptionally(LockException.of(error));
-        });
-        return grant;
+    /** Completes with a grant for {@link #toLease}. After an error nothing is held. */
+    CompletableFuture<Grant> start() {
+        engine.registerWait(result, this::abort);
+        attempt();
+        return result;
+    }
+
+    /** Starts, and blocks even if the thread is interrupted. */
+    Lease await() {
+        return toLease(Tasks.join(start()));
     }
 
     /** Starts, and blocks. An interrupt withdraws the request, even if it was granted at that moment. */
-    Reply awaitGrant() throws InterruptedException {
+    Lease awaitInterruptibly() throws InterruptedException {
         try {
-            return start().get();
+            return toLease(start().get());
         } catch (ExecutionException failed) {
-            return Tasks.join(grant);
+            throw LockException.of(failed.getCause()).copy();
         } catch (InterruptedException interrupt) {
             withdraw();
+            cleanUp();
             throw interrupt;
         }
     }
 
-    /** Leaves neither a place in the line nor a grant behind. */
+    Lease toLease(Grant grant) {
+        var waited = Tasks.since(began);
+        engine.log.tell(options.listener, listener -> listener.granted(claim.name(), waited));
+        return new Lease(engine, claim, options, grant);
+    }
+
+    /** Gives up, unless the lock was granted. */
     void withdraw() {
-        grant.cancel(false);
-        release();
-        // That release ends the wait, unless it has overtaken the request.
-        Tasks.within(Channel.ANSWER_TIME, attempts).whenComplete((reply, error) -> {
-            if (!waiting.isEmpty()) mayComeLate = true;
-            waiting.forEach(Channel::close);
-            release();
-        });
+        if (!decided.get()) {
+            abort(new LockException("", "the request was withdrawn", null));
+        }
     }
 
-    private CompletableFuture<Reply> attempt(int tries) {
-        return ask().exceptionallyCompose(thrown -> {
-            var error = LockException.of(thrown);
-            if (error.isUnanswered()) mayComeLate = true;
-            if (grant.isDone()) throw error;
-            if (error.mayPass() && Clock.now() < end) return Tasks.backoff(tries).thenCompose(v -> attempt(tries + 1));
-            if (tries > 0 || !(error instanceof LockNotGrantedException)) {
-                waiting.forEach(Channel::close);
-                release();
+    /** Fails, unless the lock was granted. */
+    private void abort(LockException error) {
+        if (!decided.getAndSet(true)) {
+            // The clean-up begins first: the caller may close the Locks next, and that must wait for it.
+            cleanUp();
+            result.completeExceptionally(error);
+        }
+    }
+
+    private void cleanUp() {
+        claim.abandon();
+        stopWaiting.run();
+    }
+
+    private void attempt() {
+        if (decided.get()) {
+            return;
+        }
+
+        engine.link.at(claim.key(), this::ask).thenCompose(this::confirm).whenComplete((grant, error) -> {
+            if (error != null) {
+                failed(LockException.of(error));
+            } else if (grant == null || Clock.now() >= grant.deadline()) {
+                grantedTooLate();
+            } else if (!decided.getAndSet(true)) {
+                result.complete(grant);
             }
-            throw error.mayPass() && !error.isUnanswered() ? refusal(error) : error;
         });
     }
 
-    /** Tries at once, then waits in the server's line. */
-    private CompletableFuture<Reply> ask() {
-        var request = request(options.session ? UNHEARD_TTL : options.ttl);
-        return link.ask(Use.COMMON, key, channel -> grant.isDone() ? grant : channel.ask(request))
+    /** Step 1. A program that never has to wait needs no mailbox. If there is one, this round trip can be saved. */
+    private CompletableFuture<Grant> ask(Route route) {
+        long ttl = options.session ? waitingTtl() : options.ttl;
+        boolean queueAtOnce = foundHeld || (ttl == waitingTtl() && route.node().hasOpenMailbox());
+        if (queueAtOnce && Clock.now() < end) {
+            return queue(route);
+        }
+
+        List<String> words = claim.requestWords(ttl, options.mode);
+        return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
                 .thenCompose(reply -> {
-                    if (reply.value() == null) return await().thenCompose(granted -> confirmGrant());
-                    return options.session ? confirmGrant() : completedFuture(reply);
+                    if (reply.value() != null) {
+                        return completedFuture(grantIn(reply, ttl, route));
+                    }
+                    if (Clock.now() >= end) {
+                        throw refusal();
+                    }
+                    foundHeld = true;
+                    return queue(route);
                 })
-                .thenApply(reply -> {
-                    if (reply.value() != null && Clock.now() < Clock.deadline(reply.asked(), options.ttl)) return reply;
-                    String why = "the lease of " + key + " was over when its grant arrived";
-                    if (++lateGrants < LATE_GRANTS) throw LockException.noAnswer(why, null);
-                    throw new LockException("", why + ": the ttl is too short for this connection", null);
+                .exceptionally(error -> grantIfHeld(error, route));
+    }
+
+    /** Step 2. */
+    private CompletableFuture<Grant> queue(Route route) {
+        Mailbox mailbox = route.node().mailbox();
+        return mailbox.whenOpen()
+                .thenCompose(open -> open ? waitInMailbox(route, mailbox) : waitOnOwnConnection(route))
+                .exceptionally(error -> grantIfHeld(error, route));
+    }
+
+    private CompletableFuture<Grant> waitInMailbox(Route route, Mailbox mailbox) {
+        long ttl = waitingTtl();
+        double timeout = timeLeft();
+        Mailbox.Ticket ticket = mailbox.expect();
+        stopWaiting = () -> ticket.outcome().cancel(false);
+
+        List<String> words = waitingWords(ttl, timeout);
+        words.addAll(ticket.via());
+        words.addAll(options.holdingWords(claim.keys));
+
+        return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
+                .thenCompose(reply -> {
+                    if (!"PENDING".equals(reply.value())) {
+                        return completedFuture(grantIn(reply, ttl, route));
+                    }
+                    foundHeld = true;
+                    return Tasks.within(timeout + Command.ANSWER_TIME, ticket.outcome())
+                            .thenApply(outcome -> grantIn(outcome, ttl, route));
+                })
+                .handle((grant, thrown) -> {
+                    // Whatever has happened, the mailbox need not expect an outcome any more.
+                    ticket.outcome().complete(null);
+                    if (thrown != null) {
+                        throw mailbox.explain(LockException.of(thrown));
+                    }
+                    return grant;
                 });
     }
 
-    /** A tie without an answer may run late, and end the next lease with its connection. So the owner changes. */
-    private CompletableFuture<Reply> confirmGrant() {
-        return confirm().whenComplete((reply, error) -> {
-            if (options.session && error != null && LockException.of(error).isUnanswered()) {
-                release();
-                owner = Origin.newOwner();
-            }
-        });
+    /** The fallback for a server without mailboxes: the request blocks a connection, and step 3 confirms its grant. */
+    private CompletableFuture<Grant> waitOnOwnConnection(Route route) {
+        double timeout = timeLeft();
+        Channel channel = route.node().openChannel();
+        stopWaiting = channel::close;
+
+        List<String> words = waitingWords(Math.min(options.ttl, PROVISIONAL_TTL), timeout);
+        return claim.request(words, timeout + Command.ANSWER_TIME, command -> route.send(channel, command))
+                .whenComplete((reply, error) -> channel.close())
+                .thenApply(reply -> {
+                    if (reply.value() == null) {
+                        throw refusal();
+                    }
+                    return Grant.unconfirmed(route.node());
+                });
     }
 
-    private CompletableFuture<Void> await() {
-        double left = end - Clock.now();
-        if (left <= 0) throw refusal(null);
-        var answer = link.ask(Use.ALONE, key, this::waitOn);
-        return (left > PATIENCE + Channel.ANSWER_TIME ? Tasks.within(PATIENCE, answer) : answer).thenAccept(reply -> {
-            if (reply.value() == null) throw refusal(null);
-        });
+    /** Step 3. Completes with null if the lease has ended meanwhile. */
+    private CompletableFuture<@Nullable Grant> confirm(Grant grant) {
+        if (decided.get() || (grant.ttl() == options.ttl && !options.session)) {
+            return completedFuture(grant);
+        }
+
+        Use use = options.session ? Use.SESSION : Use.COMMON;
+        return claim.renew(options.ttl, use, options.session, Command.ANSWER_TIME)
+                .whenComplete((renewed, error) -> {
+                    // A binding without an answer may run late, and end the next lease with its broken connection.
+                    boolean mayBindLate = options.session
+                            && error != null
+                            && LockException.of(error).isUnanswered();
+                    boolean mayHoldSomeKeys = error == null && renewed == null && claim.keys.size() > 1;
+                    if (mayBindLate || mayHoldSomeKeys) {
+                        changeOwner();
+                    }
+                });
     }
 
-    /** Goes on after the patience is over, to keep the place until another connection has taken it. */
-    private CompletableFuture<Reply> waitOn(Channel channel) {
-        if (grant.isDone()) return grant;
-        double left = Math.max(1, Math.ceil(end - Clock.now()));
-        var request = request(UNHEARD_TTL);
-        request.addAll(List.of("WAIT", Double.isInfinite(left) ? "0" : "" + (long) left));
-        waiting.add(channel);
-        return channel.ask(request, Math.min(left, 10 * PATIENCE) + Channel.ANSWER_TIME)
-                .whenComplete((reply, error) -> waiting.remove(channel));
+    private void changeOwner() {
+        Claim former = claim;
+        claim = new Claim(engine, former.keys, Origin.newOwner(), options.ttl);
+        former.abandon();
     }
 
-    private List<String> request(long ttl) {
-        var words = new ArrayList<>(List.of("LOCK.REENTER", key, owner, "" + Math.min(ttl, options.ttl)));
-        words.addAll(options.mode);
-        words.addAll(List.of("HOLD", "1"));
+    private void failed(LockException error) {
+        if (decided.get()) {
+            return;
+        }
+
+        if (error instanceof LockNotGrantedException) {
+            refuse(error);
+        } else if (error.code().equals(LockException.DEADLOCK)) {
+            deadlocked(error);
+        } else if (error.getMessage().startsWith("TRYAGAIN the lease ended")) {
+            grantedTooLate();
+        } else {
+            retryOrAbort(error);
+        }
+    }
+
+    private void refuse(LockException refusal) {
+        var waited = Tasks.since(began);
+        engine.log.tell(options.listener, listener -> listener.refused(claim.name(), waited));
+        abort(refusal);
+    }
+
+    /** A wait with a limit ends as it would at its timeout. One without a limit can only end with an error. */
+    private void deadlocked(LockException error) {
+        String message = claim.name() + " was not granted: " + error.getMessage();
+        engine.log.warn(message);
+        if (Double.isInfinite(end)) {
+            abort(error);
+        } else {
+            refuse(new LockNotGrantedException(LockException.DEADLOCK, message));
+        }
+    }
+
+    private void grantedTooLate() {
+        String why = "the lease of " + claim.name() + " was over when its grant arrived";
+        lateGrants++;
+        if (lateGrants < LATE_GRANTS) {
+            retryOrAbort(LockException.noAnswer(why, null));
+        } else {
+            abort(new LockException("", why + ": the ttl is too short for this connection", null));
+        }
+    }
+
+    private void retryOrAbort(LockException error) {
+        if (!error.isTransient() || Clock.now() >= end) {
+            abort(error);
+            return;
+        }
+
+        engine.log.trouble("wait", error, () -> "still waiting for " + claim.name() + " after an error");
+        engine.retries.add(claim.key(), rank, failures++, this::attempt);
+    }
+
+    private long waitingTtl() {
+        return Math.min(options.ttl, options.session ? PROVISIONAL_TTL : WAITING_TTL);
+    }
+
+    /** At least a millisecond, since WAIT 0 has no limit. */
+    private double timeLeft() {
+        return Math.max(1, Math.ceil(end - Clock.now()));
+    }
+
+    private List<String> waitingWords(long ttl, double timeout) {
+        List<String> words = claim.requestWords(ttl, options.mode);
+        words.add("WAIT");
+        words.add(Double.isInfinite(timeout) ? "0" : Long.toString((long) timeout));
         return words;
     }
 
-    /** Renews a grant to its full ttl, and ties it. */
-    CompletableFuture<Reply> confirm() {
-        if (grant.isDone()) return grant;
-        if (!options.session) return link.ask("LOCK.RENEW", key, owner, "" + options.ttl);
-        return link.ask(Use.STEADY, List.of("LOCK.RENEW", key, owner, "" + options.ttl, "SESSION"));
+    /** LOCK.REENTER replies with the holds and the token, LOCK.MACQUIRE with the token alone. */
+    private Grant grantIn(Reply reply, long ttl, Route route) {
+        if (reply.value() == null) {
+            throw refusal();
+        }
+        Object fence = reply.value() instanceof List<?> pair ? pair.get(1) : reply.value();
+        return Grant.of((Long) fence, ttl, reply, route.node());
     }
 
-    private LockException refusal(@Nullable LockException cause) {
-        return new LockNotGrantedException(key, options.wait, cause);
+    private Grant grantIn(Mailbox.@Nullable Granted outcome, long ttl, Route route) {
+        if (outcome == null) {
+            claim.refused();
+            throw refusal();
+        }
+        return Grant.of(outcome, ttl, route.node());
     }
 
-    /** Tries for one ttl. False if the server says that nothing was held; a release that was sent twice can't tell. */
-    CompletableFuture<Boolean> release() {
-        return releaseAndRepeat(owner, 1000);
+    /** HELD answers a repeated request for several keys: the first one was granted, and its reply was lost. */
+    private static Grant grantIfHeld(Throwable thrown, Route route) {
+        var error = LockException.of(thrown);
+        if (!error.code().equals("HELD")) {
+            throw error;
+        }
+        return Grant.unconfirmed(route.node());
     }
 
-    private CompletableFuture<Boolean> releaseAndRepeat(String owner, long pause) {
-        return release(owner, Clock.now() + options.ttl, 0, false).thenApply(held -> {
-            if (mayComeLate && pause < options.ttl) Tasks.later(pause, () -> releaseAndRepeat(owner, 2 * pause));
-            return held;
-        });
-    }
-
-    private CompletableFuture<Boolean> release(String owner, double until, int tries, boolean sentBefore) {
-        return link.ask("LOCK.RELEASE", key, owner, "ALL")
-                .thenApply(reply -> reply.value() != null || sentBefore)
-                .exceptionallyCompose(thrown -> {
-                    var error = LockException.of(thrown);
-                    if (error.meansLost()) return completedFuture(sentBefore);
-                    if (!error.mayPass() || Clock.now() > until) throw error;
-                    boolean sent = sentBefore || error.isUnanswered();
-                    return Tasks.backoff(tries).thenCompose(v -> release(owner, until, tries + 1, sent));
-                });
+    private LockException refusal() {
+        return new LockNotGrantedException("", claim.name() + " was not granted within " + (long) options.wait + " ms");
     }
 }

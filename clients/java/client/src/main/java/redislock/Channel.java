@@ -1,123 +1,219 @@
 package redislock;
 
-import java.util.ArrayList;
-import java.util.Collections;
-import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
-/** A connection of our own. It closes when it is idle or silent, unless a lease is tied to it. */
+/** A connection of our own. It never reconnects. It closes when it is idle or silent, unless it has a lease. */
 final class Channel {
-    /** How long the server may take for a command that does not wait. */
-    static final int ANSWER_TIME = 5000;
+    /**
+     * A reply of the server.
+     *
+     * @param value null, a String, a number, or a List of these
+     * @param asked the clock just before the command was sent
+     * @param channel the connection that carried it
+     */
+    record Reply(@Nullable Object value, double asked, Channel channel) {}
 
     private static final int IDLE_TIME = 30_000;
-    /** Proxies close idle connections, and that would end the tied leases. */
+
+    /** Proxies close idle connections, and that would end the bound leases. */
     private static final int PING_TIME = 1000;
+
+    /** After these errors, a new connection to the same address may lead to a better server. */
+    private static final Set<String> WRONG_SERVER = Set.of("READONLY", "MASTERDOWN", "NOMAILBOX");
+
     /** The first connection of a process also loads the library, which takes many seconds on a busy machine. */
     private static volatile int connectTime = 60_000;
 
-    /** A reply, and when its command was sent. */
-    record Reply(@Nullable Object value, double asked, Channel channel) {}
+    private final CompletableFuture<Driver.Wire> connecting = new CompletableFuture<>();
+    private final Gate<Driver.Wire> connected = new Gate<>();
+    private final AtomicBoolean closed = new AtomicBoolean();
+    private final CompletableFuture<Void> disconnected = new CompletableFuture<>();
+    private final Set<Exchange> unanswered = ConcurrentHashMap.newKeySet();
+    private final Set<Runnable> bound = ConcurrentHashMap.newKeySet();
+    private volatile double lastReply = Clock.now();
 
-    final CompletableFuture<Void> closed = new CompletableFuture<>();
-    private final CompletableFuture<Driver.Wire> wire = new CompletableFuture<>();
-    final CompletableFuture<Channel> ready = Tasks.within(connectTime, wire).thenApply(open -> this);
-    /** Closes the socket, also one that opens too late. */
-    final CompletableFuture<?> disconnected = closed.thenCompose(now -> wire).thenCompose(Driver.Wire::close);
-    private final Set<CompletableFuture<?>> unanswered = ConcurrentHashMap.newKeySet();
-    private final Set<Runnable> tied = ConcurrentHashMap.newKeySet();
-    private volatile double used = Clock.now();
+    /** A retired connection gets no new commands, and closes when nobody needs it any more. */
     private volatile boolean retired;
 
     Channel(Driver driver, String address) {
-        ready.whenComplete((self, error) -> {
-            if (error != null) close();
+        Tasks.within(connectTime, connecting).whenComplete((wire, error) -> {
+            if (error == null) {
+                connected.open(wire);
+            } else {
+                close(LockException.of(error));
+            }
         });
+
         Tasks.WORKERS.execute(() -> {
             try {
-                wire.complete(connect(driver, address));
-                connectTime = 2 * ANSWER_TIME;
+                Driver.Wire wire = driver.connect(address, this::close);
+                connectTime = 2 * Command.ANSWER_TIME;
+                connecting.complete(wire);
             } catch (Exception | LinkageError error) {
-                wire.completeExceptionally(driver.translate(error));
+                connecting.completeExceptionally(driver.translate(error));
             }
         });
     }
 
-    private Driver.Wire connect(Driver driver, String address) throws Exception {
-        var nodes = new ArrayList<>(address.equals(Driver.ANY) ? driver.nodes() : List.of(address));
-        Collections.shuffle(nodes);
-        while (true) {
-            try {
-                return driver.connect(nodes.remove(0), this::close);
-            } catch (Exception error) {
-                if (!nodes.isEmpty()) continue;
-                if (address.equals(Driver.ANY)) driver.refresh();
-                throw error;
+    CompletableFuture<Reply> send(Command command) {
+        var exchange = new Exchange(command);
+        unanswered.add(exchange);
+        connected.pass().whenComplete((wire, error) -> {
+            if (error == null) {
+                exchange.write(wire);
+            } else {
+                exchange.fail(LockException.of(error));
             }
-        }
+        });
+        return exchange.reply;
     }
 
-    CompletableFuture<Reply> ask(List<String> command) {
-        return ask(command, ANSWER_TIME);
-    }
-
-    /** The channel must be ready. */
-    CompletableFuture<Reply> ask(List<String> command, double ms) {
-        double asked = Clock.now();
-        var reply = new CompletableFuture<@Nullable Object>();
-        used = asked;
-        unanswered.add(reply);
-        if (closed.isDone()) fail(reply);
-        else wire.join().send(command, reply);
-        return Tasks.within(ms, reply).handle((value, thrown) -> {
-            used = Clock.now();
-            unanswered.remove(reply);
-            if (thrown == null) return new Reply(value, asked, this);
-            var error = LockException.of(thrown);
-            // A new connection may lead to the new primary.
-            if (error.isUnanswered() || Set.of("READONLY", "MASTERDOWN", "CLUSTERDOWN").contains(error.code())) {
-                retired = true;
-                if (tied.isEmpty()) close();
+    /** Sends a command to a cluster node that imports its slot. ASKING holds only for the very next command. */
+    CompletableFuture<Reply> sendAsking(Command command) {
+        return connected.pass().thenCompose(wire -> {
+            synchronized (this) {
+                wire.send(Command.of("ASKING").words(), new CompletableFuture<>());
+                var exchange = new Exchange(command);
+                unanswered.add(exchange);
+                exchange.write(wire);
+                return exchange.reply;
             }
-            throw error;
         });
     }
 
     boolean isUsable() {
-        return !retired && !closed.isDone();
+        return !retired && !closed.get();
     }
 
-    /** Runs {@code lose} when the connection ends. */
-    void tie(Runnable lose) {
-        tied.add(lose);
-        if (closed.isDone()) lose.run();
+    /** Whether a command has waited for this many milliseconds, and nothing has arrived meanwhile. */
+    boolean isSilentFor(double time) {
+        double since = Clock.now() - time;
+        return lastReply < since && unanswered.stream().anyMatch(exchange -> exchange.created < since);
     }
 
-    void untie(Runnable lose) {
-        tied.remove(lose);
+    /** Runs {@code lose} when the connection ends, and keeps it open until then. */
+    void bind(Runnable lose) {
+        bound.add(lose);
+        if (closed.get()) {
+            lose.run();
+        }
+    }
+
+    void unbind(Runnable lose) {
+        bound.remove(lose);
     }
 
     /** Keeps the connection busy for its leases, or closes it if nobody needs it. */
     void maintain() {
-        if (!unanswered.isEmpty()) return;
-        double idle = Clock.now() - used;
-        if (!tied.isEmpty()) {
-            if (idle > PING_TIME) ask(List.of("PING"));
-        } else if (retired || idle > IDLE_TIME) {
+        if (!unanswered.isEmpty()) {
+            return;
+        }
+
+        double idle = Clock.now() - lastReply;
+        if (bound.isEmpty() && (retired || idle > IDLE_TIME)) {
             close();
+        } else if (!bound.isEmpty() && idle > PING_TIME) {
+            send(Command.of("PING"));
         }
     }
 
-    void close() {
-        if (!closed.complete(null)) return;
-        tied.forEach(Runnable::run);
-        unanswered.forEach(Channel::fail);
+    /** Completes when the socket is closed, or will be closed as soon as it opens. */
+    CompletableFuture<Void> disconnected() {
+        return disconnected;
     }
 
-    private static void fail(CompletableFuture<?> reply) {
-        reply.completeExceptionally(LockException.noAnswer("the connection to the server ended", null));
+    void close() {
+        close(connectionEnded());
+    }
+
+    private void close(LockException why) {
+        if (closed.getAndSet(true)) {
+            return;
+        }
+
+        // Holders must know before the server can give their locks to others.
+        bound.forEach(Runnable::run);
+
+        boolean hasSocket = connecting.isDone();
+        connecting.thenCompose(Driver.Wire::close).whenComplete((done, error) -> disconnected.complete(null));
+        if (!hasSocket) {
+            disconnected.complete(null);
+        }
+
+        connected.fail(why);
+        unanswered.forEach(exchange -> exchange.fail(why));
+    }
+
+    private static LockException connectionEnded() {
+        return LockException.noAnswer("the connection to the server ended", null);
+    }
+
+    /** A command and its reply. */
+    private final class Exchange {
+        private final Command command;
+        private final CompletableFuture<Reply> reply = new CompletableFuture<>();
+        private final double created = Clock.now();
+        private volatile @Nullable Future<?> alarm;
+
+        Exchange(Command command) {
+            this.command = command;
+        }
+
+        void write(Driver.Wire wire) {
+            if (closed.get()) {
+                fail(connectionEnded());
+                return;
+            }
+            if (!command.beforeWrite().getAsBoolean()) {
+                fail(new LockException("", "the request was withdrawn", null));
+                return;
+            }
+
+            double asked = Clock.now();
+            var answer = new CompletableFuture<@Nullable Object>();
+            answer.whenComplete((value, error) -> {
+                lastReply = Clock.now();
+                if (error == null) {
+                    end();
+                    reply.complete(new Reply(value, asked, Channel.this));
+                } else {
+                    fail(LockException.of(error));
+                }
+            });
+
+            alarm = Tasks.later(command.patience(), this::checkSilence);
+            wire.send(command.words(), answer);
+        }
+
+        /** A connection that still delivers the replies to earlier commands is busy, not dead. */
+        private void checkSilence() {
+            double left = lastReply + command.patience() - Clock.now();
+            if (left <= 0) {
+                fail(LockException.silence(command.patience()));
+            } else if (!reply.isDone()) {
+                alarm = Tasks.later(left, this::checkSilence);
+            }
+        }
+
+        void fail(LockException error) {
+            if (error.isUnanswered() || WRONG_SERVER.contains(error.code())) {
+                retired = true;
+            }
+            end();
+            reply.completeExceptionally(error);
+        }
+
+        private void end() {
+            unanswered.remove(this);
+            Future<?> pending = alarm;
+            if (pending != null) {
+                pending.cancel(false);
+            }
+        }
     }
 }

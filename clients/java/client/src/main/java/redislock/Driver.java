@@ -2,13 +2,11 @@ package redislock;
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /** What this package needs of Lettuce or Jedis. */
 interface Driver {
-    /** In place of "host:port": the client's server, or any node of its cluster. */
-    String ANY = "";
-
     /** One socket. It never connects again, and sends nothing twice. No method blocks. */
     interface Wire {
         /** The reply is null, a String, a number, or a List of these. A map is a flat list. */
@@ -17,16 +15,23 @@ interface Driver {
         CompletableFuture<?> close();
     }
 
-    /** Opens a socket with the settings of the program's client, and blocks. Runs {@code ended} when it ends. */
+    /**
+     * Says where the program's client sends its commands. It does not connect yet.
+     *
+     * @param replaced gets the address of a primary whose keys another server has taken over
+     */
+    Topology topology(Consumer<String> replaced);
+
+    /**
+     * Opens a socket with the settings of the program's client, and blocks.
+     *
+     * @param address one that the {@link #topology} has named
+     * @param ended runs when the socket ends
+     */
     Wire connect(String address, Runnable ended) throws Exception;
 
-    /** The addresses of the nodes of a cluster; only {@link #ANY} for other clients. It may block. */
-    List<String> nodes();
-
-    /** Asks a cluster for its nodes again, and blocks. */
-    void refresh();
-
-    int slot(String key);
+    /** Whether the program has closed its client. */
+    boolean isClosed();
 
     /** Tells the server's errors from those of the connection. */
     LockException translate(Throwable error);

@@ -1,170 +1,182 @@
 package redislock;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static java.util.concurrent.CompletableFuture.completedFuture;
 
-import java.io.IOException;
-import java.util.ArrayList;
-import java.util.Arrays;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.stream.Stream;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import redis.clients.jedis.Connection;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.exceptions.JedisDataException;
 import redis.clients.jedis.exceptions.JedisException;
+import redis.clients.jedis.providers.ClusterConnectionProvider;
 import redis.clients.jedis.util.JedisClusterCRC16;
 import redis.clients.jedis.util.Pool;
 
-/** Connects with the factory of a Jedis pool. It borrows nothing, so a pool that is in full use delays no renewal. */
-record JedisDriver(Object client) implements Driver {
+/**
+ * Connects with the factory of a Jedis pool. It borrows nothing, so a pool that is in full use delays no renewal.
+ *
+ * <p>Each major version of Jedis has other client classes, but each of them is a pool or has a provider of pools.
+ */
+final class JedisDriver implements Driver {
+    /** How many milliseconds the list of a cluster's nodes is used before it is read again. */
+    private static final int NODES_TIME = 500;
+
+    /** The client if it is a pool, and otherwise its provider. */
+    private final Object source;
+
+    /** The pool of the only server or the current primary; null for a cluster. */
+    private final @Nullable Supplier<Object> currentPool;
+
+    private final AtomicBoolean askingForNodes = new AtomicBoolean();
+    private volatile List<String> knownNodes = List.of();
+
+    JedisDriver(Object client) {
+        if (!Reflection.hasMethod(Pool.class, "getFactory")) {
+            throw new IllegalArgumentException("this Jedis is too old: redislock needs Jedis 5.0 or later");
+        }
+
+        source = client instanceof Pool<?> ? client : Reflection.read(client, "provider");
+        if (source == null) {
+            throw new IllegalArgumentException(client.getClass().getName() + " has no pool: pass Jedis's RedisClient");
+        }
+
+        if (source instanceof Pool<?>) {
+            currentPool = () -> source;
+        } else if (source instanceof ClusterConnectionProvider) {
+            currentPool = null;
+            knownNodes = List.copyOf(clusterPools().keySet());
+        } else {
+            currentPool = Reflection.reader(source, "pool");
+        }
+    }
+
+    @Override
+    public Topology topology(Consumer<String> replaced) {
+        if (currentPool == null) {
+            return new ClusterTopology(
+                    this, this::clusterNodes, key -> JedisClusterCRC16.getSlot(key.getBytes(UTF_8)), replaced);
+        }
+
+        if (Reflection.hasMethod(source.getClass(), "getCurrentHostMaster")) {
+            // A JedisSentinelPool stays the same pool, and gets another address.
+            Supplier<Object> primary = Reflection.reader(source, "currentHostMaster");
+            return new Follower(primary, primary, replaced);
+        }
+        if (Reflection.hasMethod(source.getClass(), "getCurrentMaster")) {
+            // A provider names the new primary a moment before it has a pool for it.
+            return new Follower(currentPool, () -> Reflection.call(source, "getCurrentMaster"), replaced);
+        }
+        return Topology.single();
+    }
+
     @Override
     public Wire connect(String address, Runnable ended) throws Exception {
-        Pool<?> pool = pool(address);
-        if (pool.isClosed()) throw new IllegalStateException("the Jedis client is closed");
+        if (isClosed()) {
+            throw LockException.clientClosed();
+        }
+
+        Pool<?> pool = currentPool != null ? (Pool<?>) currentPool.get() : clusterPool(address);
         Object made = pool.getFactory().makeObject().getObject();
-        var wire = new Duplex(this, made instanceof Jedis jedis ? jedis.getConnection() : (Connection) made, ended);
-        wire.connection.setTimeoutInfinite();
-        Tasks.WORKERS.execute(wire::read);
-        return wire;
+        Connection connection = made instanceof Jedis jedis ? jedis.getConnection() : (Connection) made;
+        return JedisWire.start(connection, ended);
     }
 
-    private Pool<?> pool(String address) {
-        if (client instanceof Pool<?> pool) return pool;
-        if (call("getPool") instanceof Pool<?> pool) return pool;
-        if (call("getClusterNodes") instanceof Map<?, ?> nodes) {
-            if (nodes.get(address) instanceof Pool<?> pool) return pool;
-            refresh();
+    private Pool<?> clusterPool(String address) {
+        if (!clusterPools().containsKey(address)) {
+            ((ClusterConnectionProvider) source).renewSlotCache();
+        }
+
+        Pool<?> pool = clusterPools().get(address);
+        if (pool == null) {
             throw LockException.noAnswer("Jedis does not know the node " + address + " yet", null);
         }
-        if (call("getPrimaryNodesConnectionMap") instanceof Map<?, ?> primary) {
-            return (Pool<?>) primary.values().iterator().next();
+        return pool;
+    }
+
+    private Map<String, ? extends Pool<?>> clusterPools() {
+        return ((ClusterConnectionProvider) source).getNodes();
+    }
+
+    /** The nodes that Jedis knew when it was last asked. Asking blocks while it waits for a node, so a worker does. */
+    private Collection<String> clusterNodes() {
+        if (askingForNodes.compareAndSet(false, true)) {
+            Tasks.WORKERS.execute(() -> {
+                knownNodes = List.copyOf(clusterPools().keySet());
+                Tasks.later(NODES_TIME, () -> askingForNodes.set(false));
+            });
         }
-        throw new IllegalArgumentException(client.getClass().getName() + " has no pool: pass Jedis's RedisClient");
+        return knownNodes;
     }
 
-    /** Jedis's clients share no interface for their pools, and each major version has other classes. */
-    private @Nullable Object call(String method) {
-        try {
-            return client.getClass().getMethod(method).invoke(client);
-        } catch (NoSuchMethodException otherClient) {
-            return null;
-        } catch (ReflectiveOperationException error) {
-            throw translate(Objects.requireNonNullElse(error.getCause(), error));
+    @Override
+    public boolean isClosed() {
+        if (currentPool == null) {
+            return clusterNodes().isEmpty();
         }
-    }
 
-    @Override
-    public List<String> nodes() {
-        if (!(call("getClusterNodes") instanceof Map<?, ?> nodes)) return List.of(ANY);
-        return nodes.keySet().stream().map(Object::toString).toList();
-    }
-
-    @Override
-    public void refresh() {
-        call("refreshClusterTopology");
-    }
-
-    @Override
-    public int slot(String key) {
-        return JedisClusterCRC16.getSlot(key.getBytes(UTF_8));
+        // In a failover, Jedis closes the old pool after it has replaced it.
+        Pool<?> pool = (Pool<?>) currentPool.get();
+        return pool.isClosed() && pool == currentPool.get();
     }
 
     @Override
     public LockException translate(Throwable error) {
-        if (error instanceof JedisDataException) return LockException.ofServer(error.getMessage());
-        if (error instanceof JedisException) return LockException.noAnswer(error.toString(), error);
+        if (error instanceof JedisDataException) {
+            return LockException.ofServer(error.getMessage());
+        }
+        if (error instanceof JedisException) {
+            return LockException.noAnswer(error.toString(), error);
+        }
         return LockException.of(error);
     }
 
-    private static @Nullable Object plain(@Nullable Object reply) {
-        if (reply instanceof byte[] text) return new String(text, UTF_8);
-        if (!(reply instanceof List<?> items)) return reply;
-        return items.stream()
-                .flatMap(it -> it instanceof Map.Entry<?, ?> e ? Stream.of(e.getKey(), e.getValue()) : Stream.of(it))
-                .map(JedisDriver::plain)
-                .toList();
-    }
+    /** Jedis listens to +switch-master on all Sentinels, so locks only have to go where the client goes. */
+    private static final class Follower implements Topology {
+        private record Primary(Object mark, String address) {}
 
-    /** Jedis blocks and ignores interrupts. So one thread reads all the time, and sees at once when the socket ends. */
-    private static final class Duplex implements Wire {
-        /** So many bytes fit into the buffer of a socket, so writing them does not block. */
-        private static final int BUFFER = 4096;
+        /** Gives another object when new connections go to another server. */
+        private final Supplier<Object> mark;
 
-        private final JedisDriver driver;
-        private final Connection connection;
-        private final Runnable ended;
-        private final Queue<CompletableFuture<@Nullable Object>> replies = new ConcurrentLinkedQueue<>();
-        private List<byte[][]> unsent = new ArrayList<>();
-        /** The last write. Each write begins after the one before it. */
-        private CompletableFuture<?> written = completedFuture(null);
-        private volatile boolean closed;
+        private final Supplier<Object> address;
+        private final Consumer<String> replaced;
+        private volatile Primary primary;
 
-        Duplex(JedisDriver driver, Connection connection, Runnable ended) {
-            this.driver = driver;
-            this.connection = connection;
-            this.ended = ended;
+        Follower(Supplier<Object> mark, Supplier<Object> address, Consumer<String> replaced) {
+            this.mark = mark;
+            this.address = address;
+            this.replaced = replaced;
+            this.primary = look();
+        }
+
+        private Primary look() {
+            return new Primary(mark.get(), String.valueOf(address.get()));
         }
 
         @Override
-        public synchronized void send(List<String> command, CompletableFuture<@Nullable Object> reply) {
-            byte[][] words = command.stream().map(word -> word.getBytes(UTF_8)).toArray(byte[][]::new);
-            boolean fits = replies.isEmpty() && Stream.of(words).mapToLong(word -> word.length + 8).sum() < BUFFER;
-            replies.add(reply);
-            unsent.add(words);
-            if (unsent.size() == 1) written = written.thenRunAsync(this::write, fits ? Runnable::run : Tasks.WORKERS);
-        }
-
-        private synchronized List<byte[][]> takeUnsent() {
-            var taken = unsent;
-            unsent = new ArrayList<>();
-            return taken;
-        }
-
-        private void write() {
-            if (closed) return; // Jedis would connect again
-            try {
-                for (byte[][] words : takeUnsent()) {
-                    connection.sendCommand(() -> words[0], Arrays.copyOfRange(words, 1, words.length));
-                }
-                connection.getMany(0); // flushes
-            } catch (RuntimeException broken) {
-                closed = true;
-                Tasks.WORKERS.execute(ended);
-            }
-        }
-
-        void read() {
-            try {
-                while (true) {
-                    try {
-                        Object reply = plain(connection.getUnflushedObject());
-                        replies.remove().complete(reply);
-                    } catch (JedisDataException error) {
-                        replies.remove().completeExceptionally(driver.translate(error));
-                    }
-                }
-            } catch (RuntimeException broken) {
-                ended.run();
-            }
+        public CompletableFuture<String> serverOf(String key) {
+            maintain();
+            return CompletableFuture.completedFuture(primary.address());
         }
 
         @Override
-        public synchronized CompletableFuture<?> close() {
-            closed = true;
-            return Tasks.within(1000, written).whenCompleteAsync((done, stuck) -> {
-                try {
-                    if (stuck == null) connection.disconnect();
-                    else connection.forceDisconnect();
-                } catch (IOException | JedisException broken) {
-                    // The socket is closed all the same.
-                }
-            }, Tasks.WORKERS);
+        public void maintain() {
+            if (mark.get() != primary.mark()) {
+                follow();
+            }
+        }
+
+        private synchronized void follow() {
+            Primary former = primary;
+            primary = look();
+            if (primary.mark() != former.mark()) {
+                replaced.accept(former.address());
+            }
         }
     }
 }

@@ -10,120 +10,193 @@ import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
-import redislock.Channel.Reply;
-import redislock.Link.Use;
+import redislock.Node.Use;
 
 /** A lock that is held. It belongs to no thread: any thread may use it and close it. */
 public final class Lease implements AutoCloseable {
     static final String NOT_HELD = "the server says that this owner does not hold it";
 
+    /** However short the ttl is, a connection is not given up after less silence than this, in milliseconds. */
+    private static final int LEAST_PATIENCE = 500;
+
     final Term term;
-    private final Acquisition request;
+    final Claim claim;
+
+    private final Engine engine;
     private final long fence;
+    private final double granted = Clock.now();
+    private final @Nullable LockListener listener;
     private final @Nullable Channel session;
-    private final Runnable disconnected;
+    private final Runnable onDisconnect;
+    private final Consumer<String> onFailover = this::checkAfterFailover;
     private final AtomicBoolean closed = new AtomicBoolean();
+    private final AtomicReference<CompletableFuture<Void>> lastRenewal = new AtomicReference<>(completedFuture(null));
     private volatile LockOptions options;
+    private volatile String server;
     private volatile Future<?> timer = completedFuture(null);
-    private CompletableFuture<?> lastRenewal = completedFuture(null);
+
     /** The shortest ttl of the renewals without an answer. The server may run one of them after any later renewal. */
     private volatile long unansweredTtl = Long.MAX_VALUE;
 
-    Lease(Acquisition request, Reply grant) {
-        this.request = request;
-        options = request.options;
-        fence = (Long) (grant.value() instanceof List<?> pair ? pair.get(1) : grant.value());
-        term = new Term(request.key, Clock.deadline(grant.asked(), options.ttl), grant.asked() + options.maxHold);
-        session = options.session ? grant.channel() : null;
-        disconnected = () -> term.lose("its connection ended");
-        if (session != null) session.tie(disconnected);
-        // The holder may still be at work after a loss, so the connection stays for as long as the lease may run.
-        if (session != null) term.onLost(() -> Tasks.later(options.ttl, () -> session.untie(disconnected)));
-        renewAt(grant.asked() + options.ttl / 3.0);
+    /** If that keeps the holder from relying on a longer ttl, the lease is renewed in steps until this time. */
+    private volatile double bridgeUntil;
+
+    Lease(Engine engine, Claim claim, LockOptions options, Grant grant) {
+        this.engine = engine;
+        this.claim = claim;
+        this.options = options.holding(List.of());
+        this.listener = options.listener;
+        this.fence = grant.fence();
+        this.server = grant.server();
+        this.term = new Term(claim.name(), grant.deadline(), grant.began() + options.maxHold);
+        this.session = options.session ? grant.channel() : null;
+        this.onDisconnect = () -> term.lose("its connection ended");
+
+        if (session != null) {
+            session.bind(onDisconnect);
+        }
+        if (options.renew) {
+            engine.watchFailovers(onFailover);
+        }
+        term.onLost(this::afterLoss);
+        renewAt(grant.began() + options.ttl / 3.0);
     }
 
-    /** The fencing token. It is higher than that of every earlier grant of the key. */
+    /**
+     * Returns the fencing token.
+     *
+     * @return a number that is higher than that of every earlier grant of the key
+     */
     public long fence() {
         return fence;
     }
 
-    /** The name of this holder in the server. */
+    /**
+     * Returns the name of this holder in the server.
+     *
+     * @return host, process, program and a random part, as LOCK.INFO shows them
+     */
     public String owner() {
-        return request.owner;
+        return claim.owner;
     }
 
-    /** Whether the lease is neither lost nor closed. It asks the clock, not the server. */
+    /**
+     * Asks the clock, not the server.
+     *
+     * @return whether the lease is neither lost nor closed
+     */
     public boolean isHeld() {
         return term.left() > 0;
     }
 
-    /** How long the lease runs without another renewal. */
+    /**
+     * Asks the clock, not the server.
+     *
+     * @return how long the lease runs without another renewal
+     */
     public Duration remaining() {
         return Duration.ofNanos((long) (term.left() * 1e6));
     }
 
-    /** Throws a {@link LockLostException} if the lease is lost, and an IllegalStateException if it is closed. */
+    /**
+     * Throws unless {@link #isHeld}.
+     *
+     * @throws LockLostException if the lease is lost
+     * @throws IllegalStateException if it is closed
+     */
     public void check() {
         term.throwIfLost();
-        if (closed.get()) throw new IllegalStateException("the lease of " + request.key + " is closed");
+        if (closed.get()) {
+            throw new IllegalStateException("the lease of " + claim.name() + " is closed");
+        }
     }
 
-    /** Runs the action on a background thread when the lease is lost, or now if it is. None starts after close. */
+    /**
+     * Runs an action on a background thread when the lease is lost, or now if it is. None starts after {@link #close}.
+     *
+     * @param action what stops the work; it may block
+     */
     public void onLost(Runnable action) {
         Objects.requireNonNull(action, "action");
-        term.onLost(() -> Tasks.WORKERS.execute(() -> {
-            if (!closed.get()) action.run();
+        term.onLost(() -> Tasks.CALLBACKS.execute(() -> {
+            if (!closed.get()) {
+                action.run();
+            }
         }));
     }
 
-    /** Lets the lease run for its ttl from now. After a {@link LockException} it runs to its old deadline. */
+    /**
+     * Lets the lease run for its ttl from now.
+     *
+     * @throws LockLostException if the lease is lost
+     * @throws LockException if the renewal fails; the lease then runs to its old deadline
+     */
     public void renew() {
         renew(Duration.ofMillis(options.ttl));
     }
 
     /**
-     * Lets the lease run for a new ttl from now, which may be shorter. Later renewals use it, too. If a renewal with a
-     * shorter ttl got no answer, that ttl counts for {@link #remaining}.
+     * Lets the lease run for a new ttl from now. If a renewal with a shorter ttl got no answer, it may still run. Then
+     * that ttl counts for {@link #remaining}, and the lease is renewed in the background until the new one is over.
+     *
+     * @param ttl the new ttl, which may be shorter; later renewals use it, too
+     * @throws LockLostException if the lease is lost
+     * @throws LockException if the renewal fails
      */
     public void renew(Duration ttl) {
         LockOptions wanted = options.ttl(ttl);
         check();
-        Tasks.join(renewal(() -> wanted));
+        Tasks.join(inTurn(() -> sendRenewal(wanted, wanted.ttl, Command.ANSWER_TIME)));
         check();
     }
 
     /** A nested hold gets at least what it asks for. */
     void cover(LockOptions nested) {
-        if (!options.renew && (nested.renew || nested.ttl > term.left())) Tasks.join(renewal(() -> nested));
+        if (!options.renew && (nested.renew || nested.ttl > term.left())) {
+            Tasks.join(inTurn(() -> sendRenewal(nested, nested.ttl, Command.ANSWER_TIME)));
+        }
     }
 
     /** Renewals go one after the other, since the last one decides the deadline. */
-    private synchronized CompletableFuture<?> renewal(Supplier<LockOptions> wanted) {
-        lastRenewal = lastRenewal.exceptionally(error -> null).thenCompose(done -> sendRenewal(wanted.get()));
-        return lastRenewal;
+    private CompletableFuture<Void> inTurn(Supplier<CompletableFuture<Void>> renewal) {
+        var done = new CompletableFuture<Void>();
+        lastRenewal.getAndSet(done).whenComplete((before, error) -> Tasks.forward(renewal.get(), done));
+        return done;
     }
 
-    private CompletableFuture<Void> sendRenewal(LockOptions wanted) {
-        term.shortenTo(Clock.deadline(Clock.now(), wanted.ttl));
-        if (!isHeld()) return completedFuture(null);
-        var command = List.of("LOCK.RENEW", request.key, request.owner, "" + wanted.ttl);
-        return request.link.ask(session == null ? Use.COMMON : Use.STEADY, command).handle((reply, thrown) -> {
-            var error = thrown == null ? null : LockException.of(thrown);
+    private CompletableFuture<Void> sendRenewal(LockOptions wanted, long ttl, double patience) {
+        term.shortenTo(Clock.deadline(Clock.now(), ttl));
+        if (!isHeld()) {
+            return completedFuture(null);
+        }
+
+        Use use = session == null ? Use.COMMON : Use.SESSION;
+        return claim.renew(ttl, use, false, patience).handle((grant, thrown) -> {
+            LockException error = thrown == null ? null : LockException.of(thrown);
             term.trouble = error;
-            long sureTtl = Math.min(wanted.ttl, unansweredTtl);
-            if (error != null && error.isUnanswered()) unansweredTtl = sureTtl;
+            long sureTtl = Math.min(ttl, unansweredTtl);
+
             if (error != null && !error.meansLost()) {
+                if (error.isUnanswered()) {
+                    unansweredTtl = sureTtl;
+                }
+                engine.log.trouble("renewal", error, () -> "could not renew " + claim.name());
                 renewAt(Clock.now() + Math.min(options.ttl, sureTtl) / 10.0);
                 throw error;
             }
-            if (error != null || reply.value() == null) {
+
+            if (grant == null) {
                 term.lose(NOT_HELD);
             } else {
                 options = wanted;
-                term.moveTo(Clock.deadline(reply.asked(), sureTtl));
-                renewAt(reply.asked() + sureTtl / 3.0);
+                server = grant.server();
+                bridgeUntil = sureTtl < ttl ? grant.began() + ttl : 0;
+                term.moveTo(Clock.deadline(grant.began(), sureTtl));
+                renewAt(grant.began() + sureTtl / 3.0);
             }
             return null;
         });
@@ -131,66 +204,153 @@ public final class Lease implements AutoCloseable {
 
     private void renewAt(double time) {
         timer.cancel(false);
-        if (options.renew && isHeld()) timer = Tasks.later(time - Clock.now(), () -> renewal(() -> options));
+        if ((options.renew || bridgeUntil != 0) && isHeld()) {
+            timer = Tasks.later(time - Clock.now(), this::renewInBackground);
+        }
+    }
+
+    /** A silent connection is given up while there is still time to renew on another one. */
+    private void renewInBackground() {
+        inTurn(() -> {
+            long ttl = options.renew ? options.ttl : (long) (bridgeUntil - Clock.now());
+            if (!options.renew && (bridgeUntil == 0 || ttl <= term.left())) {
+                return completedFuture(null);
+            }
+
+            double patience = Math.min(Command.ANSWER_TIME, Math.min(ttl, unansweredTtl) / 5.0);
+            return sendRenewal(options, ttl, Math.max(LEAST_PATIENCE, patience));
+        });
+    }
+
+    /** The new primary may never have received this lease. Its holder must not learn that only much later. */
+    private void checkAfterFailover(String formerPrimary) {
+        if (formerPrimary.equals(server)) {
+            renewInBackground();
+        }
+    }
+
+    private void afterLoss() {
+        engine.unwatchFailovers(onFailover);
+        if (session != null) {
+            // The holder may still be at work, so the connection stays for as long as the lease may run.
+            Tasks.later(options.ttl, () -> session.unbind(onDisconnect));
+        }
+
+        try {
+            term.throwIfLost();
+        } catch (LockLostException loss) {
+            reportLoss(loss);
+        }
+    }
+
+    private void reportLoss(LockLostException loss) {
+        Throwable trouble = loss.getCause();
+        engine.log.warn(loss.getMessage() + (trouble == null ? "" : " (" + trouble.getMessage() + ")"));
+
+        Duration held = Tasks.since(granted);
+        engine.log.tell(listener, it -> it.lost(claim.name(), held));
     }
 
     /**
-     * Runs a command only if the lock is held at that moment (Redis 7.0 or later). Returns null, a String, a number, or
-     * a List of these. The command is never sent twice: after a {@link LockException} with NOANSWER it may have run.
+     * Runs a command only if the lock is held at that moment. It needs Redis 7.0 or later. Of several keys, the server
+     * checks the first.
+     *
+     * @param command the name of the command
+     * @param args its arguments
+     * @return its reply: null, a String, a number, or a List of these
+     * @throws LockLostException if the lease is lost; the command has not run
+     * @throws LockException if the command fails. It is never sent twice: after the code NOANSWER it may have run.
      */
     public @Nullable Object guarded(String command, String... args) {
-        var words = new ArrayList<>(List.of("LOCK.GUARD", request.key, request.owner, command));
+        var words = new ArrayList<>(List.of("LOCK.GUARD", claim.key(), claim.owner, command));
         words.addAll(List.of(args));
         check();
+
         try {
-            return Tasks.join(request.link.ask(Use.STEADY, words)).value();
+            var reply = engine.link.send(claim.key(), Use.SESSION, new Command(words, Command.ANSWER_TIME));
+            return Tasks.join(reply).value();
         } catch (LockException error) {
-            if (!error.code().equals("NOTHELD")) throw error;
-            term.lose(NOT_HELD);
-            check();
+            if (error.code().equals("NOTHELD")) {
+                term.lose(NOT_HELD);
+                check();
+            }
             throw error;
         }
     }
 
-    /** Closes the lease without a release, and returns the owner for {@link Locks#takeOver}. Renewals stop. */
+    /**
+     * Closes the lease without a release. Renewals stop, and the lock stays held until its ttl is over.
+     *
+     * @return the owner, for {@link Locks#takeOver}
+     * @throws LockLostException if the lease is lost
+     * @throws IllegalStateException if it is closed, or bound to its connection
+     */
     public String handOver() {
-        if (session != null) throw new IllegalStateException("a lease with session(true) can't leave its connection");
+        if (session != null) {
+            throw new IllegalStateException("a lease with session(true) can't leave its connection");
+        }
         check();
         stop();
-        // This sends nothing. It waits for a renewal on its way, which would change the next holder's deadline.
-        renewal(() -> options).join();
-        return request.owner;
+
+        // A renewal that is still on its way would change the next holder's deadline.
+        lastRenewal.get().exceptionally(error -> null).join();
+        return claim.owner;
     }
 
     /**
      * Releases the lock, also in a thread that is interrupted. It waits for 5 s at most; then the release goes on in
-     * the background. Throws a {@link LockLostException} if the lock was lost. A second call does nothing.
+     * the background. A second call does nothing.
+     *
+     * @throws LockLostException if the lock was lost
      */
     @Override
     public void close() {
         Tasks.join(release());
     }
 
-    /** The same as {@link #close}, without blocking. */
+    /**
+     * The same as {@link #close}, without blocking.
+     *
+     * @return a future that completes on a background thread, where callbacks may block
+     */
     public CompletableFuture<Void> closeAsync() {
-        return release().whenCompleteAsync((done, error) -> {}, Tasks.WORKERS);
+        return release().whenCompleteAsync((done, error) -> {}, Tasks.CALLBACKS);
     }
 
     private CompletableFuture<Void> release() {
-        if (!stop()) return completedFuture(null);
-        return Tasks.within(Channel.ANSWER_TIME, request.release()).handle((held, error) -> {
-            if (session != null) session.untie(disconnected);
+        if (!stop()) {
+            return completedFuture(null);
+        }
+
+        Duration held = Tasks.since(granted);
+        return Tasks.within(Command.ANSWER_TIME, claim.release()).handle((wasHeld, thrown) -> {
+            if (session != null) {
+                session.unbind(onDisconnect);
+            }
             term.throwIfLost();
-            if (error != null && !LockException.of(error).mayPass()) throw LockException.of(error);
-            if (error == null && !held) throw new LockLostException(request.key, Instant.now(), NOT_HELD, null);
+
+            if (thrown == null && !wasHeld) {
+                var loss = new LockLostException(claim.name(), Instant.now(), NOT_HELD, null);
+                reportLoss(loss);
+                throw loss;
+            }
+
+            engine.log.tell(listener, it -> it.released(claim.name(), held));
+            if (thrown != null && !LockException.of(thrown).isTransient()) {
+                throw LockException.of(thrown);
+            }
             return null;
         });
     }
 
     private boolean stop() {
-        if (closed.getAndSet(true)) return false;
+        if (closed.getAndSet(true)) {
+            return false;
+        }
+
         term.end();
         timer.cancel(false);
+        engine.unwatchFailovers(onFailover);
         return true;
     }
 }

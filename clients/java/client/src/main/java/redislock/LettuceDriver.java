@@ -2,181 +2,165 @@ package redislock;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import io.lettuce.core.RedisChannelHandler;
+import io.lettuce.core.AbstractRedisClient;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisCommandExecutionException;
-import io.lettuce.core.RedisCommandTimeoutException;
 import io.lettuce.core.RedisConnectionStateListener;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisURI;
-import io.lettuce.core.api.StatefulRedisConnection;
+import io.lettuce.core.api.StatefulConnection;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.SlotHash;
-import io.lettuce.core.codec.StringCodec;
-import io.lettuce.core.output.CommandOutput;
-import io.lettuce.core.protocol.AsyncCommand;
-import io.lettuce.core.protocol.Command;
-import io.lettuce.core.protocol.CommandArgs;
-import io.lettuce.core.protocol.ProtocolKeyword;
+import io.lettuce.core.pubsub.RedisPubSubAdapter;
 import java.io.IOException;
-import java.nio.ByteBuffer;
-import java.time.Duration;
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Deque;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import org.jspecify.annotations.Nullable;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 
-/** Connects with Lettuce's RedisClient or RedisClusterClient. */
-record LettuceDriver(Object client) implements Driver {
+/** Connects with the settings of Lettuce's RedisClient or RedisClusterClient. */
+final class LettuceDriver implements Driver {
+    private final AbstractRedisClient client;
+    private final AtomicBoolean shutDown;
+
+    /** The URIs that the program gave its client. They have the password, the database and the TLS settings. */
+    private final List<RedisURI> uris = new ArrayList<>();
+
+    private final Map<String, RedisURI> sentinels = new LinkedHashMap<>();
+
+    LettuceDriver(Object client) {
+        this.client = (AbstractRedisClient) client;
+        if (!Reflection.hasMethod(StatefulConnection.class, "addListener", RedisConnectionStateListener.class)) {
+            throw new IllegalArgumentException("this Lettuce is too old: redislock needs Lettuce 6.3 or later");
+        }
+
+        // Lettuce has no getters for these.
+        shutDown = (AtomicBoolean) Reflection.read(client, "shutdown");
+        if (client instanceof RedisClusterClient) {
+            ((Iterable<?>) Reflection.read(client, "initialUris")).forEach(uri -> uris.add((RedisURI) uri));
+        } else {
+            uris.add((RedisURI) Reflection.read(client, "redisURI"));
+            for (RedisURI sentinel : uris.get(0).getSentinels()) {
+                sentinels.put("Sentinel " + address(sentinel), sentinel);
+            }
+        }
+    }
+
+    private static String address(RedisURI uri) {
+        return uri.getSocket() != null ? uri.getSocket() : uri.getHost() + ":" + uri.getPort();
+    }
+
     @Override
-    public Wire connect(String address, Runnable ended) throws ReflectiveOperationException {
-        if (!(client instanceof RedisClusterClient cluster)) return wire(((RedisClient) client).connect(), ended);
-        // A connection of the cluster client would open several sockets, and move commands between them.
-        var firstUri = RedisClusterClient.class.getDeclaredMethod("getFirstUri");
-        firstUri.setAccessible(true); // it is protected, and the URIs of the nodes lack the password
-        int colon = address.lastIndexOf(':');
-        var uri = RedisURI.builder((RedisURI) firstUri.invoke(cluster))
-                .withHost(address.substring(0, colon))
-                .withPort(Integer.parseInt(address.substring(colon + 1)));
-        var node = RedisClient.create(cluster.getResources(), uri.build());
+    public Topology topology(Consumer<String> replaced) {
+        if (client instanceof RedisClusterClient) {
+            List<String> seeds = uris.stream().map(LettuceDriver::address).toList();
+            return new ClusterTopology(this, () -> seeds, key -> SlotHash.getSlot(key.getBytes(UTF_8)), replaced);
+        }
+        if (sentinels.isEmpty()) {
+            return Topology.single();
+        }
+
+        String name = uris.get(0).getSentinelMasterId();
+        return new SentinelTopology(this, this::subscribe, name, List.copyOf(sentinels.keySet()), replaced);
+    }
+
+    @Override
+    public Wire connect(String address, Runnable ended) {
+        RedisURI uri = uri(address);
+        if (client instanceof RedisClient own && !isClosed()) {
+            return new LettuceWire(uri == uris.get(0) ? own.connect() : own.connect(uri), this::translate, ended);
+        }
+
+        RedisClient standIn = standIn();
         try {
-            node.setOptions(cluster.getOptions());
-            return wire(node.connect(), () -> {
-                ended.run();
-                Tasks.WORKERS.execute(node::shutdownAsync);
-            });
+            var connection = standIn.connect(uri);
+            return new LettuceWire(connection, this::translate, ended) {
+                @Override
+                public CompletableFuture<?> close() {
+                    return super.close().whenCompleteAsync((done, error) -> standIn.shutdownAsync(), Tasks.WORKERS);
+                }
+            };
         } catch (RuntimeException error) {
-            node.shutdownAsync();
+            standIn.shutdownAsync();
             throw error;
         }
     }
 
-    private Wire wire(StatefulRedisConnection<String, String> connection, Runnable ended) {
-        connection.setTimeout(Duration.ZERO);
-        // `ended` closes the connection, before Lettuce can connect again and repeat its commands.
-        connection.addListener(new RedisConnectionStateListener() {
-            @Override
-            public void onRedisDisconnected(RedisChannelHandler<?, ?> handler) {
-                ended.run();
-            }
-        });
-        if (!connection.isOpen()) ended.run();
-        return new Wire() {
-            @Override
-            public void send(List<String> command, CompletableFuture<@Nullable Object> reply) {
-                var request = request(command);
-                request.whenComplete((value, error) -> {
-                    if (error == null) reply.complete(value);
-                    else reply.completeExceptionally(translate(error));
-                });
-                connection.dispatch(request);
-            }
+    /**
+     * A client with the same options and threads. A connection of a cluster client would open several sockets, and move
+     * commands between them. And Spring shuts its client down while jobs still run, whose leases must be renewed and
+     * released. That works for as long as the ClientResources live.
+     */
+    private RedisClient standIn() {
+        if (client.getResources().eventExecutorGroup().isShuttingDown()) {
+            throw LockException.clientClosed();
+        }
 
-            @Override
-            public CompletableFuture<?> close() {
-                boolean closed = connection instanceof RedisChannelHandler<?, ?> handler && handler.isClosed();
-                return closed ? CompletableFuture.completedFuture(null) : connection.closeAsync();
-            }
-        };
+        RedisClient standIn = RedisClient.create(client.getResources());
+        standIn.setOptions(client.getOptions());
+        return standIn;
     }
 
-    private static AsyncCommand<String, String, Object> request(List<String> command) {
-        var args = new CommandArgs<>(StringCodec.UTF8);
-        for (String word : command.subList(1, command.size())) args.add(word.getBytes(UTF_8));
-        return new AsyncCommand<>(new Command<>(new Keyword(command.get(0)), new Output(), args)) {
-            @Override
-            public boolean completeExceptionally(Throwable error) {
-                // A fixed timeout in the client's options would end each longer wait.
-                return !(error instanceof RedisCommandTimeoutException) && super.completeExceptionally(error);
-            }
-        };
+    private RedisURI uri(String address) {
+        RedisURI given = uris.get(0);
+        if (sentinels.containsKey(address)) {
+            return sentinels.get(address);
+        }
+        if (sentinels.isEmpty() && client instanceof RedisClient) {
+            return given;
+        }
+
+        int colon = address.lastIndexOf(':');
+        return RedisURI.builder(given)
+                .withHost(address.substring(0, colon))
+                .withPort(Integer.parseInt(address.substring(colon + 1)))
+                .build();
+    }
+
+    private Runnable subscribe(String sentinel, Runnable onEvent, String... events) {
+        RedisClient standIn = standIn();
+        try {
+            var connection = standIn.connectPubSub(uri(sentinel));
+            connection.addListener(new RedisPubSubAdapter<>() {
+                @Override
+                public void subscribed(String channel, long count) {
+                    // Something may have happened just before.
+                    onEvent.run();
+                }
+
+                @Override
+                public void message(String channel, String message) {
+                    onEvent.run();
+                }
+            });
+            connection.async().subscribe(events);
+            return standIn::shutdownAsync;
+        } catch (RuntimeException error) {
+            standIn.shutdownAsync();
+            throw error;
+        }
     }
 
     @Override
-    public List<String> nodes() {
-        if (!(client instanceof RedisClusterClient cluster)) return List.of(ANY);
-        return cluster.getPartitions().stream().map(it -> it.getUri().getHost() + ":" + it.getUri().getPort()).toList();
-    }
-
-    @Override
-    public void refresh() {
-        if (client instanceof RedisClusterClient cluster) cluster.refreshPartitions();
-    }
-
-    @Override
-    public int slot(String key) {
-        return SlotHash.getSlot(key.getBytes(UTF_8));
+    public boolean isClosed() {
+        return shutDown.get();
     }
 
     @Override
     public LockException translate(Throwable error) {
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
-            if (cause instanceof RedisCommandExecutionException) return LockException.ofServer(cause.getMessage());
-        }
-        return error instanceof RedisException || error instanceof IOException || error instanceof CancellationException
-                ? LockException.noAnswer(error.toString(), error)
-                : LockException.of(error);
-    }
-
-    private record Keyword(String word) implements ProtocolKeyword {
-        @Override
-        public byte[] getBytes() {
-            return word.getBytes(UTF_8);
-        }
-
-        @Override
-        public String toString() {
-            return word;
-        }
-    }
-
-    /** Takes a reply of any shape. */
-    private static final class Output extends CommandOutput<String, String, Object> {
-        private record Array(List<@Nullable Object> items, int size) {}
-
-        private final Deque<Array> unfinished = new ArrayDeque<>(2);
-
-        Output() {
-            super(StringCodec.UTF8, null);
-        }
-
-        @Override
-        public void set(@Nullable ByteBuffer text) {
-            add(text == null ? null : codec.decodeValue(text));
-        }
-
-        @Override
-        public void set(long number) {
-            add(number);
-        }
-
-        @Override
-        public void set(double number) {
-            add(number);
-        }
-
-        @Override
-        public void set(boolean truth) {
-            add(truth);
-        }
-
-        @Override
-        public void multi(int size) {
-            if (size > 0) unfinished.push(new Array(new ArrayList<>(), size));
-            else add(size == 0 ? List.of() : null);
-        }
-
-        private void add(@Nullable Object value) {
-            Array array = unfinished.peek();
-            if (array == null) {
-                output = value;
-                return;
+            if (cause instanceof RedisCommandExecutionException) {
+                return LockException.ofServer(cause.getMessage());
             }
-            array.items.add(value);
-            if (array.items.size() == array.size) add(unfinished.pop().items);
         }
+
+        if (error instanceof RedisException || error instanceof IOException || error instanceof CancellationException) {
+            return LockException.noAnswer(error.toString(), error);
+        }
+        return LockException.of(error);
     }
 }

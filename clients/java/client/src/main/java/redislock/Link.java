@@ -1,118 +1,173 @@
 package redislock;
 
-import static java.util.concurrent.CompletableFuture.failedFuture;
-
-import java.util.Deque;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import redislock.Channel.Reply;
+import redislock.Node.Use;
 
-/** Finds the connection for a command, and follows the redirections of a cluster. */
+/** Takes a command to the server that has its key, through failovers and the redirections of a cluster. */
 final class Link {
-    enum Use {
-        /** All threads share one connection for requests, renewals and releases. */
-        COMMON,
-        /** They share another one for guarded commands and tied leases. */
-        STEADY,
-        /** The command has the connection for itself, so it may wait. */
-        ALONE
-    }
+    /**
+     * The way to a key.
+     *
+     * @param node the server
+     * @param asking whether that server only imports the key's slot
+     */
+    record Route(Node node, boolean asking) {
+        CompletableFuture<Reply> send(Use use, Command command) {
+            return send(node.channel(asking ? Use.IMPORT : use), command);
+        }
 
-    private record Route(String address, Use use) {}
-
-    private static final int REDIRECTIONS = 5;
-    private static final int MAINTENANCE_TIME = 500;
-
-    private final Driver driver;
-    /** The nodes of the slots for which a cluster has replied with MOVED. */
-    private final Map<Integer, String> slots = new ConcurrentHashMap<>();
-    private final Set<Channel> channels = ConcurrentHashMap.newKeySet();
-    private final Map<Route, Deque<Channel>> available = new ConcurrentHashMap<>();
-    private boolean maintained;
-    private boolean closed;
-
-    Link(Driver driver) {
-        this.driver = driver;
-    }
-
-    /** The second word of the command is its key. */
-    CompletableFuture<Reply> ask(String... command) {
-        return ask(Use.COMMON, List.of(command));
-    }
-
-    CompletableFuture<Reply> ask(Use use, List<String> command) {
-        return ask(use, command.get(1), channel -> channel.ask(command));
-    }
-
-    CompletableFuture<Reply> ask(Use use, String key, Function<Channel, CompletableFuture<Reply>> send) {
-        String address = slots.isEmpty() ? Driver.ANY : slots.getOrDefault(driver.slot(key), Driver.ANY);
-        return follow(new Route(address, use), send, false, REDIRECTIONS);
-    }
-
-    private CompletableFuture<Reply> follow(
-            Route route, Function<Channel, CompletableFuture<Reply>> send, boolean asking, int left) {
-        // ASKING holds for the next command on its connection, so no other thread may send one there.
-        Route taken = asking ? new Route(route.address, Use.ALONE) : route;
-        return take(taken).thenCompose(channel -> {
-            if (asking) channel.ask(List.of("ASKING"));
-            return send.apply(channel).whenComplete((reply, error) -> {
-                if (taken.use == Use.ALONE && channel.isUsable()) available.get(taken).push(channel);
-            });
-        }).exceptionallyCompose(thrown -> {
-            var error = LockException.of(thrown);
-            boolean moved = error.code().equals("MOVED");
-            if (left == 0 || !(moved || error.code().equals("ASK"))) throw error;
-            String[] words = error.getMessage().split(" ");
-            if (moved) slots.put(Integer.valueOf(words[1]), words[2].intern());
-            return follow(new Route(words[2], route.use), send, !moved, left - 1);
-        });
-    }
-
-    private synchronized CompletableFuture<Channel> take(Route route) {
-        if (closed) return failedFuture(new LockException("", "this Locks object is closed", null));
-        var known = available.computeIfAbsent(route, first -> new ConcurrentLinkedDeque<>());
-        Channel channel = known.poll();
-        while (channel != null && !channel.isUsable()) channel = known.poll();
-        if (channel == null) channel = open(route);
-        if (route.use != Use.ALONE) known.push(channel);
-        return channel.ready;
-    }
-
-    private Channel open(Route route) {
-        var channel = new Channel(driver, route.address);
-        channels.add(channel);
-        channel.closed.thenRun(() -> {
-            channels.remove(channel);
-            available.get(route).remove(channel);
-            // The node may be gone. Another one will say who has its slots.
-            if (route.use != Use.ALONE) slots.values().removeIf(route.address::equals);
-        });
-        if (!maintained) Tasks.later(MAINTENANCE_TIME, this::maintain);
-        maintained = true;
-        return channel;
-    }
-
-    private void maintain() {
-        channels.forEach(Channel::maintain);
-        synchronized (this) {
-            maintained = !channels.isEmpty();
-            if (maintained) Tasks.later(MAINTENANCE_TIME, this::maintain);
+        CompletableFuture<Reply> send(Channel channel, Command command) {
+            return asking ? channel.sendAsking(command) : channel.send(command);
         }
     }
 
-    void close() {
+    /** What the link notices by itself. The methods must not block. */
+    interface Observer {
+        /** Another server has taken over from this primary. */
+        void failedOver(String address);
+
+        /** Runs several times a second while a connection is open. */
+        void tick();
+    }
+
+    private static final int REDIRECTIONS = 5;
+    private static final int MAINTENANCE_TIME = 200;
+
+    private final Driver driver;
+    private final Log log;
+    private final Observer observer;
+    private final Topology topology;
+    private final Map<String, Node> nodes = new ConcurrentHashMap<>();
+    private final AtomicBoolean maintained = new AtomicBoolean();
+    private volatile boolean used;
+    private volatile boolean closed;
+
+    Link(Driver driver, Log log, Observer observer) {
+        this.driver = driver;
+        this.log = log;
+        this.observer = observer;
+        this.topology = driver.topology(this::replace);
+    }
+
+    /** Sends a command whose second word is its key. */
+    CompletableFuture<Reply> send(String... words) {
+        return send(words[1], Use.COMMON, Command.of(words));
+    }
+
+    CompletableFuture<Reply> send(String key, Use use, Command command) {
+        return at(key, route -> route.send(use, command));
+    }
+
+    /** Runs the work at the server of the key, and again wherever a cluster redirects it. */
+    <T> CompletableFuture<T> at(String key, Function<Route, CompletableFuture<T>> work) {
+        if (closed) {
+            return CompletableFuture.failedFuture(LockException.locksClosed());
+        }
+
+        return Tasks.attempt(() -> topology.serverOf(key)).thenCompose(address -> {
+            Node node = nodes.get(address);
+            if (node != null) {
+                noteUse();
+                return follow(new Route(node, false), work, REDIRECTIONS);
+            }
+
+            // A failover may just have removed the node, so the address is looked up again once there is one.
+            addNode(address);
+            return at(key, work);
+        });
+    }
+
+    private <T> CompletableFuture<T> follow(Route route, Function<Route, CompletableFuture<T>> work, int redirections) {
+        String address = route.node().address;
+        return Tasks.attempt(() -> work.apply(route)).exceptionallyCompose(thrown -> {
+            var error = LockException.of(thrown);
+            boolean moved = error.code().equals("MOVED");
+            if (redirections == 0 || !(moved || error.code().equals("ASK"))) {
+                if (error.isTransient() && !closed) {
+                    topology.suspect(address);
+                }
+                throw error;
+            }
+
+            // MOVED slot host:port
+            String[] words = error.getMessage().split(" ");
+            String target = ClusterTopology.resolve(address, words[2]);
+            if (moved) {
+                topology.moved(Integer.parseInt(words[1]), target);
+            }
+            return follow(new Route(addNode(target), !moved), work, redirections - 1);
+        });
+    }
+
+    private synchronized Node addNode(String address) {
+        if (closed) {
+            throw LockException.locksClosed();
+        }
+        return nodes.computeIfAbsent(address, unknown -> new Node(driver, log, address));
+    }
+
+    /** A former primary may go on granting locks, so nothing that it still says may count. */
+    private void replace(String address) {
+        Node former = nodes.remove(address);
+        if (former == null) {
+            return;
+        }
+
+        log.info(address + " is no longer a primary; locks follow its successor");
+        Tasks.WORKERS.execute(() -> {
+            former.close();
+            observer.failedOver(address);
+        });
+    }
+
+    private void noteUse() {
+        used = true;
+        keepMaintaining();
+    }
+
+    private void keepMaintaining() {
+        if (!maintained.get() && maintained.compareAndSet(false, true)) {
+            Tasks.later(MAINTENANCE_TIME, this::maintain);
+        }
+    }
+
+    /** The timer stops with the last connection, so an unused Locks object costs nothing. */
+    private void maintain() {
+        maintained.set(false);
+        boolean needed = used;
+        used = false;
+
+        for (Node node : nodes.values()) {
+            needed |= node.maintain();
+            if (node.isSilent()) {
+                topology.suspect(node.address);
+            }
+        }
+        if (needed && !closed) {
+            keepMaintaining();
+            topology.maintain();
+        } else {
+            topology.rest();
+        }
+        observer.tick();
+    }
+
+    /** Completes when the sockets are closed. */
+    CompletableFuture<Void> close() {
         synchronized (this) {
             closed = true;
         }
-        var all = List.copyOf(channels);
-        all.forEach(Channel::close);
-        // The program closes its client next, and Lettuce warns of connections that are still closing.
-        var ends = all.stream().map(channel -> channel.disconnected).toArray(CompletableFuture<?>[]::new);
-        Tasks.within(Channel.ANSWER_TIME, CompletableFuture.allOf(ends)).exceptionally(error -> null).join();
+
+        topology.close();
+        List<CompletableFuture<?>> ends = new ArrayList<>();
+        nodes.values().forEach(node -> ends.add(node.close()));
+        return Tasks.all(ends);
     }
 }

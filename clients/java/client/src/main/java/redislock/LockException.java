@@ -6,12 +6,32 @@ import org.jspecify.annotations.Nullable;
 
 /** A request failed: the server replied with an error, or did not reply. */
 public class LockException extends RuntimeException {
+    static final String NO_MAILBOX = "NOMAILBOX";
+    static final String DEADLOCK = "DEADLOCK";
+
     private static final long serialVersionUID = 1;
     private static final String NO_ANSWER = "NOANSWER";
-    // The server granted nothing, and may do so soon. REPLACED comes when an older request reaches the server late.
-    private static final Set<String> PASSING = Set.of(
-            NO_ANSWER, "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "UNBLOCKED", "REPLACED", "LOADING", "BUSY", "OOM",
-            "READONLY", "MASTERDOWN", "NOREPLICAS", "MISCONF", "QUEUEFULL", "QUARANTINE");
+    private static final String SERVER_SAID = ". The server said: ";
+
+    /** The server granted nothing, and may do so soon. REPLACED comes when an older request reaches it late. */
+    private static final Set<String> TRANSIENT = Set.of(
+            NO_ANSWER,
+            NO_MAILBOX,
+            "ASK",
+            "BUSY",
+            "CLUSTERDOWN",
+            "LOADING",
+            "MASTERDOWN",
+            "MISCONF",
+            "MOVED",
+            "NOREPLICAS",
+            "OOM",
+            "QUARANTINE",
+            "QUEUEFULL",
+            "READONLY",
+            "REPLACED",
+            "TRYAGAIN",
+            "UNBLOCKED");
 
     private final String code;
 
@@ -20,21 +40,41 @@ public class LockException extends RuntimeException {
         this.code = code;
     }
 
-    /** The first word of the server's error, such as WRONGTYPE; NOANSWER if the connection failed; else empty. */
+    /**
+     * Says what kind of error this is.
+     *
+     * @return the first word of the server's error, such as WRONGTYPE or DEADLOCK; NOANSWER if the connection failed;
+     *     otherwise an empty string
+     */
     public String code() {
         return code;
     }
 
     static LockException ofServer(String error) {
-        String hint = error.matches("(?s)ERR unknown command .LOCK\\..*")
-                ? "the server lacks the redislock module: build it with `make release` in redislock's sources, and add"
-                        + " `loadmodule /path/to/libredislock.so` to the server's configuration. The server said: "
-                : "";
-        return new LockException(error.split(" ", 2)[0], hint + error, null);
+        String message = error;
+        if (error.matches("(?s)ERR unknown command .LOCK\\..*")) {
+            message = "the server lacks the redislock module: build it with `make release` in redislock's sources, and"
+                    + " add `loadmodule /path/to/libredislock.so` to the server's configuration" + SERVER_SAID + error;
+        } else if (error.startsWith("ERR ttl must be") && !error.contains("max-ttl")) {
+            message = error + " (the module's setting max-ttl is the upper limit)";
+        }
+        return new LockException(error.split(" ", 2)[0], message, null);
     }
 
     static LockException noAnswer(String why, @Nullable Throwable cause) {
         return new LockException(NO_ANSWER, why, cause);
+    }
+
+    static LockException silence(double ms) {
+        return noAnswer("the server did not answer within " + (long) ms + " ms", null);
+    }
+
+    static LockException locksClosed() {
+        return new LockException("", "this Locks object is closed", null);
+    }
+
+    static LockException clientClosed() {
+        return new LockException("", "the program's Redis client is closed", null);
     }
 
     static LockException of(Throwable error) {
@@ -42,13 +82,29 @@ public class LockException extends RuntimeException {
         return cause instanceof LockException known ? known : new LockException("", cause.toString(), cause);
     }
 
+    /** The same error, with the stack of the calling thread. */
+    LockException copy() {
+        return new LockException(code, getMessage(), getCause());
+    }
+
+    /** The message without this package's advice. */
+    String serverMessage() {
+        int advice = getMessage().indexOf(SERVER_SAID);
+        return advice < 0 ? getMessage() : getMessage().substring(advice + SERVER_SAID.length());
+    }
+
     boolean isUnanswered() {
         return code.equals(NO_ANSWER);
     }
 
     /** Whether the same request may succeed later. */
-    boolean mayPass() {
-        return PASSING.contains(code);
+    boolean isTransient() {
+        return TRANSIENT.contains(code);
+    }
+
+    /** Whether the server does not know the command, or does not allow it to this user. */
+    boolean isUnsupported() {
+        return code.equals("NOPERM") || serverMessage().startsWith("ERR unknown command");
     }
 
     /** Whether the server says that the owner does not hold the lock. */

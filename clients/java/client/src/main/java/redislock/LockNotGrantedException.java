@@ -1,12 +1,19 @@
 package redislock;
 
-import org.jspecify.annotations.Nullable;
-
-/** The lock was not granted in time. Somebody else holds it, or the server grants nothing now: see the cause. */
+/**
+ * The server said that somebody else holds the lock, and the wait is over. An outage is a plain {@link LockException}.
+ * If the wait ended early because it would have been a deadlock, {@link #code} is DEADLOCK, and the message names the
+ * cycle.
+ */
 public final class LockNotGrantedException extends LockException {
     private static final long serialVersionUID = 1;
 
-    LockNotGrantedException(String key, double wait, @Nullable Throwable cause) {
-        super("", key + " was not granted within " + (long) wait + " ms", cause);
+    LockNotGrantedException(String code, String message) {
+        super(code, message, null);
+    }
+
+    @Override
+    LockException copy() {
+        return new LockNotGrantedException(code(), getMessage());
     }
 }

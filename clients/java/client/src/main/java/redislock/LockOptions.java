@@ -2,76 +2,203 @@ package redislock;
 
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /** How to ask for a lock. Options are immutable: each method returns new ones. */
 public final class LockOptions {
     /** No limit, for {@link #waitFor} and {@link #maxHold}. */
     public static final Duration FOREVER = ChronoUnit.FOREVER.getDuration();
 
+    /** The most owners that the server takes after HOLDING. */
+    static final int MAX_HOLDING = 64;
+
+    // Times are milliseconds.
     final long ttl;
     final double wait;
     final double maxHold;
     final boolean renew;
     final boolean session;
+
     /** The words for a shared lock; none for an exclusive one. */
     final List<String> mode;
 
-    private LockOptions(long ttl, double wait, double maxHold, boolean renew, boolean session, List<String> mode) {
-        this.ttl = ttl;
-        this.wait = wait;
-        this.maxHold = maxHold;
-        this.renew = renew;
-        this.session = session;
-        this.mode = mode;
+    final List<Lease> holding;
+    final @Nullable LockListener listener;
+
+    /** The values of options while one of them is changed. It starts with the defaults. */
+    private static final class Draft {
+        long ttl = 30_000;
+        double wait = 10_000;
+        double maxHold = 86_400_000;
+        boolean renew = true;
+        boolean session;
+        List<String> mode = List.of();
+        List<Lease> holding = List.of();
+
+        @Nullable
+        LockListener listener;
     }
 
-    /** An exclusive lock with a ttl of 30 s, renewed for up to a day. A request waits for up to 10 s. */
+    private LockOptions(Draft draft) {
+        ttl = draft.ttl;
+        wait = draft.wait;
+        maxHold = draft.maxHold;
+        renew = draft.renew;
+        session = draft.session;
+        mode = draft.mode;
+        holding = draft.holding;
+        listener = draft.listener;
+    }
+
+    private LockOptions with(Consumer<Draft> change) {
+        var draft = new Draft();
+        draft.ttl = ttl;
+        draft.wait = wait;
+        draft.maxHold = maxHold;
+        draft.renew = renew;
+        draft.session = session;
+        draft.mode = mode;
+        draft.holding = holding;
+        draft.listener = listener;
+
+        change.accept(draft);
+        return new LockOptions(draft);
+    }
+
+    /**
+     * Returns the defaults.
+     *
+     * @return an exclusive lock with a ttl of 30 s, renewed for up to a day; a request waits for up to 10 s
+     */
     public static LockOptions defaults() {
-        return new LockOptions(30_000, 10_000, 86_400_000, true, false, List.of());
+        return new LockOptions(new Draft());
     }
 
-    /** The length of the lease: how long the lock outlives a holder that died. */
+    /**
+     * Sets the length of the lease.
+     *
+     * @param ttl how long the lock outlives a holder that died; from 3 ms to the server's setting max-ttl
+     * @return the new options
+     */
     public LockOptions ttl(Duration ttl) {
         // The drift allowance leaves nothing of a lease below 3 ms.
-        return new LockOptions((long) millis("ttl", ttl, 3), wait, maxHold, renew, session, mode);
+        return with(draft -> draft.ttl = (long) millis("ttl", ttl, 3));
     }
 
-    /** How long to wait for the lock. Zero tries once. */
+    /**
+     * Sets how long to wait for the lock.
+     *
+     * @param wait zero tries once; {@link #FOREVER} has no limit
+     * @return the new options
+     */
     public LockOptions waitFor(Duration wait) {
-        return new LockOptions(ttl, millis("wait", wait, 0), maxHold, renew, session, mode);
+        return with(draft -> draft.wait = millis("wait", wait, 0));
     }
 
-    /** The lock is lost after this time, so that a holder that hangs does not keep it for ever. */
+    /**
+     * Limits the renewals, so that a holder that hangs does not keep the lock for ever.
+     *
+     * @param maxHold the lock is lost after this time
+     * @return the new options
+     */
     public LockOptions maxHold(Duration maxHold) {
-        return new LockOptions(ttl, wait, millis("maxHold", maxHold, 1), renew, session, mode);
+        return with(draft -> draft.maxHold = millis("maxHold", maxHold, 1));
     }
 
-    /** Whether the lease is renewed in the background. */
+    /**
+     * Switches renewals on or off.
+     *
+     * @param renew whether the lease is renewed in the background, at a third of its ttl
+     * @return the new options
+     */
     public LockOptions renew(boolean renew) {
-        return new LockOptions(ttl, wait, maxHold, renew, session, mode);
+        return with(draft -> draft.renew = renew);
     }
 
-    /** Whether the lease also ends with its connection. Then nobody waits for the ttl when the process dies. */
+    /**
+     * Binds the lease to a connection. Then nobody waits for the ttl when the process dies.
+     *
+     * @param session whether the lease also ends with its connection
+     * @return the new options
+     */
     public LockOptions session(boolean session) {
-        return new LockOptions(ttl, wait, maxHold, renew, session, mode);
+        return with(draft -> draft.session = session);
     }
 
-    /** Whether any number of shared holders may hold the lock together. It replaces a limit. */
+    /**
+     * Chooses between a shared and an exclusive lock. It replaces a {@link #limit}.
+     *
+     * @param shared whether any number of shared holders may hold the lock together
+     * @return the new options
+     */
     public LockOptions shared(boolean shared) {
-        return new LockOptions(ttl, wait, maxHold, renew, session, shared ? List.of("SHARED") : List.of());
+        return with(draft -> draft.mode = shared ? List.of("SHARED") : List.of());
     }
 
-    /** A semaphore: at most this many holders share the lock. */
+    /**
+     * Makes the lock a semaphore.
+     *
+     * @param limit the number of permits, at least 1
+     * @return the new options
+     */
     public LockOptions limit(int limit) {
-        if (limit < 1) throw new IllegalArgumentException("limit must be at least 1, but is " + limit);
-        return new LockOptions(ttl, wait, maxHold, renew, session, List.of("SHARED", "LIMIT", "" + limit));
+        if (limit < 1) {
+            throw new IllegalArgumentException("limit must be at least 1, but is " + limit);
+        }
+        return with(draft -> draft.mode = List.of("SHARED", "LIMIT", Integer.toString(limit)));
+    }
+
+    /**
+     * Lets the server detect a deadlock. A {@link ServerLock} does this by itself.
+     *
+     * @param leases those that the caller can't release before this wait has ended; the first 64 count
+     * @return the new options
+     */
+    public LockOptions holding(Collection<Lease> leases) {
+        if (leases.isEmpty() && holding.isEmpty()) {
+            return this;
+        }
+        return with(draft -> draft.holding = List.copyOf(leases));
+    }
+
+    /**
+     * Sets a hook for metrics. Pass the options to {@link Locks#of(Object, LockOptions)} to hear of all locks.
+     *
+     * @param listener receives grants, refusals, losses and releases
+     * @return the new options
+     */
+    public LockOptions listener(LockListener listener) {
+        return with(draft -> draft.listener = Objects.requireNonNull(listener, "listener"));
+    }
+
+    /** The words that name the caller's other leases. Waiting for one's own lease to expire is no deadlock. */
+    List<String> holdingWords(List<String> wantedKeys) {
+        var owners = new ArrayList<String>();
+        for (Lease lease : holding) {
+            if (owners.size() < MAX_HOLDING && lease.isHeld() && Collections.disjoint(lease.claim.keys, wantedKeys)) {
+                owners.add(lease.owner());
+            }
+        }
+
+        if (!owners.isEmpty()) {
+            owners.addAll(0, List.of("HOLDING", Integer.toString(owners.size())));
+        }
+        return owners;
     }
 
     private static double millis(String name, Duration time, int least) {
         double ms = Objects.requireNonNull(time, name).getSeconds() * 1e3 + time.getNano() / 1e6;
-        if (ms < least) throw new IllegalArgumentException(name + " must be at least " + least + " ms, but is " + time);
-        return ms < 1e12 ? ms : Double.POSITIVE_INFINITY; // people write Long.MAX_VALUE for "no limit"
+        if (ms < least) {
+            throw new IllegalArgumentException(name + " must be at least " + least + " ms, but is " + time);
+        }
+
+        // People write Long.MAX_VALUE for "no limit".
+        return ms < 1e12 ? ms : Double.POSITIVE_INFINITY;
     }
 }

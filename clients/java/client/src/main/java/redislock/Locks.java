@@ -2,31 +2,47 @@ package redislock;
 
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.LinkedHashSet;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import redislock.Node.Use;
 
 /** The locks of one server or cluster. Make one for the program, and share it between threads. */
 public final class Locks implements AutoCloseable {
-    private final Link link;
+    private final Engine engine;
     private final LockOptions options;
     private final Holds holds = new Holds();
 
     private Locks(Driver driver, LockOptions options) {
-        this.link = new Link(driver);
         this.options = Objects.requireNonNull(options, "options");
+        this.engine = new Engine(driver);
     }
 
     /**
-     * Takes the program's client: Lettuce's RedisClient or RedisClusterClient, or a client or pool of Jedis. It opens
-     * connections with that client's settings when they are needed.
+     * Makes the locks for the program's client. They open connections with its settings when they need them.
+     *
+     * @param client Lettuce's RedisClient or RedisClusterClient, or a client or pool of Jedis
+     * @return locks with the {@link LockOptions#defaults default options}
+     * @throws IllegalArgumentException if the client has another type, or its library is too old
      */
     public static Locks of(Object client) {
         return of(client, LockOptions.defaults());
     }
 
-    /** The same as {@link #of(Object)}, with other default options. */
+    /**
+     * The same as {@link #of(Object)}, with other default options.
+     *
+     * @param client the program's client
+     * @param options the options of all calls that name none
+     * @return the locks
+     */
     public static Locks of(Object client, LockOptions options) {
         Objects.requireNonNull(client, "client");
+
         // With an overload for each library, javac and Spring would need both libraries to read this class.
         for (Class<?> type = client.getClass(); type != null; type = type.getSuperclass()) {
             switch (type.getName()) {
@@ -37,83 +53,247 @@ public final class Locks implements AutoCloseable {
                 default:
             }
         }
-        throw new IllegalArgumentException("Locks can't open connections with a " + client.getClass().getName()
-                + ": pass the RedisClient or RedisClusterClient of Lettuce or Jedis, a JedisPool, or"
-                + " getRequiredNativeClient() of Spring's LettuceConnectionFactory");
+        throw new IllegalArgumentException("Locks can't open connections with a "
+                + client.getClass().getName()
+                + ": pass the RedisClient or RedisClusterClient of Lettuce or Jedis, or a JedisPool."
+                + " For a connection factory of Spring, use redislock-spring");
     }
 
-    /** The default options, as the start for others: {@code locks.options().limit(20)}. */
+    /**
+     * Returns the default options, as the start for others: {@code locks.options().limit(20)}.
+     *
+     * @return the options that this object was made with
+     */
     public LockOptions options() {
         return options;
     }
 
-    /** An exclusive lock that belongs to the thread that takes it. */
+    /**
+     * Returns an exclusive lock that belongs to the thread that takes it.
+     *
+     * @param key its key in the server
+     * @return the lock, not taken yet
+     */
     public ServerLock getLock(String key) {
         return getLock(key, options.shared(false));
     }
 
-    /** A lock with other options. Its methods say how long to wait, not the options. */
+    /**
+     * Returns a lock with other options.
+     *
+     * @param key its key in the server
+     * @param options all count but {@code waitFor}: the lock's methods say how long to wait
+     * @return the lock, not taken yet
+     */
     public ServerLock getLock(String key, LockOptions options) {
-        return new ServerLock(link, holds, key, options);
+        return new ServerLock(engine, holds, one(key), options, false);
     }
 
-    /** A lock for many readers or one writer. */
+    /**
+     * Returns a lock for many readers or one writer.
+     *
+     * @param key its key in the server
+     * @return both halves, not taken yet
+     */
     public ServerLock.ReadWrite getReadWriteLock(String key) {
-        return new ServerLock.ReadWrite(getLock(key, options.shared(true)), getLock(key));
+        return new ServerLock.ReadWrite(
+                new ServerLock(engine, holds, one(key), options.shared(true), true),
+                new ServerLock(engine, holds, one(key), options.shared(false), true));
     }
 
-    /** Waits for a lock, with the default options. */
+    /**
+     * Returns an exclusive lock that takes all keys or none, and holds none of them while it waits.
+     *
+     * @param keys up to 1,024 keys; in a cluster, of one slot
+     * @return the lock, not taken yet
+     */
+    public ServerLock getMultiLock(String... keys) {
+        return new ServerLock(engine, holds, several(Arrays.asList(keys)), options.shared(false), false);
+    }
+
+    /**
+     * The same as {@link #getMultiLock(String...)}, in the form that Redisson has. The default options count.
+     *
+     * @param locks exclusive locks of this object
+     * @return the lock of all their keys, not taken yet
+     */
+    public ServerLock getMultiLock(ServerLock... locks) {
+        var keys = new ArrayList<String>();
+        for (ServerLock lock : locks) {
+            if (lock.shared || lock.engine != engine) {
+                throw new IllegalArgumentException(lock.getName() + " is not an exclusive lock of this Locks object");
+            }
+            keys.addAll(lock.keys);
+        }
+        return getMultiLock(keys.toArray(String[]::new));
+    }
+
+    /**
+     * The same as {@link #acquire(String, LockOptions)}, with the default options.
+     *
+     * @param key the key in the server
+     * @return the lease, to be closed
+     * @throws InterruptedException if the thread is interrupted; nothing is held then
+     */
     public Lease acquire(String key) throws InterruptedException {
         return acquire(key, options);
     }
 
-    /** Waits for a lock, for this time at most. */
+    /**
+     * The same as {@link #acquire(String, LockOptions)}, with the default options and another limit on the wait.
+     *
+     * @param key the key in the server
+     * @param wait how long to wait; zero tries once
+     * @return the lease, to be closed
+     * @throws InterruptedException if the thread is interrupted; nothing is held then
+     */
     public Lease acquire(String key, Duration wait) throws InterruptedException {
         return acquire(key, options.waitFor(wait));
     }
 
     /**
-     * Waits in the server's line. Throws a {@link LockNotGrantedException} when the time is over, and another {@link
-     * LockException} if the request fails. Each call is a new owner, so calls don't nest.
+     * Takes a lock, and waits in the server's queue if it is held. Each call is a new owner, so calls don't nest.
+     *
+     * @param key the key in the server
+     * @param options how to ask
+     * @return the lease, to be closed
+     * @throws LockNotGrantedException if somebody else holds the lock until the wait is over
+     * @throws LockException if the server can't be reached, or replies with an error
+     * @throws InterruptedException if the thread is interrupted; nothing is held then
      */
     public Lease acquire(String key, LockOptions options) throws InterruptedException {
-        if (Thread.interrupted()) throw new InterruptedException();
-        var request = new Acquisition(link, key, Origin.newOwner(), options);
-        return new Lease(request, request.awaitGrant());
+        return await(new Acquisition(engine, one(key), options));
     }
 
-    /** Asks for a lock without blocking, with the default options. */
+    /**
+     * The same as {@link #acquire(String, LockOptions)} for several keys: all or none, holding none while it waits.
+     *
+     * @param keys up to 1,024 keys; in a cluster, of one slot
+     * @param options how to ask; they must be exclusive
+     * @return one lease for all keys. It is lost if any of them is.
+     * @throws InterruptedException if the thread is interrupted; nothing is held then
+     */
+    public Lease acquireAll(Collection<String> keys, LockOptions options) throws InterruptedException {
+        return await(new Acquisition(engine, several(keys), exclusive(options)));
+    }
+
+    private static Lease await(Acquisition request) throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        return request.awaitInterruptibly();
+    }
+
+    /**
+     * The same as {@link #acquireAsync(String, LockOptions)}, with the default options.
+     *
+     * @param key the key in the server
+     * @return the future lease
+     */
     public CompletableFuture<Lease> acquireAsync(String key) {
         return acquireAsync(key, options);
     }
 
-    /** Asks for a lock without blocking. To end the wait, cancel this future, not one that is derived from it. */
+    /**
+     * The same as {@link #acquire(String, LockOptions)}, without blocking.
+     *
+     * @param key the key in the server
+     * @param options how to ask
+     * @return the future lease. To end the wait, cancel this future, not one that is derived from it.
+     */
     public CompletableFuture<Lease> acquireAsync(String key, LockOptions options) {
-        var request = new Acquisition(link, key, Origin.newOwner(), options);
+        return start(new Acquisition(engine, one(key), options));
+    }
+
+    /**
+     * The same as {@link #acquireAll}, without blocking.
+     *
+     * @param keys up to 1,024 keys; in a cluster, of one slot
+     * @param options how to ask; they must be exclusive
+     * @return the future lease. To end the wait, cancel this future, not one that is derived from it.
+     */
+    public CompletableFuture<Lease> acquireAllAsync(Collection<String> keys, LockOptions options) {
+        return start(new Acquisition(engine, several(keys), exclusive(options)));
+    }
+
+    private static CompletableFuture<Lease> start(Acquisition request) {
         var result = new CompletableFuture<Lease>();
-        var grant = request.start();
+        CompletableFuture<Lease> granted = request.start().thenApply(request::toLease);
+
         // The program's callbacks may block, so they must not run on the thread that reads the replies.
-        grant.thenApply(reply -> new Lease(request, reply)).whenCompleteAsync((lease, error) -> {
-            if (error != null) result.completeExceptionally(LockException.of(error));
-            else if (!result.complete(lease)) lease.closeAsync();
-        }, Tasks.WORKERS);
-        result.whenComplete((lease, error) -> {
-            if (grant.cancel(false)) request.withdraw();
+        granted.whenCompleteAsync(
+                (lease, error) -> {
+                    if (error == null) {
+                        result.complete(lease);
+                    } else {
+                        result.completeExceptionally(LockException.of(error).copy());
+                    }
+                },
+                Tasks.CALLBACKS);
+
+        // The program may end the future in any way: by cancel, by orTimeout, or with a value of its own.
+        result.whenComplete((delivered, error) -> {
+            request.withdraw();
+            granted.thenAccept(lease -> {
+                if (lease != delivered) {
+                    lease.closeAsync();
+                }
+            });
         });
         return result;
     }
 
-    /** Continues a lease after {@link Lease#handOver}, in any process, or throws a {@link LockLostException}. */
+    /**
+     * Continues a lease after {@link Lease#handOver}, in any process.
+     *
+     * @param key the key in the server
+     * @param owner what handOver has returned
+     * @param options the ttl, and whether to renew
+     * @return the lease, to be closed
+     * @throws LockLostException if that owner does not hold the lock
+     */
     public Lease takeOver(String key, String owner, LockOptions options) {
-        var request = new Acquisition(link, key, owner, options);
-        var reply = Tasks.join(request.confirm());
-        if (reply.value() == null) throw new LockLostException(key, Instant.now(), Lease.NOT_HELD, null);
-        return new Lease(request, reply);
+        Objects.requireNonNull(options, "options");
+        var claim = new Claim(engine, one(key), owner, options.ttl);
+        Use use = options.session ? Use.SESSION : Use.COMMON;
+
+        Grant grant = Tasks.join(claim.renew(options.ttl, use, options.session, Command.ANSWER_TIME));
+        if (grant == null) {
+            throw new LockLostException(key, Instant.now(), Lease.NOT_HELD, null);
+        }
+        return new Lease(engine, claim, options, grant);
     }
 
-    /** Closes its own connections, not the program's client. Waits fail, and leases that are still held lapse. */
+    /**
+     * Ends all waits with a {@link LockException}, gives releases that are under way up to 5 s, and closes its own
+     * connections. Leases that are still held are not renewed any more. The program's client stays open.
+     */
     @Override
     public void close() {
-        link.close();
+        engine.close();
+    }
+
+    private static List<String> one(String key) {
+        return List.of(Objects.requireNonNull(key, "key"));
+    }
+
+    private static List<String> several(Collection<String> keys) {
+        var distinct = new LinkedHashSet<String>();
+        for (String key : Objects.requireNonNull(keys, "keys")) {
+            distinct.add(Objects.requireNonNull(key, "key"));
+        }
+
+        if (distinct.isEmpty()) {
+            throw new IllegalArgumentException("name at least one key");
+        }
+        return List.copyOf(distinct);
+    }
+
+    private static LockOptions exclusive(LockOptions options) {
+        if (!Objects.requireNonNull(options, "options").mode.isEmpty()) {
+            throw new IllegalArgumentException(
+                    "a lock of several keys is exclusive: it takes neither shared nor limit");
+        }
+        return options;
     }
 }

@@ -3,9 +3,10 @@ package redislock;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
@@ -16,23 +17,41 @@ import redislock.Holds.Hold;
 /**
  * A fair, reentrant lock that belongs to the thread that took it, with the methods of Redisson's RLock. All objects
  * that one {@link Locks} gives for a key are the same lock.
+ *
+ * <p>A wait that would be a deadlock ends at once: {@code tryLock} returns false, and {@code lock} throws a {@link
+ * LockException} with the code DEADLOCK. Each method that asks the server throws a LockException if that fails.
  */
 public final class ServerLock implements Lock {
-    /** The shared and the exclusive lock of one key. A writer may take the read lock, but not the other way round. */
+    /**
+     * The shared and the exclusive lock of one key. A writer may take the read lock, but not the other way round.
+     *
+     * @param readLock the shared lock
+     * @param writeLock the exclusive lock
+     */
     public record ReadWrite(ServerLock readLock, ServerLock writeLock) implements ReadWriteLock {}
 
-    private final Link link;
-    private final Holds holds;
-    private final String key;
-    private final LockOptions options;
-    private final boolean shared;
+    /** One of the ways to block: with or without regard to interrupts. */
+    private interface Waiter<E extends Exception> {
+        Lease await(Acquisition request) throws E;
+    }
 
-    ServerLock(Link link, Holds holds, String key, LockOptions options) {
-        this.link = link;
+    final Engine engine;
+    final List<String> keys;
+    final boolean shared;
+
+    private final Holds holds;
+    private final LockOptions options;
+
+    /** Whether this is a half of a {@link ReadWrite}, which leaves the holders of the other half alone. */
+    private final boolean half;
+
+    ServerLock(Engine engine, Holds holds, List<String> keys, LockOptions options, boolean half) {
+        this.engine = engine;
         this.holds = holds;
-        this.key = Objects.requireNonNull(key, "key");
+        this.keys = keys;
         this.options = Objects.requireNonNull(options, "options").waitFor(LockOptions.FOREVER);
         this.shared = !options.mode.isEmpty();
+        this.half = half;
     }
 
     @Override
@@ -40,9 +59,14 @@ public final class ServerLock implements Lock {
         lock(0, SECONDS);
     }
 
-    /** Takes the lock with a lease that is not renewed. With a leaseTime of 0 or less it is {@link #lock()}. */
+    /**
+     * Takes the lock with a lease that is not renewed.
+     *
+     * @param leaseTime the ttl; with 0 or less this is {@link #lock()}
+     * @param unit its unit
+     */
     public void lock(long leaseTime, TimeUnit unit) {
-        take(leased(leaseTime, unit), request -> Tasks.join(request.start()));
+        take(leased(leaseTime, unit), Acquisition::await);
     }
 
     @Override
@@ -50,15 +74,23 @@ public final class ServerLock implements Lock {
         lockInterruptibly(0, SECONDS);
     }
 
-    /** The same as {@link #lock(long, TimeUnit)}, but an interrupt ends the wait. */
+    /**
+     * The same as {@link #lock(long, TimeUnit)}, but an interrupt ends the wait.
+     *
+     * @param leaseTime the ttl; with 0 or less the lease is renewed
+     * @param unit its unit
+     * @throws InterruptedException if the thread is interrupted; it then has no new hold
+     */
     public void lockInterruptibly(long leaseTime, TimeUnit unit) throws InterruptedException {
-        if (Thread.interrupted()) throw new InterruptedException();
-        take(leased(leaseTime, unit), Acquisition::awaitGrant);
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        take(leased(leaseTime, unit), Acquisition::awaitInterruptibly);
     }
 
     @Override
     public boolean tryLock() {
-        return tryTake(options.waitFor(Duration.ZERO), request -> Tasks.join(request.start()));
+        return tryTake(options.waitFor(Duration.ZERO), Acquisition::await);
     }
 
     @Override
@@ -66,129 +98,299 @@ public final class ServerLock implements Lock {
         return tryLock(waitTime, 0, unit);
     }
 
-    /** The same as {@link #lockInterruptibly(long, TimeUnit)}, but it returns false after waitTime. */
+    /**
+     * The same as {@link #lockInterruptibly(long, TimeUnit)}, with a limit on the wait.
+     *
+     * @param waitTime how long to wait
+     * @param leaseTime the ttl; with 0 or less the lease is renewed
+     * @param unit the unit of both
+     * @return false if somebody else holds the lock
+     * @throws InterruptedException if the thread is interrupted; it then has no new hold
+     */
     public boolean tryLock(long waitTime, long leaseTime, TimeUnit unit) throws InterruptedException {
-        if (Thread.interrupted()) throw new InterruptedException();
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+
         var wait = Duration.ofNanos(unit.toNanos(Math.max(0, waitTime)));
-        return tryTake(leased(leaseTime, unit).waitFor(wait), Acquisition::awaitGrant);
+        return tryTake(leased(leaseTime, unit).waitFor(wait), Acquisition::awaitInterruptibly);
     }
 
     private LockOptions leased(long leaseTime, TimeUnit unit) {
-        return leaseTime <= 0 ? options : options.ttl(Duration.ofNanos(unit.toNanos(leaseTime))).renew(false);
-    }
-
-    private interface Waiter<E extends Exception> {
-        Channel.Reply await(Acquisition request) throws E;
+        if (leaseTime <= 0) {
+            return options;
+        }
+        return options.ttl(Duration.ofNanos(unit.toNanos(leaseTime))).renew(false);
     }
 
     private <E extends Exception> boolean tryTake(LockOptions wanted, Waiter<E> waiter) throws E {
-        if (isUpgrade()) return false;
+        if (isUpgrade()) {
+            return false;
+        }
+
         try {
             take(wanted, waiter);
             return true;
         } catch (LockNotGrantedException refusal) {
-            // False would say that somebody else does the work, while the server grants the lock to nobody.
-            if (refusal.getCause() instanceof LockException error) throw error;
             return false;
         }
     }
 
+    /** The keys that the thread holds nest. One request takes the others. */
     private <E extends Exception> void take(LockOptions wanted, Waiter<E> waiter) throws E {
-        if (isUpgrade()) throw new IllegalMonitorStateException("first release the read lock of " + key);
-        Hold hold = holds.get(key);
-        if (hold != null) hold.lease.cover(wanted);
-        if (hold == null || !hold.lease.isHeld()) {
-            var request = new Acquisition(link, key, Origin.newOwner(), wanted);
-            hold = holds.add(key, new Lease(request, waiter.await(request)));
+        if (isUpgrade()) {
+            throw new IllegalMonitorStateException("first release the read lock of " + getName());
         }
-        if (shared) hold.reads++;
-        else hold.writes++;
+
+        var taken = new ArrayList<Hold>(keys.size());
+        var missing = new ArrayList<String>(keys.size());
+        for (String key : keys) {
+            Hold hold = holds.get(key);
+            if (hold != null) {
+                hold.lease.cover(wanted);
+            }
+            if (hold != null && hold.lease.isHeld()) {
+                taken.add(hold);
+            } else {
+                missing.add(key);
+            }
+        }
+
+        if (!missing.isEmpty()) {
+            var request = new Acquisition(engine, missing, wanted.holding(holds.leasesOfThread()));
+            taken.addAll(holds.add(waiter.await(request), !shared));
+        }
+        for (Hold hold : taken) {
+            count(hold, 1);
+        }
     }
 
     private boolean isUpgrade() {
-        Hold hold = holds.get(key);
-        return !shared && hold != null && hold.writes == 0 && hold.lease.isHeld();
+        for (String key : keys) {
+            Hold hold = holds.get(key);
+            if (!shared && hold != null && !hold.exclusive && hold.lease.isHeld()) {
+                return true;
+            }
+        }
+        return false;
     }
 
-    /** Gives one hold back. Throws a {@link LockLostException} if the lock was lost; see {@link Lease#close}. */
+    /**
+     * Gives one hold back. The last one releases the lock, as {@link Lease#close} does.
+     *
+     * @throws LockLostException if the lock was lost
+     * @throws IllegalMonitorStateException if this thread has not locked it
+     */
     @Override
     public void unlock() {
-        Hold hold = ownHold();
-        if (shared) hold.reads--;
-        else hold.writes--;
-        if (hold.reads + hold.writes == 0) {
-            holds.remove(key);
+        RuntimeException failure = null;
+        for (Hold hold : ownHolds()) {
+            try {
+                giveBack(hold);
+            } catch (LockException | LockLostException error) {
+                // The other keys must be given back all the same.
+                failure = failure == null ? error : failure;
+            }
+        }
+
+        if (failure != null) {
+            throw failure;
+        }
+    }
+
+    private void giveBack(Hold hold) {
+        count(hold, -1);
+        if (holds.removeIfUnused(hold)) {
             hold.lease.close();
             return;
         }
-        if (!shared && hold.writes == 0 && hold.lease.isHeld()) {
-            if (ask("LOCK.DOWNGRADE", key, hold.lease.owner()) == null) hold.lease.term.lose(Lease.NOT_HELD);
+
+        boolean becomesReader = hold.exclusive && hold.writes == 0 && hold.reads > 0;
+        if (becomesReader && hold.lease.isHeld()) {
+            hold.exclusive = false;
+            if (ask("LOCK.DOWNGRADE", hold.key, hold.lease.owner()) == null) {
+                hold.lease.term.lose(Lease.NOT_HELD);
+            }
         }
         hold.lease.check();
     }
 
-    /** The lease of this thread, for {@link Lease#onLost}, {@link Lease#check} and {@link Lease#guarded}. */
+    /**
+     * Returns the lease of this thread, for {@link Lease#onLost}, {@link Lease#check} and {@link Lease#guarded}.
+     *
+     * @return the lease; the newest one, if the thread took the keys of a multi-lock at different times
+     * @throws IllegalMonitorStateException if this thread has not locked it
+     */
     public Lease lease() {
-        return ownHold().lease;
+        return ownHolds().stream()
+                .map(hold -> hold.lease)
+                .max(Comparator.comparingLong(Lease::fence))
+                .orElseThrow();
     }
 
-    /** The fencing token of this thread's grant. */
+    /**
+     * Returns the fencing token of this thread's grant.
+     *
+     * @return the token of {@link #lease}
+     */
     public long fence() {
         return lease().fence();
     }
 
-    private Hold ownHold() {
-        Hold hold = holds.get(key);
-        if (hold != null && count(hold) > 0) return hold;
-        throw new IllegalMonitorStateException("this thread does not hold " + key);
+    private List<Hold> ownHolds() {
+        var own = new ArrayList<Hold>(keys.size());
+        for (String key : keys) {
+            Hold hold = holds.get(key);
+            if (hold == null || count(hold) == 0) {
+                throw new IllegalMonitorStateException("this thread does not hold " + key);
+            }
+            own.add(hold);
+        }
+        return own;
     }
 
     private int count(Hold hold) {
         return shared ? hold.reads : hold.writes;
     }
 
-    /** How many holds this thread has; 0 after a loss. It does not ask the server. */
-    public int getHoldCount() {
-        Hold hold = holds.get(key);
-        return hold != null && hold.lease.isHeld() ? count(hold) : 0;
+    private void count(Hold hold, int change) {
+        if (shared) {
+            hold.reads += change;
+        } else {
+            hold.writes += change;
+        }
     }
 
-    /** False after a loss. It does not ask the server. */
+    /**
+     * Counts this thread's holds, without asking the server.
+     *
+     * @return their number; 0 after a loss
+     */
+    public int getHoldCount() {
+        int least = Integer.MAX_VALUE;
+        for (String key : keys) {
+            Hold hold = holds.get(key);
+            least = Math.min(least, hold != null && hold.lease.isHeld() ? count(hold) : 0);
+        }
+        return least;
+    }
+
+    /**
+     * Says whether this thread holds the lock, without asking the server.
+     *
+     * @return false after a loss
+     */
     public boolean isHeldByCurrentThread() {
         return getHoldCount() > 0;
     }
 
-    /** The rest of the lease in milliseconds; -2 if the lock is free. The holder does not ask the server. */
+    /**
+     * Says how long the lock runs without a renewal. The holder does not ask the server.
+     *
+     * @return milliseconds, or -2 if the lock is free; for several keys the least
+     */
     public long remainTimeToLive() {
-        return isHeldByCurrentThread() ? lease().remaining().toMillis() : (Long) ask("PTTL", key);
+        boolean held = isHeldByCurrentThread();
+        long least = Long.MAX_VALUE;
+        for (String key : keys) {
+            Hold hold = holds.get(key);
+            long left = held && hold != null ? hold.lease.remaining().toMillis() : (Long) ask("PTTL", key);
+            least = Math.min(least, left);
+        }
+        return least;
     }
 
-    /** Asks the server whether anybody holds the lock in this mode. */
+    /**
+     * Asks the server.
+     *
+     * @return whether anybody holds the lock in this mode; for several keys, whether each is held
+     */
     public boolean isLocked() {
-        var modes = shared ? Set.of("shared") : Set.of("exclusive", "foreign");
-        return ask("LOCK.INFO", key) instanceof List<?> info && modes.contains(info.get(info.indexOf("mode") + 1));
+        return keys.stream().allMatch(key -> !holdersInOwnMode(key).isEmpty());
     }
 
-    /** Takes the lock away from all holders, readers and writers. False if there were none. */
+    /**
+     * Takes the lock away from its holders. The read lock of a {@link ReadWrite} removes only readers, and its write
+     * lock only a writer. Any other lock removes both.
+     *
+     * @return false if there was nobody to remove
+     */
     public boolean forceUnlock() {
-        List<Lease> leases = holds.leases(key);
-        boolean wasHeld = (Long) ask("LOCK.BREAK", key) > 0;
-        leases.forEach(lease -> lease.term.lose("forceUnlock() took it away"));
-        return wasHeld;
+        boolean removed = false;
+        for (String key : keys) {
+            removed |= half ? removeOwnMode(key) : removeAll(key);
+        }
+        return removed;
     }
 
-    /** The key. */
+    private boolean removeAll(String key) {
+        List<Lease> local = holds.leasesOfKey(key);
+        boolean removed = (Long) ask("LOCK.BREAK", key) > 0;
+        local.forEach(ServerLock::takeAway);
+        return removed;
+    }
+
+    private boolean removeOwnMode(String key) {
+        boolean removed = false;
+        for (Object holder : holdersInOwnMode(key)) {
+            if (!(field(holder, "owner") instanceof String owner)) {
+                // Another library's lock has no owner. The server's error says what to do.
+                return removeAll(key);
+            }
+
+            // With owner and token, a holder that came after LOCK.INFO is safe.
+            String fence = String.valueOf(field(holder, "fence"));
+            removed |= (Long) ask("LOCK.BREAK", key, owner, fence) > 0;
+            holds.leasesOfKey(key).stream()
+                    .filter(lease -> lease.owner().equals(owner))
+                    .forEach(ServerLock::takeAway);
+        }
+        return removed;
+    }
+
+    private static void takeAway(Lease lease) {
+        lease.term.lose("forceUnlock() took it away");
+    }
+
+    private List<?> holdersInOwnMode(String key) {
+        Object info = ask("LOCK.INFO", key);
+        Object mode = field(info, "mode");
+        boolean matches = shared ? "shared".equals(mode) : "exclusive".equals(mode) || "foreign".equals(mode);
+        return matches ? (List<?>) field(info, "holders") : List.of();
+    }
+
+    /** Looks a name up in a map of the server, which arrives as a flat list. */
+    private static @Nullable Object field(@Nullable Object map, String name) {
+        if (map instanceof List<?> items) {
+            for (int i = 0; i < items.size(); i += 2) {
+                if (name.equals(items.get(i))) {
+                    return items.get(i + 1);
+                }
+            }
+        }
+        return null;
+    }
+
+    /**
+     * Returns the name of the lock.
+     *
+     * @return the key; several keys are joined by commas
+     */
     public String getName() {
-        return key;
+        return String.join(",", keys);
     }
 
-    /** Conditions are not supported. */
+    /**
+     * Conditions are not supported.
+     *
+     * @throws UnsupportedOperationException always
+     */
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("a ServerLock has no conditions");
     }
 
     private @Nullable Object ask(String... command) {
-        return Tasks.join(link.ask(command)).value();
+        return Tasks.join(engine.link.send(command)).value();
     }
 }

@@ -2,19 +2,29 @@ package redislock;
 
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.time.Duration;
+import java.util.Collection;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 
 /** The background threads. They never keep the process alive, and they end when they have no work. */
 final class Tasks {
-    /** For all that may block: connecting, and the program's callbacks. */
+    /** For our own work that may block, such as connecting. */
     static final Executor WORKERS = Executors.newCachedThreadPool(Tasks::daemon);
+
+    static final Executor CALLBACKS = new CallbackPool(WORKERS);
+
+    /** For sending requests again. Thousands may be due at once, and the timer must stay free for renewals. */
+    static final Executor RETRIES = singleThread(Integer.MAX_VALUE);
 
     private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, Tasks::daemon);
 
@@ -26,35 +36,82 @@ final class Tasks {
 
     private Tasks() {}
 
+    /** Runs tasks in order on one thread, and drops new ones while it is far behind. */
+    static Executor lossyQueue() {
+        return singleThread(10_000);
+    }
+
+    private static Executor singleThread(int capacity) {
+        var tasks = new LinkedBlockingQueue<Runnable>(capacity);
+        var executor =
+                new ThreadPoolExecutor(1, 1, 60, SECONDS, tasks, Tasks::daemon, new ThreadPoolExecutor.DiscardPolicy());
+        executor.allowCoreThreadTimeOut(true);
+        return executor;
+    }
+
     /** The task must not block: all leases share the thread. */
     static Future<?> later(double ms, Runnable task) {
         return TIMER.schedule(task, (long) (ms * 1e6), TimeUnit.NANOSECONDS);
     }
 
     /** The pause before the next try grows, and differs between clients. */
-    static CompletableFuture<Void> backoff(int tries) {
+    static CompletableFuture<Void> backoff(int failures) {
         var over = new CompletableFuture<Void>();
-        double longest = Math.min(1000, 50 * Math.pow(2, tries));
+        double longest = Math.min(1000, 50 * Math.pow(2, failures));
         later(ThreadLocalRandom.current().nextDouble(longest), () -> over.complete(null));
         return over;
     }
 
     /** The outcome of the work, or an error after this time. The work goes on. */
     static <T> CompletableFuture<T> within(double ms, CompletableFuture<T> work) {
+        if (Double.isInfinite(ms)) {
+            return work;
+        }
+
         var outcome = work.copy();
-        var timer = later(ms, () -> outcome.completeExceptionally(
-                LockException.noAnswer("the server did not answer within " + (long) ms + " ms", null)));
+        var timer = later(ms, () -> outcome.completeExceptionally(LockException.silence(ms)));
         work.whenComplete((value, error) -> timer.cancel(false));
         return outcome;
     }
 
-    /** Waits also in a thread that is interrupted. Throws the error itself, with the caller's stack. */
+    /** Starts the work. If that throws, the exception becomes the outcome. */
+    static <T> CompletableFuture<T> attempt(Supplier<CompletableFuture<T>> work) {
+        try {
+            return work.get();
+        } catch (RuntimeException error) {
+            return CompletableFuture.failedFuture(error);
+        }
+    }
+
+    static <T> void forward(CompletableFuture<T> from, CompletableFuture<T> to) {
+        from.whenComplete((value, error) -> {
+            if (error == null) {
+                to.complete(value);
+            } else {
+                to.completeExceptionally(error);
+            }
+        });
+    }
+
+    static CompletableFuture<Void> all(Collection<? extends CompletableFuture<?>> work) {
+        return CompletableFuture.allOf(work.toArray(CompletableFuture<?>[]::new));
+    }
+
+    /** Waits also in a thread that is interrupted. Throws the error with the caller's stack. */
     static <T> T join(CompletableFuture<T> work) {
         try {
             return work.join();
         } catch (CompletionException failed) {
+            // A failed connection gives one exception to all who waited for it, so each gets a copy.
+            if (failed.getCause() instanceof LockException shared) {
+                throw shared.copy();
+            }
             throw failed.getCause().fillInStackTrace() instanceof RuntimeException error ? error : failed;
         }
+    }
+
+    static Duration since(double time) {
+        return Duration.ofNanos((long) ((Clock.now() - time) * 1e6));
     }
 
     private static Thread daemon(Runnable task) {

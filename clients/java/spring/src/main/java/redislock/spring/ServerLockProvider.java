@@ -19,40 +19,61 @@ import redislock.Locks;
 
 /** Replaces ShedLock's RedisLockProvider, with the same keys. A job that ends late never frees the next job's lock. */
 public final class ServerLockProvider implements ExtensibleLockProvider {
-    private static final System.Logger LOG = System.getLogger(ServerLockProvider.class.getName());
-    private static final LockOptions ONCE =
-            LockOptions.defaults().waitFor(Duration.ZERO).renew(false).maxHold(LockOptions.FOREVER);
     /** A shorter lease could end before the reply to its renewal arrives. */
     private static final long SHORTEST_TTL = 20;
 
     private final Locks locks;
     private final String prefix;
+    private final LockOptions once;
 
-    /** Keys are job-lock:default:name. */
+    /**
+     * Makes a provider whose keys are job-lock:default:name.
+     *
+     * @param locks the connection to the server
+     */
     public ServerLockProvider(Locks locks) {
         this(locks, "default");
     }
 
-    /** Keys are job-lock:environment:name. */
+    /**
+     * Makes a provider whose keys are job-lock:environment:name.
+     *
+     * @param locks the connection to the server
+     * @param environment the second part of each key
+     */
     public ServerLockProvider(Locks locks, String environment) {
         this(locks, environment, "job-lock");
     }
 
-    /** Keys are keyPrefix:environment:name. */
+    /**
+     * Makes a provider whose keys are keyPrefix:environment:name.
+     *
+     * @param locks the connection to the server
+     * @param environment the second part of each key
+     * @param keyPrefix the first part of each key
+     */
     public ServerLockProvider(Locks locks, String environment, String keyPrefix) {
         this.locks = Objects.requireNonNull(locks, "locks");
         this.prefix = Objects.requireNonNull(keyPrefix, "keyPrefix") + ":"
                 + Objects.requireNonNull(environment, "environment") + ":";
+        this.once = locks.options()
+                .waitFor(Duration.ZERO)
+                .shared(false)
+                .session(false)
+                .renew(false)
+                .maxHold(LockOptions.FOREVER);
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration job) {
-        var request = locks.acquireAsync(prefix + job.getName(), ONCE.ttl(ttlUntil(job.getLockAtMostUntil())));
+        var request = locks.acquireAsync(prefix + job.getName(), once.ttl(ttlUntil(job.getLockAtMostUntil())));
         try {
             return Optional.of(new JobLock(request.join(), job));
         } catch (CompletionException failed) {
             Throwable error = failed.getCause();
-            if (error instanceof LockNotGrantedException && error.getCause() == null) return Optional.empty();
+            if (error instanceof LockNotGrantedException) {
+                return Optional.empty();
+            }
             throw new net.javacrumbs.shedlock.support.LockException(error.getMessage(), error);
         }
     }
@@ -75,13 +96,14 @@ public final class ServerLockProvider implements ExtensibleLockProvider {
             try {
                 if (earliest.isAfter(ClockProvider.now())) {
                     lease.renew(ttlUntil(earliest));
-                    lease.handOver(); // to nobody: it lapses
+                    // Nobody takes it over, so it expires.
+                    lease.handOver();
                 } else {
                     lease.close();
                 }
             } catch (LockLostException lost) {
                 // ShedLock unlocks in a finally block, where an exception would replace the job's result.
-                LOG.log(System.Logger.Level.WARNING, lost.getMessage());
+                // The lease has logged its loss.
             }
         }
 

@@ -1,4 +1,4 @@
-/** Beans that replace the Redis locks of Spring Integration and ShedLock. */
+/** The Spring Boot starter, and the beans that replace the Redis locks of Spring Integration and ShedLock. */
 @NullMarked
 package redislock.spring;
 

@@ -9,11 +9,9 @@ import static redislock.tests.Support.until;
 import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.TimeoutOptions;
-import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.protocol.ProtocolVersion;
 import java.time.Duration;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.stream.IntStream;
@@ -21,8 +19,6 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
-import redis.clients.jedis.HostAndPort;
-import redis.clients.jedis.RedisSentinelClient;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.Locks;
@@ -30,7 +26,8 @@ import redislock.Locks;
 @ParameterizedClass
 @EnumSource(Library.class)
 class ConnectionTest extends Fixture {
-    private static final String RIGHTS = " on >secret ~* +@connection +lock.reenter +lock.renew +lock.release";
+    private static final String RIGHTS =
+            " on >secret ~* +@connection +lock.reenter +lock.renew +lock.release +lock.next";
 
     ConnectionTest(Library library) {
         super(library);
@@ -119,10 +116,7 @@ class ConnectionTest extends Fixture {
             node.call("ACL SETUSER default -lock.reenter");
             until(() -> node.says("CLUSTER INFO", "cluster_state:ok"));
         }
-        var seeds = Set.of(new HostAndPort("127.0.0.1", to.port));
-        var cluster = locksOf(library == Library.LETTUCE
-                ? RedisClusterClient.create(Library.NETTY, "redis://anna:secret@127.0.0.1:" + to.port)
-                : redis.clients.jedis.RedisClusterClient.create(seeds, "anna", "secret"));
+        var cluster = locksOf(library.clusterClient("anna", "secret", to.port));
         Lease first = cluster.acquire("k");
         var second = cluster.acquireAsync("k");
         from.awaitWaiters("k", 1);
@@ -146,10 +140,7 @@ class ConnectionTest extends Fixture {
         var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
         until(() -> replica.says("INFO replication", "link_status:up"));
         var sentinel = keep(new Server("sentinel monitor main 127.0.0.1 " + server.port + " 1"));
-        var sentinels = Set.of(new HostAndPort("127.0.0.1", sentinel.port));
-        var watched = library == Library.LETTUCE
-                ? connect("redis-sentinel://127.0.0.1:" + sentinel.port + "#main")
-                : locksOf(RedisSentinelClient.builder().masterName("main").sentinels(sentinels).build());
+        var watched = locksOf(library.sentinelClient("main", sentinel.port));
         Lease first = watched.acquire("k");
         var second = watched.acquireAsync("k");
         until(() -> replica.has("k") && sentinel.says("SENTINEL REPLICAS main", "link-status, ok"));

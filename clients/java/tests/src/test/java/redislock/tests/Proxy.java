@@ -20,6 +20,7 @@ final class Proxy implements AutoCloseable {
     private final CompletableFuture<String> kept = new CompletableFuture<>();
     private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
     private final Queue<Socket> sockets = new ConcurrentLinkedQueue<>();
+    private final Queue<Socket> silent = new ConcurrentLinkedQueue<>();
 
     Proxy(Server server) throws Exception {
         start(() -> {
@@ -40,6 +41,9 @@ final class Proxy implements AutoCloseable {
                 String words = new String(bytes, 0, count, UTF_8).replaceAll("(\r\n|[*$]\\d+)+", " ").trim();
                 if (wordToKeep != null && words.contains(wordToKeep) && kept.complete(words)) break;
                 Thread.sleep(delay);
+                if (silent.contains(from)) {
+                    continue;
+                }
                 if (!(replies && dropsReplies)) to.getOutputStream().write(bytes, 0, count);
             }
             return null;
@@ -50,6 +54,11 @@ final class Proxy implements AutoCloseable {
     CompletableFuture<String> keepRequest(String word) {
         wordToKeep = word;
         return kept;
+    }
+
+    /** Drops the requests on the present connections, and leaves them open. New connections work. */
+    void silencePresentConnections() {
+        silent.addAll(sockets);
     }
 
     String url() {

@@ -20,6 +20,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import redislock.Locks;
 import redislock.spring.ServerLockProvider;
 import redislock.spring.ServerLockRegistry;
 
@@ -41,8 +42,15 @@ class ReadmeTest {
             program = program.replace("io.lettuce.core", "redis.clients.jedis");
             jars = "jedis|commons-pool|gson|json";
         }
-        var needed = Pattern.compile("/(redislock-client|slf4j|redis-authx|" + jars + ")[^/]*jar$").asPredicate();
-        String classpath = String.join(":", Stream.of(CLASSPATH.split(":")).filter(needed).toList()) + ":" + folder;
+        var needed = Pattern.compile("/(redislock-client|slf4j|redis-authx|" + jars + ")[^/]*jar$")
+                .asPredicate();
+        String classpath =
+                String.join(":", Stream.of(CLASSPATH.split(":")).filter(needed).toList()) + ":" + folder;
+        if (library == Library.LETTUCE && System.getenv("README_CLASSPATH") != null) {
+            // installed.sh has let Maven resolve the README's dependency.
+            classpath = System.getenv("README_CLASSPATH") + ":" + folder;
+        }
+
         compile("Ship", program, classpath);
         String java = System.getProperty("java.home") + "/bin/java";
         var command = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", classpath, "Ship");
@@ -51,6 +59,35 @@ class ReadmeTest {
         assertEquals(0, process.waitFor(), output);
         assertTrue(output.matches("(?s).*packing\nshipping with the token \\d+\n"), output);
         assertFalse(server.has("orders:42"));
+    }
+
+    @Test
+    void theSnippetsWork() throws Exception {
+        String code = """
+                import java.time.Duration;
+                import java.util.List;
+                import reactor.core.publisher.Mono;
+                import redislock.*;
+                public class Snippets {
+                    public static int shipped;
+                    static Mono<Integer> ship(long fence) { return Mono.just(++shipped); }
+                    public static int run(Locks locks) throws Exception {
+                        %s
+                        locks.acquire("measured", measured).close();
+                        %s
+                        return %s.block();
+                    }
+                }""".formatted(block("new LockListener"), block("acquireAll(List"), block("Mono.usingWhen"));
+        compile("Snippets", code, CLASSPATH);
+
+        try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()});
+                var client = io.lettuce.core.RedisClient.create(Library.NETTY, server.url());
+                var locks = Locks.of(client)) {
+            assertEquals(
+                    2,
+                    loader.loadClass("Snippets").getMethod("run", Locks.class).invoke(null, locks));
+        }
+        assertEquals(0L, server.call("DBSIZE"));
     }
 
     @Test

@@ -23,7 +23,7 @@ final class Server implements AutoCloseable {
 
     int port;
     private final Path folder;
-    private Process process;
+    private volatile Process process;
 
     /** Takes the lines of a configuration file. */
     Server(String... settings) {
@@ -33,16 +33,29 @@ final class Server implements AutoCloseable {
         } catch (Exception error) {
             throw new IllegalStateException(error);
         }
-        Runtime.getRuntime().addShutdownHook(new Thread(process::destroyForcibly));
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> process.destroyForcibly()));
     }
 
     /** False if the server ended: another program may have the port, or the cluster's port 10,000 above it. */
     private boolean launch(String settings) throws Exception {
         // Each suite has its own ports. Another one may need a port again on which nothing listens now.
-        port = ThreadLocalRandom.current().nextInt(10_600, 10_800);
+        int first = Integer.parseInt(System.getenv().getOrDefault("FIRST_PORT", "10600"));
+        port = ThreadLocalRandom.current().nextInt(first, first + 100);
         Files.writeString(folder.resolve("conf"), "bind 127.0.0.1\nsave \"\"\nport " + port + "\n" + settings + "\n");
+        return run();
+    }
+
+    /** Starts the server again on its port, without its data. */
+    void restart() throws Exception {
+        kill();
+        until(this::run);
+    }
+
+    private boolean run() throws Exception {
         var command = new ArrayList<>(List.of(System.getProperty("server"), "conf"));
-        if (settings.startsWith("sentinel")) command.add("--sentinel");
+        if (Files.readString(folder.resolve("conf")).contains("sentinel monitor")) {
+            command.add("--sentinel");
+        }
         process = new ProcessBuilder(command)
                 .directory(folder.toFile())
                 .redirectErrorStream(true)
@@ -84,6 +97,20 @@ final class Server implements AutoCloseable {
 
     void awaitWaiters(String key, int count) throws Exception {
         until(() -> ((List<?>) call("LOCK.WAITERS " + key)).size() == count);
+    }
+
+    /** Stops the process, so that it hangs: its port still accepts connections. */
+    void suspend() throws Exception {
+        signal("STOP");
+    }
+
+    void resume() throws Exception {
+        signal("CONT");
+    }
+
+    private void signal(String name) throws Exception {
+        var kill = new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid());
+        assertTrue(kill.start().waitFor() == 0, "the server got no " + name);
     }
 
     void kill() {

@@ -120,6 +120,21 @@ class ServerLockTest extends Fixture {
     }
 
     @Test
+    void eachHalfOfAReadWriteLockRemovesOnlyItsOwnHolders() {
+        var both = locks.getReadWriteLock("k");
+        both.readLock().lock();
+        assertFalse(both.writeLock().forceUnlock());
+        assertTrue(both.readLock().isHeldByCurrentThread() && server.has("k"));
+        assertTrue(both.readLock().forceUnlock());
+        assertThrows(LockLostException.class, both.readLock()::unlock);
+
+        both.writeLock().lock();
+        assertFalse(both.readLock().forceUnlock());
+        assertTrue(both.writeLock().forceUnlock());
+        assertFalse(both.writeLock().isHeldByCurrentThread() || server.has("k"));
+    }
+
+    @Test
     void tryLockDoesNotHideAServerThatGrantsNothing() {
         server.call("CONFIG SET maxmemory 1");
         assertEquals("OOM", assertThrows(LockException.class, lock::tryLock).code());

@@ -2,7 +2,6 @@ package redislock.tests;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.CompletableFuture.completedFuture;
-import static redislock.tests.Support.start;
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -10,6 +9,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -23,9 +23,26 @@ import redislock.Locks;
 
 /** Runs the orders of the suite in tests/clients. Its argument is lettuce or jedis. */
 final class SuiteDriver {
+    private record Connection(AutoCloseable client, Locks locks) {}
+
+    /** A line of the input: its id, its verb, a port or the id of a lock, and further arguments. */
+    private record Order(String id, String verb, String target, List<String> arguments) {
+        static Order parse(String line) {
+            List<String> words = List.of(line.split(" "));
+            return new Order(words.get(0), words.get(1), words.get(2), words.subList(3, words.size()));
+        }
+
+        Optional<String> option(String name) {
+            return arguments.stream()
+                    .filter(word -> word.startsWith(name + "="))
+                    .map(word -> word.substring(name.length() + 1))
+                    .findFirst();
+        }
+    }
+
     private final Library library;
     private final Executor threads = Executors.newCachedThreadPool();
-    private final Map<String, Locks> clients = new ConcurrentHashMap<>();
+    private final Map<String, Connection> connections = new ConcurrentHashMap<>();
     private final Map<String, CompletableFuture<Lease>> leases = new ConcurrentHashMap<>();
 
     private SuiteDriver(Library library) {
@@ -33,57 +50,108 @@ final class SuiteDriver {
     }
 
     public static void main(String[] args) {
+        // The scenarios cause trouble on purpose, and the warnings about it would bury the suite's report.
+        java.util.logging.LogManager.getLogManager().reset();
+
         var driver = new SuiteDriver(Library.valueOf(args[0].toUpperCase(Locale.ROOT)));
-        new BufferedReader(new InputStreamReader(System.in, UTF_8)).lines().forEach(line -> {
-            String[] words = line.split(" ");
-            completedFuture(words)
-                    .thenCompose(driver::start)
-                    .exceptionally(error -> describe(error.getCause()))
-                    .thenAccept(answer -> System.out.println(words[0] + " " + answer));
-        });
+        var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        input.lines()
+                .map(Order::parse)
+                .forEach(order -> completedFuture(order)
+                        .thenCompose(driver::start)
+                        .exceptionally(error -> describe(error.getCause()))
+                        .thenAccept(answer -> System.out.println(order.id() + " " + answer)));
         System.exit(0);
     }
 
-    private CompletableFuture<String> start(String[] words) {
-        if (!words[1].equals("acquire")) return CompletableFuture.supplyAsync(() -> run(words), threads);
-        var options = LockOptions.defaults()
-                .ttl(Duration.ofMillis(Long.parseLong(words[4])))
-                .waitFor(Duration.ofMillis(Long.parseLong(words[5])));
-        var flags = List.of(words).subList(6, words.length);
-        options = options.renew(flags.contains("renew")).session(flags.contains("session"));
-        options = options.shared(flags.contains("shared"));
-        for (String flag : flags) {
-            if (flag.startsWith("limit=")) options = options.limit(Integer.parseInt(flag.split("=")[1]));
-        }
-        leases.put(words[0], clients.get(words[2]).acquireAsync(words[3], options));
-        return leases.get(words[0]).thenApply(lease -> "granted " + lease.fence());
+    private CompletableFuture<String> start(Order order) {
+        return switch (order.verb()) {
+            case "acquire" -> acquire(order);
+            case "watch" -> watch(order);
+            default -> CompletableFuture.runAsync(() -> run(order), threads).thenApply(done -> "ok");
+        };
     }
 
-    private String run(String[] words) {
-        var lease = leases.get(words[2]);
-        switch (words[1]) {
-            case "connect" -> {
-                clients.put(words[2], Locks.of(library.client("redis://127.0.0.1:" + words[2])));
-                clients.get(words[2]).getLock("connect").remainTimeToLive();
-            }
+    private CompletableFuture<String> acquire(Order order) {
+        String key = order.arguments().get(0);
+        List<String> flags = order.arguments().subList(3, order.arguments().size());
+        var plain = LockOptions.defaults()
+                .ttl(Duration.ofMillis(Long.parseLong(order.arguments().get(1))))
+                .waitFor(Duration.ofMillis(Long.parseLong(order.arguments().get(2))))
+                .renew(flags.contains("renew"))
+                .session(flags.contains("session"))
+                .shared(flags.contains("shared"));
+        var options = order.option("limit")
+                .map(limit -> plain.limit(Integer.parseInt(limit)))
+                .orElse(plain);
+
+        Locks locks = connections.get(order.target()).locks();
+        CompletableFuture<Lease> lease = order.option("also")
+                .map(other -> locks.acquireAllAsync(List.of(key, other), options))
+                .orElseGet(() -> locks.acquireAsync(key, options));
+        leases.put(order.id(), lease);
+        return lease.thenApply(granted -> "granted " + granted.fence());
+    }
+
+    private CompletableFuture<String> watch(Order order) {
+        var notice = new CompletableFuture<String>();
+        return leases.get(order.target()).thenCompose(lease -> {
+            lease.onLost(() -> notice.complete("lost"));
+            return notice;
+        });
+    }
+
+    private void run(Order order) {
+        CompletableFuture<Lease> lease = leases.get(order.target());
+        switch (order.verb()) {
+            case "connect" -> connect(order);
+            case "close" -> close(connections.get(order.target()));
             case "cancel" -> lease.cancel(false);
             case "renew" -> lease.join().renew();
             case "release" -> lease.join().close();
             case "check" -> lease.join().check();
-            case "guard" -> lease.join().guarded("INCR", words[3]);
-            case "watch" -> {
-                var notice = new CompletableFuture<String>();
-                lease.join().onLost(() -> notice.complete("lost"));
-                return notice.join();
-            }
-            default -> throw new IllegalArgumentException("unknown order " + words[1]);
+            case "guard" -> lease.join().guarded("INCR", order.arguments().get(0));
+            default -> throw new IllegalArgumentException("unknown order " + order.verb());
         }
-        return "ok";
+    }
+
+    private void connect(Order order) {
+        int port = Integer.parseInt(order.target());
+        AutoCloseable client;
+        if (order.option("sentinel").isPresent()) {
+            client = library.sentinelClient(order.option("sentinel").get(), port);
+        } else if (order.arguments().contains("cluster")) {
+            client = library.clusterClient(null, null, port);
+        } else {
+            client = library.client("redis://127.0.0.1:" + port);
+        }
+
+        var locks = Locks.of(client);
+        connections.put(order.target(), new Connection(client, locks));
+
+        // The first command loads the library, which must not count against the times of a scenario.
+        locks.getLock("connect").remainTimeToLive();
+    }
+
+    private static void close(Connection connection) {
+        connection.locks().close();
+        try {
+            connection.client().close();
+        } catch (Exception error) {
+            throw new IllegalStateException(error);
+        }
     }
 
     private static String describe(Throwable error) {
-        if (error instanceof LockLostException) return "lost";
-        if (error instanceof LockNotGrantedException) return "refused";
-        return error instanceof CancellationException ? "cancelled" : "error " + error.toString().replace('\n', ' ');
+        if (error instanceof LockLostException) {
+            return "lost";
+        }
+        if (error instanceof LockNotGrantedException) {
+            return "refused";
+        }
+        if (error instanceof CancellationException) {
+            return "cancelled";
+        }
+        return "error " + error.toString().replace('\n', ' ');
     }
 }

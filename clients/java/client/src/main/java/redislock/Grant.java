@@ -1,0 +1,39 @@
+package redislock;
+
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A lease as the server has confirmed it. Times are those of the {@link Clock}.
+ *
+ * @param fence the fencing token
+ * @param ttl the length of the lease; zero if it is unknown
+ * @param began a time at which the lease had not begun yet
+ * @param deadline until when the holder may rely on it
+ * @param server the address of the server that confirmed it
+ * @param channel the connection that carried the confirmation, unless it came from a mailbox
+ */
+record Grant(
+        long fence,
+        long ttl,
+        double began,
+        double deadline,
+        String server,
+        @Nullable Channel channel) {
+    /** A grant in the reply to a request or a renewal. */
+    static Grant of(long fence, long ttl, Channel.Reply reply, Node node) {
+        double deadline = Clock.deadline(reply.asked(), ttl);
+        return new Grant(fence, ttl, reply.asked(), deadline, node.address, reply.channel());
+    }
+
+    /** A grant in a mailbox. Its lease is counted from the read, which may have blocked for a while. */
+    static Grant of(Mailbox.Granted outcome, long ttl, Node node) {
+        double began = outcome.asked() + outcome.lease() - ttl;
+        double deadline = Clock.deadline(outcome.asked(), outcome.lease());
+        return new Grant(outcome.fence(), ttl, began, deadline, node.address, null);
+    }
+
+    /** The owner holds the lock, but only a renewal can tell for how long. */
+    static Grant unconfirmed(Node node) {
+        return new Grant(0, 0, 0, 0, node.address, null);
+    }
+}

@@ -1,0 +1,44 @@
+package redislock;
+
+import java.time.Duration;
+
+/**
+ * Receives the events of locks, for metrics. Set it with {@link LockOptions#listener}.
+ *
+ * <p>The methods run one after the other on a background thread. A listener that blocks or throws affects no lock; if
+ * it falls 10,000 events behind, it misses events. A nested lock of a thread is no event. For several keys, the name is
+ * the keys joined by commas.
+ */
+public interface LockListener {
+    /**
+     * A lock was granted. Either {@link #released} or {@link #lost} follows, unless the lease is handed over.
+     *
+     * @param name the key
+     * @param waited the time from the call to the grant
+     */
+    default void granted(String name, Duration waited) {}
+
+    /**
+     * Somebody else held the lock until the wait ended. An outage is not a refusal.
+     *
+     * @param name the key
+     * @param waited the time from the call to the refusal
+     */
+    default void refused(String name, Duration waited) {}
+
+    /**
+     * A lock ended before its holder released it.
+     *
+     * @param name the key
+     * @param held the time from the grant until the holder knew of the loss
+     */
+    default void lost(String name, Duration held) {}
+
+    /**
+     * A holder released its lock.
+     *
+     * @param name the key
+     * @param held the time from the grant to the release
+     */
+    default void released(String name, Duration held) {}
+}

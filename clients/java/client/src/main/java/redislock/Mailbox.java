@@ -1,0 +1,223 @@
+package redislock;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+import redislock.Channel.Reply;
+
+/**
+ * Where a server leaves the outcomes of requests that had to wait. One connection reads them with LOCK.NEXT, however
+ * many requests there are. Reading also tells the server that this process is alive.
+ */
+final class Mailbox {
+    /**
+     * The server's decision on a request.
+     *
+     * @param fence the fencing token
+     * @param asked the clock just before the read was sent
+     * @param lease how long the lease lasts from the arrival of that read, in milliseconds
+     */
+    record Granted(long fence, double asked, long lease) {}
+
+    /**
+     * A request that the mailbox expects an outcome for.
+     *
+     * @param via the words that direct the request to this mailbox
+     * @param outcome null for a refusal. Cancel it when the outcome is no longer wanted.
+     */
+    record Ticket(List<String> via, CompletableFuture<@Nullable Granted> outcome) {}
+
+    /** The longest time for which the server blocks a read, in milliseconds. */
+    private static final int READ_TIME = 2000;
+
+    /** The server keeps a mailbox for 5 s after a read has ended. That leaves time to replace a dead connection. */
+    private static final int READ_PATIENCE = READ_TIME + 2500;
+
+    /** After so many failed reads in a row, the mailbox has probably expired. */
+    private static final int FAILED_READS = 4;
+
+    private static final int IDLE_TIME = 10_000;
+
+    private final Node node;
+    private final Log log;
+    private final double created = Clock.now();
+    private final Gate<Boolean> opened = new Gate<>();
+    private final Map<Long, CompletableFuture<@Nullable Granted>> expected = new LinkedHashMap<>();
+    private long lastId;
+    private double lastUse = created;
+    private volatile @Nullable String name;
+    private volatile @Nullable Channel reader;
+    private volatile @Nullable LockException end;
+    private volatile boolean unsupported;
+
+    Mailbox(Node node, Log log) {
+        this.node = node;
+        this.log = log;
+    }
+
+    void open() {
+        send(Command.of("LOCK.NEXT", "NEW", "0")).whenComplete((reply, thrown) -> {
+            if (thrown == null) {
+                name = (String) ((List<?>) reply.value()).get(0);
+                read(0, 0);
+                opened.open(true);
+                return;
+            }
+
+            var error = LockException.of(thrown);
+            if (error.isUnsupported()) {
+                log.warnOnce("each waiter needs a connection of its own, and deadlocks are not detected. Upgrade the"
+                        + " redislock module to 0.3.0, and give the user the right +lock.next. LOCK.NEXT got: "
+                        + error.serverMessage());
+                unsupported = true;
+                opened.open(false);
+            }
+            opened.fail(error);
+            abandon(error);
+        });
+    }
+
+    /** True when the mailbox takes requests; false if the module is too old or the user lacks the right. */
+    CompletableFuture<Boolean> whenOpen() {
+        return opened.pass();
+    }
+
+    boolean isOpen() {
+        return name != null && end == null;
+    }
+
+    boolean wasUnsupportedWithin(double time) {
+        return unsupported && Clock.now() < created + time;
+    }
+
+    boolean isOverdueBy(double time) {
+        Channel channel = reader;
+        return channel != null && channel.isSilentFor(READ_TIME + time);
+    }
+
+    /** Keeps the mailbox from being closed as idle. False if it has ended. */
+    synchronized boolean keepOpen() {
+        lastUse = Clock.now();
+        return end == null;
+    }
+
+    /** Call this before the request is sent: its outcome can arrive before its reply. */
+    synchronized Ticket expect() {
+        if (end != null) {
+            throw lost(end);
+        }
+
+        long id = ++lastId;
+        var outcome = new CompletableFuture<@Nullable Granted>();
+        expected.put(id, outcome);
+        outcome.whenComplete((granted, error) -> forget(id));
+        return new Ticket(List.of("VIA", name, Long.toString(id)), outcome);
+    }
+
+    private synchronized @Nullable CompletableFuture<@Nullable Granted> forget(long id) {
+        return expected.remove(id);
+    }
+
+    /** The cursor acknowledges the outcomes so far. So after a broken connection, the server sends the rest again. */
+    private void read(long cursor, int failures) {
+        if (endIfIdle()) {
+            closeReader();
+            return;
+        }
+
+        var words = List.of("LOCK.NEXT", name, Long.toString(cursor), "WAIT", Integer.toString(READ_TIME));
+        send(new Command(words, READ_PATIENCE)).whenComplete((reply, thrown) -> {
+            if (thrown == null) {
+                List<?> parts = (List<?>) reply.value();
+                for (Object outcome : (List<?>) parts.get(2)) {
+                    deliver((List<?>) outcome, reply.asked());
+                }
+                read((Long) parts.get(1), 0);
+                return;
+            }
+
+            var error = LockException.of(thrown);
+            if (error.isUnanswered() && failures < FAILED_READS) {
+                Tasks.later(100 * failures, () -> read(cursor, failures + 1));
+            } else {
+                abandon(error);
+            }
+        });
+    }
+
+    private CompletableFuture<Reply> send(Command command) {
+        return Tasks.attempt(() -> {
+            Channel channel = reader;
+            if (channel == null || !channel.isUsable()) {
+                closeReader();
+                channel = node.openChannel();
+                reader = channel;
+            }
+            return channel.send(command);
+        });
+    }
+
+    /** An outcome is the id of its request, a word, and the details of that word. */
+    private void deliver(List<?> outcome, double asked) {
+        var waiter = forget((Long) outcome.get(0));
+        if (waiter == null) {
+            // The request was withdrawn, and that has released its grant.
+            return;
+        }
+
+        switch ((String) outcome.get(1)) {
+            case "granted" -> waiter.complete(new Granted((Long) outcome.get(2), asked, (Long) outcome.get(4)));
+            case "refused" -> waiter.complete(null);
+            case "error" -> waiter.completeExceptionally(LockException.ofServer((String) outcome.get(2)));
+            default -> waiter.completeExceptionally(new LockException("", "unknown outcome " + outcome, null));
+        }
+    }
+
+    private synchronized boolean endIfIdle() {
+        if (end == null && expected.isEmpty() && Clock.now() > lastUse + IDLE_TIME) {
+            end = LockException.noAnswer("the mailbox was idle", null);
+        }
+        return end != null;
+    }
+
+    /** Stops reading, so the server forgets the mailbox. Its requests get a transient error, and are sent again. */
+    void abandon(LockException why) {
+        List<CompletableFuture<@Nullable Granted>> waiters;
+        synchronized (this) {
+            if (end != null) {
+                return;
+            }
+            end = why;
+            waiters = new ArrayList<>(expected.values());
+        }
+
+        closeReader();
+        LockException error = lost(why);
+        waiters.forEach(waiter -> waiter.completeExceptionally(error));
+    }
+
+    /** If a request has reached a server that lacks this mailbox, or has no mailboxes, a new one must be tried. */
+    LockException explain(LockException error) {
+        if (!error.code().equals(LockException.NO_MAILBOX)
+                && !error.getMessage().startsWith("ERR unknown option")) {
+            return error;
+        }
+
+        abandon(error);
+        return lost(end);
+    }
+
+    private static LockException lost(LockException why) {
+        return new LockException(LockException.NO_MAILBOX, "the wait was broken off: " + why.getMessage(), why);
+    }
+
+    private void closeReader() {
+        Channel channel = reader;
+        if (channel != null) {
+            channel.close();
+        }
+    }
+}

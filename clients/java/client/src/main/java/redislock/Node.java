@@ -1,0 +1,112 @@
+package redislock;
+
+import java.util.EnumMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+
+/** The connections to one server, and the mailbox there. What happens to one node does not affect the others. */
+final class Node {
+    /** What a shared connection is for. */
+    enum Use {
+        /** Requests, renewals and releases of all threads. */
+        COMMON,
+        /** Guarded commands, which may be slow, and leases that are bound to their connection. */
+        SESSION,
+        /** Commands for a slot that this node imports. Each follows an ASKING. */
+        IMPORT
+    }
+
+    /** A server that has no mailboxes is asked again after this many milliseconds: it may have been upgraded. */
+    private static final int RECHECK_TIME = 60_000;
+
+    /** A node is suspected after this many milliseconds of silence, long before its commands fail. */
+    private static final int SUSPICIOUS_SILENCE = 1000;
+
+    final String address;
+
+    private final Driver driver;
+    private final Log log;
+    private final Set<Channel> channels = ConcurrentHashMap.newKeySet();
+    private final Map<Use, Channel> shared = new EnumMap<>(Use.class);
+    private volatile @Nullable Mailbox mailbox;
+    private boolean closed;
+
+    Node(Driver driver, Log log, String address) {
+        this.driver = driver;
+        this.log = log;
+        this.address = address;
+    }
+
+    synchronized Channel channel(Use use) {
+        Channel channel = shared.get(use);
+        if (channel == null || !channel.isUsable()) {
+            channel = openChannel();
+            shared.put(use, channel);
+        }
+        return channel;
+    }
+
+    /** A connection for a command that blocks. The caller closes it. */
+    synchronized Channel openChannel() {
+        if (closed) {
+            throw LockException.noAnswer("the connections to " + address + " were closed", null);
+        }
+
+        var channel = new Channel(driver, address);
+        channels.add(channel);
+        channel.disconnected().thenRun(() -> channels.remove(channel));
+        return channel;
+    }
+
+    boolean hasOpenMailbox() {
+        Mailbox current = mailbox;
+        return current != null && current.isOpen();
+    }
+
+    /** The mailbox of this server. It is opened if there is none. */
+    Mailbox mailbox() {
+        Mailbox fresh;
+        synchronized (this) {
+            Mailbox current = mailbox;
+            if (current != null && (current.keepOpen() || current.wasUnsupportedWithin(RECHECK_TIME))) {
+                return current;
+            }
+            fresh = new Mailbox(this, log);
+            mailbox = fresh;
+        }
+
+        fresh.open();
+        return fresh;
+    }
+
+    /** Returns false if the node has no connections left. */
+    boolean maintain() {
+        channels.forEach(Channel::maintain);
+        return !channels.isEmpty();
+    }
+
+    synchronized boolean isSilent() {
+        return shared.values().stream().anyMatch(channel -> channel.isSilentFor(SUSPICIOUS_SILENCE))
+                || (mailbox != null && mailbox.isOverdueBy(SUSPICIOUS_SILENCE));
+    }
+
+    /** Fails all commands and waits at this server. Completes when the sockets are closed. */
+    CompletableFuture<Void> close() {
+        synchronized (this) {
+            closed = true;
+        }
+
+        Mailbox current = mailbox;
+        if (current != null) {
+            current.abandon(LockException.noAnswer("the connections to " + address + " were closed", null));
+        }
+
+        List<Channel> all = List.copyOf(channels);
+        all.forEach(Channel::close);
+        return Tasks.all(all.stream().map(Channel::disconnected).toList());
+    }
+}

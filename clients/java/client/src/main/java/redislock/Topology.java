@@ -1,0 +1,29 @@
+package redislock;
+
+import java.util.concurrent.CompletableFuture;
+
+/** Knows which server has a key: a single server, a primary behind Sentinel, or a node of a cluster. */
+interface Topology {
+    /** The address of the key's primary. It is known at once, except for the first commands. */
+    CompletableFuture<String> serverOf(String key);
+
+    /** Takes note that a server fails or is silent, so another one may have taken over. */
+    default void suspect(String address) {}
+
+    /** Takes note of a cluster's MOVED. */
+    default void moved(int slot, String address) {}
+
+    /** Runs several times a second while a connection is open. */
+    default void maintain() {}
+
+    /** Runs when the last connection has closed. The next command may come much later, or never. */
+    default void rest() {}
+
+    default void close() {}
+
+    /** One server, at the address that the program's client has. */
+    static Topology single() {
+        var address = CompletableFuture.completedFuture("the server");
+        return key -> address;
+    }
+}

@@ -1,0 +1,228 @@
+package redislock.spring;
+
+import java.time.Duration;
+import java.util.ConcurrentModificationException;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+import org.springframework.dao.CannotAcquireLockException;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.LockLostException;
+import redislock.LockNotGrantedException;
+import redislock.LockOptions;
+import redislock.Locks;
+
+/**
+ * The locks of one registry, and how often each thread holds them.
+ *
+ * <p>Unlike a ServerLock, a nested lock asks the server, and takes a lost lock again for all its holds. Spring's
+ * LockRegistryLeaderInitiator relies on both: its heartbeat is a nested {@code tryLock} and {@code unlock}.
+ */
+final class ThreadLocks {
+    /** One of the ways to block: with or without regard to interrupts. */
+    private interface Waiter<E extends Exception> {
+        Lease await(String key, LockOptions options) throws E;
+    }
+
+    /** A thread's holds of one key. */
+    private static final class Hold {
+        Lease lease;
+        int count;
+
+        /** Holds that were lost and could not be taken again. Their unlocks only report the loss. */
+        int lostCount;
+
+        /** Whether the lease replaces one that the outermost hold has lost. */
+        boolean hasGap;
+
+        @Nullable
+        LockLostException loss;
+
+        Hold(Lease lease) {
+            this.lease = lease;
+        }
+    }
+
+    /** Lost holds stay, so that unlock can say why. Many programs never unlock them, so not all can stay. */
+    private static final int HOLDS_BEFORE_SWEEP = 1000;
+
+    /** The most leases that the server takes into account for deadlocks. */
+    private static final int NAMED_LEASES = 64;
+
+    final Duration expireAfter;
+
+    private final Locks locks;
+    private final String prefix;
+    private final ThreadLocal<Map<String, Hold>> holds = ThreadLocal.withInitial(HashMap::new);
+    private final Map<String, Lease> leases = new ConcurrentHashMap<>();
+    private volatile boolean renews;
+
+    ThreadLocks(Locks locks, String registryKey, Duration expireAfter) {
+        this.locks = Objects.requireNonNull(locks, "locks");
+        this.prefix = Objects.requireNonNull(registryKey, "registryKey") + ":";
+        this.expireAfter = expireAfter;
+
+        // Refuses a bad time now, not at the first lock.
+        locks.options().ttl(expireAfter);
+    }
+
+    void switchRenewalsOn() {
+        renews = true;
+    }
+
+    String key(Object lockKey) {
+        if (lockKey instanceof String name) {
+            return prefix + name;
+        }
+        throw new IllegalArgumentException("lockKey must be a String, but is " + lockKey);
+    }
+
+    boolean take(String key, Duration wait, Duration ttl) {
+        return take(key, wait, ttl, (name, options) -> {
+            try {
+                return locks.acquireAsync(name, options).join();
+            } catch (CompletionException failed) {
+                throw failed.getCause() instanceof RuntimeException error ? error : failed;
+            }
+        });
+    }
+
+    boolean takeInterruptibly(String key, Duration wait, Duration ttl) throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        return take(key, wait, ttl, locks::acquire);
+    }
+
+    private <E extends Exception> boolean take(String key, Duration wait, Duration ttl, Waiter<E> waiter) throws E {
+        LockOptions options = locks.options()
+                .ttl(ttl)
+                .waitFor(wait.isNegative() ? Duration.ZERO : wait)
+                .shared(false)
+                .renew(renews)
+                .maxHold(LockOptions.FOREVER);
+
+        try {
+            Hold hold = holds.get().get(key);
+            if (hold != null && hold.count > 0 && isStillHeld(hold, ttl)) {
+                hold.count++;
+            } else {
+                takeAnew(key, hold, options, waiter);
+            }
+            return true;
+        } catch (LockNotGrantedException refusal) {
+            return false;
+        } catch (LockException error) {
+            throw new CannotAcquireLockException(key + ": " + error.getMessage(), error);
+        }
+    }
+
+    /** Renews the lease, to no less than it has. */
+    private boolean isStillHeld(Hold hold, Duration ttl) {
+        try {
+            Duration remaining = hold.lease.remaining();
+            hold.lease.renew(remaining.compareTo(ttl) > 0 ? remaining : ttl);
+            return true;
+        } catch (LockLostException loss) {
+            hold.loss = loss;
+
+            // The server may keep the lease a little longer than the client trusts it.
+            hold.lease.closeAsync();
+            return false;
+        }
+    }
+
+    private <E extends Exception> void takeAnew(String key, @Nullable Hold lost, LockOptions options, Waiter<E> waiter)
+            throws E {
+        int outerHolds = lost == null ? 0 : lost.count;
+        if (lost != null) {
+            // If the wait fails, the caller knows of the loss, and a later lock starts afresh.
+            lost.count = 0;
+            lost.lostCount += outerHolds;
+        }
+
+        Lease lease = waiter.await(key, options.holding(leasesOfThread()));
+        leases.put(key, lease);
+        lease.onLost(() -> leases.remove(key, lease));
+
+        Hold hold = lost != null ? lost : add(key, lease);
+        hold.lease = lease;
+        hold.lostCount -= outerHolds;
+        hold.count = outerHolds + 1;
+        hold.hasGap = outerHolds > 0;
+    }
+
+    private Hold add(String key, Lease lease) {
+        Map<String, Hold> own = holds.get();
+        if (own.size() % HOLDS_BEFORE_SWEEP == HOLDS_BEFORE_SWEEP - 1) {
+            own.values().removeIf(hold -> !hold.lease.isHeld());
+        }
+
+        var hold = new Hold(lease);
+        own.put(key, hold);
+        return hold;
+    }
+
+    private List<Lease> leasesOfThread() {
+        return holds.get().values().stream()
+                .map(hold -> hold.lease)
+                .filter(Lease::isHeld)
+                .limit(NAMED_LEASES)
+                .toList();
+    }
+
+    void unlock(String key) {
+        Hold hold = holds.get().get(key);
+        if (hold == null) {
+            throw new IllegalStateException("this thread does not hold " + key);
+        }
+
+        try {
+            giveBack(key, hold);
+        } catch (LockLostException loss) {
+            throw new ConcurrentModificationException(loss.getMessage(), loss);
+        } finally {
+            if (hold.count + hold.lostCount == 0) {
+                holds.get().remove(key);
+            }
+        }
+    }
+
+    private void giveBack(String key, Hold hold) {
+        if (hold.count == 0) {
+            hold.lostCount--;
+            throw hold.loss;
+        }
+
+        hold.count--;
+        if (hold.count > 0) {
+            hold.lease.check();
+            return;
+        }
+
+        leases.remove(key, hold.lease);
+        hold.lease.close();
+        if (hold.hasGap) {
+            throw hold.loss;
+        }
+    }
+
+    /** Any thread may renew a lock of the registry. */
+    void renew(String key, Duration ttl) {
+        Lease lease = leases.get(key);
+        if (lease == null) {
+            throw new IllegalStateException("this registry does not hold " + key);
+        }
+
+        try {
+            lease.renew(ttl);
+        } catch (LockLostException loss) {
+            throw new IllegalStateException(loss.getMessage(), loss);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.until;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
+import redislock.Lease;
+import redislock.Locks;
+
+/** Sentinels and clusters in which a server is replaced or hangs. */
+@ParameterizedClass
+@EnumSource(Library.class)
+class FailoverTest extends Fixture {
+    private static final String NODE = "cluster-enabled yes\ncluster-node-timeout 600000\nrepl-diskless-sync-delay 0";
+
+    FailoverTest(Library library) {
+        super(library);
+    }
+
+    private Server sentinel() {
+        return keep(new Server("sentinel monitor main 127.0.0.1 " + server.port + " 1"));
+    }
+
+    @Test
+    void aPlannedFailoverIsFollowedWhileTheOldPrimaryStillGrants() throws Exception {
+        server.call("CONFIG SET repl-diskless-sync-delay 0");
+        var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
+        until(() -> replica.says("INFO replication", "link_status:up"));
+        Server sentinel = sentinel();
+        Locks watched = locksOf(library.sentinelClient("main", sentinel.port));
+
+        Lease holder = watched.acquire("k");
+        Lease session = watched.acquire("session", watched.options().session(true));
+        Lease forgotten = watched.acquire("forgotten");
+        var waiter = watched.acquireAsync("k");
+        server.awaitWaiters("k", 1);
+        until(() -> replica.has("forgotten") && sentinel.says("SENTINEL REPLICAS main", "link-status, ok"));
+
+        // Sentinel would demote the old primary after some seconds. Without that, only its word can move the client.
+        server.call("ACL SETUSER default -replicaof -slaveof");
+        replica.call("CONFIG SET replica-read-only no");
+        replica.call("DEL forgotten");
+        sentinel.call("SENTINEL FAILOVER main");
+        until(() -> sentinel.log().contains("+switch-master"));
+
+        replica.awaitWaiters("k", 1);
+        until(() -> !session.isHeld() && !forgotten.isHeld());
+        watched.acquire("fresh");
+        assertTrue(replica.has("fresh"));
+        assertFalse(server.has("fresh"));
+        assertTrue(server.says("ROLE", "master"));
+
+        holder.close();
+        waiter.get().close();
+    }
+
+    @Test
+    void aSentinelThatHangsIsSkipped() throws Exception {
+        Server hung = sentinel();
+        Server healthy = sentinel();
+        locks.acquire("k").close();
+        hung.suspend();
+
+        Locks watched = locksOf(library.sentinelClient("main", hung.port, healthy.port));
+        assertTrue(watched.getLock("k").tryLock());
+
+        if (library == Library.LETTUCE) {
+            // Once its last connection to a server is gone, a Locks object leaves the Sentinels alone, too.
+            until(() -> healthy.says("CLIENT LIST", "sub=2"));
+            server.call("CLIENT KILL TYPE normal");
+            until(() -> !healthy.says("CLIENT LIST", "sub=2"));
+            watched.getLock("k").unlock();
+            until(() -> healthy.says("CLIENT LIST", "sub=2"));
+        }
+    }
+
+    /** A primary with the lower half of the slots, one with the upper half, and a replica of the second. */
+    private record Cluster(Server low, Server high, Server replica) {
+        static final String LOW_KEY = "{b}";
+        static final String HIGH_KEY = "{a}";
+    }
+
+    private Cluster cluster() throws Exception {
+        var cluster = new Cluster(node(), node(), node());
+        cluster.low.call("CLUSTER ADDSLOTS " + slots(0, 8192));
+        cluster.high.call("CLUSTER ADDSLOTS " + slots(8192, 16_384));
+        cluster.low.call("CLUSTER SET-CONFIG-EPOCH 1");
+        cluster.high.call("CLUSTER SET-CONFIG-EPOCH 2");
+        cluster.low.call("CLUSTER MEET 127.0.0.1 " + cluster.high.port);
+        cluster.replica.call("CLUSTER MEET 127.0.0.1 " + cluster.high.port);
+        cluster.replica.call("CLUSTER MEET 127.0.0.1 " + cluster.low.port);
+
+        until(() -> cluster.replica.says("CLUSTER INFO", "cluster_state:ok"));
+        cluster.replica.call("CLUSTER REPLICATE " + cluster.high.call("CLUSTER MYID"));
+        for (Server node : List.of(cluster.low, cluster.high)) {
+            until(() -> node.says("CLUSTER INFO", "cluster_state:ok") && node.says("CLUSTER NODES", "slave"));
+        }
+        until(() -> cluster.replica.says("INFO replication", "link_status:up"));
+        return cluster;
+    }
+
+    private Server node() {
+        return keep(new Server(Server.MODULE, NODE));
+    }
+
+    private static String slots(int first, int end) {
+        return IntStream.range(first, end).mapToObj(Integer::toString).collect(Collectors.joining(" "));
+    }
+
+    @Test
+    void aNodeThatHangsAffectsOnlyItsOwnKeys() throws Exception {
+        Cluster cluster = cluster();
+        int[] ports = {cluster.replica.port, cluster.high.port, cluster.low.port};
+        Locks early = locksOf(library.clusterClient(null, null, ports));
+        AutoCloseable client = keep(library.clusterClient(null, null, ports));
+
+        // A replica hangs. Each new Locks object asks the nodes in another order.
+        cluster.replica.suspend();
+        for (int i = 0; i < 6; i++) {
+            try (Locks fresh = Locks.of(client)) {
+                fresh.acquire(Cluster.LOW_KEY, Duration.ZERO).close();
+                fresh.acquire(Cluster.HIGH_KEY, Duration.ZERO).close();
+            }
+        }
+        cluster.replica.resume();
+
+        // A primary hangs, and its replica takes over.
+        Lease healthy = early.acquire(Cluster.LOW_KEY);
+        Lease holder = early.acquire(Cluster.HIGH_KEY);
+        var waiter = early.acquireAsync(Cluster.HIGH_KEY);
+        cluster.high.awaitWaiters(Cluster.HIGH_KEY, 1);
+        until(() -> cluster.replica.call("DBSIZE").equals(1L));
+        cluster.high.suspend();
+        healthy.renew();
+
+        cluster.replica.call("CLUSTER FAILOVER TAKEOVER");
+        until(() -> cluster.replica.says("ROLE", "master"));
+        cluster.replica.awaitWaiters(Cluster.HIGH_KEY, 1);
+        holder.close();
+        waiter.get().close();
+        healthy.close();
+        assertEquals(0L, cluster.replica.call("DBSIZE"));
+    }
+}

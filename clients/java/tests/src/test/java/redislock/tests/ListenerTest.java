@@ -1,0 +1,101 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.until;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.logging.LogRecord;
+import org.junit.jupiter.api.Test;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.LockListener;
+import redislock.LockLostException;
+import redislock.LockNotGrantedException;
+
+class ListenerTest extends Fixture {
+    ListenerTest() {
+        super(Library.LETTUCE);
+    }
+
+    private static final class Recorder implements LockListener {
+        final List<String> events = new CopyOnWriteArrayList<>();
+        final List<Duration> times = new CopyOnWriteArrayList<>();
+
+        @Override
+        public void granted(String name, Duration waited) {
+            note("granted " + name, waited);
+        }
+
+        @Override
+        public void refused(String name, Duration waited) {
+            note("refused " + name, waited);
+        }
+
+        @Override
+        public void lost(String name, Duration held) {
+            note("lost " + name, held);
+        }
+
+        @Override
+        public void released(String name, Duration held) {
+            note("released " + name, held);
+        }
+
+        private void note(String event, Duration time) {
+            times.add(time);
+            events.add(event);
+            throw new IllegalStateException("a listener that fails gets the next event all the same");
+        }
+    }
+
+    @Test
+    void eachEventComesOnceWithItsTime() throws Exception {
+        var recorder = new Recorder();
+        var options = locks.options().listener(recorder).waitFor(Duration.ofMillis(100));
+
+        Lease first = locks.acquire("k", options);
+        assertThrows(LockNotGrantedException.class, () -> locks.acquire("k", options));
+        first.close();
+
+        server.call("SET text 1");
+        assertThrows(LockException.class, () -> locks.acquire("text", options));
+
+        Lease second = locks.acquireAll(List.of("a", "b"), options);
+        server.call("LOCK.BREAK a");
+        assertThrows(LockLostException.class, second::close);
+
+        until(() -> recorder.events.size() >= 5);
+        assertEquals(List.of("granted k", "refused k", "released k", "granted a,b", "lost a,b"), recorder.events);
+        assertTrue(recorder.times.get(1).compareTo(Duration.ZERO) > 0);
+        assertTrue(recorder.times.get(2).compareTo(recorder.times.get(1)) >= 0);
+    }
+
+    @Test
+    void aListenerAndALoggerThatBlockStopNoRenewal() throws Exception {
+        var blocked = new CompletableFuture<Void>();
+        keep(() -> blocked.complete(null));
+        keep(new LogLines() {
+            @Override
+            public void publish(LogRecord line) {
+                blocked.join();
+            }
+        });
+        var options = locks.options().ttl(Duration.ofSeconds(6)).listener(new LockListener() {
+            @Override
+            public void granted(String name, Duration waited) {
+                blocked.join();
+            }
+        });
+
+        locks.acquire("lost", options.maxHold(Duration.ofMillis(1)));
+        try (Lease lease = locks.acquire("k", options)) {
+            until(() -> server.says("INFO commandstats", "lock.renew"));
+            lease.check();
+        }
+    }
+}

@@ -1,0 +1,107 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.assertSays;
+
+import java.time.Duration;
+import java.util.concurrent.CompletionException;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.LockNotGrantedException;
+
+/** What a program sees of a server that grants nothing. */
+@ParameterizedClass
+@EnumSource(Library.class)
+class OutageTest extends Fixture {
+    OutageTest(Library library) {
+        super(library);
+    }
+
+    @Test
+    void anOutageIsNotARefusal() throws Exception {
+        locks.acquire("held");
+        assertThrowsExactly(LockNotGrantedException.class, () -> locks.acquire("held", Duration.ofMillis(50)));
+
+        server.call("CONFIG SET maxmemory 1");
+        assertFails("OOM");
+        server.call("CONFIG SET maxmemory 0");
+
+        server.call("CONFIG SET min-replicas-to-write 1");
+        assertFails("NOREPLICAS");
+        server.call("CONFIG SET min-replicas-to-write 0");
+        locks.acquire("k").close();
+
+        server.call("REPLICAOF 127.0.0.1 " + keep(new Server(Server.MODULE)).port);
+        assertFails("READONLY");
+
+        server.kill();
+        assertFails("NOANSWER");
+    }
+
+    private void assertFails(String code) {
+        for (Duration wait : new Duration[] {Duration.ZERO, Duration.ofMillis(100)}) {
+            var error = assertThrowsExactly(LockException.class, () -> locks.acquire("k", wait));
+            assertEquals(code, error.code());
+        }
+    }
+
+    @Test
+    void requestsThatWereNeverSentAreNotReleased() throws Exception {
+        server.kill();
+        var once = locks.options().waitFor(Duration.ZERO);
+        var requests = IntStream.range(0, 100).mapToObj(i -> locks.acquireAsync("k" + i, once));
+        requests.toList().forEach(request -> assertThrows(CompletionException.class, request::join));
+        locks.acquireAsync("cancelled").cancel(false);
+
+        server.restart();
+        locks.acquire("k");
+
+        // Releases would be tried again at least once a second.
+        Thread.sleep(1500);
+        assertFalse(server.says("INFO commandstats", "lock.release"));
+    }
+
+    @Test
+    void aLongRenewalCountsAfterAShortOneWithoutAnAnswer() throws Exception {
+        var proxy = keep(new Proxy(server));
+        proxy.keepRequest("LOCK.RENEW");
+        Lease lease = connect(proxy.url()).acquire("k", locks.options().renew(false));
+        assertThrows(LockException.class, () -> lease.renew(Duration.ofSeconds(6)));
+
+        lease.renew(Duration.ofHours(1));
+        Thread.sleep(6000);
+        assertTrue(server.ttl("k") > 60_000);
+        lease.close();
+    }
+
+    @Test
+    void troubleIsLogged() throws Exception {
+        var log = keep(new LogLines());
+        Lease lease = locks.acquire("k", locks.options().ttl(Duration.ofSeconds(6)));
+        server.kill();
+        var waiter = locks.acquireAsync("line\nbreak");
+
+        log.await("still waiting for line?break");
+        log.await("k was lost at");
+        assertFalse(lease.isHeld());
+        assertTrue(log.count("could not renew k") > 0);
+
+        server.restart();
+        waiter.get().close();
+    }
+
+    @Test
+    void aTtlAboveTheServersLimitNamesTheSetting() throws Exception {
+        var twoDays = locks.options().ttl(Duration.ofDays(2));
+        assertSays(LockException.class, "max-ttl", () -> locks.acquire("k", twoDays));
+        locks.acquire("k", twoDays.ttl(Duration.ofDays(1))).close();
+    }
+}
