@@ -32,7 +32,11 @@ class Link:
 
 
 class Network:
-    """All connections of one client. A `word` is a command or an option; TAKE is any command that takes a lock."""
+    """All connections of one client.
+
+    A `word` is a command or an option. TAKE is any command that takes a lock, WAIT is one that may wait, and READ is a
+    read of a mailbox that may block.
+    """
 
     def __init__(self, server: int, note: Callable[[str], None]) -> None:
         self.server = server
@@ -107,8 +111,10 @@ class Network:
         if not words[0].startswith("LOCK."):
             return request
         self._note(f"connection {link.client.get_extra_info('peername')[1]}: {' '.join(request)}")
-        if words[0] in ("LOCK.ACQUIRE", "LOCK.REENTER"):
+        if words[0] in ("LOCK.ACQUIRE", "LOCK.REENTER", "LOCK.MACQUIRE"):
             words.append("TAKE")
+        elif words[0] == "LOCK.NEXT":
+            words = ["LOCK.NEXT", "READ"] if "WAIT" in words and "NEW" not in words else ["LOCK.NEXT"]
         self.seen += words
         for word in words:
             if word in self.traps:

@@ -6,14 +6,12 @@ import re
 import signal
 import time
 from asyncio import sleep
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple
 
+from registry import rule
 from server import ask, start
-from stage import BOUND, LONG, Order, Stage, until
+from stage import BOUND, Order, Stage, until
 
-Play = Callable[..., Awaitable[None]]
-PASSING = [
+TRANSIENT = [
     "LOADING",
     "BUSY",
     "READONLY",
@@ -24,43 +22,11 @@ PASSING = [
     "OOM",
     "TRYAGAIN",
     "CLUSTERDOWN",
+    "QUEUEFULL",
+    "NOMAILBOX",
 ]
-
-
-class Scenario(NamedTuple):
-    play: Play
-    words: list[str]
-    alone: bool
-
-
-SCENARIOS: dict[str, Scenario] = {}
-
-
-def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], None]:
-    """Adds a scenario, once for each variant. While one with `alone` runs, its driver process does nothing else."""
-
-    def add(play: Play) -> None:
-        for variant in variants or [""]:
-            SCENARIOS[f"rule{number} {play.__name__} {variant}".strip()] = Scenario(play, variant.split(), alone)
-
-    return add
-
-
-# It takes longest, so it begins first.
-@rule(6)
-async def a_silent_wait_asks_again_and_keeps_its_place(s: Stage) -> None:
-    caught = s.network.hold("replies", "WAIT")
-    lock = await s.waiting()
-    (await caught).silence()
-    [silent] = await s.waiters()
-    later = asyncio.create_task(s.ask("LOCK.ACQUIRE", "later", 1, "WAIT", LONG))
-    try:
-        await until(s.waiters, lambda line: line[0]["client"] != silent["client"], 60 + BOUND)
-        assert [it["owner"] for it in await s.waiters()] == [silent["owner"], "later"], "the place is lost"
-        await s.rival_releases()
-        await s.holds_and_releases(lock)
-    finally:
-        later.cancel()
+READ_ERRORS = ["NOMAILBOX", "UNBLOCKED", "READONLY", "BUSY", "LOADING"]
+STORM_WORDS = ["TAKE", "WAIT", "READ", "LOCK.RENEW", "LOCK.RELEASE", "LOCK.GUARD"]
 
 
 @rule(1)
@@ -79,7 +45,7 @@ async def each_acquisition_has_a_new_owner(s: Stage) -> None:
 async def a_wait_outlasts_timeouts_and_gets_the_full_lease(s: Stage, *options: str) -> None:
     lock = await s.waiting(*options)
     await sleep(12)
-    assert (await s.waiters())[0]["waited"] > 11_000, "the client has left the line"
+    assert (await s.waiters())[0]["waited"] > 11_000, "the client has left the queue"
     await s.rival_releases()
     await lock.answers("granted")
     assert [it["session"] for it in await s.holders()] == [len(options)]
@@ -98,11 +64,71 @@ async def waiters_do_not_block_their_holder(s: Stage) -> None:
 
 
 @rule(2)
+async def a_silent_reader_is_replaced(s: Stage) -> None:
+    caught = s.network.hold("replies", "READ")
+    lock = await s.waiting()
+    (await caught).silence()
+
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+
+
+@rule(2)
+async def a_waiter_keeps_its_position_when_its_connections_break(s: Stage) -> None:
+    lock = await s.waiting()
+
+    # A mailbox outlasts its connection by two seconds, and a slow machine can miss that. So one success is enough.
+    for _ in range(5):
+        await until(s.waiters, bool)
+        s.network.cut()
+        await sleep(6)
+
+        if any(waiter["waited"] >= 6000 for waiter in await s.waiters()):
+            break
+    else:
+        raise AssertionError("the position is lost")
+
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+
+
+@rule(2)
+async def no_renewal_follows_a_hand_off(s: Stage) -> None:
+    await s.rival_takes()
+    lock = s.acquire(ttl=30_000)
+    await until(s.waiters, bool)
+
+    await s.rival_releases()
+    await s.holds_and_releases(lock)
+    assert "LOCK.RENEW" not in s.network.seen, "the client renews after the grant"
+
+
+@rule(2, "calm", "cut")
+async def a_request_for_two_keys_holds_nothing_while_it_waits(s: Stage, trouble: str) -> None:
+    second = f"{s.key}:second"
+    await s.rival_takes()
+    lock = s.acquire(f"also={second}")
+    await until(s.waiters, bool)
+    assert not await ask(s.network.server, "EXISTS", second), "the client holds one key while it waits"
+
+    caught = s.network.hold("replies", "READ") if trouble == "cut" else None
+    reader = caught and await caught
+    await s.rival_releases()
+    if reader:
+        s.network.cut()
+
+    await lock.answers("granted")
+    assert await ask(s.network.server, "PTTL", second) > 30_000
+    await s.holds_and_releases(lock)
+    assert not await ask(s.network.server, "EXISTS", second), "the release has left a key"
+
+
+@rule(2)
 async def a_grant_that_nobody_hears_has_a_short_lease(s: Stage) -> None:
     await s.waiting()
     s.network.silence()
     await s.rival_releases()
-    assert all(it["ttl"] <= 2001 for it in await s.holders()), "the lease is longer than 2 s"
+    assert all(it["ttl"] <= 30_001 for it in await s.holders()), "the lease is longer than 30 s"
 
 
 @rule(2, "shared", "limit=2")
@@ -143,6 +169,23 @@ async def a_lease_counts_from_before_the_request(s: Stage, request: str) -> None
     await sleep(2)
     link.resume()
     await slow.answers("granted", "ok", "error")
+    await s.rival_takes()
+    await s.has_lost(lock)
+
+
+@rule(3)
+async def a_lease_counts_from_before_the_read(s: Stage) -> None:
+    await s.rival_takes()
+    caught = s.network.hold("replies", "READ")
+    lock = s.acquire(ttl=20_000)
+    await until(s.waiters, bool)
+    reader = await caught
+
+    await s.rival_releases()
+    await sleep(2)
+    reader.resume()
+    await lock.answers("granted")
+
     await s.rival_takes()
     await s.has_lost(lock)
 
@@ -237,7 +280,7 @@ async def a_grant_whose_reply_is_lost_is_one_hold(s: Stage) -> None:
     await s.holds_and_releases(lock)
 
 
-@rule(5, "WAIT", "LOCK.RENEW")
+@rule(5, "READ", "LOCK.RENEW")
 async def a_hand_off_whose_reply_is_lost_is_one_hold(s: Stage, request: str) -> None:
     caught = s.network.hold("replies", request)
     lock = await s.waiting()
@@ -247,10 +290,10 @@ async def a_hand_off_whose_reply_is_lost_is_one_hold(s: Stage, request: str) -> 
 
 
 @rule(5)
-async def a_wait_outlasts_cuts_and_its_own_late_request(s: Stage) -> None:
-    lock = await s.waiting()
+async def a_wait_outlasts_its_own_late_request(s: Stage) -> None:
+    await s.rival_takes()
     caught = s.network.hold("requests", "WAIT")
-    s.network.cut()
+    lock = s.acquire()
     (late := await caught).cut()
     await until(s.waiters, bool)
     late.resume()
@@ -260,7 +303,7 @@ async def a_wait_outlasts_cuts_and_its_own_late_request(s: Stage) -> None:
 
 
 @rule(5)
-async def a_late_tie_does_not_end_the_session(s: Stage) -> None:
+async def a_late_binding_does_not_end_the_session(s: Stage) -> None:
     caught = s.network.hold("requests", "SESSION")
     lock = s.acquire("session")
     (late := await caught).cut()
@@ -270,14 +313,26 @@ async def a_late_tie_does_not_end_the_session(s: Stage) -> None:
     await s.holds_and_releases(lock)
 
 
-@rule(5, "TAKE", "WAIT")
-async def a_wait_outlasts_errors_that_pass(s: Stage, request: str) -> None:
-    lock = await s.waiting()
-    errors = s.network.errors[request] = [*PASSING] if request == "TAKE" else ["QUEUEFULL", "UNBLOCKED"]
-    s.network.cut()
-    await until(s.waiters, lambda line: lock.done() or (line and not errors), 2 * BOUND)
+@rule(5, "WAIT", "READ")
+async def a_wait_outlasts_transient_errors(s: Stage, request: str) -> None:
+    await s.rival_takes()
+    errors = s.network.errors[request] = [*(TRANSIENT if request == "WAIT" else READ_ERRORS)]
+
+    lock = s.acquire()
+    await until(s.waiters, lambda queue: lock.done() or (queue and not errors), 2 * BOUND)
+
     await s.rival_releases()
     await s.holds_and_releases(lock)
+
+
+@rule(5, "OOM", "READONLY", "NOREPLICAS")
+async def an_outage_is_no_refusal(s: Stage, code: str) -> None:
+    s.network.errors["TAKE"] = [code] * 10_000
+    await s.acquire(wait=0).answers("error")
+    await s.acquire(wait=1500).answers("error")
+
+    s.network.errors.clear()
+    await s.holds_and_releases(s.acquire())
 
 
 @rule(5)
@@ -311,7 +366,7 @@ async def holder_and_waiter_outlast_a_failover(s: Stage) -> None:
 
 async def storm(s: Stage) -> None:
     for _ in range(15):
-        s.network.hold("replies", random.choice(["TAKE", "WAIT", "LOCK.RENEW", "LOCK.RELEASE", "LOCK.GUARD"]))
+        s.network.hold("replies", random.choice(STORM_WORDS))
         await sleep(random.random())
         random.choice([s.network.silence, s.network.resume])()
         await sleep(random.random())
@@ -353,7 +408,7 @@ async def in_a_storm_no_two_hold_and_no_write_counts_twice(s: Stage) -> None:
     assert writes.count("ok") <= int(await ask(s.network.server, "GET", f"{s.key}:count") or 0) <= len(writes)
 
 
-@rule(7)
+@rule(6)
 async def cancelling_at_any_moment_leaves_nothing(s: Stage) -> None:
     for _ in range(40):
         await s.rival_takes()
@@ -366,28 +421,28 @@ async def cancelling_at_any_moment_leaves_nothing(s: Stage) -> None:
     await s.is_free()
 
 
-@rule(7, "calm", "silent")
+@rule(6, "calm", "WAIT", "READ")
 async def a_wait_ends_when_its_time_is_over(s: Stage, trouble: str) -> None:
     await s.rival_takes()
-    if trouble == "silent":
-        s.network.hold("replies", "WAIT")
-    await s.acquire(wait=3000).answers("refused", "error" if trouble == "silent" else "refused")
+    if trouble != "calm":
+        s.network.hold("replies", trouble)
+    await s.acquire(wait=3000).answers("refused", "refused" if trouble == "calm" else "error")
     await s.rival_releases()
     await s.is_free()
 
 
-@rule(7)
+@rule(6)
 async def a_server_that_hangs_keeps_no_grant_for_a_client_that_gave_up(s: Stage) -> None:
     s.network.silence()
-    await s.acquire(wait=0).answers("error", "refused")
+    await s.acquire(wait=0).answers("error")
     s.network.resume()
     await sleep(1)
     await s.is_free()
 
 
-@rule(7, "calm", "silent", alone=True)
-async def a_cancelled_wait_leaves_the_line(s: Stage, trouble: str) -> None:
-    caught = s.network.hold("replies", "WAIT")
+@rule(6, "calm", "silent", alone=True)
+async def a_cancelled_wait_leaves_the_queue(s: Stage, trouble: str) -> None:
+    caught = s.network.hold("replies", "READ")
     lock = await s.waiting("cancellable")
     link = await caught
     link.silence() if trouble == "silent" else link.resume()
@@ -396,7 +451,22 @@ async def a_cancelled_wait_leaves_the_line(s: Stage, trouble: str) -> None:
     await until(s.waiters, lambda line: not line)
 
 
-@rule(7, "TAKE", "WAIT", "LOCK.RENEW", alone=True)
+@rule(6, alone=True)
+async def a_cancelled_wait_leaves_the_queue_while_others_wait_on(s: Stage) -> None:
+    # The other waiter keeps the mailbox alive, whose end would take the cancelled one out of the queue, too.
+    lock = await s.waiting("cancellable")
+    other = s.acquire()
+    await until(s.waiters, lambda queue: len(queue) == 2)
+
+    s.order("cancel", lock)
+    await lock.answers("cancelled")
+    await until(s.waiters, lambda queue: len(queue) == 1)
+
+    await s.rival_releases()
+    await s.holds_and_releases(other)
+
+
+@rule(6, "TAKE", "READ", "LOCK.RENEW", alone=True)
 async def a_grant_that_crosses_the_cancellation_is_released(s: Stage, request: str) -> None:
     caught = s.network.hold("replies", request)
     lock = s.acquire("cancellable") if request == "TAKE" else await s.waiting("cancellable")
@@ -408,8 +478,8 @@ async def a_grant_that_crosses_the_cancellation_is_released(s: Stage, request: s
     await s.is_free()
 
 
-@rule(7, alone=True)
-async def a_wait_that_arrives_after_its_cancellation_leaves_the_line(s: Stage) -> None:
+@rule(6, alone=True)
+async def a_wait_that_arrives_after_its_cancellation_leaves_the_queue(s: Stage) -> None:
     await s.rival_takes()
     caught = s.network.hold("requests", "WAIT")
     lock = s.acquire("cancellable")
@@ -422,7 +492,22 @@ async def a_wait_that_arrives_after_its_cancellation_leaves_the_line(s: Stage) -
     await until(s.waiters, lambda line: not line)
 
 
-@rule(8)
+@rule(6)
+async def closing_ends_all_waits(s: Stage) -> None:
+    await s.rival_takes()
+    locks = [s.acquire() for _ in range(5)]
+    await until(s.waiters, lambda queue: len(queue) == 5)
+
+    await s.order("close", s.port).answers("ok")
+    for lock in locks:
+        await lock.answers("cancelled", "error")
+    await until(s.waiters, lambda queue: not queue)
+
+    await s.rival_releases()
+    assert await s.ask("LOCK.INFO") is None, "a client that is closed was granted"
+
+
+@rule(6)
 async def a_release_whose_reply_is_lost_is_no_loss(s: Stage) -> None:
     lock = await s.holding()
     caught = s.network.hold("replies", "LOCK.RELEASE")
@@ -432,7 +517,7 @@ async def a_release_whose_reply_is_lost_is_no_loss(s: Stage) -> None:
     await release.answers("ok")
 
 
-@rule(8, "", "session")
+@rule(6, "", "session")
 async def a_release_without_a_network_goes_on_in_the_background(s: Stage, *options: str) -> None:
     lock = await s.holding(*options)
     s.network.silence()
@@ -442,7 +527,7 @@ async def a_release_without_a_network_goes_on_in_the_background(s: Stage, *optio
     await s.is_free()
 
 
-@rule(8)
+@rule(6)
 async def a_request_that_arrives_after_the_release_is_released(s: Stage) -> None:
     caught = s.network.hold("requests", "TAKE")
     lock = s.acquire()
@@ -453,7 +538,7 @@ async def a_request_that_arrives_after_the_release_is_released(s: Stage) -> None
     await s.is_free()
 
 
-@rule(9)
+@rule(7)
 async def a_guarded_write_runs_once_and_only_under_the_lock(s: Stage) -> None:
     lock, counter = await s.holding(), f"{s.key}:count"
     if "redis_version:6." in await ask(s.network.server, "INFO", "server"):

@@ -4,13 +4,15 @@ import asyncio
 import os
 import socket
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 TARGET = Path(__file__).resolve().parents[2] / "target"
 MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
+RELEASED_MODULE = TARGET / "variants/e8e90cb"
+"""Version 0.2.0, which has no mailboxes. `make variants` builds it."""
 SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", TARGET / "servers")).resolve()
 
 
@@ -48,16 +50,49 @@ async def ask(port: int, *command: object) -> Any:
 
 
 @asynccontextmanager
-async def start(name: str) -> AsyncIterator[int]:
-    """Runs the server of this name, and gives its port."""
-    with tempfile.TemporaryDirectory(prefix="redislock-") as folder, socket.socket() as reserved:
-        # The port stays bound, so that the system gives it to nobody else while the server starts.
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        port = reserved.getsockname()[1]
-        options = f"--bind 127.0.0.1 --port {port} --logfile log --repl-diskless-sync-delay 0".split()
+async def start(name: str, *options: str, module: Path | None = None) -> AsyncIterator[int]:
+    """Runs the server of this name with these further options, and gives its port."""
+    # A child process that saves would outlive the server, and write into the folder while that is removed.
+    arguments = ["--save", "", "--repl-diskless-sync-delay", "0", "--loadmodule", str(module or MODULE), *options]
+
+    async with _run(name, "", arguments) as port:
+        yield port
+
+
+@asynccontextmanager
+async def start_sentinel(name: str, primary_name: str, primary: int) -> AsyncIterator[int]:
+    """Runs a Sentinel that decides alone, and gives its port."""
+    async with _run(name, f"sentinel monitor {primary_name} 127.0.0.1 {primary} 1\n", ["--sentinel"]) as port:
+        yield port
+
+
+@contextmanager
+def _reserve_port() -> Iterator[int]:
+    """Keeps a port and that of its cluster bus bound, so that the system gives them to nobody else."""
+    while True:
+        with socket.socket() as server, socket.socket() as bus:
+            for reserved in (server, bus):
+                reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+            server.bind(("127.0.0.1", 0))
+            port = server.getsockname()[1]
+            try:
+                bus.bind(("127.0.0.1", port + 10_000))
+            except (OSError, OverflowError):
+                continue
+
+            yield port
+            return
+
+
+@asynccontextmanager
+async def _run(name: str, configuration: str, arguments: list[str]) -> AsyncIterator[int]:
+    with tempfile.TemporaryDirectory(prefix="redislock-") as folder, _reserve_port() as port:
+        file = Path(folder, "server.conf")
+        file.write_text(f"bind 127.0.0.1\nport {port}\nlogfile log\n{configuration}")
+
         program = SERVERS / name / "redis-server"
-        process = await asyncio.create_subprocess_exec(program, *options, "--loadmodule", MODULE, cwd=folder)
+        process = await asyncio.create_subprocess_exec(program, file, *arguments, cwd=folder)
         try:
             while process.returncode is None:
                 with suppress(OSError, EOFError, ServerError):

@@ -112,8 +112,14 @@ class Stage:
         self.log.append(f"{time.monotonic() - self.began:7.3f} {text}")
 
     async def connect(self) -> None:
-        self._port = await self.network.listen()
-        await self.order("connect", self._port).answers("ok")
+        self.port = await self.network.listen()
+        await self.order("connect", self.port).answers("ok")
+
+    async def connect_directly(self, server: int, address: int | None = None, kind: str | None = None) -> None:
+        """Lets the client talk to this server without the proxy. `address` is the port of a Sentinel."""
+        self.network.server = server
+        self.port = address or server
+        await self.order("connect", self.port, *([kind] if kind else [])).answers("ok")
 
     def order(self, *words: object) -> Order:
         text = " ".join(str(word.number if isinstance(word, Order) else word) for word in words)
@@ -122,9 +128,10 @@ class Stage:
         order.add_done_callback(lambda _: self._note(f"< {order.number} {order.result()}"))
         return order
 
-    def acquire(self, *options: str, ttl: int = LONG, wait: int = LONG) -> Order:
+    def acquire(self, *options: str, ttl: int = LONG, wait: int = LONG, key: str | None = None) -> Order:
         # Some clients renew only leases of 30 seconds.
-        return self.order("acquire", self._port, self.key, 30_000 if "renew" in options else ttl, wait, *options)
+        ttl = 30_000 if "renew" in options else ttl
+        return self.order("acquire", self.port, key or self.key, ttl, wait, *options)
 
     async def holding(self, *options: str, ttl: int = LONG) -> Order:
         lock = self.acquire(*options, ttl=ttl)

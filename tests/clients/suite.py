@@ -12,7 +12,9 @@ import traceback
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from scenarios import SCENARIOS
+import deployments  # noqa: F401 (adds its scenarios)
+import scenarios  # noqa: F401 (adds its scenarios)
+from registry import SCENARIOS
 from server import start
 from stage import BOUND, Driver, MayBeLate, Stage, drive
 
@@ -20,6 +22,8 @@ HERE = Path(__file__).resolve().parent
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
+# These scenarios start several servers, or thousands of threads.
+DEPLOYING = asyncio.Semaphore(6)
 stalls: list[float] = []
 
 
@@ -39,11 +43,12 @@ async def play(name: str, driver: Driver, server: str, port: int, again: bool = 
         async with SETTING_UP:
             stage = Stage(driver, server, port)
             await stage.connect()
-        await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 6 * BOUND)
+        await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 10 * BOUND)
         return ""
     except Exception as error:
-        frames = traceback.extract_tb((error.__cause__ or error).__traceback__)
-        places = [f"scenarios.py:{it.lineno}: {it.line}" for it in frames if it.filename.endswith("scenarios.py")]
+        frames = list(traceback.extract_tb((error.__cause__ or error).__traceback__))
+        frames = [it for it in frames if Path(it.filename).name in ("scenarios.py", "deployments.py")]
+        places = [f"{Path(it.filename).name}:{it.lineno}: {it.line}" for it in frames]
         report = "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
         if again or not isinstance(error, MayBeLate | TimeoutError):
             return report
@@ -65,14 +70,27 @@ async def play_in_one_process(command: str, names: list[str], server: str, port:
             assert driver.runs(), f"this driver has ended: {command}"
         for name in names:
             plays.append(asyncio.create_task(play(name, driver, server, port)))
-            await asyncio.wait(plays[-1:], timeout=None if SCENARIOS[name].alone else 0.2)
+            await asyncio.wait(plays[-1:], timeout=0.2 if SCENARIOS[name].company == "together" else None)
         return [report for report in await asyncio.gather(*plays) if report]
 
 
 async def judge(driver: str, command: str, names: list[str], server: str) -> list[str]:
-    groups = [[name for name in names if SCENARIOS[name].alone == alone] for alone in (False, True)]
+    """Plays scenarios with one driver, and gives the reports of those that fail."""
+
+    async def deploy(name: str, port: int) -> list[str]:
+        async with DEPLOYING:
+            return await play_in_one_process(command, [name], server, port)
+
+    def named(company: str) -> list[str]:
+        return [name for name in names if SCENARIOS[name].company == company]
+
     async with start(server) as port:
-        results = await asyncio.gather(*(play_in_one_process(command, it, server, port) for it in groups if it))
+        groups = [group for group in (named("together"), named("alone")) if group]
+        results = await asyncio.gather(
+            *(play_in_one_process(command, group, server, port) for group in groups),
+            *(deploy(name, port) for name in named("deployment")),
+        )
+
     reports = [report for result in results for report in result]
     print(f"{driver} on {server}: {len(names) - len(reports)} of {len(names)} scenarios pass", flush=True)
     return [f"FAILED {driver} on {server}: {report}" for report in reports]
@@ -89,7 +107,8 @@ async def main() -> bool:
     parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
     parser.add_argument("languages", nargs="*", help=f"some of {', '.join(LANGUAGES)}; all by default")
     parser.add_argument("--driver", metavar="COMMAND", help="the shell command that starts your own driver")
-    parser.add_argument("-k", metavar="TEXT", default="", help="only scenarios with this in their name, such as rule7")
+    parser.add_argument("-k", metavar="TEXT", default="", help="only scenarios with this in their name, such as rule6")
+    parser.add_argument("--rules", action="store_true", help="leave out the deployments: crowd, Sentinel, cluster")
     options = parser.parse_intermixed_args()
     if unknown := set(options.languages) - set(LANGUAGES):
         parser.error(f"no driver for {', '.join(unknown)}; there are {', '.join(LANGUAGES)}")
@@ -100,8 +119,14 @@ async def main() -> bool:
         drivers |= build(language)
     results = []
     noting = asyncio.create_task(note_stalls())
-    for server in os.environ.get("REDISLOCK_SERVERS", "default").split(","):
-        results += await asyncio.gather(*(judge(*driver, names, server) for driver in drivers.items()))
+    servers = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
+    rules = [name for name in names if SCENARIOS[name].company != "deployment"]
+    deployed = [name for name in names if name not in rules and not options.rules]
+
+    # The deployments load the machine, so they run after the rules, and on one server.
+    for server, chosen in [*((server, rules) for server in servers), (servers[0], deployed)]:
+        if chosen:
+            results += await asyncio.gather(*(judge(*driver, chosen, server) for driver in drivers.items()))
     noting.cancel()
     # At the end, where a reader of a long log looks first.
     for report in itertools.chain(*results):

@@ -8,8 +8,8 @@ environment=$(realpath -m "${CARGO_TARGET_DIR:-target}")/python
 [[ -d target/clients-node/installed/node_modules ]] || clients/node/test.sh
 export PATH=$environment/bin:$PATH PYTHONDONTWRITEBYTECODE=1
 
-ruff check --no-cache --config clients/python/pyproject.toml tests/{recipes,monitoring,containers} packaging benches/peers
-ruff format --no-cache --config clients/python/pyproject.toml --check tests/{recipes,monitoring,containers} packaging benches/peers
+ruff check --no-cache --config clients/python/pyproject.toml tests/{recipes,monitoring,containers} packaging benches/{peers,failover}
+ruff format --no-cache --config clients/python/pyproject.toml --check tests/{recipes,monitoring,containers} packaging benches/{peers,failover}
 # A test that hangs ends the run, and shows where.
 pytest -p no:cacheprovider --rootdir tests/recipes -o faulthandler_timeout=300 -o faulthandler_exit_on_timeout=true \
     "${@:-tests/recipes}"

@@ -3,24 +3,74 @@ import { createInterface } from "node:readline";
 import { LockLostError, LockNotGrantedError, Locks } from "redislock-client";
 
 const library = await import(process.argv[2]);
-const [clients, locks, cancellers, notices] = [{}, {}, {}, {}];
+const host = "127.0.0.1";
+// The suite causes trouble on purpose, and judges it by the answers.
+const logger = { warn() {} };
+
+/** By port: the program's client, and its Locks. */
+const programs = {};
+/** By the ID of their `acquire`. */
+const locks = {};
+const cancellers = {};
+const notices = {};
+
+async function openIoredis(port, sentinel, isCluster) {
+  let client;
+  if (isCluster) client = new library.Cluster([{ host, port }]);
+  else if (sentinel) client = new library.default({ name: sentinel, sentinels: [{ host, port }], failoverDetector: true });
+  else client = new library.default(port, host);
+
+  await client.on("error", () => {}).ping();
+  return { client, close: () => client.disconnect() };
+}
+
+async function openNodeRedis(port, sentinel, isCluster) {
+  let client;
+  if (isCluster) client = library.createCluster({ rootNodes: [{ socket: { host, port } }] });
+  else if (sentinel) client = library.createSentinel({ name: sentinel, sentinelRootNodes: [{ host, port }] });
+  else client = library.createClient({ socket: { host, port } });
+
+  await client.on("error", () => {}).connect();
+  return { client, close: () => client.destroy() };
+}
+
+/** The value of the option `name=value`. */
+const named = (name, options) => options.find((option) => option.startsWith(`${name}=`))?.slice(name.length + 1);
 
 const verbs = {
-  async connect(_, port) {
-    const url = `redis://127.0.0.1:${port}`;
-    const isIoredis = process.argv[2].startsWith("ioredis");
-    const client = (isIoredis ? new library.default(url) : library.createClient({ url })).on("error", () => {});
-    await (isIoredis ? client.ping() : client.connect());
-    clients[port] = new Locks(client);
+  async connect(_, port, ...options) {
+    const open = process.argv[2].startsWith("ioredis") ? openIoredis : openNodeRedis;
+    const { client, close } = await open(Number(port), named("sentinel", options), options.includes("cluster"));
+    programs[port] = { locker: new Locks(client, { logger }), closeClient: close };
   },
+
+  async close(_, port) {
+    const { locker, closeClient } = programs[port];
+    await locker.close();
+    await closeClient();
+  },
+
   async acquire(id, port, key, ttl, wait, ...options) {
-    const [renew, session, shared] = ["renew", "session", "shared"].map((option) => options.includes(option));
-    const limit = Number(/limit=(\d+)/.exec(options.join())?.[1]) || undefined;
-    const { signal } = (cancellers[id] = new AbortController());
-    locks[id] = await clients[port].acquire(key, { ttl: +ttl, wait: +wait, renew, session, shared, limit, signal });
-    notices[id] = new Promise((resolve) => locks[id].signal.addEventListener("abort", () => resolve("lost")));
-    return `granted ${locks[id].fence}`;
+    cancellers[id] = new AbortController();
+    const terms = {
+      ttl: Number(ttl),
+      wait: Number(wait),
+      renew: options.includes("renew"),
+      session: options.includes("session"),
+      shared: options.includes("shared"),
+      limit: Number(named("limit", options)) || undefined,
+      signal: cancellers[id].signal,
+    };
+
+    const { locker } = programs[port];
+    const also = named("also", options);
+    const lock = await (also ? locker.acquireAll([key, also], terms) : locker.acquire(key, terms));
+
+    locks[id] = lock;
+    notices[id] = new Promise((resolve) => lock.signal.addEventListener("abort", () => resolve("lost")));
+    return `granted ${lock.fence}`;
   },
+
   cancel: async (_, lock) => cancellers[lock].abort("cancelled"),
   renew: (_, lock) => locks[lock].renew(),
   release: (_, lock) => locks[lock].release(),
@@ -35,10 +85,14 @@ function failure(error) {
   return error === "cancelled" ? error : `error ${error}`;
 }
 
+// node-redis 5 prints its troubles with Sentinels, and standard output is for the answers.
+const answer = console.log;
+console.log = console.error;
+
 for await (const line of createInterface(process.stdin)) {
   const [id, verb, ...words] = line.split(" ");
   verbs[verb](id, ...words)
     .catch(failure)
-    .then((answer) => console.log(id, answer ?? "ok"));
+    .then((result) => answer(id, result ?? "ok"));
 }
 process.exit();

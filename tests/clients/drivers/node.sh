@@ -8,6 +8,8 @@ cp -r clients/node/{*.json,.npmrc,src} tests/clients/drivers/node.mjs "$folder"
 cd "$folder"
 [[ -d node_modules ]] || npm ci --ignore-scripts --silent --no-audit --no-fund >&2
 npm run --silent build >&2
-for library in ioredis redis ioredis-5 redis-5; do
+libraries=(ioredis redis)
+[[ ${REDISLOCK_LIBRARIES:-} != all ]] || libraries+=(ioredis-5 redis-5)
+for library in "${libraries[@]}"; do
     printf 'node-%s node %q %s\n' "$library" "$folder/node.mjs" "$library"
 done

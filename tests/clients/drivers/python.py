@@ -1,6 +1,8 @@
 """The driver of the Python package. Its argument is the library, such as `redis` or `valkey.asyncio`."""
 
 import asyncio
+import ctypes
+import logging
 import os
 import queue
 import signal
@@ -8,13 +10,16 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
 import redislock
 
-LIBRARY, PACKAGE = import_module(sys.argv[1]), import_module(sys.argv[1].removesuffix(".asyncio"))
+LIBRARY = import_module(sys.argv[1])
+PACKAGE = import_module(sys.argv[1].removesuffix(".asyncio"))
 BLOCKING = LIBRARY is PACKAGE
+
 clients: dict[str, Any] = {}
 locks: dict[str, Any] = {}
 notices: dict[str, Future[str]] = {}
@@ -27,22 +32,45 @@ async def call(method: Callable[..., Any], *words: str) -> Any:
     return await (asyncio.to_thread(method, *words) if BLOCKING else method(*words))
 
 
+def option(name: str, options: tuple[str, ...]) -> str | None:
+    return next((it.removeprefix(f"{name}=") for it in options if it.startswith(f"{name}=")), None)
+
+
+def new_client(port: int, options: tuple[str, ...]) -> Any:
+    # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
+    settings: dict[str, Any] = {"socket_timeout": 5}
+    if PACKAGE.__name__ == "redis":
+        settings["retry"] = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)
+
+    if primary := option("sentinel", options):
+        return LIBRARY.Sentinel([("127.0.0.1", port)], **settings).master_for(primary)
+    if "cluster" in options:
+        cluster = LIBRARY.RedisCluster if PACKAGE.__name__ == "redis" else LIBRARY.ValkeyCluster
+        return cluster(host="127.0.0.1", port=port, **settings)
+    return LIBRARY.Redis(host="127.0.0.1", port=port, **settings)
+
+
 async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *options: str) -> str:
     notices[number] = Future()
+    also = option("also", options)
+    limit = option("limit", options)
     lock = locks[number] = redislock.Lock(
         clients[port],
-        key,
+        [key, also] if also else key,
         timeout=None if "renew" in options else int(ttl) / 1000,
+        ttl=int(ttl) / 1000 if "renew" in options else None,
         blocking=wait != "0",
         blocking_timeout=int(wait) / 1000,
         thread_local=False,
         shared="shared" in options,
-        limit=next((int(it.removeprefix("limit=")) for it in options if it.startswith("limit=")), None),
+        limit=int(limit) if limit else None,
         session="session" in options,
         on_lost=lambda: notices[number].set_result("lost"),
     )
+
     if BLOCKING and "cancellable" in options:
-        for_main_thread.put((lock, outcome := Future[bool]()))
+        outcome = Future[bool]()
+        for_main_thread.put((lock, outcome))
         granted = await asyncio.wrap_future(outcome)
     else:
         granted = await call(lock.acquire)
@@ -52,10 +80,10 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
     match verb:
         case "connect":
-            # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
-            retry = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1) if PACKAGE.__name__ == "redis" else None
-            clients[subject] = LIBRARY.Redis(host="127.0.0.1", port=int(subject), socket_timeout=5, retry=retry)
+            clients[subject] = await asyncio.to_thread(new_client, int(subject), words)
             await call(clients[subject].ping)
+        case "close":
+            await call(clients[subject].close if BLOCKING else clients[subject].aclose)
         case "acquire":
             return await acquire(number, subject, *words)
         case "cancel" if not BLOCKING:
@@ -88,16 +116,19 @@ async def answer(number: str, *words: str) -> None:
 
 
 async def serve() -> None:
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(200))
-    while words := (await asyncio.to_thread(sys.stdin.readline)).split():
+    # It starts a thread only when none is idle.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(20_000))
+
+    lines = asyncio.StreamReader()
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    while words := (await lines.readline()).decode().split():
         orders[words[0]] = asyncio.create_task(answer(*words), name=" ".join(words))
+        # Orders that have arrived together must not hold up those that are under way.
+        await asyncio.sleep(0)
     os._exit(0)
 
 
-MAIN = threading.get_ident()
-signal.signal(signal.SIGINT, signal.default_int_handler)
-threading.Thread(target=asyncio.run, args=(serve(),), daemon=True).start()
-while True:
+def acquire_in_main_thread() -> None:
     lock, outcome = for_main_thread.get()
     try:
         outcome.set_result(lock.acquire())
@@ -105,3 +136,23 @@ while True:
         outcome.cancel()
     except Exception as error:
         outcome.set_exception(error)
+
+
+# The scenarios lose locks on purpose.
+logging.getLogger("redislock").setLevel(logging.ERROR)
+# Ten thousand threads must fit into the address space that a container allows.
+threading.stack_size(512 * 1024)
+# Since Linux 6.16 a process on two cores has 16 hash buckets for its sleeping threads. With ten thousand of them, each
+# wake-up would search a long list. Older kernels refuse the call.
+PR_FUTEX_HASH = 78
+PR_FUTEX_HASH_SET_SLOTS = 1
+if sys.platform == "linux":
+    ctypes.CDLL(None).prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, 16_384, 0, 0)
+
+MAIN = threading.get_ident()
+signal.signal(signal.SIGINT, signal.default_int_handler)
+threading.Thread(target=asyncio.run, args=(serve(),), daemon=True).start()
+while True:
+    # A cancellation may come right after its acquisition has ended.
+    with suppress(KeyboardInterrupt):
+        acquire_in_main_thread()

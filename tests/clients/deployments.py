@@ -1,0 +1,215 @@
+"""Scenarios with servers of their own: a crowd, Sentinel, a cluster, and servers without mailboxes."""
+
+import asyncio
+import binascii
+import itertools
+import os
+import signal
+from contextlib import AsyncExitStack, suppress
+
+from registry import deployment
+from server import RELEASED_MODULE, ServerError, ask, start, start_sentinel
+from stage import BOUND, LONG, Order, Stage, fields, until
+
+CROWD = 10_000
+SLOTS = 16_384
+
+
+async def info(port: int, field: str) -> str:
+    """A field of INFO."""
+    lines: list[str] = (await ask(port, "INFO", "everything")).splitlines()
+    return next(line for line in lines if line.startswith(f"{field}:")).partition(":")[2]
+
+
+@deployment()
+async def ten_thousand_waiters_need_few_connections_and_are_served_in_order(s: Stage) -> None:
+    async with start(s.server_name, "--maxclients", "50") as server:
+        await s.connect_directly(server)
+        await s.rival_takes()
+
+        answered: asyncio.Queue[Order] = asyncio.Queue()
+        for _ in range(CROWD):
+            lock = s.acquire(ttl=30_000)
+            lock.add_done_callback(answered.put_nowait)
+
+        await until(
+            lambda: info(server, "lock_waiters"),
+            lambda count: int(count) == CROWD or not answered.empty(),
+            within=4 * BOUND,
+        )
+        queue = [waiter["owner"] for waiter in await s.waiters()]
+        await s.rival_releases()
+
+        for position in range(CROWD):
+            lock = await asyncio.wait_for(answered.get(), BOUND)
+            await lock.answers("granted")
+
+            if position % 100 == 0:
+                assert [holder["owner"] for holder in await s.holders()] == [queue[position]], "out of order"
+            s.order("release", lock)
+
+        await s.is_free()
+        assert await info(server, "rejected_connections") == "0"
+
+
+@deployment()
+async def a_process_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(s: Stage) -> None:
+    async with start(s.server_name) as server:
+        s.network.server = server
+        s.network.cut()
+        await s.rival_takes()
+        for _ in range(100):
+            s.acquire(ttl=10_000)
+        await until(s.waiters, lambda queue: len(queue) == 100)
+
+        s.network.silence()
+        await s.rival_releases()
+        await s.rival_takes()
+
+        assert int(await info(server, "lock_handoffs")) <= 2, "one vanished waiter after the other was granted"
+
+
+@deployment("older-module", "no-right")
+async def without_mailboxes_a_waiter_is_served_in_order(s: Stage, lack: str) -> None:
+    module = RELEASED_MODULE if lack == "older-module" else None
+    async with start(s.server_name, module=module) as server:
+        if lack == "no-right":
+            await ask(server, "ACL", "SETUSER", "default", "-lock.next")
+        await s.connect_directly(server)
+
+        lock = await s.waiting()
+        behind = asyncio.create_task(s.ask("LOCK.ACQUIRE", "behind", 1, "WAIT", LONG))
+        await until(s.waiters, lambda queue: len(queue) == 2)
+
+        await s.rival_releases()
+        await lock.answers("granted")
+        assert not behind.done(), "the waiter behind was served first"
+
+        await s.holds_and_releases(lock)
+        assert await behind
+
+
+@deployment()
+async def holders_waiters_and_sessions_follow_a_planned_sentinel_failover(s: Stage) -> None:
+    # Sentinel demotes the old primary after about ten seconds. This one stays a primary, so a client that only waits
+    # for READONLY never moves.
+    stays_primary = ("--rename-command", "SLAVEOF", "", "--rename-command", "REPLICAOF", "")
+
+    async with AsyncExitStack() as servers:
+        old = await servers.enter_async_context(start(s.server_name, *stays_primary))
+        new = await servers.enter_async_context(start(s.server_name, "--replicaof", "127.0.0.1", str(old)))
+        await until(lambda: ask(new, "ROLE"), lambda role: "connected" in role)
+        sentinel = await servers.enter_async_context(start_sentinel(s.server_name, "primary", old))
+        await s.connect_directly(old, address=sentinel, kind="sentinel=primary")
+
+        session_key = f"{s.key}:session"
+        holder = await s.holding("renew")
+        waiter = s.acquire()
+        session = s.acquire("renew", "session", key=session_key)
+        await session.answers("granted")
+        await until(s.waiters, bool)
+        await until(lambda: ask(new, "EXISTS", s.key, session_key), lambda count: count == 2)
+
+        await fail_over(sentinel, "primary", new)
+        await drop_pooled_connections(old, session_key)
+        s.network.server = new
+
+        async def takes_a_fresh_key_at_the_new_primary() -> bool:
+            key = f"{s.key}:{next(numbers)}"
+            await s.acquire(key=key, wait=0).answers("granted", "error")
+            return bool(await ask(new, "EXISTS", key))
+
+        async def session_is_lost_or_has_moved() -> bool:
+            holders = fields(await ask(new, "LOCK.INFO", session_key) or []).get("holders", [])
+            believed = await s.order("check", session).answers("ok", "lost")
+            assert holders or believed == "lost", "the new primary has ended a lease that the client believes in"
+            return believed == "lost" or bool(fields(holders[0])["session"])
+
+        numbers = itertools.count()
+        await until(takes_a_fresh_key_at_the_new_primary, bool)
+        await until(s.waiters, bool)
+        await until(session_is_lost_or_has_moved, bool)
+
+        await s.order("release", holder).answers("ok")
+        await s.holds_and_releases(waiter)
+
+
+async def fail_over(sentinel: int, name: str, replica: int) -> None:
+    """Asks for a failover until Sentinel knows the replica, and waits for its end."""
+
+    async def has_switched() -> bool:
+        primary = fields(await ask(sentinel, "SENTINEL", "MASTER", name))
+        if int(primary["port"]) == replica:
+            return True
+
+        with suppress(ServerError):
+            await ask(sentinel, "SENTINEL", "FAILOVER", name)
+        return False
+
+    await until(has_switched, bool)
+
+
+async def drop_pooled_connections(server: int, session_key: str) -> None:
+    """Makes the application's own client reconnect, which asks Sentinel. The reader and the session stay connected."""
+    holders = fields(await ask(server, "LOCK.INFO", session_key) or []).get("holders", [])
+    sessions = [str(fields(holder)["client"]) for holder in holders]
+
+    for line in (await ask(server, "CLIENT", "LIST", "TYPE", "normal")).splitlines():
+        client = dict(field.split("=", 1) for field in line.split())
+        if client["cmd"].lower() != "lock.next" and client["id"] not in sessions:
+            await ask(server, "CLIENT", "KILL", "ID", client["id"])
+
+
+@deployment()
+async def a_cluster_member_that_hangs_stops_no_lock_on_the_others(s: Stage) -> None:
+    options = ("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no")
+
+    async with AsyncExitStack() as servers:
+        nodes = [await servers.enter_async_context(start(s.server_name, *options)) for _ in range(3)]
+        await form_cluster(nodes)
+
+        def keys_at(node: int) -> list[str]:
+            keys = (f"{s.key}:{number}" for number in itertools.count())
+            served = (key for key in keys if binascii.crc_hqx(key.encode(), 0) % SLOTS * 3 // SLOTS == node)
+            return list(itertools.islice(served, 21))
+
+        healthy, hung = nodes[0], nodes[2]
+        healthy_keys, hung_keys = keys_at(0), keys_at(2)
+        s.key = healthy_keys[0]
+        await s.connect_directly(healthy, kind="cluster")
+
+        holder = await s.holding("renew")
+        await s.acquire("renew", key=hung_keys[0]).answers("granted")
+        s.acquire(key=hung_keys[0])
+        await until(lambda: ask(hung, "LOCK.WAITERS", hung_keys[0]), bool)
+
+        process = int(await info(hung, "process_id"))
+        os.kill(process, signal.SIGSTOP)
+        for key in hung_keys[1:]:
+            s.acquire(key=key)
+        await asyncio.sleep(1)
+
+        await s.acquire(key=healthy_keys[1]).answers("granted")
+        waiter = s.acquire()
+        await until(s.waiters, bool)
+
+        # The first renewal comes after ten seconds.
+        await until(s.holders, lambda holders: holders and holders[0]["held"] + holders[0]["ttl"] > 35_000)
+        await s.order("release", holder).answers("ok")
+        await s.holds_and_releases(waiter)
+
+
+async def form_cluster(nodes: list[int]) -> None:
+    """Gives each node an equal range of slots, and waits until all agree."""
+    for index, node in enumerate(nodes):
+        slots = [slot for slot in range(SLOTS) if slot * len(nodes) // SLOTS == index]
+        await ask(node, "CLUSTER", "ADDSLOTS", *slots)
+        await ask(node, "CLUSTER", "SET-CONFIG-EPOCH", index + 1)
+
+    for node, other in itertools.combinations(nodes, 2):
+        await ask(node, "CLUSTER", "MEET", "127.0.0.1", other)
+
+    async def states() -> list[str]:
+        return [await ask(node, "CLUSTER", "INFO") for node in nodes]
+
+    await until(states, lambda states: all("state:ok" in it and f"slots_ok:{SLOTS}" in it for it in states))

@@ -1,0 +1,35 @@
+"""The list of all scenarios."""
+
+from collections.abc import Awaitable, Callable
+from typing import Literal, NamedTuple
+
+Play = Callable[..., Awaitable[None]]
+Company = Literal["together", "alone", "deployment"]
+"""How a scenario shares its driver process: with others at once, with others in turn, or not at all."""
+
+
+class Scenario(NamedTuple):
+    play: Play
+    words: list[str]
+    company: Company
+
+
+SCENARIOS: dict[str, Scenario] = {}
+
+
+def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], None]:
+    """Adds a scenario, once for each variant. While one with `alone` runs, its driver process does nothing else."""
+    return _register(f"rule{number}", variants, "alone" if alone else "together")
+
+
+def deployment(*variants: str) -> Callable[[Play], None]:
+    """Adds a scenario that starts its own servers, and gets its own driver process."""
+    return _register("deployment", variants, "deployment")
+
+
+def _register(prefix: str, variants: tuple[str, ...], company: Company) -> Callable[[Play], None]:
+    def add(play: Play) -> None:
+        for variant in variants or [""]:
+            SCENARIOS[f"{prefix} {play.__name__} {variant}".strip()] = Scenario(play, variant.split(), company)
+
+    return add
