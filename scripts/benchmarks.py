@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes benchmarks.md and its pictures from benchmarks.json, in docs or in the folder that is named. With --check it
+"""Writes benchmarks.md and its picture from benchmarks.json, in docs or in the folder that is named. With --check it
 only says whether they are up to date.
 
 `make bench-peers` makes the figures; the text is in benches/peers/page.md.
@@ -72,8 +72,33 @@ def table(title: str, columns: dict[str, Column]) -> str:
         cells = [cell(column, name, compared=title != "killed") for column in columns.values()]
         more = details(list(lines_of(columns).values()), name) if title in DETAILED else []
         rows.append([LABELS.get(name, name), *cells, *more])
-    head, *body = ("| " + " | ".join(row) + " |" for row in rows)
-    return "\n".join([head, "|---|" + "---:|" * (len(rows[0]) - 1), *body])
+    return markdown(rows[0], rows[1:])
+
+
+def link_table(title: str, columns: dict[str, Column]) -> str:
+    """Hand-offs between separate clients, and a hot key."""
+    (clients, hand_offs), (_, hot_key) = columns.items()
+    head = [title, f"hand-off, {clients}", "commands", "hot key: grants/s", "longest wait", "commands", "connections"]
+
+    rows = []
+    for name, hot in hot_key.items():
+        commands = f"{hand_offs[name]['commands']:,.0f}" if hand_offs[name] else ""
+        rows.append([
+            LABELS.get(name, name),
+            cell(hand_offs, name),
+            commands,
+            f"{hot['grants a second']:,}",
+            duration(hot["longest wait"]),
+            f"{hot['commands']:,.0f}",
+            f"{hot['connections']:,}",
+        ])
+
+    return markdown(head, rows)
+
+
+def markdown(head: list[str], rows: list[list[str]]) -> str:
+    first, *body = ("| " + " | ".join(row) + " |" for row in [head, *rows])
+    return "\n".join([first, "|---|" + "---:|" * (len(head) - 1), *body])
 
 
 def where(results: dict[str, Any]) -> str:
@@ -97,9 +122,14 @@ class Parts(dict[str, str]):
 
 
 def page(results: dict[str, Any]) -> str:
-    parts = Parts(title=ENGLISH["title"], where=where(results))
+    parts = Parts(title=CHART["title"], where=where(results))
     for name, result in results.items():
-        parts[name] = "\n".join(result["figures"]) if name == "growth" else table(name, result["figures"])
+        if name in ("growth", "failovers", "price"):
+            parts[name] = "\n".join(result["figures"])
+        elif name.endswith("-link"):
+            parts[name] = link_table(name, result["figures"])
+        else:
+            parts[name] = table(name, result["figures"])
     return (DOCS.parent / "benches/peers/page.md").read_text().format_map(parts)
 
 
@@ -118,7 +148,7 @@ PLOT = """
   .line3 { stroke: #ff8088 }
 }
 """
-ENGLISH = {
+CHART = {
     "title": "How long it takes until the next one has the lock, by how many wait",
     "head": "Until the next one has the lock",
     "foot": "how many wait",
@@ -126,15 +156,6 @@ ENGLISH = {
     "BLPOP": "BLPOP: no lock, but the limit",
     "SET": "SET NX PX, again after about 50 ms",
     "publish": "scripts with PUBLISH to all waiters",
-}
-CHINESE = {
-    "title": "排队人数不同时，下一个要等多久才拿到锁",
-    "head": "下一个多久后拿到锁",
-    "foot": "排队人数",
-    "LOCK": "redislock",
-    "BLPOP": "BLPOP：不是锁，只作极限参照",
-    "SET": "SET NX PX，约每 50 毫秒重试",
-    "publish": "脚本加 PUBLISH，唤醒所有等待者",
 }
 
 
@@ -187,8 +208,7 @@ def main():
     results = json.loads((folder / "benchmarks.json").read_text())
     files = {folder / "benchmarks.md": page(results)}
     if "commands" in results:
-        files[folder / "pictures/benchmark.svg"] = hand_off(results["commands"]["figures"], ENGLISH)
-        files[folder / "pictures/benchmark.zh-CN.svg"] = hand_off(results["commands"]["figures"], CHINESE)
+        files[folder / "pictures/benchmark.svg"] = hand_off(results["commands"]["figures"], CHART)
     if "--check" not in sys.argv:
         for path, text in files.items():
             path.write_text(text)

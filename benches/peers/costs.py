@@ -49,7 +49,8 @@ def memory(server: Redis) -> Column:
     sizes = {"a lock of the module": held(server, ACQUIRE), "a lock by `SET`": held(server, SET)}
     sizes["a waiter in `BLPOP`"] = waiting(server, "BLPOP list 0")
     server.control.execute_command("LOCK.ACQUIRE", "k", OWNER, 600_000)
-    sizes["a waiter of the module"] = waiting(server, "LOCK.ACQUIRE k KEYKEY 600000 WAIT 0")
+    sizes["a waiter with a mailbox"] = waiting_by_mailbox(server)
+    sizes["a waiter that blocks its connection"] = waiting(server, "LOCK.ACQUIRE k KEYKEY 600000 WAIT 0")
     return {name: {"bytes": round(size)} for name, size in sizes.items()}
 
 
@@ -62,6 +63,20 @@ def held(server: Redis, command: str, count: int = 10_000) -> float:
     before = used(server)
     run(server, packed(command, range(count)), count)
     return (used(server) - before) / count
+
+
+def waiting_by_mailbox(server: Redis, count: int = 10_000) -> float:
+    mailbox, *_ = server.control.execute_command("LOCK.NEXT", "NEW", 0)
+    before = used(server)
+
+    pipeline = server.control.pipeline(transaction=False)
+    for number in range(1, count + 1):
+        pipeline.execute_command("LOCK.ACQUIRE", "k", f"{number:032}", 30_000, "WAIT", 600_000, "VIA", mailbox, number)
+    pipeline.execute()
+
+    size = (used(server) - before) / count
+    server.control.execute_command("LOCK.NEXT", mailbox, 0, "CLOSE")
+    return size
 
 
 def waiting(server: Redis, command: str, count: int = 1_000) -> float:

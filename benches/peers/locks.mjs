@@ -9,7 +9,7 @@ import { Mutex, RedlockMutex } from "redis-semaphore";
 
 const KEY = "contested";
 // The lease, in milliseconds. Nobody is to lose a lock in the middle of a measurement.
-const LEASE = 600_000;
+const LEASE = 30_000;
 // Who has released the lock comes back within this time, at any moment. It is as long as the longest fixed pause of
 // those who ask again and again: otherwise they would fall into step with each other.
 const RETURN = 100;
@@ -17,6 +17,8 @@ const RETURN = 100;
 const WORK = RETURN + 2;
 // Between two looks, or two who arrive.
 const STEP = 2;
+// For how long a hot key is held.
+const HOT_WORK = 1;
 
 const contestants = {
   redislock([client], ttl) {
@@ -31,7 +33,7 @@ const contestants = {
     return () => holder(() => locker.acquire([KEY], ttl));
   },
   "redis-semaphore"(clients, lockTimeout) {
-    const options = { lockTimeout, acquireTimeout: LEASE, refreshInterval: 0 };
+    const options = { lockTimeout, acquireTimeout: 600_000, refreshInterval: 0 };
     return () => (clients.length > 1 ? new RedlockMutex(clients, KEY, options) : new Mutex(clients[0], KEY, options));
   },
 };
@@ -129,11 +131,41 @@ async function line(make, orders, waiters) {
   }
 }
 
+async function hot(make, orders, workers) {
+  const locks = Array.from({ length: workers }, make);
+  say([]);
+  const [, seconds] = (await orders.next()).value.split(" ").map(Number);
+  const end = performance.now() + seconds * 1000;
+  const waits = [];
+
+  async function work(lock) {
+    while (performance.now() < end) {
+      const start = performance.now();
+      await lock.acquire();
+      waits.push(micros(start));
+
+      await sleep(HOT_WORK);
+      await lock.release();
+    }
+  }
+
+  await Promise.all(locks.map(work));
+  say(waits);
+  await orders.next();
+}
+
 const [what, name, urls, number] = process.argv.slice(1);
-const clients = urls.split(",").map((url) => new Redis(url));
-// A server that was stopped is no reason to end.
-for (const client of clients) client.on("error", () => {});
-const make = contestants[name](clients, LEASE);
+
+// Connects, and returns what makes locks with these connections.
+function connect() {
+  const clients = urls.split(",").map((url) => new Redis(url));
+  // A server that was stopped is no reason to end.
+  for (const client of clients) client.on("error", () => {});
+
+  return contestants[name](clients, LEASE);
+}
+
+const make = what === "apart" ? () => connect()() : connect();
 const orders = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-await { alone, line }[what](make, orders, Number(number));
+await { alone, line, apart: line, hot }[what](make, orders, Number(number));
 process.exit();

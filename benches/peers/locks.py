@@ -10,11 +10,13 @@ import sys
 import threading
 import time
 import urllib.parse
+from collections.abc import Callable
 from http.client import HTTPConnection
+from typing import Any
 
 KEY = "contested"
 # The lease where none is asked for, in seconds. Nobody is to lose a lock in the middle of a measurement.
-LEASE = 600
+LEASE = 30
 # Who has released the lock comes back within this time, at any moment. It is as long as the longest fixed pause of
 # those who ask again and again: otherwise they would fall into step with each other.
 RETURN = 0.1
@@ -22,6 +24,8 @@ RETURN = 0.1
 WORK = RETURN + 0.002
 # Between two looks, or two who arrive.
 STEP = 0.002
+# For how long a hot key is held.
+HOT_WORK = 0.001
 
 
 def client_of(url):
@@ -207,6 +211,31 @@ def line(make, waiters):
         say(crowd.hand_offs)
 
 
+def hot(make: Callable[[], Any], workers: int) -> None:
+    locks = [make() for _ in range(workers)]
+    say([])
+    _, seconds = map(float, sys.stdin.readline().split())
+    end = time.perf_counter() + seconds
+    waits: list[float] = []
+
+    def work(lock: Any) -> None:
+        while (start := time.perf_counter()) < end:
+            lock.acquire()
+            waits.append((time.perf_counter() - start) * 1e6)
+
+            time.sleep(HOT_WORK)
+            lock.release()
+
+    threads = [threading.Thread(target=work, args=[lock]) for lock in locks]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+
+    say(waits)
+    sys.stdin.readline()
+
+
 def end_with(error):
     """One who fails would be missing in the line."""
     sys.excepthook(error.exc_type, error.exc_value, error.exc_traceback)
@@ -218,4 +247,10 @@ if __name__ == "__main__":
     threading.stack_size(256 * 1024)
     threading.excepthook = end_with
     make = CONTESTANTS[name](urls, int(number) // 1000 if what == "take" else LEASE)
-    {"alone": alone, "take": take, "line": lambda make: line(make, int(number))}[what](make)
+    {
+        "alone": lambda: alone(make),
+        "take": lambda: take(make),
+        "line": lambda: line(make, int(number)),
+        "apart": lambda: line(lambda: CONTESTANTS[name](urls, LEASE)(), int(number)),
+        "hot": lambda: hot(make, int(number)),
+    }[what]()

@@ -65,6 +65,7 @@ VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
         "psycopg": version("psycopg"),
         "etcd": said_by(DEBIAN / "usr/bin/etcd", "--version"),
     },
+    "delay": dict,
     "growth": dict,
 }
 

@@ -20,8 +20,20 @@ from typing import Any
 import costs
 from contestants import Contestant
 from machine import machine, versions
-from servers import CLIENT_CORES, PACKAGES, ROOT, Redis, Server, etcd, postgres, redis_server
-from timing import SMOKE, Column, after_a_kill, alone, hand_offs
+from servers import (
+    CLIENT_CORES,
+    CORES,
+    PACKAGES,
+    ROOT,
+    Redis,
+    Server,
+    distant_redis_server,
+    etcd,
+    on,
+    postgres,
+    redis_server,
+)
+from timing import SMOKE, Column, after_a_kill, alone, hand_offs, hot_key
 
 # The first contestant of a table is the one that the others are compared with.
 LIBRARIES = {
@@ -32,6 +44,7 @@ LIBRARIES = {
     "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
 }
 SIZES = [1, 10, 100]
+HOT_WORKERS = 50
 Table = dict[str, Column]
 
 
@@ -53,6 +66,19 @@ def commands() -> Table:
 def libraries(language: str) -> Table:
     with redis_server() as server:
         return contest(named(language, LIBRARIES[language], server), SIZES)
+
+
+def over_a_link(language: str) -> Table:
+    """What an application sees: a network, waiters in other processes, and a key that is always wanted."""
+    with distant_redis_server() as server:
+        contestants = named(language, LIBRARIES[language], server)
+        # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
+        clients = 3 if SMOKE else 20 if language == "java" else 100
+
+        return {
+            f"{clients} clients": hand_offs(contestants, clients, "apart"),
+            "hot key": {contestant.name: hot_key(contestant, HOT_WORKERS) for contestant in contestants},
+        }
 
 
 def pipelined() -> Table:
@@ -103,15 +129,24 @@ def growth() -> list[str]:
     return subprocess.check_output([PACKAGES / "growth", *rows], text=True).strip().splitlines()
 
 
+def failover(script: str, *arguments: str) -> list[str]:
+    """Lines of Markdown. These scripts start many servers, which need all cores."""
+    command = [*on(CORES), sys.executable, ROOT / "benches/failover" / script, *arguments]
+    return subprocess.check_output(command, text=True).strip().splitlines()
+
+
 # How each table is measured, and what it needs.
 TABLES: dict[str, tuple[Callable[[], object], list[str]]] = {
     "pipelined": (pipelined, []),
     "commands": (commands, ["rust"]),
     **{language: (partial(libraries, language), [language]) for language in LIBRARIES},
+    **{f"{language}-link": (partial(over_a_link, language), [language, "delay"]) for language in LIBRARIES},
     "redlock": (redlock, ["rust", "node"]),
     "postgres": (partial(other, "PostgreSQL", postgres), ["python", "debian"]),
     "etcd": (partial(other, "etcd", etcd, "--appendonly", "yes", "--appendfsync", "always"), ["python", "debian"]),
     "killed": (killed, ["rust", "python", "debian"]),
+    "failovers": (partial(failover, "overlaps.py", "--all"), ["java"]),
+    "price": (partial(failover, "price.py"), ["node", "debian"]),
     "memory": (memory, []),
     "growth": (growth, ["growth"]),
 }

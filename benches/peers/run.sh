@@ -58,6 +58,8 @@ build_bench() {
 
 bring_rust() { build_bench redislock-client peers; }
 
+bring_delay() { rustc --edition 2024 -O -o "$PACKAGES/delay" benches/peers/delay.rs; }
+
 bring_growth() { build_bench redislock growth; }
 
 bring_python

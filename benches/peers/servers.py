@@ -7,6 +7,7 @@ import socket
 import subprocess
 import time
 import urllib.request
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -65,6 +66,10 @@ class Server:
         """How many commands it has run, and for how many microseconds of its processor. Not known of all."""
         return 0, 0
 
+    def connections(self) -> int:
+        """How many connections the contestant has."""
+        return 0
+
     def settle(self):
         """Waits until nobody comes any more."""
         time.sleep(1)
@@ -97,6 +102,10 @@ class Redis(Server):
         clients = self.control.info("clients")
         return clients["connected_clients"], clients["blocked_clients"]
 
+    def connections(self) -> int:
+        connected, _ = self.clients()
+        return connected - 1
+
     def settle(self):
         before = None
         while (now := self.clients()) != before:
@@ -105,6 +114,8 @@ class Redis(Server):
 
     def clear(self):
         until(lambda: self.clients() == (1, 0))
+        # The waiters of a program that was killed stay in the queue until its mailboxes expire.
+        until(lambda: not self.control.info("lock").get("lock_mailboxes"))
         self.control.flushall()
 
 
@@ -125,6 +136,25 @@ def redis_server(*settings):
         running([str(word) for word in (REDIS, "--bind", "127.0.0.1", *options, *settings)], folder) as program,
     ):
         yield Redis(port, program)
+
+
+@contextmanager
+def distant_redis_server() -> Iterator[Redis]:
+    """A server that the contestants reach over a link with a delay of 1 ms each way."""
+    port = free_port()
+
+    with redis_server() as server, TemporaryDirectory() as folder:
+        _, server_port = server.address
+
+        with running([PACKAGES / "delay", str(port), str(server_port), "1000"], folder):
+            until(lambda: accepts_connections(port))
+            server.url = f"redis://127.0.0.1:{port}"
+            yield server
+
+
+def accepts_connections(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextmanager

@@ -17,6 +17,8 @@ TURNS = 1 if SMOKE else 15 * ROUNDS
 # How many hand-offs are seen in a round, and after how many seconds it is enough.
 HAND_OFFS = (2 if SMOKE else 24, 3)
 LEASE = 1_000
+# For how many seconds workers contend for a hot key.
+HOT_SECONDS = 0.3 if SMOKE else 2 * ROUNDS
 
 # The figures of each contestant, by its name. Who never had the lock has none.
 Column = dict[str, dict[str, float]]
@@ -58,16 +60,16 @@ def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: N
     return {name: typical(pairs) for name, pairs in samples.items()}
 
 
-def hand_offs(contestants: list[Contestant], waiters: int) -> Column:
+def hand_offs(contestants: list[Contestant], waiters: int, what: str = "line") -> Column:
     seen: dict[str, list[list[float]]] = {each.name: [] for each in contestants}
     for each in in_turns(contestants, ROUNDS):
-        seen[each.name] += line(each, waiters)
+        seen[each.name] += line(each, waiters, what)
     return {name: summary(rows) if rows else {} for name, rows in seen.items()}
 
 
-def line(contestant: Contestant, waiters: int) -> list[list[float]]:
+def line(contestant: Contestant, waiters: int, what: str) -> list[list[float]]:
     """For each hand-off: its time, the part of the line that it passed over, and its share of the servers' work."""
-    with Program(contestant, "line", waiters) as program:
+    with Program(contestant, what, waiters) as program:
         contestant.servers[0].settle()
         before = work_of(contestant.servers)
         seen = program.ask(*HAND_OFFS) or []
@@ -85,6 +87,34 @@ def summary(rows: list[list[float]]) -> dict[str, float]:
     times, *others = zip(*rows, strict=True)
     means = zip(("passed over", "commands", "server"), (round(mean(each), 2) for each in others), strict=True)
     return typical(times) | {"count": len(times), "slowest": round(max(times))} | dict(means)
+
+
+def hot_key(contestant: Contestant, workers: int) -> dict[str, float]:
+    """How well a key is used that is always wanted, and what that costs the server."""
+    server = contestant.servers[0]
+
+    with Program(contestant, "hot", workers) as program:
+        commands_before, _ = server.work()
+        began = time.perf_counter()
+        program.say(0, HOT_SECONDS)
+
+        connections = 0
+        while (waits := program.answer(0.1)) is None:
+            connections = max(connections, server.connections())
+            if time.perf_counter() > began + HOT_SECONDS + 120:
+                raise TimeoutError(f"{contestant.name} does not end")
+
+        # The workers that still wait at the end count for the longest wait, but not for the rate.
+        grants_in_time = max(len(waits) - workers, 1)
+        commands_after, _ = server.work()
+
+    server.clear()
+    return {
+        "grants a second": round(grants_in_time / HOT_SECONDS),
+        "longest wait": round(max(waits)),
+        "commands": round((commands_after - commands_before) / len(waits), 1),
+        "connections": connections,
+    }
 
 
 def after_a_kill(contestants: list[Contestant]) -> Column:

@@ -17,7 +17,7 @@ import (
 const (
 	key = "contested"
 	// Nobody is to lose a lock in the middle of a measurement.
-	lease = 10 * time.Minute
+	lease = 30 * time.Second
 )
 
 // acquire waits for the lock, and returns what releases it.

@@ -1,4 +1,4 @@
-// The contestants of `make bench-peers` that are written in Go: `locks alone|line NAME URL NUMBER`.
+// The contestants of `make bench-peers` that are written in Go: `locks alone|line|apart|hot NAME URL NUMBER`.
 // contestants.py in the folder above describes the orders.
 package main
 
@@ -21,17 +21,29 @@ const (
 	work = comeBack + step
 	// The time between two looks, or two who arrive.
 	step = 2 * time.Millisecond
+	// For how long a hot key is held.
+	hotWork = time.Millisecond
 )
 
 func main() {
 	// The contexts of real programs can be cancelled, and that costs time.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	switch what, lock := os.Args[1], contestants[os.Args[2]](os.Args[3]); what {
+
+	connect := func() acquire { return contestants[os.Args[2]](os.Args[3]) }
+	number := must(strconv.Atoi(os.Args[4]))
+
+	switch what := os.Args[1]; what {
 	case "alone":
+		lock := connect()
 		serve(func(count int, seconds float64) any { return alone(ctx, lock, count, seconds) })
 	case "line":
-		serve(lineUp(ctx, lock, must(strconv.Atoi(os.Args[4]))).measure)
+		serve(lineUp(ctx, sync.OnceValue(connect), number).measure)
+	case "apart":
+		serve(lineUp(ctx, connect, number).measure)
+	case "hot":
+		lock := connect()
+		serve(func(_ int, seconds float64) any { return hot(ctx, lock, number, seconds) })
 	default:
 		panic("unknown: " + what)
 	}
@@ -58,6 +70,29 @@ func alone(ctx context.Context, lock acquire, count int, seconds float64) (pairs
 	return pairs
 }
 
+// hot lets the workers contend for so many seconds, and returns how long each grant was waited for.
+func hot(ctx context.Context, lock acquire, workers int, seconds float64) []float64 {
+	began := time.Now()
+	waits := make([][]float64, workers)
+
+	var group sync.WaitGroup
+	for worker := range workers {
+		group.Go(func() {
+			for time.Since(began).Seconds() < seconds {
+				start := time.Now()
+				release := lock(ctx)
+				waits[worker] = append(waits[worker], micros(start))
+
+				time.Sleep(hotWork)
+				release()
+			}
+		})
+	}
+	group.Wait()
+
+	return slices.Concat(waits...)
+}
+
 // line is those who want one lock, and what was seen of them.
 type line struct {
 	mutex sync.Mutex
@@ -70,9 +105,10 @@ type line struct {
 	handOffs [][2]float64
 }
 
-func lineUp(ctx context.Context, lock acquire, waiters int) *line {
+func lineUp(ctx context.Context, connect func() acquire, waiters int) *line {
 	l := &line{}
 	for number := range waiters + 1 {
+		lock := connect()
 		go func() {
 			for {
 				l.turn(ctx, lock)

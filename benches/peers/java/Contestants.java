@@ -5,6 +5,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.net.URI;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -27,10 +28,11 @@ import redislock.Locks;
 final class Contestants {
     private static final String KEY = "contested";
     /** Nobody may lose a lock during a measurement. All times here are those of locks.mjs, in milliseconds. */
-    private static final int LEASE = 600_000;
+    private static final int LEASE = 30_000;
     private static final int RETURN = 100;
     private static final int WORK = RETURN + 2;
     private static final int STEP = 2;
+    private static final int HOT_WORK = 1;
     private static final BufferedReader ORDERS = new BufferedReader(new InputStreamReader(System.in));
 
     private record Contender(Runnable lock, Runnable unlock) {}
@@ -42,11 +44,13 @@ final class Contestants {
         });
         int number = Integer.parseInt(args[3]);
         var make = contestant(args[1], args[2], args[0].equals("take") ? number : LEASE);
-        warmUp(make, args[0].equals("line") ? Integer.getInteger("warmup", 2000) : 0);
+        warmUp(make, List.of("line", "apart", "hot").contains(args[0]) ? Integer.getInteger("warmup", 2000) : 0);
         switch (args[0]) {
             case "alone" -> alone(make.apply(KEY));
             case "take" -> take(make.apply(KEY));
             case "line" -> new Line().measure(make, number);
+            case "apart" -> new Line().measure(withOwnClients(args[1], args[2], number + 1), number);
+            case "hot" -> hot(make, number);
             default -> throw new IllegalArgumentException("unknown measurement " + args[0]);
         }
         System.exit(0);
@@ -61,6 +65,19 @@ final class Contestants {
             case "spring-pubsub" -> spring(URI.create(url), RedisLockType.PUB_SUB_LOCK, ttl);
             default -> throw new IllegalArgumentException("unknown contestant " + name);
         };
+    }
+
+    /** Gives each contender another client. All connect first, since that takes longer than a lease may last. */
+    private static Function<String, Contender> withOwnClients(String name, String url, int count) {
+        var clients = new ArrayDeque<Function<String, Contender>>();
+
+        for (int i = 0; i < count; i++) {
+            var client = contestant(name, url, LEASE);
+            warmUp(client, 0);
+            clients.add(client);
+        }
+
+        return key -> clients.remove().apply(key);
     }
 
     private static Function<String, Contender> ours(Locks locks, int ttl) {
@@ -131,6 +148,36 @@ final class Contestants {
                 pairs.add(micros(start));
             }
         }
+    }
+
+    /** Lets the workers contend, and answers how long each grant was waited for. */
+    private static void hot(Function<String, Contender> make, int workers) throws Exception {
+        var order = Order.after(List.of());
+        var waits = new ConcurrentLinkedQueue<Double>();
+        var threads = new ArrayList<Thread>();
+        long began = System.nanoTime();
+
+        for (int i = 0; i < workers; i++) {
+            var contender = make.apply(KEY);
+            var thread = new Thread(() -> {
+                while (micros(began) < order.micros) {
+                    long start = System.nanoTime();
+                    contender.lock.run();
+                    waits.add(micros(start));
+
+                    sleep(HOT_WORK);
+                    contender.unlock.run();
+                }
+            });
+
+            thread.start();
+            threads.add(thread);
+        }
+
+        for (var thread : threads) {
+            thread.join();
+        }
+        Order.after(List.copyOf(waits));
     }
 
     private static void take(Contender contender) throws IOException {

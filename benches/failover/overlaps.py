@@ -1,0 +1,263 @@
+"""Clients contend for locks while the primary fails. Prints how often two held a lock at once, and the longest pause.
+
+Without arguments it plays the first event with the module alone: `make demo-failover`. `--all` plays everything, and
+prints Markdown.
+"""
+
+import contextlib
+import itertools
+import random
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+
+from deployment import VERSION, Connection, Deployment, ServerError, ask, deployment, until
+from redisson import redisson
+
+TTL = 4_000
+MAX_TTL = 5_000
+CLIENTS = 12
+KEYS = 8
+
+RELEASE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end"
+
+
+# Opens a connection to a port, with a timeout.
+Connect = Callable[[int, float], Connection]
+
+
+def directly(_: Deployment) -> AbstractContextManager[Connect]:
+    return contextlib.nullcontext(Connection)
+
+
+@dataclass
+class Contestant:
+    name: str
+    settings: str
+    acquire: Callable[[Connection, str, str], bool]
+    release: Callable[[Connection, str, str], object]
+    start: Callable[[Deployment], AbstractContextManager[Connect]] = directly
+
+
+def set_nx(connection: Connection, key: str, owner: str) -> bool:
+    return connection.call("SET", key, owner, "NX", "PX", TTL) is not None
+
+
+def set_nx_and_wait(connection: Connection, key: str, owner: str) -> bool:
+    return set_nx(connection, key, owner) and connection.call("WAIT", 1, 1000) >= 1
+
+
+def delete(connection: Connection, key: str, owner: str) -> object:
+    return connection.call("EVAL", RELEASE, 1, key, owner)
+
+
+def try_lock(connection: Connection, key: str, _: str) -> bool:
+    return connection.call("acquire", key, TTL) == 1
+
+
+def unlock(connection: Connection, key: str, _: str) -> object:
+    return connection.call("release", key)
+
+
+def acquire(connection: Connection, key: str, owner: str) -> bool:
+    return connection.call("LOCK.ACQUIRE", key, owner, TTL) is not None
+
+
+def release(connection: Connection, key: str, owner: str) -> object:
+    return connection.call("LOCK.RELEASE", key, owner)
+
+
+CONTESTANTS = [
+    Contestant("SET NX PX", "", set_nx, delete),
+    Contestant("SET NX PX, WAIT 1", "", set_nx_and_wait, delete),
+    Contestant("Redisson RLock", "", try_lock, unlock, redisson),
+    Contestant("LOCK.ACQUIRE", "", acquire, release),
+    Contestant("LOCK.ACQUIRE, replicas 2", f"replicas 2 max-ttl {MAX_TTL}", acquire, release),
+]
+
+
+@dataclass
+class Lease:
+    """The time for which a client was sure of a lock."""
+
+    key: str
+    start: float
+    end: float
+
+
+@dataclass
+class Scene:
+    """What all clients of one run share."""
+
+    servers: Deployment
+    contestant: Contestant
+    connect: Connect
+
+
+@dataclass
+class Result:
+    overlaps: int
+    leases: int
+    longest_pause: float
+
+
+class Client(threading.Thread):
+    """Takes a lock, works, and releases it. One that is `near` stays with the first primary for as long as it runs."""
+
+    def __init__(self, scene: Scene, keys: list[str], longest_work: float, near: bool):
+        super().__init__(daemon=True)
+        self.servers = scene.servers
+        self.contestant = scene.contestant
+        self.connect = scene.connect
+        self.keys = keys
+        self.longest_work = longest_work
+        self.near = near
+        self.leases: list[Lease] = []
+        self.is_done = threading.Event()
+
+    def run(self) -> None:
+        while not self.is_done.wait(0.02):
+            port = self.port()
+            with contextlib.suppress(OSError, ServerError), contextlib.closing(self.connect(port, 1.5)) as connection:
+                while self.port() == port and not self.is_done.wait(0.02):
+                    self.use_a_lock(connection)
+
+    def port(self) -> int:
+        is_near = self.near and self.servers.primary.says("role:master")
+        return self.servers.primary.port if is_near else self.servers.primary_port()
+
+    def use_a_lock(self, connection: Connection) -> None:
+        key = random.choice(self.keys) if self.keys else f"probe:{random.random()}"
+        owner = f"owner:{random.random()}"
+
+        asked = time.monotonic()
+        if not self.contestant.acquire(connection, key, owner):
+            return
+
+        start = time.monotonic()
+        self.is_done.wait(random.uniform(0, self.longest_work))
+        self.leases.append(Lease(key, start, min(time.monotonic(), asked + 0.99 * TTL / 1000)))
+        self.contestant.release(connection, key, owner)
+
+
+def await_promotion(servers: Deployment) -> None:
+    until(lambda: any(replica.says("role:master") for replica in servers.replicas), "a replica is promoted")
+
+
+def cut_off(servers: Deployment) -> None:
+    """The primary is cut off, and then killed"""
+    servers.network.is_cut = True
+    await_promotion(servers)
+    time.sleep(3)
+    servers.primary.kill()
+
+
+def crash(servers: Deployment) -> None:
+    """The primary is killed"""
+    servers.primary.kill()
+    await_promotion(servers)
+
+
+def promote_lagging(servers: Deployment) -> None:
+    """A lagging replica is promoted"""
+    lagging, other = servers.replicas
+    ask(other.port, "CONFIG", "SET", "replica-priority", 0)
+
+    for name in ["masteruser", "masterauth"]:
+        ask(lagging.port, "CONFIG", "SET", name, "nobody")
+    ask(lagging.port, "CLIENT", "KILL", "TYPE", "master")
+
+    time.sleep(2)
+    crash(servers)
+
+
+def restart_empty(servers: Deployment) -> None:
+    """The primary restarts empty"""
+    servers.primary.kill()
+    (servers.primary.folder / "dump.rdb").unlink(missing_ok=True)
+    servers.primary.start()
+
+
+EVENTS = [cut_off, crash, promote_lagging, restart_empty]
+
+
+def count_overlaps(leases: list[Lease]) -> int:
+    pairs = itertools.combinations(leases, 2)
+    return sum(one.key == other.key and one.start < other.end and other.start < one.end for one, other in pairs)
+
+
+def play(contestant: Contestant, event: Callable[[Deployment], None]) -> Result:
+    with deployment(contestant.settings) as servers, contestant.start(servers) as connect:
+        scene = Scene(servers, contestant, connect)
+        keys = [f"job:{number}" for number in range(KEYS)]
+        clients = [Client(scene, keys, 3.5, near=number % 2 == 0) for number in range(CLIENTS)]
+
+        # Its keys are always free, so the time between its grants is the pause.
+        probe = Client(scene, [], 0, near=False)
+
+        for client in [*clients, probe]:
+            client.start()
+        time.sleep(2)
+
+        event(servers)
+        happened = time.monotonic()
+        until(lambda: probe.leases[-1].start > happened, "grants go on")
+        time.sleep(3)
+
+        for client in [*clients, probe]:
+            client.is_done.set()
+        for client in [*clients, probe]:
+            client.join()
+
+    leases = [lease for client in clients for lease in client.leases]
+    pause = max(later.start - earlier.start for earlier, later in itertools.pairwise(probe.leases))
+    return Result(count_overlaps(leases), len(leases), pause)
+
+
+def pause_after_promotion(contestant: Contestant) -> float:
+    """The seconds from the promotion after a crash until the new primary grants."""
+    with deployment(contestant.settings) as servers:
+        crash(servers)
+        promoted = time.monotonic()
+
+        primary = next(replica for replica in servers.replicas if replica.says("role:master"))
+        until(lambda: ask(primary.port, "LOCK.ACQUIRE", "probe", random.random(), TTL), "the new primary grants")
+        return time.monotonic() - promoted
+
+
+def print_demo() -> None:
+    print(f"{VERSION}: a primary, two replicas, three Sentinels. {CLIENTS} clients contend for {KEYS} locks.")
+    print(f"\n{cut_off.__doc__}:")
+
+    for contestant in CONTESTANTS[-2:]:
+        print(f"  {contestant.name:26}", end="", flush=True)
+        result = play(contestant, cut_off)
+        print(f"{result.overlaps:3} overlaps in {result.leases:3} leases, longest pause {result.longest_pause:.1f} s")
+
+
+def print_table() -> None:
+    print("| failovers | " + " | ".join(event.__doc__ for event in EVENTS) + " |")
+    print("|---|" + "---:|" * len(EVENTS))
+
+    for contestant in CONTESTANTS:
+        results = [play(contestant, event) for event in EVENTS]
+        cells = [f"{result.overlaps} in {result.leases}; {result.longest_pause:.1f} s" for result in results]
+        print(f"| {contestant.name} | " + " | ".join(cells) + " |", flush=True)
+
+    pauses = [pause_after_promotion(CONTESTANTS[-1]) for _ in range(5)]
+    span = f"{min(pauses):.1f} to {max(pauses):.1f} s"
+    print(f"\nIn five more crashes with `replicas 2`, grants went on {span} after the promotion.")
+
+
+def main() -> None:
+    if sys.argv[1:] == ["--all"]:
+        print_table()
+    else:
+        print_demo()
+
+
+if __name__ == "__main__":
+    main()

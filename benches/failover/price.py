@@ -1,0 +1,158 @@
+"""What the setting `replicas` costs, beside a grant without it, a grant followed by WAIT, and etcd. Prints Markdown.
+
+The contestants take turns in short rounds, so that other work on the machine disturbs them alike.
+"""
+
+import itertools
+import statistics
+import subprocess
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from deployment import PACKAGES, ROOT, Connection, Deployment, Server, deployment
+from etcd import EtcdConnection, Member, etcd_leader
+
+NODE_PACKAGES = PACKAGES / "node"
+ROUNDS = 15
+CROWD = 50
+KEYS = itertools.count()
+
+
+@dataclass
+class Way:
+    """Grants by LOCK.ACQUIRE."""
+
+    name: str
+    server: Server | Member
+    sends_wait: bool = False
+    grants_a_round: int = 1_000
+
+    def connect(self) -> Any:
+        connection = Connection(self.server.port, 30)
+        connection.call("PING")
+        return connection
+
+    def grant(self, connections: list[Any]) -> None:
+        """One grant on each connection, all at once."""
+        for connection in connections:
+            connection.send("LOCK.ACQUIRE", next(KEYS), "owner", 60_000)
+
+        for connection in connections:
+            if connection.read() is None:
+                raise RuntimeError("a free lock was refused")
+            if self.sends_wait:
+                connection.send("WAIT", 1, 0)
+
+        for connection in connections if self.sends_wait else []:
+            connection.read()
+
+    def cpu_time(self) -> float:
+        """Of all threads of the primary or leader, in seconds."""
+        threads = Path(f"/proc/{self.server.process.pid}/task").glob("*/schedstat")
+        return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
+
+
+@dataclass
+class EtcdWay(Way):
+    """Grants by a transaction, under a lease that exists already."""
+
+    grants_a_round: int = 200
+    lease: str = ""
+
+    def connect(self) -> EtcdConnection:
+        connection = EtcdConnection(self.server.port)
+        connection.call("maintenance/status")
+        self.lease = self.lease or connection.call("lease/grant", TTL=3_600)["ID"]
+        return connection
+
+    def grant(self, connections: list[EtcdConnection]) -> None:
+        for connection in connections:
+            connection.request_lock(next(KEYS), self.lease)
+
+        for connection in connections:
+            if not connection.read().get("succeeded"):
+                raise RuntimeError("a free lock was refused")
+
+
+@dataclass
+class Times:
+    """In seconds."""
+
+    until_all_are_granted: list[float] = field(default_factory=list)
+    cpu_for_a_grant: list[float] = field(default_factory=list)
+
+
+def play_round(way: Way, clients: int, times: Times) -> None:
+    connections = [way.connect() for _ in range(clients)]
+    cpu_before = way.cpu_time()
+
+    for _ in range(way.grants_a_round // clients):
+        began = time.perf_counter()
+        way.grant(connections)
+        times.until_all_are_granted.append(time.perf_counter() - began)
+
+    times.cpu_for_a_grant.append((way.cpu_time() - cpu_before) / way.grants_a_round)
+    for connection in connections:
+        connection.close()
+
+
+def measure(ways: list[Way], clients: int) -> dict[str, Times]:
+    times = {way.name: Times() for way in ways}
+
+    for _, way in itertools.product(range(ROUNDS), ways):
+        play_round(way, clients, times[way.name])
+
+    return times
+
+
+def print_grants(ways: list[Way]) -> None:
+    alone = measure(ways, 1)
+    crowd = measure(ways, CROWD)
+
+    print(f"| price | one client: latency | {CROWD} clients: grants/s | processor time for a grant |")
+    print("|---|---:|---:|---:|")
+
+    for way in ways:
+        latency = statistics.median(alone[way.name].until_all_are_granted) * 1e6
+        rate = CROWD / statistics.median(crowd[way.name].until_all_are_granted)
+        cpu_time = statistics.median(crowd[way.name].cpu_for_a_grant) * 1e6
+        print(f"| {way.name} | {latency:,.0f} µs | {rate:,.0f} | {cpu_time:,.1f} µs |")
+
+
+def print_shared_connection(deployments: dict[str, Deployment]) -> None:
+    program = (ROOT / "benches/failover/shared.mjs").read_text()
+    waits = {"`wait: 0`": 0, "with a wait": 10_000}
+
+    print("| one connection in Node.js | locks/s | a `GET` beside them |")
+    print("|---|---:|---:|")
+
+    for (name, servers), (label, wait) in itertools.product(deployments.items(), waits.items()):
+        command = ["node", "--input-type=module", "-", str(servers.primary.port), str(wait)]
+        rate, latency = map(
+            float, subprocess.check_output(command, input=program, text=True, cwd=NODE_PACKAGES).split()
+        )
+        print(f"| {name}, {label} | {rate:,.0f} | {latency:,.0f} µs |")
+
+
+def main() -> None:
+    with (
+        deployment("", has_sentinels=False) as plain,
+        deployment("replicas 2 max-ttl 60000", has_sentinels=False) as safe,
+    ):
+        with etcd_leader() as leader:
+            ways = [
+                Way("no setting", plain.primary),
+                Way("no setting, then `WAIT 1`", plain.primary, sends_wait=True),
+                Way("`replicas 2`", safe.primary),
+                EtcdWay("etcd, three members", leader),
+            ]
+            print_grants(ways)
+
+        print()
+        print_shared_connection({"no setting": plain, "`replicas 2`": safe})
+
+
+if __name__ == "__main__":
+    main()
