@@ -10,7 +10,8 @@ PORT ?= 6379
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 DEBUG_MODULE := $(TARGET)/debug/libredislock.so
 RELEASE_MODULE := $(TARGET)/release/libredislock.so
-# Another server for `make run` and for tests: its path, or a name of scripts/servers.txt.
+# Another server for `make run` and for tests: its path, or a name of scripts/servers.txt. For the tests of the
+# module and `make faults` also NAME+production, or `production` for the newest server of each family in that configuration.
 SERVER ?=
 # Where `make install` puts everything. DESTDIR goes before it, for those who make packages.
 PREFIX ?= /usr/local
@@ -54,7 +55,7 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 test: TEST = --skip worlds:: --skip planted::
 test: setup lint debug unit integration ## for each change: lints, unit tests, the module and its clients on one server
 	@# The suite of the clients waits most of its time.
-	$(MAKE) --jobs 2 --output-sync clients python node LANGUAGES="rust python node"
+	$(MAKE) --jobs 2 --output-sync clients python node LANGUAGES="--rules rust python node"
 
 .PHONY: test-all
 test-all: test ## that, and all servers, upgrades, faults, fuzzing, all languages, recipes, monitoring and packages
@@ -137,9 +138,21 @@ integration: debug ## tell whether a server passes: the tests of the module, the
 planted: debug ## run each world of `make faults` once, and let its judge find the faults of `make variants`
 	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --include-ignored worlds:: planted::
 
+.PHONY: worlds
+worlds: debug ## run some worlds of `make faults` once, with their fixed seeds (SERVER, TEST="failover cluster")
+	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --exact $(addprefix worlds::,$(TEST))
+
 .PHONY: python node java go
 python node java go: debug ## build, lint and test the package for this language
 	$(ON_SERVERS) clients/$(patsubst go,go/redislock,$@)/test.sh
+
+.PHONY: rust-install
+rust-install: debug ## install the Rust client outside the checkout, from its package and from git, and take a lock
+	$(ON_SERVERS) clients/rust/tests/install.py
+
+.PHONY: python-versions
+python-versions: debug ## test the package for Python with its oldest libraries, and install it from a wheel and from git
+	$(ON_SERVERS) clients/python/test-versions.sh
 
 .PHONY: recipes monitoring containers
 recipes monitoring containers: debug ## test this part of the manual with real programs
@@ -162,11 +175,19 @@ valgrind: SERVER = redis-7.0
 valgrind: debug ## run the memory tests, on Debian's Redis: valgrind can follow its allocator
 	$(ON_SERVERS) $(CARGO_TEST) --test module -- --ignored valgrind
 
-demo bench bench-peers soak faults: MODULE = $(RELEASE_MODULE)
+demo demo-failover bench bench-peers soak faults: MODULE = $(RELEASE_MODULE)
 
 .PHONY: demo
 demo: build ## a flash sale on real servers: without a lock, with it, with fences
 	$(ON_SERVERS) $(CARGO) run --profile bench --package redislock-client --example flash_sale
+
+.PHONY: demo-failover
+demo-failover: build ## cut off a primary under Sentinel, and count two holders without and with the setting replicas
+	$(ON_SERVERS) python3 -B benches/failover/overlaps.py
+
+.PHONY: bench-failover
+bench-failover: ## overlaps and pauses in four failovers, and what the setting replicas costs a grant
+	$(MAKE) bench-peers TABLES="failovers price"
 
 .PHONY: bench
 bench: build ## measure the commands, the hand-off, crowds, and the client
@@ -191,6 +212,7 @@ soak: build ## run the long tests, SOAK_SECONDS (600) each
 		$(CARGO) test --profile bench --package redislock-client --test contenders
 
 .PHONY: faults
+faults: SERVER = default production
 faults: build ## kill, cut, step and fill real servers under 50 users, and judge what they were told (SEED, MINUTES, WORLD)
 	$(ON_SERVERS) SEED=$(SEED) MINUTES=$(MINUTES) WORLD=$(WORLD) \
 		$(CARGO_TEST) --test faults -- --ignored --nocapture --exact new_seeds

@@ -4,6 +4,8 @@
 #
 #   servers.sh                         the first that this machine can get; it also gets the name `default`
 #   servers.sh all|module|refusal ...  those with these words in the column `tests`
+#   servers.sh production              the newest Redis and the newest Valkey, each as NAME+production
+#   servers.sh NAME+production ...     this one, which the tests then start with the production configuration
 #   servers.sh NAME|PATH ...           these; a server at a path gets the name `given`
 #   servers.sh left-out                brings nothing, and names the servers that are not there
 set -euo pipefail
@@ -17,6 +19,10 @@ die() {
 }
 
 rows() { grep -v '^#' scripts/servers.txt; }
+
+is_newest() { # NAME
+    [[ $1 == "$(rows | cut -d ' ' -f 1 | grep "^${1%%-*}-" | sort --version-sort | tail -n 1)" ]]
+}
 
 is_there() { # NAME VERSION
     [[ $("$folder/$1/redis-server" --version 2>/dev/null) == *" v=$2 "* ]]
@@ -80,7 +86,7 @@ link() { # NAME PATH
 choose() { # WORD
     local name version tests source packages known=
     while read -r name version tests source packages; do
-        [[ $1 == default || $1 == "$name" || $1 == "$tests" ]] || continue
+        [[ $1 == default || $1 == "$name" || $1 == "$tests" ]] || { [[ $1 == newest ]] && is_newest "$name"; } || continue
         known=yes
         if ! can_get "$name" "$version" "$source"; then
             [[ ${CI:-} != true && $1 != "$name" ]] ||
@@ -99,6 +105,8 @@ choose() { # WORD
 for word in "${@:-default}"; do
     case $word in
     left-out) rows | while read -r name version _; do is_there "$name" "$version" || echo "$name"; done ;;
+    production) choose newest | sed 's/$/+production/' ;;
+    *+production) choose "${word%+production}" | sed 's/$/+production/' ;;
     */*) link given "$word" && echo given ;;
     *) choose "$word" ;;
     esac

@@ -3,10 +3,13 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 module=$1
+# The Node.js package is tested with its oldest supported libraries, too.
+export REDISLOCK_LIBRARIES=all
 
 first=$(scripts/servers.sh)
 main=$(scripts/servers.sh all | tr , ' ')
 every=$(scripts/servers.sh all module | tr , ' ')
+production=$(scripts/servers.sh production | tr , ' ')
 too_old=$(scripts/servers.sh refusal)
 # `make test` has run the Rust client, the program, Python and Node.js on the first server.
 further=$(xargs <<<"${main/$first/}")
@@ -20,9 +23,13 @@ rust() {
     for server in $every; do
         if [[ " $further " == *" $server "* ]]; then run integration SERVER="$server"; else run module SERVER="$server"; fi
     done
+    # With the debug build, which asserts that the server calls it on the main thread.
+    for server in $production; do make module SERVER="$server"; done
     run module SERVER="$every" TEST="--ignored --skip soak --skip valgrind --skip too_old"
     [[ -z $too_old ]] || run module SERVER="$too_old" TEST="--ignored too_old"
     run planted
+    # The worlds that send LOCK.GUARD and have an append-only file, a replica or slots. Their seeds choose the server.
+    [[ -z $production ]] || run worlds SERVER="$production" TEST="one_server_that_syncs failover promotion cluster"
     # With the debug build: optimized code branches on unused bytes, and valgrind reports that.
     make valgrind
 }
@@ -30,11 +37,13 @@ rust() {
 languages() {
     run java go recipes monitoring SERVER="${main:-$first}"
     run clients-planted containers
+    run python-versions
     for server in $further; do run python node SERVER="$server"; done
+    REDISLOCK_MODULE=$module clients/node/test-install.sh
 }
 
 builds() {
-    run package-test
+    run package-test rust-install
     run fuzz SECONDS=24
 }
 
