@@ -100,7 +100,13 @@ class ThreadConnection(Connection):
         return self.raw.read_response(disconnect_on_error=False)
 
     async def has_unread_replies(self) -> bool:
-        return bool(self.raw.can_read())
+        buffer: Any = getattr(getattr(self.raw, "_parser", None), "_buffer", None)
+        # hiredis and TLS have buffers of their own, which only the library can look into.
+        if type(self.raw._sock) is not socket.socket or not hasattr(buffer, "unread_bytes"):
+            return bool(self.raw.can_read())
+
+        # The library would make three system calls for this, and raise an exception.
+        return bool(buffer.unread_bytes()) or not self.is_open()
 
     def set_timeout(self, timeout: float | None) -> None:
         # A change costs a system call.
