@@ -37,7 +37,7 @@ pub(super) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
     quarantine::loaded(ctx, is_aof);
     loading::finish();
     leave(Message::Note(Note::Database(None)));
-    if restore::has_lost() {
+    if restore::has_lost() || quarantine::unrecorded().is_some() {
         timers::drain_before_sleep();
     }
 }

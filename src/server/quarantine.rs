@@ -12,13 +12,17 @@ use crate::ffi::{Ctx, events};
 use redislock_core::Millis;
 use redislock_core::quorum::{Beacon, Cause};
 use std::ffi::CString;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// When the quarantine ends, in milliseconds of the steady clock.
 static UNTIL: AtomicU64 = AtomicU64::new(0);
 
 /// The end that the AOF and the dumps have, in wall time; 0 for none.
 static RECORDED: AtomicU64 = AtomicU64::new(0);
+
+/// Whether the AOF may have an end that does not count. Valkey makes the dump of a full sync the base of the replica's
+/// AOF, with the end that the primary has recorded.
+static HAS_VOID_RECORD: AtomicBool = AtomicBool::new(false);
 
 static FAILOVER: MainThread<Failover> = MainThread::new(Failover {
     cause: Cause::Start,
@@ -161,7 +165,7 @@ pub(crate) fn unrecorded() -> Option<u64> {
         true => {
             until().filter(|until| until.0 > 0 && !is_recorded).map(|until| clock::now().1.to_wall(until))
         }
-        false => is_recorded.then_some(0),
+        false => (is_recorded || HAS_VOID_RECORD.load(Ordering::Relaxed)).then_some(0),
     }
 }
 
@@ -176,6 +180,7 @@ pub(crate) fn record(ctx: Ctx<'_>) {
 /// The AOF or a dump has this end.
 pub(crate) fn recorded(end: u64) {
     RECORDED.store(end, Ordering::Relaxed);
+    HAS_VOID_RECORD.store(false, Ordering::Relaxed);
 }
 
 /// The end that a dump is to have.
@@ -186,6 +191,7 @@ pub(crate) fn last_recorded() -> u64 {
 /// A dump or the AOF was loaded. An AOF that has every grant since the last quarantine needs no new one.
 pub(crate) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
     let end = RECORDED.swap(0, Ordering::Relaxed);
+    HAS_VOID_RECORD.store(end > 0, Ordering::Relaxed);
 
     let is_of_primary = events::is_full_sync() && end > 0;
     FAILOVER.borrow().from_full_sync = is_of_primary.then(|| clock::now().1.to_steady(end));

@@ -146,6 +146,22 @@ every_server! {
         assert!(quarantine(&mut one.connect(), "LOCK.ACQUIRE other A 1000").is_some());
     }
 
+    /// Valkey 9.1 makes the primary's dump the base of the replica's file, and that dump says that the quarantine is over.
+    fn a_former_replica_does_not_trust_the_dump_of_its_primary(version) {
+        let settings = || Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).aof(Fsync::Always);
+        let (primary, replica) = (settings().config("repl-diskless-sync", "no").start(), settings().start());
+        cmd!(primary.connect(), "LOCK.QUARANTINE", "END").int();
+        assert_eq!(quarantine(&mut primary.connect(), "LOCK.ACQUIRE k A 1000"), None);
+
+        follow(&replica, &primary);
+        wait_in_sync(&primary, &replica);
+        eventually(SOON, || replica.info("aof_rewrite_in_progress") == "0");
+        replica.kill9();
+        replica.restart();
+
+        assert!(quarantine(&mut replica.connect(), "LOCK.ACQUIRE other A 1000").is_some());
+    }
+
     fn a_promoted_replica_sits_out(version) {
         let primary = Server::start(version);
         let replica = Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).replica_of(&primary).start();
