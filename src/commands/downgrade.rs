@@ -2,6 +2,7 @@
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::confirmed;
+use crate::server::settings;
 
 pub(super) struct Downgrade;
 
@@ -19,6 +20,12 @@ impl Command for Downgrade {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (name, owner) = (args.key()?, args.owner()?);
+
+        // Looking at the key can hand it off to this very owner. The check for unconfirmed grants must come after that.
+        if settings::REPLICAS.is_on() && call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none()
+        {
+            return Ok(Reply::Null);
+        }
         confirmed::vouch_for(owner)?;
 
         let answer = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;

@@ -144,6 +144,22 @@ every_server! {
         assert!(["TRYAGAIN", "NOREPLICAS"].contains(&brief.read().error_code()));
     }
 
+    fn a_downgrade_does_not_show_the_hand_off_that_it_causes(version) {
+        let group = Group::start(version, 1);
+        let mut client = group.primary.connect();
+        settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
+        let mut next = waiter(&group.primary, "k", "B");
+
+        // In a transaction, no deferred work can make the hand-off first.
+        for line in ["MULTI", "DEL k", "LOCK.DOWNGRADE k B"] {
+            say(&mut client, line);
+        }
+        assert_eq!(say(&mut client, "EXEC").array()[1].error_code(), "NOREPLICAS");
+
+        let fence = next.read().int();
+        assert_eq!(settled(&mut client, "LOCK.DOWNGRADE k B").int(), fence);
+    }
+
     fn a_request_with_a_mailbox_never_blocks(version) {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
