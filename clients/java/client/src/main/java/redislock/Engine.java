@@ -56,6 +56,11 @@ final class Engine implements Link.Observer {
     }
 
     @Override
+    public boolean awaitsFailovers() {
+        return !failoverWatchers.isEmpty();
+    }
+
+    @Override
     public void tick() {
         noticeClosedClient();
     }

@@ -156,9 +156,30 @@ public final class Lease implements AutoCloseable {
 
     /** A nested hold gets at least what it asks for. */
     void cover(LockOptions nested) {
-        if (!options.renew && (nested.renew || nested.ttl > term.left())) {
-            Tasks.join(inTurn(() -> sendRenewal(nested, nested.ttl, Command.ANSWER_TIME)));
+        if (options.renew) {
+            return;
         }
+
+        if (nested.ttl > term.left()) {
+            Tasks.join(inTurn(() -> sendRenewal(nested, nested.ttl, Command.ANSWER_TIME)));
+        } else if (nested.renew) {
+            Tasks.join(inTurn(() -> renewNearTheEnd(nested)));
+        }
+
+        if (options.renew) {
+            engine.watchFailovers(onFailover);
+            if (!isHeld()) {
+                // The lease has ended in the meantime, and nothing else would remove its watcher.
+                engine.unwatchFailovers(onFailover);
+            }
+        }
+    }
+
+    /** Switches renewals on for a lease that is longer than their ttl. A renewal now would shorten it. */
+    private CompletableFuture<Void> renewNearTheEnd(LockOptions wanted) {
+        options = wanted;
+        renewAt(Clock.now() + term.left() - wanted.ttl * 2 / 3.0);
+        return completedFuture(null);
     }
 
     /** Renewals go one after the other, since the last one decides the deadline. */

@@ -33,7 +33,10 @@ final class Link {
         /** Another server has taken over from this primary. */
         void failedOver(String address);
 
-        /** Runs several times a second while a connection is open. */
+        /** Whether a failover must be noticed even while no connection is open. */
+        boolean awaitsFailovers();
+
+        /** Runs several times a second while a connection is open, or failovers are awaited. */
         void tick();
     }
 
@@ -138,10 +141,10 @@ final class Link {
         }
     }
 
-    /** The timer stops with the last connection, so an unused Locks object costs nothing. */
+    /** The timer stops with the last connection and renewed lease, so an unused Locks object costs nothing. */
     private void maintain() {
         maintained.set(false);
-        boolean needed = used;
+        boolean needed = used || observer.awaitsFailovers();
         used = false;
 
         for (Node node : nodes.values()) {

@@ -101,6 +101,11 @@ public final class LockOptions {
         return with(draft -> draft.wait = millis("wait", wait, 0));
     }
 
+    /** Waits until a time of {@link Clock}. If that has passed, it tries once. */
+    LockOptions waitUntil(double end) {
+        return with(draft -> draft.wait = Math.max(0, end - Clock.now()));
+    }
+
     /**
      * Limits the renewals, so that a holder that hangs does not keep the lock for ever.
      *

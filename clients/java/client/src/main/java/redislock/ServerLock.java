@@ -136,12 +136,23 @@ public final class ServerLock implements Lock {
         }
     }
 
-    /** The keys that the thread holds nest. One request takes the others. */
     private <E extends Exception> void take(LockOptions wanted, Waiter<E> waiter) throws E {
         if (isUpgrade()) {
             throw new IllegalMonitorStateException("first release the read lock of " + getName());
         }
 
+        double end = Clock.now() + wanted.wait;
+        LockOptions attempt = wanted;
+        while (!takeMissingKeys(attempt, waiter)) {
+            attempt = wanted.waitUntil(end);
+        }
+    }
+
+    /**
+     * The keys that the thread holds nest. One request takes the others. False if one of the former was lost during
+     * the wait for the latter; then nothing has changed.
+     */
+    private <E extends Exception> boolean takeMissingKeys(LockOptions wanted, Waiter<E> waiter) throws E {
         var taken = new ArrayList<Hold>(keys.size());
         var missing = new ArrayList<String>(keys.size());
         for (String key : keys) {
@@ -158,11 +169,28 @@ public final class ServerLock implements Lock {
 
         if (!missing.isEmpty()) {
             var request = new Acquisition(engine, missing, wanted.holding(holds.leasesOfThread()));
-            taken.addAll(holds.add(waiter.await(request), !shared));
+            Lease lease = waiter.await(request);
+
+            if (!areAllHeld(taken)) {
+                lease.closeAsync().exceptionally(error -> null).join();
+                return false;
+            }
+            taken.addAll(holds.add(lease, !shared));
         }
+
         for (Hold hold : taken) {
             count(hold, 1);
         }
+        return true;
+    }
+
+    private static boolean areAllHeld(List<Hold> nested) {
+        for (Hold hold : nested) {
+            if (!hold.lease.isHeld()) {
+                return false;
+            }
+        }
+        return true;
     }
 
     private boolean isUpgrade() {

@@ -13,10 +13,10 @@ interface Topology {
     /** Takes note of a cluster's MOVED. */
     default void moved(int slot, String address) {}
 
-    /** Runs several times a second while a connection is open. */
+    /** Runs several times a second while a connection is open, or a lease is renewed. */
     default void maintain() {}
 
-    /** Runs when the last connection has closed. The next command may come much later, or never. */
+    /** Runs when neither is the case any more. The next command may come much later, or never. */
     default void rest() {}
 
     default void close() {}

@@ -125,8 +125,12 @@ final class ThreadLocks {
     /** Renews the lease, to no less than it has. */
     private boolean isStillHeld(Hold hold, Duration ttl) {
         try {
-            Duration remaining = hold.lease.remaining();
-            hold.lease.renew(remaining.compareTo(ttl) > 0 ? remaining : ttl);
+            if (hold.lease.remaining().compareTo(ttl) > 0) {
+                // The remaining time lacks the drift allowance, so as a ttl it would shorten the lease.
+                hold.lease.renew();
+            } else {
+                hold.lease.renew(ttl);
+            }
             return true;
         } catch (LockLostException loss) {
             hold.loss = loss;
@@ -212,9 +216,14 @@ final class ThreadLocks {
         }
     }
 
-    /** Any thread may renew a lock of the registry. */
+    /** Any thread may renew a lock of the registry. A thread that has lost it must not renew its successor's lease. */
     void renew(String key, Duration ttl) {
-        Lease lease = leases.get(key);
+        Hold own = holds.get().get(key);
+        if (own != null && own.count == 0) {
+            throw new IllegalStateException("this thread has lost " + key, own.loss);
+        }
+
+        Lease lease = own != null ? own.lease : leases.get(key);
         if (lease == null) {
             throw new IllegalStateException("this registry does not hold " + key);
         }

@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static java.util.concurrent.TimeUnit.HOURS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -63,6 +64,28 @@ class FailoverTest extends Fixture {
     }
 
     @Test
+    void aRenewedLeaseIsCheckedAfterAFailoverThoughNoConnectionIsOpen() throws Exception {
+        server.call("CONFIG SET repl-diskless-sync-delay 0");
+        var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
+        until(() -> replica.says("INFO replication", "link_status:up"));
+        Server sentinel = sentinel();
+        Locks watched = locksOf(library.sentinelClient("main", sentinel.port));
+
+        Lease lease = watched.acquire("k", watched.options().ttl(Duration.ofHours(1)));
+        until(() -> replica.has("k") && sentinel.says("SENTINEL REPLICAS main", "link-status, ok"));
+        replica.call("CONFIG SET replica-read-only no");
+        replica.call("DEL k");
+
+        // This stands for the idle time after which the client closes its connection.
+        server.call("CLIENT KILL TYPE normal");
+        Thread.sleep(1000);
+        assertTrue(lease.isHeld());
+
+        sentinel.call("SENTINEL FAILOVER main");
+        until(() -> !lease.isHeld());
+    }
+
+    @Test
     void aSentinelThatHangsIsSkipped() throws Exception {
         Server hung = sentinel();
         Server healthy = sentinel();
@@ -70,7 +93,7 @@ class FailoverTest extends Fixture {
         hung.suspend();
 
         Locks watched = locksOf(library.sentinelClient("main", hung.port, healthy.port));
-        assertTrue(watched.getLock("k").tryLock());
+        assertTrue(watched.getLock("k").tryLock(0, 1, HOURS));
 
         if (library == Library.LETTUCE) {
             // Once its last connection to a server is gone, a Locks object leaves the Sentinels alone, too.

@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -7,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.isFreeForOthers;
+import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
 import java.time.Duration;
@@ -115,6 +117,28 @@ class MultiLockTest extends Fixture {
         assertThrowsExactly(IllegalMonitorStateException.class, a::unlock);
         lock.unlock();
         assertEquals(0L, server.call("DBSIZE"));
+    }
+
+    @Test
+    void aNestedKeyThatIsLostDuringTheWaitIsWaitedForAgain() throws Exception {
+        ServerLock a = locks.getLock("a");
+        ServerLock both = locks.getMultiLock(a, lock);
+        Lease holderOfK = locks.acquire("k");
+
+        var waiter = start(() -> {
+            a.lock(2, SECONDS);
+            both.lock(2, SECONDS);
+            return a.isHeldByCurrentThread();
+        });
+        server.awaitWaiters("k", 1);
+        Lease holderOfA = locks.acquire("a");
+
+        holderOfK.close();
+        server.awaitWaiters("a", 1);
+        assertFalse(server.has("k"));
+
+        holderOfA.close();
+        assertTrue(waiter.result().get());
     }
 
     @Test

@@ -119,6 +119,32 @@ class RegistryTest extends Fixture {
     }
 
     @Test
+    void aFormerHolderDoesNotRenewTheLeaseOfTheNextThread() throws Exception {
+        order.lock();
+        registry.renewLock("42");
+        server.call("LOCK.BREAK " + KEY);
+        elsewhere(() -> order.tryLock());
+
+        assertSays(IllegalStateException.class, "was lost", () -> registry.renewLock("42", Duration.ofHours(1)));
+        assertTrue(server.has(KEY));
+        assertTrue(server.ttl(KEY) <= 60_000);
+    }
+
+    @Test
+    void nestedLocksDoNotWearALongLeaseDown() throws Exception {
+        order.lock();
+        registry.renewLock("42", Duration.ofHours(1));
+
+        for (int i = 0; i < 100; i++) {
+            order.lock();
+            order.unlock();
+        }
+
+        assertTrue(server.ttl(KEY) > Duration.ofMinutes(55).toMillis());
+        order.unlock();
+    }
+
+    @Test
     void aDeadlockEndsOneWait() throws Exception {
         order.lock();
         var rival = start(() -> {

@@ -1,5 +1,6 @@
 package redislock.tests;
 
+import static java.util.concurrent.TimeUnit.HOURS;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -12,11 +13,13 @@ import static redislock.tests.Support.elsewhere;
 import static redislock.tests.Support.isFreeForOthers;
 import static redislock.tests.Support.start;
 
+import java.time.Duration;
 import java.time.Instant;
 import org.junit.jupiter.api.Test;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
+import redislock.ServerLock;
 
 class ServerLockTest extends Fixture {
     ServerLockTest() {
@@ -82,6 +85,27 @@ class ServerLockTest extends Fixture {
         assertTrue(server.ttl("k") > 100_000 && lock.remainTimeToLive() > 100_000);
         assertTrue(lock.tryLock(Long.MAX_VALUE, -1, SECONDS));
         assertTrue(server.ttl("k") > 1_000_000);
+    }
+
+    @Test
+    void aNestedHoldWithRenewalsKeepsALongerLease() {
+        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(1)));
+        brief.lock(1, HOURS);
+        brief.lock();
+
+        assertTrue(server.ttl("k") > 3_000_000);
+        assertTrue(brief.lease().remaining().toMinutes() > 50);
+    }
+
+    @Test
+    void aNestedHoldWithRenewalsOutlastsALongerLease() throws Exception {
+        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(2)));
+        brief.lock(3, SECONDS);
+        brief.lock();
+
+        Thread.sleep(3500);
+        assertTrue(server.has("k"));
+        assertTrue(brief.isHeldByCurrentThread());
     }
 
     @Test
