@@ -222,8 +222,8 @@ pub(crate) fn kept_alive(settings: TcpSettings) -> TcpSettings {
 /// The full URL of each node in a text, with its login: the nodes that [`Locker::connect`](crate::Locker::connect) uses.
 ///
 /// Commas, semicolons or spaces separate the nodes, and quotes around them are ignored. `host` and `host:port` mean
-/// `redis://`, and `/path` means `unix://`. A node that follows a cluster or a socket needs its scheme. A Sentinel
-/// without a port is asked at 26379, and then at 6379.
+/// `redis://`, and `/path` means `unix://`. A node that follows a cluster, a socket or a password parameter needs
+/// its scheme. A Sentinel without a port is asked at 26379, and then at 6379.
 ///
 /// # Errors
 /// [`Error::Configuration`] names the node that can't be read, without its password.
@@ -246,7 +246,7 @@ pub fn node_urls(text: &str) -> Result<Vec<String>, Error> {
     Ok(urls)
 }
 
-/// Where the first node of a text ends. Its login, its hosts and the path of its socket may contain separators.
+/// Where the first node of a text ends. Its passwords, its hosts and the path of its socket may contain separators.
 fn end_of_node(text: &str) -> usize {
     let mut gaps = text.match_indices(BETWEEN).map(|(at, _)| at);
     let next_url = gaps.clone().find(|at| !split_scheme(&text[at + 1..]).0.is_empty()).unwrap_or(text.len());
@@ -259,6 +259,13 @@ fn end_of_node(text: &str) -> usize {
         scheme if scheme.contains("unix") => "",
         _ => place,
     };
+
+    // The rest of a password must not be taken for a host, which would be looked up and shown.
+    let query = tail.split(BETWEEN).next().and_then(|word| word.split_once('?'));
+    if query.is_some_and(|(_, query)| query::has_password(query)) {
+        return next_url;
+    }
+
     gaps.find(|at| *at >= next_url - tail.len()).unwrap_or(next_url)
 }
 
@@ -385,6 +392,7 @@ mod tests {
             ("h:1/?database=2&socket_timeout=5&ssl=false", 2, None, None),
             ("redis://h/2?db=2&protocol=resp3", 2, None, None),
             ("redis://h?username=u&password=a%40b", 0, Some("u"), Some("a@b")),
+            ("redis://h?password=a;b,c", 0, None, Some("a;b,c")),
             ("redis-sentinel://:p@h/main?db=3&sentinel_password=s", 3, None, Some("p")),
             ("redis-cluster://a,b?password=p", 0, None, Some("p")),
         ] {
@@ -481,6 +489,8 @@ mod tests {
             ("redis://h?db=two", "db is a number"),
             ("redis://:secret@h?password=secret2", "two passwords"),
             ("redis://h?password=secret@secret", "percent-encode"),
+            ("redis://h?password=secret&secret", "%26"),
+            ("unix:///run/redis.sock?pass=secret&secret", "%26"),
             ("redis://h?sentinel_password=secret", "redis-sentinel://"),
             ("unix:///a?database=2", "\"database\" is not understood"),
             ("a:1,password=secret", "\"password=***\""),

@@ -265,8 +265,13 @@ impl Guard {
 
             match outcome.await {
                 Outcome::Done(Ok(())) => return Ok(Self::claim(self.driver.clone(), self.lock, call)),
-                // The servers refuse a nested hold only if they have no outer one.
+                // A server refuses a nested hold only if it has no outer one.
                 Outcome::Done(Err(Error::Refused { votes })) => {
+                    if !votes.are_blocked_by(|vote| *vote == Vote::Refused) {
+                        // The nodes that did not answer may complete the outer hold's majority.
+                        return Err(Error::NoQuorum { votes });
+                    }
+
                     let reason = LossReason::Taken { votes };
                     self.driver.act(|engine| engine.step(self.lock, Input::Lose(reason.clone())));
                     return Err(Error::Lost(reason));

@@ -55,7 +55,7 @@ impl Query {
                 // It asks for what TLS does here anyway, or for less.
                 "ssl_cert_reqs" if has_tls(scheme) => continue,
                 _ if is_tuning(&name) => continue,
-                _ => return Err(unknown(&name)),
+                _ => return Err(unknown(&name, text)),
             };
 
             let value =
@@ -115,7 +115,7 @@ impl Query {
 pub(super) fn check_socket(url: &str) -> Result<(), Error> {
     let query = url.split_once('?').map_or("", |(_, query)| query);
     let is_known = |name: &str| matches!(name, "db" | "user" | "pass") || is_tuning(name);
-    parameters(query).find(|(name, _)| !is_known(name)).map_or(Ok(()), |(name, _)| Err(unknown(&name)))
+    parameters(query).find(|(name, _)| !is_known(name)).map_or(Ok(()), |(name, _)| Err(unknown(&name, query)))
 }
 
 fn parameters(query: &str) -> impl Iterator<Item = (String, &str)> {
@@ -123,6 +123,14 @@ fn parameters(query: &str) -> impl Iterator<Item = (String, &str)> {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
         (name.to_ascii_lowercase(), value)
     })
+}
+
+pub(super) fn has_password(query: &str) -> bool {
+    parameters(query).any(|(name, _)| is_password(&name))
+}
+
+fn is_password(name: &str) -> bool {
+    matches!(name, "password" | "pass" | "sentinel_password")
 }
 
 fn is_tuning(name: &str) -> bool {
@@ -144,6 +152,12 @@ fn check_tls(name: &str, value: &str, scheme: &str) -> Result<(), Error> {
     Err(wrong(format!("{name} in the query does not turn TLS on: begin the URL with {with_tls}")))
 }
 
-fn unknown(name: &str) -> Error {
+fn unknown(name: &str, query: &str) -> Error {
+    let mut earlier = parameters(query).take_while(|(other, _)| other != name);
+    if earlier.any(|(other, _)| is_password(&other)) {
+        // It may be the rest of that password, so it is not shown.
+        return wrong("a parameter after the password is not understood: in a password, & is %26");
+    }
+
     wrong(format!("the parameter {name:?} is not understood, and would have no effect"))
 }

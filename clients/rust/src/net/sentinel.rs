@@ -6,12 +6,15 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::sentinel::SentinelClient;
-use redis::{AsyncConnectionConfig, Client, ConnectionInfo, ErrorKind, PushInfo, RedisResult, Value, cmd};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionInfo, ErrorKind, PushInfo, PushKind, RedisResult, Value, cmd,
+};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,6 +28,9 @@ const ANNOUNCEMENTS: [&str; 2] = ["+switch-master", "+promoted-slave"];
 
 /// How often a Sentinel is asked without an announcement.
 const POLL: Duration = Duration::from_secs(1);
+
+/// How often the program's client is asked before another attempt to subscribe.
+const POLLS_WITHOUT_SUBSCRIPTION: u32 = 30;
 
 /// The pause before a Sentinel is tried again.
 const RETRY: Duration = Duration::from_millis(500);
@@ -144,7 +150,7 @@ impl Primary {
         let mut subscription = Subscription::open(sentinel.clone(), limit).await?;
         loop {
             self.hear(index, subscription.ask(service, settings).await?);
-            subscription.next_announcement().await;
+            subscription.next_announcement().await?;
         }
     }
 
@@ -155,12 +161,23 @@ impl Primary {
     ) -> RedisResult<Infallible> {
         choose_cryptography();
         let sentinel = client.lock().await.async_get_sentinel_client().await?;
-        let mut subscription = Subscription::open(sentinel.get_connection_info().clone(), limit).await?;
+
+        let mut subscription = match Subscription::open(sentinel.get_connection_info().clone(), limit).await {
+            Ok(subscription) => subscription,
+            Err(error) => {
+                // The redis crate can name the same dead Sentinel for ever, although it gets answers from another one.
+                for _ in 0..POLLS_WITHOUT_SUBSCRIPTION {
+                    self.ask_client(client).await?;
+                    sleep(POLL).await;
+                }
+                return Err(error);
+            }
+        };
 
         // The client connects to the primary whenever it is asked, so it is asked only if something may have changed.
         loop {
             self.ask_client(client).await?;
-            while !subscription.next_announcement().await && subscription.is_permitted {
+            while !subscription.next_announcement().await? && subscription.is_permitted {
                 cmd("PING").exec_async(&mut subscription.connection).await?;
             }
         }
@@ -224,9 +241,13 @@ impl Subscription {
         Ok(Self { connection, announcements, is_permitted })
     }
 
-    /// Waits for an announcement or the end of the connection, no longer than [`POLL`]. Returns whether one came.
-    async fn next_announcement(&mut self) -> bool {
-        timeout(POLL, self.announcements.recv()).await.is_ok()
+    /// Waits for an announcement, no longer than [`POLL`]. Returns whether one came, and fails if the connection ends.
+    async fn next_announcement(&mut self) -> RedisResult<bool> {
+        match timeout(POLL, self.announcements.recv()).await {
+            Err(_) => Ok(false),
+            Ok(Some(push)) if push.kind != PushKind::Disconnection => Ok(true),
+            Ok(_) => Err(io::Error::from(io::ErrorKind::ConnectionReset).into()),
+        }
     }
 
     async fn ask(&mut self, service: &str, settings: &ConnectionInfo) -> RedisResult<Named> {

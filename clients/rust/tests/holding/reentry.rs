@@ -37,6 +37,24 @@ async fn a_lost_lock_is_not_taken_anew() {
 }
 
 #[tokio::test]
+async fn a_minority_that_has_lost_the_lock_does_not_end_it() {
+    let servers = servers(3);
+    let proxies = proxies(&servers);
+    let guard = locker_behind(&proxies).lock("k").ttl(ms(600_000)).acquire().await.unwrap();
+    eventually("all have it", || servers.iter().all(|server| is_locked(server, "k"))).await;
+
+    cmd!(servers[1].connect(), "LOCK.BREAK", "k").int();
+    proxies[2].refuse(true);
+    proxies[2].cut();
+    let outcome = guard.reenter().await;
+    assert!(matches!(outcome, Err(Error::NoQuorum { .. })), "{outcome:?}");
+    assert!(!guard.is_lost() && is_locked(&servers[0], "k"));
+
+    cmd!(servers[0].connect(), "LOCK.BREAK", "k").int();
+    assert!(matches!(guard.reenter().await, Err(Error::Lost(_))));
+}
+
+#[tokio::test]
 async fn several_keys_are_not_reentrant() {
     let server = server();
     let guard = locker([&server]).lock_all(["a", "b"]).acquire().await.unwrap();

@@ -17,14 +17,25 @@ pub(crate) fn sentinel_of(primary: &Server) -> redislock_testkit::Builder {
         .config("sentinel down-after-milliseconds", "primary 60000")
 }
 
+/// What becomes of the locker's subscription to the announcements of a Sentinel.
+#[derive(PartialEq)]
+enum Subscription {
+    Works,
+    IsForbidden,
+    Breaks,
+}
+
 /// Holders, waiters and sessions go to the new primary, although the old one works on.
-async fn follows_a_planned_failover(may_subscribe: bool, locker_for: impl Fn(u16, u16) -> LockerBuilder) {
+async fn follows_a_planned_failover(
+    subscription: Subscription,
+    locker_for: impl Fn(u16, u16) -> LockerBuilder,
+) {
     let old = server();
     let new = settings(Version::first()).replica_of(&old).start();
     wait_in_sync(&old, &new);
     let (hung, sentinel) = (server(), sentinel_of(&old).start());
     hung.stop_signal();
-    if !may_subscribe {
+    if subscription == Subscription::IsForbidden {
         cmd!(sentinel.connect(), "ACL", "SETUSER", "default", "-subscribe").ok();
     }
     // Without this right the Sentinel can't demote it, or close its connections.
@@ -37,6 +48,14 @@ async fn follows_a_planned_failover(may_subscribe: bool, locker_for: impl Fn(u16
     let waiter = tokio::spawn(async move { request.acquire().await });
     until_waiting(&old, "k", 1);
     wait_in_sync(&old, &new);
+
+    if subscription == Subscription::Breaks {
+        // The redis crate names the hung Sentinel only from the second new subscription on.
+        for _ in 0..10 {
+            cmd!(sentinel.connect(), "CLIENT", "KILL", "TYPE", "pubsub").int();
+            tokio::time::sleep(ms(500)).await;
+        }
+    }
 
     block_until("the failover begins", || {
         !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
@@ -56,7 +75,7 @@ async fn follows_a_planned_failover(may_subscribe: bool, locker_for: impl Fn(u16
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_url_follows_a_planned_failover_past_a_hung_sentinel() {
-    follows_a_planned_failover(true, |hung, working| {
+    follows_a_planned_failover(Subscription::Works, |hung, working| {
         Locker::builder().node(format!("redis-sentinel://127.0.0.1:{hung},127.0.0.1:{working}/primary"))
     })
     .await;
@@ -70,12 +89,35 @@ fn with_sentinel_client(hung: u16, working: u16) -> LockerBuilder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sentinel_client_follows_a_planned_failover_past_a_hung_sentinel() {
-    follows_a_planned_failover(true, with_sentinel_client).await;
+    follows_a_planned_failover(Subscription::Works, with_sentinel_client).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sentinel_client_that_may_not_subscribe_follows_a_planned_failover() {
-    follows_a_planned_failover(false, with_sentinel_client).await;
+    follows_a_planned_failover(Subscription::IsForbidden, with_sentinel_client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sentinel_client_whose_subscription_breaks_follows_a_planned_failover() {
+    follows_a_planned_failover(Subscription::Breaks, with_sentinel_client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sentinel_client_subscribes_to_another_sentinel_when_its_own_has_died() {
+    let primary = server();
+    let (first, second) = (sentinel_of(&primary).start(), sentinel_of(&primary).start());
+    let has_subscriber = |sentinel: &Server| {
+        let clients = cmd!(sentinel.connect(), "CLIENT", "LIST");
+        clients.text().contains(" sub=2 ")
+    };
+
+    let locker = with_sentinel_client(first.port(), second.port()).node_timeout(PATIENT).build().unwrap();
+    locker.with("k", async |_| ()).await.unwrap();
+    eventually("it listens to the first", || has_subscriber(&first)).await;
+
+    first.kill9();
+    eventually("it listens to the second", || has_subscriber(&second)).await;
+    locker.with("k", async |_| ()).await.unwrap();
 }
 
 fn cluster() -> Cluster {

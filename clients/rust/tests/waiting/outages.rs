@@ -50,6 +50,24 @@ async fn a_server_that_dies_during_the_wait_is_an_outage_and_a_holder_is_a_timeo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wait_without_a_mailbox_leaves_a_server_that_hangs() {
+    let (hung, successor) = (server(), server());
+    forbid_mailboxes(&hung);
+    cmd!(hung.connect(), "LOCK.ACQUIRE", "k", "rival", 600_000).int();
+    let proxy = Proxy::new(hung.addr());
+    let locker = Locker::builder().node(proxy.url()).node_timeout(ms(200)).build().unwrap();
+
+    let request = locker.lock("k");
+    let waiter = tokio::spawn(async move { request.acquire().await });
+    until_waiting(&hung, "k", 1);
+
+    hung.stop_signal();
+    proxy.retarget(successor.addr());
+    let guard = tokio::time::timeout(3 * SOON, waiter).await.expect("the wait ends").unwrap().unwrap();
+    assert!(is_locked(&successor, "k") && !guard.is_lost());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_ttl_that_is_too_short_for_the_link_ends_the_wait() {
     let server = server();
     let proxy = Proxy::new(server.addr());

@@ -20,17 +20,23 @@ const SHORT_LEASE: Duration = Duration::from_secs(2);
 /// How often in a row a waiter asks again at once, without getting into the queue.
 const REPEATS: u32 = 3;
 
+/// How many pings in a row the only node may leave unanswered. Leaving its queue costs the position, and there is no
+/// other node to go to.
+const UNANSWERED_PINGS_ALONE: u32 = 5;
+
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     /// The node in whose queue the request waits.
     pub(super) home: usize,
     since: Moment,
     repeats: u32,
-    /// With several nodes: when to ping them, and to renew what is held below `home`.
+    /// When to ping the nodes, and to renew what is held below `home`.
     check_at: Moment,
     /// With several nodes: when to release what is held below `home`.
     let_go_at: Moment,
     pings: Vec<Ping>,
+    /// How many pings in a row `home` has left unanswered.
+    unanswered: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,15 +58,14 @@ impl Acquisition {
         self.release_where(|node, at| !below.contains(&node) || at != At::Held, cx);
         self.send_wait(home, At::Asked, cx);
 
-        // With one node, the reads of the mailbox tell whether it lives, and there is no other to go to.
-        let has_others = self.nodes.len() > 1;
         self.state = State::Queued(Queued {
             home,
             since: cx.now,
             repeats: 0,
-            check_at: if has_others { cx.now.after(cx.limit(self.terms.ttl)) } else { Moment::NEVER },
+            check_at: cx.now.after(cx.limit(self.terms.ttl)),
             let_go_at: self.let_go_at(below.len(), cx),
             pings: vec![Ping::default(); self.nodes.len()],
+            unanswered: 0,
         });
     }
 
@@ -93,6 +98,11 @@ impl Acquisition {
         let State::Queued(queued) = &mut self.state else { return };
         if self.nodes[queued.home].awaited != Some(serial) {
             return;
+        }
+
+        // The reads of the mailbox tell whether the node lives. Only a request that blocks needs pings for that.
+        if self.nodes.len() == 1 {
+            queued.check_at = Moment::NEVER;
         }
 
         queued.repeats = 0;
@@ -165,6 +175,9 @@ impl Acquisition {
             return self.begin_round(cx);
         }
 
+        // This time the request may have to block.
+        queued.check_at = queued.check_at.min(cx.now.after(cx.limit(self.terms.ttl)));
+
         let home = queued.home;
         let at = if self.nodes[home].at == At::Nothing { At::Asked } else { At::Unsure };
         self.send_wait(home, at, cx);
@@ -183,7 +196,7 @@ impl Acquisition {
     }
 }
 
-/// What a wait needs only with several nodes.
+/// What a wait needs only with several nodes, or without a mailbox.
 impl Acquisition {
     /// Until when the grants of the `below` lowest nodes are kept.
     fn let_go_at(&self, below: usize, cx: &mut Context) -> Moment {
@@ -233,7 +246,10 @@ impl Acquisition {
         let was_answered = !matches!(answer.vote, Vote::Unreachable(_));
         queued.pings[answer.node] = Ping { awaited: None, was_answered };
         if answer.node == queued.home {
-            if !was_answered {
+            let tolerated = if self.nodes.len() == 1 { UNANSWERED_PINGS_ALONE } else { 0 };
+            queued.unanswered = if was_answered { 0 } else { queued.unanswered + 1 };
+
+            if queued.unanswered > tolerated {
                 self.leave_queue(cx);
             }
             return;

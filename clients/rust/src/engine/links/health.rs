@@ -160,7 +160,13 @@ impl Links {
 
         self.connections.entry(spare.connection).and_modify(|connection| connection.role = Role::Shared);
         let silent = replace(&mut self.servers[server].shared, spare.connection);
-        self.close(silent, &Vote::Unreachable("its connection went silent".into()), cx);
+        let why = Vote::Unreachable("its connection went silent".into());
+        self.close(silent, &why, cx);
+
+        // A blocked request may be at the same hung server, and nothing else would end it.
+        for lane in self.busy_lanes(server) {
+            self.close(lane, &why, cx);
+        }
     }
 
     /// Requests wait for the first attempt to reconnect, so a connection that was closed for being idle costs no error.

@@ -71,9 +71,20 @@ impl Links {
 
     /// Whether a request blocks at this server.
     pub(super) fn blocks_at(&self, server: usize) -> bool {
-        self.connections
-            .values()
-            .any(|it| it.server == server && it.role == Role::Lane && !it.queue.is_empty())
+        !self.busy_lanes(server).is_empty()
+    }
+
+    /// The connections on which requests block at this server, oldest first.
+    pub(super) fn busy_lanes(&self, server: usize) -> Vec<Id> {
+        let mut lanes: Vec<Id> = self
+            .connections
+            .iter()
+            .filter(|(_, it)| it.server == server && it.role == Role::Lane && !it.queue.is_empty())
+            .map(|(id, _)| *id)
+            .collect();
+
+        lanes.sort_unstable();
+        lanes
     }
 
     fn join_crowd(&mut self, key: Key, cx: &mut Context) {
