@@ -147,7 +147,7 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 }
 
 func (a *acquisition) askOrWait(ctx context.Context) (grant, error) {
-	if box := a.readyMailbox(); box != nil {
+	if box := a.readyMailbox(ctx); box != nil {
 		return a.waitInMailbox(ctx, box)
 	}
 

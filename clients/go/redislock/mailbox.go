@@ -137,6 +137,11 @@ func (m *mailbox) deliver(id int64, result outcome) {
 	defer m.mutex.Unlock()
 
 	m.usedAt = time.Now()
+
+	// A position does not expire, so it can outlast all attempts to withdraw it.
+	if gone := m.abandoned[id]; gone != nil && gone.isWithdrawn.Load() && result.err == nil {
+		gone.client.tasks.releaseInBackground(func() { gone.withdraw(context.Background(), nil) })
+	}
 	delete(m.abandoned, id)
 
 	if expected := m.tickets[id]; expected != nil {

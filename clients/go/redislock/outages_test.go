@@ -203,3 +203,100 @@ func TestARefreshCountsInFullOnceTheShorterOneIsAnswered(t *testing.T) {
 		return err == nil && left > 50*time.Minute
 	})
 }
+
+func TestAPositionThatCouldNotBeWithdrawnHoldsNothing(t *testing.T) {
+	s, locker := setUp(t)
+	holder := obtain(t, locker, "k", nil)
+
+	const ttl = 2 * time.Second
+	var refusesReleases atomic.Bool
+	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr}))
+	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if cmd.Name() == "lock.release" && refusesReleases.Load() {
+			return redis.ErrPoolTimeout
+		}
+
+		return next(ctx, cmd)
+	}))
+
+	// This waiter keeps the mailbox open.
+	other := obtain(t, locker, "other", nil)
+	otherOutcome := visit(background, redislock.New(client), "other", waiting)
+
+	quitter := redislock.New(client)
+	outcome := make(chan error, 1)
+	go func() {
+		_, err := quitter.Obtain(background, "k", ttl, waiting)
+		outcome <- err
+	}()
+	s.awaitWaiters(t, "k", 1)
+
+	refusesReleases.Store(true)
+	_ = quitter.Close()
+	wraps(t, receive(t, outcome), redislock.ErrClosed)
+	until(t, func() bool { return quitter.Close() == nil })
+	s.awaitWaiters(t, "k", 1)
+
+	refusesReleases.Store(false)
+	ok(t, holder.Release(background))
+	until(t, func() bool { return s.calls("lock.release") >= 2 })
+	equal(t, s.holds("k"), false)
+
+	ok(t, other.Release(background))
+	ok(t, receive(t, otherOutcome))
+}
+
+func TestAWaitWithoutAMailboxLeavesAClusterNodeThatHangs(t *testing.T) {
+	hung, locker := setUp(t)
+	successor := startServer(t, withModule())
+	ok(t, hung.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
+	obtain(t, locker, "k", nil)
+
+	var primary atomic.Pointer[server]
+	primary.Store(hung)
+	client := closing(t, redis.NewClusterClient(&redis.ClusterOptions{
+		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			nodes := []redis.ClusterNode{{Addr: primary.Load().Options().Addr}}
+
+			// The hung node keeps a slot, so that go-redis keeps its client.
+			return []redis.ClusterSlot{
+				{Start: 0, End: 0, Nodes: []redis.ClusterNode{{Addr: hung.Options().Addr}}},
+				{Start: 1, End: 16383, Nodes: nodes},
+			}, nil
+		},
+	}))
+
+	outcome := visit(background, redislock.New(client), "k", waiting)
+	hung.awaitWaiters(t, "k", 1)
+
+	ok(t, hung.process.Signal(syscall.SIGSTOP))
+	primary.Store(successor)
+	client.ReloadState(background)
+
+	ok(t, receive(t, outcome))
+	equal(t, successor.calls("lock.release"), 1)
+}
+
+func TestADeadlineBeforeTheReplicasConfirmIsNoRefusal(t *testing.T) {
+	t.Parallel()
+	settings := strings.TrimSpace(withModule()) + " replicas 1 max-ttl 3600000\nrepl-diskless-sync-delay 0\n"
+	primary := startServer(t, settings)
+	replica := startServer(t, settings+fmt.Sprintf("replicaof 127.0.0.1 %d\n", primary.port))
+	until(t, func() bool { return primary.Do(background, "LOCK.QUARANTINE", "END").Val() == int64(1) })
+
+	// A wait opens the mailbox.
+	locker := redislock.New(primary.Client)
+	holder := obtain(t, locker, "other", waiting)
+	outcome := visit(background, locker, "other", waiting)
+	primary.awaitWaiters(t, "other", 1)
+	ok(t, holder.Release(background))
+	ok(t, receive(t, outcome))
+
+	ok(t, replica.process.Signal(syscall.SIGSTOP))
+	ctx, cancel := context.WithTimeout(background, 500*time.Millisecond)
+	defer cancel()
+	_, err := locker.Obtain(ctx, "k", 10*time.Second, waiting)
+
+	wraps(t, err, context.DeadlineExceeded)
+	equal(t, errors.Is(err, redislock.ErrNotObtained), false)
+}

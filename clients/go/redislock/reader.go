@@ -221,13 +221,7 @@ func (m *mailbox) watchForChanges() {
 	every(m.alive, watchTime, func() {
 		m.closeIfIdleFor(idleTime)
 
-		waiter := m.anyClaim()
-		if waiter == nil {
-			return
-		}
-
-		current, err := m.client.link.locate(m.alive, waiter.serverKeys()[0])
-		if err == nil && current.nodeState != m.home.nodeState {
+		if waiter := m.anyClaim(); waiter != nil && waiter.hasLeft(m.alive, m.home) {
 			m.end(errMoved)
 		}
 	})

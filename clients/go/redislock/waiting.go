@@ -3,9 +3,13 @@ package redislock
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
+
+// confirmationTime is more than a server waits for its replicas to confirm a grant.
+const confirmationTime = 2 * time.Second
 
 // wait queues the request in the server, and returns its outcome.
 func (a *acquisition) wait(ctx context.Context) (grant, error) {
@@ -26,8 +30,14 @@ func (a *acquisition) wait(ctx context.Context) (grant, error) {
 }
 
 // readyMailbox returns a mailbox if the request can be queued at once, which saves the round trip for a refusal.
-func (a *acquisition) readyMailbox() *mailbox {
+func (a *acquisition) readyMailbox(ctx context.Context) *mailbox {
 	link := &a.client.link
+
+	// With the setting replicas, a free lock is PENDING, too. If the context may end before the outcome, only a
+	// refusal shows that somebody else has the lock.
+	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < confirmationTime {
+		return nil
+	}
 
 	// In a cluster, the node is known only when the hooks have seen the key.
 	if link.cluster != nil || a.terms.Wait == 0 || a.failures > 0 || a.firstTTL() > longestWaitTTL {
@@ -117,6 +127,9 @@ func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant
 	connection := connect(ctx, home, nil)
 	defer connection.close(errConnectionClosed)
 	go watchForClose(connection.alive, home, connection.close)
+	if a.client.link.cluster != nil {
+		go a.claim.watchForMove(connection, home)
+	}
 
 	ttl := min(a.terms.TTL, provisionalTTL)
 	args := append(a.acquireCommand(a.serverKeys(), ttl.Milliseconds()), "WAIT", a.patience.serverTimeout())
@@ -136,4 +149,20 @@ func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant
 	_, err = grantIn(result)
 
 	return grant{}, err
+}
+
+// watchForMove closes a blocked connection when the key has another node. A node that hangs does not say so itself.
+func (c *claim) watchForMove(blocked *connection, home node) {
+	every(blocked.alive, watchTime, func() {
+		if c.hasLeft(blocked.alive, home) {
+			blocked.close(errMoved)
+		}
+	})
+}
+
+// hasLeft says whether the program's client would send a command for the keys to another node.
+func (c *claim) hasLeft(ctx context.Context, home node) bool {
+	current, err := c.client.link.locate(ctx, c.serverKeys()[0])
+
+	return err == nil && current.nodeState != home.nodeState
 }
