@@ -1,5 +1,6 @@
 """Waiting in the server's queue."""
 
+import asyncio
 import threading
 import uuid
 from functools import partial
@@ -228,6 +229,43 @@ def test_closing_a_client_that_was_given_its_pool_ends_no_wait(front, one_server
     one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
 
     assert front.result(waiter)
+
+
+def test_closing_the_client_waits_for_a_crowd_of_releases(proxy, one_server):
+    async def close_during_releases():
+        client = redis.asyncio.Redis(port=proxy.port)
+        locks = [redislock.Lock(client, f"orders:{number}", timeout=600) for number in range(30)]
+        for lock in locks:
+            assert await lock.acquire()
+
+        proxy.delay = 0.05
+        releases = asyncio.gather(*(lock.release() for lock in locks))
+        await asyncio.sleep(0)
+        await client.aclose()
+
+        left = one_server.admin.keys("orders:*")
+        await releases
+        await client.aclose()
+        return left
+
+    assert asyncio.run(close_during_releases()) == []
+
+
+def test_closing_the_client_ends_a_wait_whose_first_request_is_in_flight(one_server):
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+
+    async def close_at_once():
+        client = redislock.asyncio.Redis(port=one_server.port)
+        waiter = asyncio.create_task(client.lock("orders:42", timeout=600, blocking_timeout=20).acquire())
+        await asyncio.sleep(0)
+        await client.aclose()
+
+        with pytest.raises(redis.ConnectionError):
+            await waiter
+        await client.aclose()
+
+    asyncio.run(close_at_once())
+    assert one_server.waiters("orders:42") == 0
 
 
 @one_of_each

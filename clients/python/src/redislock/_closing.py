@@ -92,14 +92,15 @@ class Closing:
             close_connection_pool = getattr(client, "auto_close_connection_pool", True)
 
         # A client that was given its pool closes nothing, and other threads or tasks go on using it.
-        known = self._clients.get(id(client))
-        if known is None or not close_connection_pool:
+        if not close_connection_pool:
             return
 
         # An acquisition whose first request is still in flight sees this when it begins to wait.
         client._redislock_closed_at = now()
-        await self._finish(known.requests)
-        await self._finish(known.connections)
+
+        if known := self._clients.get(id(client)):
+            await self._finish(known.requests)
+            await self._finish(known.connections)
 
     async def _finish(self, unfinished: set[Work]) -> None:
         stopped: set[Work] = set()

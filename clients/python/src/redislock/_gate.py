@@ -25,6 +25,10 @@ class Gate:
         self._answered_at = 0.0
         self._forgot_at = 0.0
 
+    def is_full(self) -> bool:
+        """Whether a command would have to wait for its turn."""
+        return len(self._permits) >= self._width
+
     async def enter(self, urgent: bool, deadline: float) -> object:
         """Returns a permit for `leave`. Raises after `deadline`, but only if the server has stopped answering."""
         permit = object()

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._clock import STALL, now
+from ._gate import Gate
 from ._keeper import report_end
 from ._lease import Lease
 from ._library import CommandName
@@ -20,10 +21,20 @@ async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
         lease.released = True
         keeper.forget(lease)
 
-        held = None if script else await _on_idle_connection(lease)
+        # Closing the client must wait for a release that is not sent at once.
+        gate = link.server().gate
+        if script:
+            held = None
+        elif gate.is_full():
+            with keeper.closing.delayed(link.client):
+                held = await _on_idle_connection(lease, gate)
+        else:
+            held = await _on_idle_connection(lease, gate)
+
         if held is None:
-            # The client may try to connect for minutes, and nothing can interrupt it.
-            held = await link.within(began + STALL - now(), _through_client(lease, script))
+            with keeper.closing.delayed(link.client):
+                # The client may try to connect for minutes, and nothing can interrupt it.
+                held = await link.within(began + STALL - now(), _through_client(lease, script))
         keeper.settle(lease)
 
         # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
@@ -38,10 +49,9 @@ async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
         report_end(lease, "it had ended before its release")
 
 
-async def _on_idle_connection(lease: Lease) -> bool | None:
+async def _on_idle_connection(lease: Lease, gate: Gate) -> bool | None:
     """The usual case, which needs no thread or task for its time limit. None if it gave no clear answer."""
     link = lease.link
-    gate = link.server().gate
     permit = await gate.enter(urgent=True, deadline=0.0)
     held = None
     try:
