@@ -74,6 +74,23 @@ describe("an outage", { concurrency: true }, () => {
       await locks.using("k", { wait: Infinity }, () => {});
       assert.equal(await server.calls(/^lock\./i), 2);
     });
+
+    test(`does not keep a wait alive when ${library.name} is closed`, async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      const relay = await Relay.to(server.port);
+      const { client, close } = await library.open(relay.port);
+      const locks = new Locks(client, { logger: recorder() });
+      await locks.using("k", {}, () => {});
+
+      relay.isDown = true;
+      relay.sockets[0]!.destroy();
+      await new Promise((resolve) => (client as unknown as Redis).once("reconnecting", resolve));
+      const wait = locks.acquire("k", { wait: Infinity });
+      close();
+
+      await assert.rejects(wait, (error) => !(error instanceof LockNotGrantedError));
+    });
   }
 
   test("of the link ends a wait whose ttl is too short for it", async (t) => {

@@ -6,6 +6,7 @@ import { type Arg, type Driver, type Home, ignore, KEEP_ALIVE, type Socket } fro
 export interface IoRedis {
   isCluster: boolean;
   status: string;
+  manuallyClosing?: boolean;
   options: {
     keyPrefix?: Arg;
     host?: string;
@@ -37,7 +38,8 @@ export function ioredisDriver(client: IoRedis): Driver {
   return {
     prefix: client.options.keyPrefix ?? "",
     isCluster: Boolean(client.isCluster),
-    isOpen: () => client.status !== "end",
+    // Version 5 never reaches "end" if it is closed between two attempts to reconnect.
+    isOpen: () => client.status !== "end" && !(client.status === "reconnecting" && client.manuallyClosing),
     resends: () => resends,
     onClose: (listener) => client.on("end", listener),
     ...(client.isCluster ? clusterRouting(client, countResend) : singleRouting(client)),
