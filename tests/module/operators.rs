@@ -58,7 +58,8 @@ every_server! {
         let wait = |key: &str, count: usize| -> Vec<Client> {
             let waiter = |n: usize| {
                 let mut waiter = server.connect();
-                send!(waiter, "LOCK.ACQUIRE", key, format!("W{n}"), LONG, "WAIT", 0);
+                // Owners that wait for two keys would be deadlocked if I/O threads reordered their requests.
+                send!(waiter, "LOCK.ACQUIRE", key, format!("{key}-W{n}"), LONG, "WAIT", 0);
                 waiter
             };
             let waiters = (0..count).map(waiter).collect();
