@@ -3,8 +3,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 module=$1
-# The Node.js package is tested with its oldest supported libraries, too.
-export REDISLOCK_LIBRARIES=all
 
 first=$(scripts/servers.sh)
 main=$(scripts/servers.sh all | tr , ' ')
@@ -38,7 +36,12 @@ languages() {
     run java go recipes monitoring SERVER="${main:-$first}"
     run clients-planted containers
     run python-versions
-    for server in $further; do run python node SERVER="$server"; done
+    # The oldest libraries of the Node.js package need only one server.
+    local libraries=all
+    for server in $further; do
+        REDISLOCK_LIBRARIES=$libraries run python node SERVER="$server"
+        libraries=newest
+    done
     REDISLOCK_MODULE=$module clients/node/test-install.sh
 }
 
