@@ -84,15 +84,17 @@ class OutageTest extends Fixture {
 
     @Test
     void troubleIsLogged() throws Exception {
+        // The log also gets the losses of leases that earlier tests have left, so the key is like no other.
         var log = keep(new LogLines());
-        Lease lease = locks.acquire("k", locks.options().ttl(Duration.ofSeconds(6)));
+        String key = "logged-" + library;
+        Lease lease = locks.acquire(key, locks.options().ttl(Duration.ofSeconds(6)));
         server.kill();
         var waiter = locks.acquireAsync("line\nbreak");
 
         log.await("still waiting for line?break");
-        log.await("k was lost at");
+        log.await(key + " was lost at");
         assertFalse(lease.isHeld());
-        assertTrue(log.count("could not renew k") > 0);
+        assertTrue(log.count("could not renew " + key) > 0);
 
         server.restart();
         waiter.get().close();
