@@ -1,5 +1,6 @@
 """Interrupting, forking and ending leave neither a lock nor a place in the line."""
 
+import _thread
 import asyncio
 import gc
 import os
@@ -8,7 +9,9 @@ import subprocess
 import sys
 import textwrap
 import threading
+import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
@@ -61,6 +64,29 @@ def test_an_acquire_that_is_interrupted_after_the_grant_holds_nothing(one_server
     lock = redislock.Lock(one_server.admin, "orders:42", timeout=600, on_lost=print)
     with mock.patch.object(_keeper.Keeper, "watch", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         lock.acquire()
+    until(lambda: nothing_left(one_server))
+
+
+def test_a_ctrl_c_that_does_not_wake_the_thread_ends_its_wait(one_server):
+    """A signal that comes just before the thread blocks only sets a flag, as `interrupt_main` does."""
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    lock = redislock.Lock(redis.Redis(port=one_server.port), "orders:42", timeout=600)
+
+    def interrupt():
+        try:
+            until(lambda: one_server.waiters("orders:42") == 1)
+            time.sleep(0.2)
+            _thread.interrupt_main()
+            until(lambda: one_server.waiters("orders:42") == 0)
+        finally:
+            one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+
+    with ThreadPoolExecutor() as threads:
+        interrupted = threads.submit(interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            lock.acquire()
+        interrupted.result()
+
     until(lambda: nothing_left(one_server))
 
 

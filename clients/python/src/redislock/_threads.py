@@ -22,6 +22,9 @@ T = TypeVar("T")
 # The longest single wait, in seconds. A longer wait is split into several.
 _LONGEST = 3600.0
 
+# The same for the main thread. Python notices a Ctrl-C that comes just before a wait only when that wait ends.
+_LONGEST_IN_MAIN_THREAD = 1.0
+
 
 def run(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine to its end in one go: what it awaits blocks, and never suspends."""
@@ -55,7 +58,12 @@ class ThreadSignal(Signal):
             self._lock.release()
 
     async def wait(self, seconds: float) -> None:
-        self._lock.acquire(timeout=min(max(seconds, 0.0), _LONGEST))
+        end = now() + seconds
+        longest = _LONGEST_IN_MAIN_THREAD if threading.current_thread() is threading.main_thread() else _LONGEST
+
+        while not self._lock.acquire(timeout=min(max(end - now(), 0.0), longest)):
+            if now() >= end:
+                return
 
 
 class ThreadAlarm(Alarm):
