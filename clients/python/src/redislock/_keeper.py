@@ -191,6 +191,11 @@ class Keeper(Runtime):
             try:
                 # A command that the closing of the client interrupts would open its pool again.
                 with self.closing.delayed(link.client):
+                    # Since the check above, another thread may have released the lease and closed the client.
+                    if not self._is_tended(lease):
+                        unanswered.pop(lease, None)
+                        continue
+
                     held = [await link.holds(link.ask(*command)) for command in _upkeep(lease)]
             except link.errors.ResponseError as error:
                 _warn_of_failure(server, lease, error)
