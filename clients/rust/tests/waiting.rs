@@ -42,7 +42,7 @@ async fn a_waiter_is_granted_at_release_and_at_lapse() {
         let next = waiter.await.unwrap().unwrap();
         std::mem::forget(next);
         // Now by lapse: the holder's process is gone, as it were.
-        let dead = locker.lock("dead").ttl(ms(500)).without_watchdog().acquire().await.unwrap();
+        let dead = short_lease(locker.lock("dead").ttl(ms(500)).without_watchdog()).await;
         let late = locker.lock("dead").acquire_within(SOON).await.unwrap();
         assert!(dead.is_lost(), "{count} nodes");
         late.release().await.unwrap();
@@ -80,25 +80,33 @@ async fn b30_the_limit_of_waits_holds_back_and_nothing_is_left() {
     let server = server();
     forbid_mailboxes(&server);
     let locker = builder([&server]).max_waits(20).build().unwrap();
-    let base: i64 = server.info("connected_clients").parse().unwrap();
-    let mut tasks = Vec::new();
+    let count = |field: &str| -> usize { server.info(field).parse().unwrap() };
+
+    let mut guards = Vec::new();
+    let mut waits = Vec::new();
     for name in 0..200 {
-        for _ in 0..2 {
-            let request = locker.lock(format!("k{name}")).ttl(ms(5000));
-            tasks.push(tokio::spawn(async move {
-                let guard = request.acquire().await.unwrap();
-                tokio::time::sleep(MS).await;
-                guard.release().await.unwrap();
-            }));
-        }
+        let request = locker.lock(format!("k{name}"));
+        guards.push(request.acquire().await.unwrap());
+        waits.push(tokio::spawn(async move { request.acquire().await?.release().await }));
     }
-    let mut most: i64 = 0;
-    for task in tasks {
-        most = most.max(server.info("connected_clients").parse().unwrap());
-        task.await.unwrap();
+    eventually("the limit is reached", || count("blocked_clients") >= 20).await;
+    caught_up(&locker).await;
+
+    // Besides the waits, INFO has a connection, and the locker has one for all other requests.
+    eventually("no further wait has a connection", || count("connected_clients") == 22).await;
+
+    // From here on each wait closes its connection, and the server may accept the next before it notices that.
+    for guard in guards {
+        guard.release().await.unwrap();
+        let blocked = count("blocked_clients");
+        assert!(blocked <= 20, "{blocked} waits block");
     }
-    assert!(most <= base + 25, "{most} connections");
-    assert_eq!(server.info("lock_waiters"), "0");
+    for wait in waits {
+        wait.await.unwrap().unwrap();
+    }
+
+    eventually("the connections of the waits are closed", || count("connected_clients") == 2).await;
+    assert_eq!(count("lock_waiters"), 0);
     assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
 }
 
@@ -363,7 +371,7 @@ async fn an_upgrade_whose_shared_lease_lapses_gets_a_lock_of_its_own() {
     let locker = locker([&server]);
     let other = locker.lock("k").shared().acquire().await.unwrap();
     let request = locker.lock("k").owner(&Owner::random()).reentrant().without_watchdog();
-    let reader = request.clone().shared().ttl(ms(500)).acquire().await.unwrap();
+    let reader = short_lease(request.clone().shared().ttl(ms(500))).await;
     let upgrade = tokio::spawn(async move { request.acquire().await });
     reader.lost().await;
     tokio::time::sleep(ms(100)).await;

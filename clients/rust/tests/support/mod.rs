@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use redislock_client::{Locker, LockerBuilder};
+use redislock_client::{Error, Guard, LockRequest, Locker, LockerBuilder};
 use redislock_testkit::{Builder, Proxy, Server, Version, cmd, newest_module};
 
 pub const MS: Duration = Duration::from_millis(1);
@@ -68,6 +68,17 @@ pub async fn caught_up(locker: &Locker) {
     while let Some((node, why)) = locker.info("any").await.into_iter().find(|(_, info)| info.is_err()) {
         assert!(std::time::Instant::now() < end, "{node}: {why:?}");
         tokio::time::sleep(ms(5)).await;
+    }
+}
+
+/// Takes a lock with so short a ttl that a busy machine may be too slow for it. The client rightly says so then.
+pub async fn short_lease(request: LockRequest) -> Guard {
+    let end = std::time::Instant::now() + SOON;
+    loop {
+        match request.acquire().await {
+            Err(Error::TooSlow { .. }) if std::time::Instant::now() < end => {}
+            outcome => return outcome.unwrap(),
+        }
     }
 }
 
