@@ -179,7 +179,7 @@ fn change_places(stage: &Stage) {
     let (old, new) = (stage.main(), 1 - stage.main());
     let (old, successor) = (&stage.servers()[old], &stage.servers()[new]);
     wait_in_sync(old, successor);
-    cmd!(old.connect(), "FAILOVER").ok();
+    cmd!(old.connect(), "FAILOVER", "TIMEOUT", 60_000).ok();
     eventually(PATIENCE, || successor.info("role") == "master");
     stage.set_main(new);
     wait_in_sync(successor, old);

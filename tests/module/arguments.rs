@@ -97,7 +97,8 @@ every_server! {
         let is_long = |client: &mut Client| {
             let (ttl, native) = (Holder::of(client, "k").ttl, cmd!(client, "PTTL", "k").int());
             for left in [ttl, native] {
-                assert!((longest - 600_000..=longest).contains(&left), "{left}");
+                // A replica rounds a lease up to the next millisecond.
+                assert!((longest - 600_000..=longest + 1).contains(&left), "{left}");
             }
         };
         is_long(&mut client);

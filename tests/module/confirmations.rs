@@ -156,7 +156,14 @@ every_server! {
         }
         assert_eq!(say(&mut client, "EXEC").array()[1].error_code(), "NOREPLICAS");
 
-        let fence = next.read().int();
+        let mut granted = next.read();
+        if granted.is_error() {
+            // On a busy machine the confirmation may time out, which undoes the hand-off.
+            assert_eq!(granted.error_code(), "NOREPLICAS");
+            granted = settled(&mut client, "LOCK.ACQUIRE k B 600000");
+        }
+
+        let fence = granted.int();
         assert_eq!(settled(&mut client, "LOCK.DOWNGRADE k B").int(), fence);
     }
 

@@ -205,6 +205,11 @@ every_server! {
                 _ => holder.try_send(&["LRANGE", "large", "0", "-1"]),
             };
 
+            // Redis 8 measures a client again before it evicts it. By reading, the client could escape.
+            if name == "maxmemory-clients" {
+                eventually(SOON, || server.log().contains("Evicting client"));
+            }
+
             // Others connect only afterwards: `maxmemory-clients` might close them, too.
             assert!(holder.is_closed_within(SOON), "{name}");
             say(&mut server.connect(), "LOCK.ACQUIRE k B 600000 WAIT 0").int();

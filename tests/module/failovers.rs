@@ -184,7 +184,7 @@ every_server! {
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
         let new = &group.replicas[0];
-        cmd!(group.primary.connect(), "FAILOVER", "TO", "127.0.0.1", new.port()).ok();
+        cmd!(group.primary.connect(), "FAILOVER", "TO", "127.0.0.1", new.port(), "TIMEOUT", 60_000).ok();
         until_field(new, "role", "master");
         settled(&mut new.connect(), "LOCK.RENEW k A 600000").int();
         settled(&mut new.connect(), "LOCK.ACQUIRE other B 600000").int();

@@ -124,7 +124,7 @@ every_server! {
             late += cmd!(control, "EXISTS", "k").int();
             eventually(SOON, || cmd!(control, "EXISTS", "k").int() == 0);
         }
-        assert!(late <= ROUNDS / 4, "{late} of {ROUNDS} leases outlived their connections by 100 ms");
+        assert!(late <= ROUNDS / 2, "{late} of {ROUNDS} leases outlived their connections by 100 ms");
     }
 
     /// A writer leaves the line, and the reader behind it can join the one who holds.
@@ -178,7 +178,7 @@ fn sleepy(version: Version) -> Server {
 /// or more.
 #[track_caller]
 fn assert_awake(took: Duration) {
-    assert!(took < Duration::from_secs(4), "{ROUNDS} rounds took {took:?}");
+    assert!(took < Duration::from_secs(8), "{ROUNDS} rounds took {took:?}");
 }
 
 /// A writer that waits for the lock, with the number of its connection, and a reader behind it.

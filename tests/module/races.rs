@@ -7,7 +7,7 @@
 //!
 //! `make soak` plays 100,000 rounds on each server.
 
-use crate::support::SOON;
+use crate::support::{SOON, send_and_let_run};
 use redislock_testkit::{
     Client, Reply, Server, Version, assert_clean_memory, cmd, eventually, every_server, send,
     start_under_valgrind, until_blocked,
@@ -88,7 +88,11 @@ impl Table {
         let wait = wait.to_string();
         let mut ask = vec!["LOCK.ACQUIRE", "k", "B", "60000", "WAIT", &wait];
         ask.extend(session);
-        second.send(&ask);
+        if end == End::Timeout {
+            second.send(&ask);
+        } else {
+            send_and_let_run(&mut second, &ask.join(" "));
+        }
         let long = usize::from(end != End::Timeout);
         self.until_lined_up(long);
         send!(self.third, "LOCK.ACQUIRE", "k", "C", 60_000, "WAIT", 0);

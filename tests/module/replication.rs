@@ -135,8 +135,9 @@ every_server! {
             replica.info("used_memory").parse::<u64>().unwrap()
         };
         let before = memory_after(50);
-        let after = memory_after(200);
-        assert!(after < before + 1_000_000, "{before} bytes, and {after} after 20,000 more locks");
+        memory_after(200);
+        // Buffers shrink only at later ticks of the server.
+        eventually(SOON, || memory_after(0) < before + 1_000_000);
     }
 
     fn a_partial_resync_brings_what_was_missed(version) {
@@ -444,7 +445,7 @@ every_server! {
         let before = Snapshot::of(&mut client, b"k").expect("it is held");
         for (primary, replica) in [(&one, &other), (&other, &one)] {
             wait_in_sync(primary, replica);
-            cmd!(primary.connect(), "FAILOVER").ok();
+            cmd!(primary.connect(), "FAILOVER", "TIMEOUT", 60_000).ok();
             eventually(SOON, || replica.info("role") == "master" && primary.info("role") == "slave");
             let mut client = replica.connect();
             before.assert_kept(&mut client, b"k");

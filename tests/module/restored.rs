@@ -313,7 +313,7 @@ every_server! {
             cmd!(client, "CONFIG", "SET", "maxmemory", 1).ok();
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
         }
-        at_once(&mut client, &["CONFIG SET maxmemory 1", "FAILOVER"]);
+        at_once(&mut client, &["CONFIG SET maxmemory 1", "FAILOVER TIMEOUT 60000"]);
         eventually(SOON, || new.info("role") == "master");
         assert!(restored(&old) > 0);
         assert_held(&mut new.connect(), &fences);
@@ -372,7 +372,7 @@ every_server! {
         let fences = take(&mut client, 20);
         wait_in_sync(&old, &new);
         until_all_are_away(&mut client);
-        cmd!(client, "FAILOVER").ok();
+        cmd!(client, "FAILOVER", "TIMEOUT", 60_000).ok();
         eventually(SOON, || new.info("role") == "master" && old.info("role") == "slave");
         wait_in_sync(&new, &old);
         assert_held_on_replica(&new, &fences);

@@ -177,7 +177,7 @@ every_server! {
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         wait_in_sync(&one, &two);
         due.close();
-        cmd!(control, "FAILOVER", "TO", "127.0.0.1", two.port()).ok();
+        cmd!(control, "FAILOVER", "TO", "127.0.0.1", two.port(), "TIMEOUT", 60_000).ok();
         for client in &mut due.line {
             // Served before the pause began, or sent away by it.
             let answer = client.read();

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::stream::{Stream, append_only_file, appended};
-use crate::support::{SOON, ask, say, wait, waits};
+use crate::support::{SOON, ask, say, send_and_let_run, wait, waits};
 use redislock_testkit::{
     Client, Cluster, Fsync, HistoryChecker, Holder, LockInfo, Mode, Reply, Server, Version, cmd, eventually,
     every_server, holders, promote, send, until_blocked, until_waiting, wait_in_sync, waiters,
@@ -269,10 +269,7 @@ every_server! {
             let mut several = server.connect();
             let id = several.client_id();
             let timeout = if way == "timeout" { 300 } else { 0 };
-            send!(several, "LOCK.MACQUIRE", 3, "x", "y", "z", "M", 50_000, "WAIT", timeout);
-            if way != "timeout" {
-                until_blocked(&server, 1);
-            }
+            send_and_let_run(&mut several, &format!("LOCK.MACQUIRE 3 x y z M 50000 WAIT {timeout}"));
             let mut behind = ["y", "z"].map(|key| {
                 let mut client = server.connect();
                 send!(client, "LOCK.ACQUIRE", key, "B", 50_000, "WAIT", 0);

@@ -458,8 +458,8 @@ every_server! {
         for round in 1..4 {
             fill(&mut client, round, 10_000);
         }
-        let after = empty(&mut client);
-        assert!(after - base < 1_000_000, "{base} bytes before, {after} after");
+        // Buffers and tables shrink only at later ticks of the server.
+        eventually(SOON, || empty(&mut client) - base < 1_000_000);
         assert_eq!(client.info("lock_waiters").as_deref(), Some("0"));
     }
 

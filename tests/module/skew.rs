@@ -126,7 +126,7 @@ fn move_slot(version: Version, skew: i64, is_atomic: bool) {
     let mut all = vec![Leases::take(&mut source, "before")];
     if is_atomic {
         // While the snapshot is written, changes travel as records.
-        cmd!(source, "CONFIG", "SET", "rdb-key-save-delay", 300_000).ok();
+        cmd!(source, "CONFIG", "SET", "rdb-key-save-delay", 1_000_000).ok();
         let forks = old.info("total_forks");
         cluster.begin_atomic_migration(slot_of("bar"), 0, 1);
         eventually(SOON, || old.info("total_forks") != forks);

@@ -17,6 +17,14 @@ pub(crate) fn send_at_once(client: &mut Client, lines: &[impl AsRef<str>]) {
     client.send_raw(piece.as_bytes());
 }
 
+/// Sends a command that may block, and returns when the server has run it. With I/O threads, a command that is only
+/// sent can be overtaken by a later one on another connection.
+#[track_caller]
+pub(crate) fn send_and_let_run(client: &mut Client, line: &str) {
+    send_at_once(client, &["PING", line]);
+    assert_eq!(client.read().text(), "PONG");
+}
+
 /// As [`send_at_once`], and returns the answers, of which none may be an error.
 #[track_caller]
 pub(crate) fn at_once(client: &mut Client, lines: &[impl AsRef<str>]) -> Vec<Reply> {

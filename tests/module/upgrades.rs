@@ -82,7 +82,7 @@ fn replicas_first(version: Version, release: &str, load: &str) {
     let before = digests(&one, &["dumped:", "streamed:"]);
     wait_in_sync(&one, &two);
 
-    cmd!(one.connect(), "FAILOVER").ok();
+    cmd!(one.connect(), "FAILOVER", "TIMEOUT", 60_000).ok();
     eventually(SOON, || two.info("role") == "master");
     assert!(next.try_read().is_ok_and(|reply| reply.is_error()), "the waiter is told to ask again");
     let mut next = waiter(&two, "k", "B");

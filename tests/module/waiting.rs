@@ -563,24 +563,18 @@ every_server! {
         b.hello(3);
         cmd!(b, "CLIENT", "TRACKING", "ON").ok();
         // Each of these keys that changes is pushed to it, by its long name.
-        let change = "redis.call('SET', ARGV[1] .. string.rep('-', 100000), 'v')";
-        let keys = 600;
+        let keys = limit / 100_000 + 10;
         (0..keys).for_each(|n| cmd!(b, "GET", format!("{n}{}", "-".repeat(100_000))).nil());
         send!(b, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 0);
         until_waiting(&server, "k", 1);
         let mut c = waiter(&server, "k", "C", 60_000, 0);
-        let mut piled_up = |n: usize| {
-            cmd!(control, "EVAL", change, 0, n).nil();
-            let list = cmd!(control, "CLIENT", "LIST", "ID", id);
-            let omem = list.text().split(' ').find_map(|field| field.strip_prefix("omem="));
-            omem.expect("it is connected").parse::<i64>().expect("a number")
-        };
-        let last = (0..keys).find(|n| piled_up(*n) > limit - 300_000).expect("its buffer fills");
-        // The last straws and the release come in one: the server closes the connection only after both.
-        let straws = (1..=6).map(|n| change.replace("ARGV[1]", &(last + n).to_string()));
-        let release = "return redis.call('LOCK.RELEASE', 'k', 'A')".to_owned();
-        let both: Vec<String> = straws.chain([release]).collect();
-        assert_eq!(cmd!(control, "EVAL", both.join(" "), 0).int(), 0);
+
+        // During a script the server neither drains the buffer nor closes the connection.
+        let overflow_and_release = "
+            for n = 0, ARGV[1] - 1 do redis.call('SET', n .. string.rep('-', 100000), 'v') end
+            return redis.call('LOCK.RELEASE', 'k', 'A')";
+        assert_eq!(cmd!(control, "EVAL", overflow_and_release, 0, keys).int(), 0);
+
         // If the server asks for the reply before it closes the connection, the module can't know that B never got it.
         eventually(SOON, || cmd!(control, "CLIENT", "LIST", "ID", id).text().is_empty());
         cmd!(control, "LOCK.RELEASE", "k", "B");

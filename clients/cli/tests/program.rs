@@ -40,7 +40,8 @@ fn exec_gives_the_status_of_a_command_that_was_killed_or_not_found() {
 fn exec_gives_75_when_the_lock_is_not_granted_in_time() {
     let server = server();
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
-    for wait in ["0s", "200ms"] {
+    // It is a refusal only if the server has answered by then, so the wait must outlast a stall of the machine.
+    for wait in ["0s", "3s"] {
         let began = Instant::now();
         let output = exec(&[&server], &["--wait", wait], "echo ran").output().unwrap();
         assert_eq!((code(&output), text(&output.stdout).as_str()), (75, ""), "{output:?}");
@@ -53,7 +54,7 @@ fn exec_gives_75_when_the_lock_is_not_granted_in_time() {
 fn exec_says_how_long_it_waited_and_what_for() {
     let server = server();
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
-    let output = exec(&[&server], &["--wait", "300ms"], "true").output().unwrap();
+    let output = exec(&[&server], &["--wait", "3s"], "true").output().unwrap();
     let stderr = text(&output.stderr);
     assert!(stderr.contains("not granted within "), "{stderr}");
     let output = exec(&[&server], &["--wait", "0s"], "true").output().unwrap();
@@ -120,11 +121,11 @@ fn exec_kills_a_command_that_ignores_the_loss_after_the_grace() {
 #[test]
 fn exec_ends_the_command_at_the_maximum_hold() {
     let server = server();
-    let options = ["--ttl", "500ms", "--max-hold", "700ms", "--grace", "100ms"];
+    let options = ["--ttl", "4s", "--max-hold", "5s", "--grace", "100ms"];
     let began = Instant::now();
     let output = exec(&[&server], &options, "sleep 30").output().unwrap();
-    assert_eq!(code(&output), 76);
-    assert!(began.elapsed() > ms(400) && began.elapsed() < SOON);
+    assert_eq!(code(&output), 76, "{output:?}");
+    assert!(began.elapsed() > ms(4000) && began.elapsed() < SOON);
 }
 
 #[test]

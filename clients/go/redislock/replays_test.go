@@ -125,7 +125,11 @@ func TestAWaitEndsThoughTheServerHangs(t *testing.T) {
 	obtain(t, locker, "k", nil)
 	outcome := visit(background, locker, "k", &redislock.Options{Wait: 5 * time.Second})
 	s.awaitWaiters(t, "k", 1)
+
+	// After one more round trip, the server has also told the waiter that it is queued.
+	ok(t, s.Ping(background).Err())
 	ok(t, s.process.Signal(syscall.SIGSTOP))
+
 	err := receive(t, outcome)
 	says(t, err, "did not answer")
 	equal(t, errors.Is(err, redislock.ErrNotObtained), false)

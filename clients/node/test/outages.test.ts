@@ -155,10 +155,10 @@ describe("reports", () => {
 
     await server.admin.config("SET", "min-replicas-to-write", "1");
     await eventually(async () => lines.length > 0);
+    const left = await server.admin.pttl("renewed");
     await server.admin.config("SET", "min-replicas-to-write", "0");
     assert.match(lines.join("\n"), /^redislock: the renewal of renewed failed.*NOREPLICAS[^\n]*$/);
 
-    const left = await server.admin.pttl("renewed");
     await eventually(async () => (await server.admin.pttl("renewed")) > left);
     await lock.release();
   });

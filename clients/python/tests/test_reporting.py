@@ -83,8 +83,13 @@ def test_only_a_renewed_lock_that_is_dropped_while_held_is_logged(front, one_ser
     front.leave(front.enter(front.lock(one_server.port, "released")))
     assert front.do(front.lock(one_server.port, "expiring", timeout=60).acquire())
     assert front.do(front.lock(one_server.port, "only-one").acquire())
-    gc.collect()
-    assert "'only-one' was dropped" in caplog.text
+
+    def is_logged():
+        # For a moment, the thread that renews leases may still refer to it.
+        gc.collect()
+        return "'only-one' was dropped" in caplog.text
+
+    front.until(is_logged)
     assert "'released'" not in caplog.text
     assert "'expiring'" not in caplog.text
 

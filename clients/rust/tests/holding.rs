@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use redislock_client::redis::Value;
 use redislock_client::{Error, LossReason, Owner};
-use redislock_testkit::{Reply, Version, cmd};
+use redislock_testkit::{Proxy, Reply, Version, cmd};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,9 +34,7 @@ async fn every_version_grants_renews_and_frees() {
 async fn b01_a_late_release_says_so_and_leaves_the_next_holder_alone() {
     let server = server();
     let locker = locker([&server]);
-    // With so short a ttl there is no time to make a connection.
-    locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
-    let late = locker.lock("k").ttl(ms(100)).without_watchdog().acquire().await.unwrap();
+    let late = short_lease(locker.lock("k").ttl(ms(100)).without_watchdog()).await;
     tokio::time::sleep(ms(150)).await;
     let next = locker.lock("k").try_acquire().await.unwrap();
     assert_eq!(late.release().await, Err(Error::Lost(LossReason::Lapsed)));
@@ -49,7 +47,7 @@ async fn b03_a_loss_is_told_once_and_nothing_is_won_back() {
     let server = server();
     let proxies = proxies(std::slice::from_ref(&server));
     let (behind, direct) = (locker_behind(&proxies), locker([&server]));
-    let guard = Arc::new(behind.lock("k").ttl(ms(300)).acquire().await.unwrap());
+    let guard = Arc::new(short_lease(behind.lock("k").ttl(ms(300))).await);
     let told = Arc::new(AtomicUsize::new(0));
     let (watched, count) = (guard.clone(), told.clone());
     tokio::spawn(async move {
@@ -145,7 +143,7 @@ async fn b06_a_conflict_ends_the_watchdog_for_good() {
     let servers = servers(3);
     let proxies = proxies(&servers);
     let (behind, direct) = (locker_behind(&proxies), locker(&servers));
-    let guard = behind.lock("k").ttl(ms(400)).acquire().await.unwrap();
+    let guard = short_lease(behind.lock("k").ttl(ms(400))).await;
     proxies.iter().for_each(|proxy| proxy.freeze(true));
     let other = direct.lock("k").acquire_within(SOON).await.unwrap();
     proxies.iter().for_each(|proxy| proxy.freeze(false));
@@ -153,6 +151,11 @@ async fn b06_a_conflict_ends_the_watchdog_for_good() {
     assert!(guard.is_lost());
     other.release().await.unwrap();
     caught_up(&direct).await;
+
+    // A connection that the locker has replaced may still have renewals in its proxy.
+    proxies.iter().for_each(Proxy::cut);
+    caught_up(&behind).await;
+
     let before: u64 = servers.iter().map(|server| calls(server, "lock.renew")).sum();
     tokio::time::sleep(ms(600)).await;
     let after: u64 = servers.iter().map(|server| calls(server, "lock.renew")).sum();
@@ -283,7 +286,7 @@ async fn b56_a_release_that_is_cancelled_or_unanswered_goes_on() {
 async fn b60_a_guard_is_invalid_before_the_server_hands_on() {
     let server = server();
     let locker = locker([&server]);
-    let guard = locker.lock("k").ttl(ms(500)).without_watchdog().acquire().await.unwrap();
+    let guard = short_lease(locker.lock("k").ttl(ms(500)).without_watchdog()).await;
     assert!(guard.validity() <= ms(500 - 7));
     cmd!(server.connect(), "LOCK.ACQUIRE", "k", "next", 1000, "WAIT", 0).int();
     assert_eq!(guard.loss(), Some(LossReason::Lapsed));

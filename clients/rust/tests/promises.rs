@@ -326,7 +326,7 @@ async fn work_under_a_lock_gives_it_back_and_tells_of_its_loss() {
     assert_eq!((sum, is_locked(&server, "k")), (42, false));
     let (running, mut admin) = (locker.clone(), server.connect());
     let lost = tokio::spawn(async move {
-        let request = running.lock("k").ttl(ms(300));
+        let request = running.lock("k").ttl(ms(3000));
         let work = async move |_: &_| {
             cmd!(admin, "DEL", "k");
             std::future::pending::<()>().await;

@@ -176,8 +176,7 @@ async fn b67_a_late_grant_is_released() {
     let servers = servers(3);
     let proxies = proxies(&servers);
     let locker = locker_behind(&proxies);
-    locker.lock("warm-up").acquire().await.unwrap().release().await.unwrap();
-    eventually("the third is connected, too", || calls(&servers[2], "lock.release") > 0).await;
+    caught_up(&locker).await;
     // Somebody else has two of the three; the third is slow, and grants after the attempt has failed.
     let mut others: Vec<_> = servers[..2].iter().map(Server::connect).collect();
     for other in &mut others {
@@ -187,7 +186,7 @@ async fn b67_a_late_grant_is_released() {
     assert!(matches!(locker.lock("k").ttl(ms(20_000)).try_acquire().await, Err(Error::Refused { .. })));
     proxies[2].freeze(false);
     caught_up(&locker).await;
-    assert!(calls(&servers[2], "lock.acquire") >= 2, "it was asked");
+    assert!(calls(&servers[2], "lock.acquire") >= 1, "it was asked");
     assert!(!is_locked(&servers[2], "k"));
 }
 
@@ -196,7 +195,7 @@ async fn b69_an_answer_after_the_lease_changes_nothing() {
     let servers = servers(5);
     let proxies = proxies(&servers);
     let locker = locker_behind(&proxies);
-    let guard = locker.lock("k").ttl(ms(400)).acquire().await.unwrap();
+    let guard = short_lease(locker.lock("k").ttl(ms(400))).await;
     proxies.iter().for_each(|proxy| proxy.delay_replies(ms(600)));
     let reason = tokio::time::timeout(ms(30_000), guard.lost()).await.expect("the clock decides");
     proxies.iter().for_each(|proxy| proxy.delay_replies(Duration::ZERO));

@@ -59,6 +59,7 @@ impl Builder {
             .config("appendonly", "no")
             .config("repl-diskless-sync", "yes")
             .config("repl-diskless-sync-delay", "0")
+            // So FAILOVER needs a TIMEOUT. Without one it pings ten times a second, and may never see a replica catch up.
             .config("repl-ping-replica-period", "1");
         if version.is_redis_6() {
             return builder;

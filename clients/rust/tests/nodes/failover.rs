@@ -113,10 +113,11 @@ async fn a_sentinel_client_subscribes_to_another_sentinel_when_its_own_has_died(
 
     let locker = with_sentinel_client(first.port(), second.port()).node_timeout(PATIENT).build().unwrap();
     locker.with("k", async |_| ()).await.unwrap();
-    eventually("it listens to the first", || has_subscriber(&first)).await;
+    eventually("it listens to one", || has_subscriber(&first) || has_subscriber(&second)).await;
+    let (own, other) = if has_subscriber(&first) { (&first, &second) } else { (&second, &first) };
 
-    first.kill9();
-    eventually("it listens to the second", || has_subscriber(&second)).await;
+    own.kill9();
+    eventually("it listens to the other", || has_subscriber(other)).await;
     locker.with("k", async |_| ()).await.unwrap();
 }
 

@@ -21,6 +21,7 @@ final class Proxy implements AutoCloseable {
     private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
     private final Queue<Socket> sockets = new ConcurrentLinkedQueue<>();
     private final Queue<Socket> silent = new ConcurrentLinkedQueue<>();
+    private final Queue<Socket> ended = new ConcurrentLinkedQueue<>();
 
     Proxy(Server server) throws Exception {
         start(() -> {
@@ -44,7 +45,8 @@ final class Proxy implements AutoCloseable {
                 if (silent.contains(from)) {
                     continue;
                 }
-                if (!(replies && dropsReplies)) to.getOutputStream().write(bytes, 0, count);
+                boolean isDropped = replies && (dropsReplies || ended.contains(to));
+                if (!isDropped) to.getOutputStream().write(bytes, 0, count);
             }
             return null;
         }
@@ -68,6 +70,8 @@ final class Proxy implements AutoCloseable {
     /** Ends the present connections. New ones get their replies. */
     void reset() throws IOException {
         var old = List.copyOf(sockets);
+        // A reply that is on its way must not slip through before its connection is closed.
+        ended.addAll(old);
         dropsReplies = false;
         for (Socket socket : old) socket.close();
     }

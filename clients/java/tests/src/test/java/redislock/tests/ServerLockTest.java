@@ -99,11 +99,11 @@ class ServerLockTest extends Fixture {
 
     @Test
     void aNestedHoldWithRenewalsOutlastsALongerLease() throws Exception {
-        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(2)));
-        brief.lock(3, SECONDS);
+        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(5)));
+        brief.lock(6, SECONDS);
         brief.lock();
 
-        Thread.sleep(3500);
+        Thread.sleep(6500);
         assertTrue(server.has("k"));
         assertTrue(brief.isHeldByCurrentThread());
     }
