@@ -196,9 +196,9 @@ fn the_view_goes_on_while_the_server_and_the_terminal_change() {
     terminal.enter("fg");
     terminal.wait_to_show("nobody waits");
     terminal.press("\x03");
-    terminal.wait_to_show("ready>");
-    terminal.enter("[ \"$before\" = \"$(stty -g)\" ] && echo restored");
-    terminal.wait_to_show("restored");
+    wait_until("Ctrl-C ends it", || is_over(number_in(dir.path(), "pid")));
+    terminal.enter("[ \"$before\" = \"$(stty -g)\" ] && echo restored again");
+    terminal.wait_to_show("restored again");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn servers(frame: &mut Frame, area: Rect, view: &View, page: &Page) {
     let nodes = tables::nodes(view);
     // In a large cluster the locks matter more than the list of its servers.
     let most = (area.height / 4).max(2);
-    let height = u16::try_from(nodes.rows.len() + 1).unwrap_or(most).min(most);
+    let height = u16::try_from(nodes.notes.len() + nodes.rows.len() + 1).unwrap_or(most).min(most);
     let heights = [Constraint::Length(height), Constraint::Length(3), Constraint::Min(0)];
     let [top, times, rest] = Layout::vertical(heights).areas(area);
     table(frame, top, &nodes, None, false);

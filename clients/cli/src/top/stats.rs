@@ -34,19 +34,15 @@ impl Stats {
         self.0.get(name)?.parse().ok()
     }
 
-    /// Whether the server grants now, and why not. `None` without the settings `replicas` and `quarantine`.
-    pub(crate) fn state(&self) -> Option<String> {
-        let quarantine = self.number("lock_quarantine")?;
-        let cause = self.0.get("lock_quarantine_cause").map_or("", String::as_str);
+    /// Why the server grants nothing now; `None` if it does grant.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        if self.number("lock_majority") == Some(0) {
+            return Some("no majority".to_owned());
+        }
 
-        Some(match self.number("lock_majority") {
-            Some(0) => "no majority".to_owned(),
-            _ if quarantine > 0 => {
-                format!("quarantine {}s ({})", quarantine.div_ceil(1000), cause.escape_default())
-            }
-            Some(_) => "majority".to_owned(),
-            None => "-".to_owned(),
-        })
+        let left = self.number("lock_quarantine").filter(|left| *left > 0)?;
+        let cause = self.0.get("lock_quarantine_cause").map_or("", String::as_str);
+        Some(format!("quarantine {}s ({})", left.div_ceil(1000), cause.escape_default()))
     }
 
     /// How often each of [`RATES`] happened a second since then. `None` where a counter is missing, or began anew.
@@ -149,13 +145,13 @@ mod tests {
         let state = |majority, left| {
             let info =
                 format!("lock_majority:{majority}\r\nlock_quarantine:{left}\r\nlock_quarantine_cause:start");
-            Stats::parse(&info).state().unwrap()
+            Stats::parse(&info).obstacle()
         };
 
-        assert_eq!(state(1, 0), "majority");
-        assert_eq!(state(0, 0), "no majority");
-        assert_eq!(state(1, 58_001), "quarantine 59s (start)");
-        assert_eq!(Stats::parse(LATER).state(), None);
+        assert_eq!(state(1, 0), None);
+        assert_eq!(state(0, 0).unwrap(), "no majority");
+        assert_eq!(state(1, 58_001).unwrap(), "quarantine 59s (start)");
+        assert_eq!(Stats::parse(LATER).obstacle(), None);
     }
 
     #[test]

@@ -139,19 +139,13 @@ fn key(name: &Name) -> String {
 
 pub(crate) fn nodes(view: &View) -> Table<Subject> {
     let rates: Vec<_> = RATES.iter().map(|(title, _)| format!(">{title}")).collect();
-    let has_state =
-        seen(view).any(|(_, _, seen)| seen.stats.as_ref().is_ok_and(|stats| stats.state().is_some()));
-
-    let titles = ["NODE"].into_iter().chain(has_state.then_some("STATE")).chain([">HELD", ">WAITING"]);
-    let titles = titles.chain(rates.iter().map(String::as_str));
+    let titles = ["NODE", ">HELD", ">WAITING"].into_iter().chain(rates.iter().map(String::as_str));
     let mut table = Table::new(&titles.collect::<Vec<_>>());
     for (index, node) in view.nodes.iter().enumerate() {
         let number = if view.nodes.len() > 1 { format!("{} ", index + 1) } else { String::new() };
         let mut cells = vec![format!("{number}{}", place(&node.name))];
         match node.seen.as_ref().map(|seen| (seen, &seen.stats)) {
             Ok((seen, Ok(stats))) => {
-                cells.extend(has_state.then(|| stats.state().unwrap_or_else(|| "-".to_owned())));
-
                 let now = ["lock_held", "lock_waiters"].map(|name| stats.number(name));
                 cells.extend(now.map(|number| number.map_or("-".to_owned(), |number| number.to_string())));
                 cells.extend(seen.rates.map(|rate| rate.map_or("-".to_owned(), |rate| format!("{rate:.0}"))));
@@ -160,6 +154,11 @@ pub(crate) fn nodes(view: &View) -> Table<Subject> {
         }
         table.push(Subject::Nothing, cells);
     }
+
+    // At 80 columns, the rows have no room for this.
+    let obstacles =
+        seen(view).filter_map(|(node, _, seen)| Some((node, seen.stats.as_ref().ok()?.obstacle()?)));
+    table.notes = reasons(obstacles, view.nodes.len());
     table
 }
 

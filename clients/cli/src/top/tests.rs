@@ -141,6 +141,16 @@ q quit  Tab next table  ↑↓ choose  Enter open  s sort";
 }
 
 #[test]
+fn a_quarantine_is_shown_whole_at_80_by_24() {
+    let mut view = three();
+    let info = "lock_majority:1\r\nlock_quarantine:58001\r\nlock_quarantine_cause:start\r\n";
+    view.nodes[0].seen.as_mut().unwrap().stats = Ok(Stats::parse(info));
+
+    let shown = drawn(&view, &Screen::default(), 80, 24);
+    assert!(shown.contains("1: quarantine 59s (start)"), "{shown}");
+}
+
+#[test]
 fn several_nodes_stand_side_by_side_at_200_by_50() {
     let drawn = drawn(&three(), &Screen::default(), 200, 50);
     let lines: Vec<_> = drawn.lines().collect();
