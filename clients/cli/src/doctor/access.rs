@@ -8,7 +8,10 @@ pub(super) const TAKES: &str = "lock.acquire";
 /// What only administrators may do. CONFIG and ACL would not tell, since some of their subcommands are for everybody.
 pub(super) const ADMINISTERS: &str = "shutdown";
 /// What shows or ends the locks of everybody.
-pub(super) const FOR_OPERATORS: [&str; 5] = ["lock.break", "lock.busy", "lock.log", "flushall", "flushdb"];
+pub(super) const FOR_OPERATORS: [&str; 6] =
+    ["lock.break", "lock.busy", "lock.log", "lock.quarantine", "flushall", "flushdb"];
+/// What moves locks, or chooses their database.
+pub(super) const MOVES: [&str; 3] = ["rename", "move", "select"];
 
 pub(super) fn examine(server: &Facts) -> Vec<Finding> {
     let users = server.users.iter().filter_map(|line| User::read(line));
@@ -83,9 +86,9 @@ impl<'a> User<'a> {
     pub(super) fn is_unrestricted(&self, server: &Facts) -> bool {
         let has_all = |rules: &Vec<&str>| rules.contains(&"~*") && rules.contains(&"+@all");
         // COMMAND INFO may be denied to the doctor.
-        let may_lock = self.may(server, TAKES) || !server.categories.contains_key(TAKES);
+        let may = |command: &str| self.may(server, command) || !server.categories.contains_key(command);
 
-        self.rules.iter().any(has_all) && may_lock
+        self.rules.iter().any(has_all) && may(TAKES) && MOVES.into_iter().all(may)
     }
 
     /// Whether it may send a command that this server has, for some keys.
@@ -153,6 +156,14 @@ mod tests {
             assert_eq!(commands, expected, "{rules}");
         }
         assert_eq!(examine(&server(false, "user app off ~* &* +@all -@dangerous")), []);
+    }
+
+    #[test]
+    fn an_application_that_may_end_a_quarantine_is_found() {
+        let mut server = server(false, "user app on #1f2e ~* +@all -@dangerous -lock.break");
+        server.categories.insert("lock.quarantine".into(), Vec::new());
+
+        assert_eq!(examine(&server)[0].commands, ["redis-cli ACL SETUSER app -lock.quarantine"]);
     }
 
     #[test]

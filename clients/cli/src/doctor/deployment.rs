@@ -1,6 +1,7 @@
 //! What may be wrong between the servers of a deployment.
 
 use super::facts::Facts;
+use super::failover;
 use super::finding::Finding;
 
 /// Clocks that a time service keeps differ by much less, in milliseconds.
@@ -16,6 +17,7 @@ pub(super) fn examine(servers: &[Facts], nodes: usize) -> Vec<Finding> {
         .chain(versions(servers))
         .chain(clocks(servers))
         .chain(foreign(servers))
+        .chain(servers.iter().filter_map(|server| weaker_quarantine(server, servers)))
         .collect()
 }
 
@@ -78,8 +80,8 @@ fn clocks(servers: &[Facts]) -> Vec<Finding> {
         format!("{:.1} s {side}", ahead.abs() as f64 / 1000.0)
     };
     let wrong = known.iter().filter(|(_, clock)| is_wrong(clock.ahead, clock.error)).map(|(server, clock)| {
-        let why = "A running server does not mind. But a restart or a failover moves the end of each lease by the \
-                   difference, and fencing tokens may fall. Start a time service on that machine, such as chrony.";
+        let why = "A running server does not mind. But if the clock is corrected while the server is down, the end of \
+                   each lease moves, and fencing tokens may fall after a loss of data. Start a time service on that machine, such as chrony.";
         server.finding("clock", format!("the clock is {}", words(clock.ahead - right)), why, Vec::new())
     });
     let mut wrong: Vec<_> = wrong.collect();
@@ -91,6 +93,33 @@ fn clocks(servers: &[Facts]) -> Vec<Finding> {
         wrong.extend(known.first().map(|(server, _)| server.finding("clock", problem, why, Vec::new())));
     }
     wrong
+}
+
+/// After a failover, the quarantine that counts is that of the promoted replica. With the setting `replicas`, the module
+/// itself compares the settings.
+fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
+    let history = replica.info("master_replid");
+    if !replica.is_replica() || history.is_empty() || failover::configured(replica).is_some() {
+        return None;
+    }
+
+    let primary =
+        servers.iter().find(|server| !server.is_replica() && server.info("master_replid") == history)?;
+    if primary.setting("lock.quarantine")? != "yes" || failover::configured(primary).is_some() {
+        return None;
+    }
+
+    let problem = if replica.setting("lock.quarantine")? != "yes" {
+        "quarantine is no here, and yes on the primary"
+    } else if replica.number("lock.max-ttl")? < primary.number("lock.max-ttl")? {
+        "max-ttl is shorter here than on the primary"
+    } else {
+        return None;
+    };
+
+    let why = "If this replica is promoted, it grants locks again that the old primary's clients may still hold. Give its \
+               module the settings quarantine and max-ttl of the primary.";
+    Some(replica.finding("settings", problem, why, Vec::new()))
 }
 
 /// While old clients are replaced, each server decides by its own setting.

@@ -8,8 +8,10 @@ use super::finding::Finding;
 /// The `max-ttl` that is recommended with the setting, in milliseconds.
 const SHORT_MAX_TTL: &str = "60000";
 
-/// The most replicas that the setting allows outside of a cluster.
-const MOST_REPLICAS: u64 = 6;
+/// The most replicas that the setting allows.
+fn most_replicas(server: &Facts) -> u64 {
+    if server.info("cluster_enabled") == "1" { 3 } else { 6 }
+}
 
 pub(super) fn examine(server: &Facts) -> Vec<Finding> {
     let of_every_server = [recommendation(server), differing_settings(server)];
@@ -44,12 +46,18 @@ fn recommendation(server: &Facts) -> Option<Finding> {
         return None;
     }
 
+    let most = most_replicas(server);
+    let first_step = match connected > most {
+        true => format!(" The setting allows {most} replicas here, so remove the others first."),
+        false => String::new(),
+    };
+
     // The setting itself is no command to paste: it must be set on every server, and limits every lease.
     let why = format!(
         "A failover can lose the last grants, and the new primary grants these locks again. Give the module `replicas \
-         {} max-ttl {SHORT_MAX_TTL}` on the primary and its replicas: see docs/failover.md. Until then, \
+         {} max-ttl {SHORT_MAX_TTL}` on the primary and its replicas: see docs/failover.md.{first_step} Until then, \
          min-replicas-to-write 1 bounds the time for which a primary that is cut off goes on granting.",
-        connected.min(MOST_REPLICAS)
+        connected.min(most)
     );
 
     let needs_none = server.number("min-replicas-to-write") == Some(0);
@@ -78,6 +86,10 @@ fn count(server: &Facts, replicas: u64) -> Option<Finding> {
     }
 
     let why = match online > replicas {
+        true if online > most_replicas(server) => {
+            "Two primaries could each count a majority, so nothing is granted or renewed. The setting does not allow so \
+                 many replicas: remove some."
+        }
         true => {
             "Two primaries could each count a majority, so nothing is granted or renewed. Remove a replica, or raise \
                  the setting on all servers."

@@ -76,6 +76,7 @@ mod tests {
         Facts {
             info: Facts::read_info(&info),
             users: vec!["user app on nopass ~* +@all".to_owned(), format!("user default {default_user}")],
+            categories: [("rename".to_owned(), vec!["@keyspace".to_owned()])].into(),
             ..Facts::default()
         }
     }
@@ -108,6 +109,7 @@ mod tests {
         assert_eq!(commands("on nopass ~cache:* +@all"), Some(Vec::new()));
         assert_eq!(commands("off ~* &* +@all"), None);
         assert_eq!(commands("on #1f2e ~* &* +@all -@dangerous"), None);
+        assert_eq!(commands("on #1f2e ~* &* +@all -@keyspace"), Some(Vec::new()));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::access::{ADMINISTERS, FOR_OPERATORS, TAKES};
+use super::access::{ADMINISTERS, FOR_OPERATORS, MOVES, TAKES};
 use super::facts::{Clock, Facts};
 use super::places::{Place, servers};
 use crate::client::Endpoint;
@@ -87,7 +87,7 @@ async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)
     let mut connection = place.connect(limit).await?;
     let mut untold = Vec::new();
     let (clock, round_trip) = time(&mut connection, &mut untold).await?;
-    let names = [TAKES, ADMINISTERS].into_iter().chain(FOR_OPERATORS);
+    let names = [TAKES, ADMINISTERS].into_iter().chain(FOR_OPERATORS).chain(MOVES);
     let questions = [("INFO", "everything"), ("ACL", "LIST"), ("CLUSTER", "INFO")]
         .map(|(name, what)| cmd(name).arg(what).take());
     let categories = names.clone().map(|name| cmd("COMMAND").arg("INFO").arg(name).take());

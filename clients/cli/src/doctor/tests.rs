@@ -196,6 +196,30 @@ fn what_breaks_the_setting_replicas_is_found() {
 }
 
 #[test]
+fn a_replica_with_a_weaker_quarantine_than_its_primary_is_found() {
+    let found = |difference: &str| {
+        let primary = "master_replid:1f2e, lock.quarantine yes, lock.max-ttl 60000";
+        let replica = with(&format!("{primary}, run_id:b, role:slave, master_link_status:up, {difference}"));
+
+        let findings = examine(&[with(primary), Facts { is_node: false, ..replica }], 1, &USE);
+        findings.into_iter().map(|finding| finding.problem).collect::<Vec<_>>()
+    };
+
+    assert_eq!(found("lock.quarantine no"), ["quarantine is no here, and yes on the primary"]);
+    assert_eq!(found("lock.max-ttl 1000"), ["max-ttl is shorter here than on the primary"]);
+    assert!(found("lock.max-ttl 90000").is_empty());
+    assert!(found("lock.quarantine no, master_replid:3c4d").is_empty());
+}
+
+#[test]
+fn no_more_replicas_are_recommended_than_the_setting_allows() {
+    let shard = with("lock.replicas 0, connected_slaves:4, cluster_enabled:1");
+    let why = &examine(&[shard], 1, &USE)[0].why;
+
+    assert!(why.contains("`replicas 3 max-ttl") && why.contains("remove the others first"), "{why}");
+}
+
+#[test]
 fn the_setting_replicas_is_recommended_where_there_are_replicas() {
     let found = examine(&[with("lock.replicas 0, connected_slaves:2, min-replicas-to-write 1")], 1, &USE);
     let [finding] = &found[..] else { panic!("{found:?}") };
