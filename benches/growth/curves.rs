@@ -39,8 +39,9 @@ pub(crate) fn table() -> Table {
             CROWD,
             wait_behind_permits,
         ),
+        row("the same, where each also waits for a key of its own", CROWD, wait_for_two_behind_permits),
         row("the end of a wait by its timeout, beside N waiters", CROWD, timeout),
-        row("a lapse and its hand-off, beside N waiters", CROWD, lapse),
+        row("an expiry and its hand-off, beside N waiters", CROWD, lapse),
         row("an idle second in a cluster, with a waiter for N keys", OTHER_KEYS, idle_in_a_cluster),
         row("an idle second after the eviction of N locks", LOCKS, idle_after_eviction),
         row_per_lock("RENAME of a key with N SESSION holders, per holder", rename),
@@ -181,6 +182,14 @@ fn wait_behind_a_chain(length: usize) -> u64 {
 
 /// Each worker holds a permit for which somebody waits, and waits for a lock whose holder waits for another lock.
 fn wait_behind_permits(workers: usize) -> u64 {
+    request_behind_permits(workers, |owner| words(&["LOCK.ACQUIRE", KEY, owner, LONG]))
+}
+
+fn wait_for_two_behind_permits(workers: usize) -> u64 {
+    request_behind_permits(workers, |owner| words(&["LOCK.MACQUIRE", "2", KEY, owner, owner, LONG]))
+}
+
+fn request_behind_permits(workers: usize, request: fn(&str) -> Vec<String>) -> u64 {
     let mut meter = Meter::start(|builder| builder);
     let limit = (workers + 1).to_string();
     let permit = |owner: &str| words(&["LOCK.ACQUIRE", "semaphore", owner, LONG, "SHARED", "LIMIT", &limit]);
@@ -194,8 +203,8 @@ fn wait_behind_permits(workers: usize) -> u64 {
     meter.control.cmd(&lock("third", "other")).int();
 
     let first = [permit("latecomer"), lock("third", "holder")];
-    let _waiters = waiters(&mut meter, first.into_iter().chain(owners.iter().map(|owner| lock(KEY, owner))));
-    wait(&mut meter, lock(KEY, "asker"))
+    let _waiters = waiters(&mut meter, first.into_iter().chain(owners.iter().map(|owner| request(owner))));
+    wait(&mut meter, request("asker"))
 }
 
 /// What it costs to put a request into its line. Its connection ends each time, and the request with it.

@@ -283,6 +283,10 @@ impl Keyspace for Keys<'_> {
         self.slot.is_none_or(|slot| slot == slot_of(key.name))
     }
 
+    fn reaches_all(&self) -> bool {
+        self.slot.is_none()
+    }
+
     fn open(&mut self, key: Key<'_>) -> KeyId {
         // A request goes through its keys in their order, and more than once.
         let is_there = |id: &usize| self.open.get(*id).is_some_and(|open| open.as_key() == key);

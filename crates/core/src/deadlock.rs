@@ -140,7 +140,8 @@ struct Search<'a, K> {
     waits: Vec<Wait>,
     by_key: BTreeMap<Key<'a>, usize>,
     crowds: Vec<Crowd<'a>>,
-    visits: usize,
+    /// How many more holders and waiters the running walk may visit.
+    visits_left: usize,
     is_partial: bool,
 }
 
@@ -173,7 +174,7 @@ pub(crate) fn search<'a, K: Keyspace>(
         waits: Vec::new(),
         by_key: BTreeMap::new(),
         crowds: Vec::new(),
-        visits: 0,
+        visits_left: 0,
         is_partial: false,
     };
 
@@ -197,7 +198,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
     /// Collects the new wait, and all keys and waits that the asker depends on, directly or through others. `None` if
     /// there are too many.
     fn explore(&mut self, names: &'a [Key<'a>], mode: Mode) -> Option<()> {
-        self.visits = 0;
+        self.visits_left = VISITS_MAX;
         let node = self.node(self.asker);
         if !names.is_empty() {
             let wait = self.wait(node, Some(mode.limit()));
@@ -274,6 +275,8 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
         // The shorter list is searched: the holders, or all owners that are blocked.
         let steps = lock.len().min(queue.blocked_count());
+        self.visits_left = self.visits_left.checked_sub(steps)?;
+
         let blocked = |owner: &Owner| queue.blocked_owner(owner.as_bytes(), user);
         let mut others: Vec<(&Owner, &Owner)> = if steps == lock.len() {
             lock.iter().filter_map(|(owner, _)| blocked(owner)).collect()
@@ -297,13 +300,12 @@ impl<'a, K: Keyspace> Search<'a, K> {
             })
             .collect();
 
-        self.visit(steps)?;
         Some(holders)
     }
 
     fn visit(&mut self, steps: usize) -> Option<()> {
-        self.visits += steps;
-        (self.visits <= VISITS_MAX).then_some(())
+        self.visits_left = self.visits_left.checked_sub(steps)?;
+        Some(())
     }
 
     fn node(&mut self, owner: &'a [u8]) -> usize {

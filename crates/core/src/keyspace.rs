@@ -34,6 +34,8 @@ pub trait Keyspace {
     /// Whether this transaction may use the key. On a node of a cluster, a command reaches only the keys of its own
     /// slot.
     fn reaches(&self, key: Key<'_>) -> bool;
+    /// Whether this transaction may use every key.
+    fn reaches_all(&self) -> bool;
     /// Opens a key. It gets the same id each time.
     fn open(&mut self, key: Key<'_>) -> KeyId;
     /// The name of an open key.

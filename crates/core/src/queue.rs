@@ -227,9 +227,10 @@ impl Queue {
         indexes.map(|index| &self.waiters[*index])
     }
 
-    /// Whether anybody waits for a lock whose only holder is this owner.
-    pub(crate) fn is_waited_for(&self, owner: &[u8]) -> bool {
-        self.by_holder.contains_key(&Some(Owner::checked(owner)))
+    /// The keys that have waiters, and this owner as their only holder.
+    pub(crate) fn held_alone_by(&self, owner: &[u8]) -> impl Iterator<Item = Key<'_>> + use<'_> {
+        let lines = self.by_holder.get(&Some(Owner::checked(owner)));
+        lines.into_iter().flatten().map(|line| self.key(*line))
     }
 
     /// The keys that have waiters and several holders.

@@ -1,16 +1,17 @@
-//! Reasons why a request closes no cycle, found without walking a queue.
+//! Reasons why a request closes no cycle, found without the simulation.
 //!
 //! A new request is the last in its queues, so nobody waits behind it. Others can only wait for a lock that its task
-//! holds. It therefore closes no cycle if nobody waits for such a lock, or if its own keys don't depend on one.
+//! holds. It therefore closes no cycle unless one of its own keys depends on such a lock. A walk from either end can show
+//! that none does.
 
-use super::Search;
+use super::{Search, VISITS_MAX};
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// How many locks with several holders are looked at in any case.
-const FEW_LOCKS: usize = 32;
+/// How many visits each walk gets at first.
+const FEW_VISITS: usize = 32;
 
 impl<'a, K: Keyspace> Search<'a, K> {
     /// Whether a shortcut shows that the request closes no cycle among the keys within reach. `names` are its keys, or
@@ -31,18 +32,34 @@ impl<'a, K: Keyspace> Search<'a, K> {
         is_only_request && !request.is_upgrade() && self.excludes_cycle_at(&queued_keys)
     }
 
-    /// The same, for an asker that waits for these keys and no others. The cheapest checks come first.
+    /// The same, for an asker that waits for these keys and no others.
+    ///
+    /// Either walk can be long where the other is short. So they take turns, with a growing limit.
     fn excludes_cycle_at(&mut self, keys: &[Key<'a>]) -> bool {
         if keys.iter().any(|key| self.is_held_by_task(*key)) {
             return false;
         }
 
-        let waiters = keys.iter().map(|key| self.queue.waiting(*key)).sum();
+        let mut limit = FEW_VISITS;
+        loop {
+            self.is_partial = false;
+            self.visits_left = limit;
+            if self.asker_may_hold_up(keys) == Some(false) {
+                return true;
+            }
 
-        !self.may_be_waited_for(FEW_LOCKS)
-            || keys.iter().all(|key| self.is_clear(*key))
-            || !self.may_be_waited_for(waiters)
-            || self.depends_on_asker(keys) == Some(false)
+            self.visits_left = limit;
+            if keys.iter().all(|key| self.is_clear(*key)) {
+                return true;
+            }
+
+            self.visits_left = limit;
+            match self.depends_on_asker(keys) {
+                Some(depends) => return !depends,
+                None if limit == VISITS_MAX => return false,
+                None => limit = (limit * 4).min(VISITS_MAX),
+            }
+        }
     }
 
     /// Whether another owner of the asker's task holds this key.
@@ -56,21 +73,73 @@ impl<'a, K: Keyspace> Search<'a, K> {
         lock.is_some_and(|lock| self.holding.iter().any(|owner| lock.get(owner).is_some()))
     }
 
-    /// Whether somebody may wait for a key that the asker or its task holds. Locks with several holders must be looked
-    /// at for that. If there are more than `most`, the answer is yes.
-    fn may_be_waited_for(&mut self, most: usize) -> bool {
-        let (queue, asker) = (self.queue, self.asker);
+    /// Walks backwards from the asker: whether its task may hold up one of these keys; `None` if there is too much to
+    /// visit.
+    ///
+    /// An owner that is held up holds up the keys that it holds or waits for. Each of those holds up its waiters, and
+    /// their tasks.
+    fn asker_may_hold_up(&mut self, keys: &[Key<'a>]) -> Option<bool> {
+        let queue = self.queue;
+        let mut open: Vec<Key<'a>> = Vec::new();
 
-        queue.is_waited_for(asker)
-            || self.holding.iter().any(|owner| queue.is_waited_for(owner))
-            // The holder of a freed key may be another one than the queue knows.
-            || queue.freed_after(0).next().is_some()
-            || queue.crowded().nth(most).is_some()
-            || queue.crowded().any(|key| {
-                !self.keys.reaches(key)
-                    || self.lock(key).is_some_and(|lock| lock.get(asker).is_some())
-                    || self.is_held_by_task(key)
-            })
+        // The holder of a freed key may be another one than the queue knows.
+        for line in queue.freed_after(0) {
+            self.visit(1)?;
+            open.push(queue.key(line));
+        }
+        for owner in self.holding.clone().into_iter().chain([self.asker]) {
+            self.add_held_keys(owner, &[], &mut open)?;
+        }
+        if open.is_empty() {
+            return Some(false);
+        }
+
+        let wanted: BTreeSet<Key<'a>> = keys.iter().copied().collect();
+        let without_queue: Vec<Key<'a>> =
+            keys.iter().copied().filter(|key| queue.waiting(*key) == 0).collect();
+        let mut seen_keys: BTreeSet<Key<'a>> = BTreeSet::new();
+
+        while let Some(key) = open.pop() {
+            if wanted.contains(&key) {
+                return Some(true);
+            }
+            if !seen_keys.insert(key) {
+                continue;
+            }
+
+            for (_, waiter) in queue.waiters(key) {
+                for line in queue.lines_of_owner(waiter.owner.as_bytes()) {
+                    self.visit(1)?;
+                    open.push(queue.key(line));
+                }
+                for owner in waiter.holding().iter().chain([&waiter.owner]) {
+                    self.add_held_keys(owner.as_bytes(), &without_queue, &mut open)?;
+                }
+            }
+        }
+
+        Some(false)
+    }
+
+    /// Adds the keys that this owner may hold, among those with waiters and the `others`.
+    fn add_held_keys(&mut self, owner: &[u8], others: &[Key<'a>], keys: &mut Vec<Key<'a>>) -> Option<()> {
+        let queue = self.queue;
+        self.visit(1)?;
+
+        for key in queue.held_alone_by(owner) {
+            self.visit(1)?;
+            keys.push(key);
+        }
+
+        // The queue does not know who holds these.
+        for key in queue.crowded().chain(others.iter().copied()) {
+            self.visit(1)?;
+            if !self.keys.reaches(key) || self.lock(key).is_some_and(|lock| lock.get(owner).is_some()) {
+                keys.push(key);
+            }
+        }
+
+        Some(())
     }
 
     /// Whether no holder is blocked, and no waiter waits for another key. Then all waiters are granted in order.
@@ -83,7 +152,8 @@ impl<'a, K: Keyspace> Search<'a, K> {
         self.holders(key).is_some_and(|holders| holders.iter().all(|holder| holder.owner == asker))
     }
 
-    /// Whether these keys depend on a key that the asker or its task holds; `None` if there is too much to visit.
+    /// Walks forwards: whether these keys depend on a key that the asker or its task holds; `None` if there is too much
+    /// to visit.
     ///
     /// A key depends on the keys that its blocked holders wait for, and on the other keys of its waiters. A waiter for
     /// one key leads nowhere else, so the length of a queue costs nothing.
@@ -92,7 +162,6 @@ impl<'a, K: Keyspace> Search<'a, K> {
         let mut seen_keys: BTreeSet<Key<'a>> = keys.iter().copied().collect();
         let mut seen_owners: BTreeSet<&[u8]> = BTreeSet::new();
         let mut open = keys.to_vec();
-        self.visits = 0;
 
         while let Some(key) = open.pop() {
             let holders = self.holders(key)?;

@@ -1,7 +1,6 @@
 //! Requests to hold: one key, or several at once.
 
 use super::judgement::{Judgement, Plan};
-use super::state::Note;
 use super::transaction::Transaction;
 use crate::deadlock::{self, Asker};
 use crate::key::Key;
@@ -125,10 +124,10 @@ impl<K: Keyspace> Transaction<'_, K> {
             let has_other_task = self.engine.queue.set_holding(new, asker.holding);
 
             // The search for a cycle may still be to come, and other owners of the task need a new one.
-            if let Some(note) = self.engine.notes.iter_mut().find(|note| **note == Note::Circle(own)) {
-                *note = Note::Circle(new);
+            if let Some(unsearched) = self.engine.unsearched.iter_mut().find(|id| **id == own) {
+                *unsearched = new;
             } else if has_other_task {
-                self.engine.note(Note::Circle(new));
+                self.engine.unsearched.push_back(new);
             }
             return Ok(new);
         }
@@ -139,7 +138,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let id = self.engine.queue.push(names, owner, *ask, is_upgrade, self.now.at, wait);
         self.engine.queue.set_holding(id, asker.holding);
         if is_hidden {
-            self.engine.note(Note::Circle(id));
+            self.engine.unsearched.push_back(id);
         }
         for (name, key) in names.iter().zip(keys) {
             if let Some(line) = self.engine.queue.line_of(*name) {

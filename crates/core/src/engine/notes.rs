@@ -47,7 +47,7 @@ impl Engine {
                 self.note(Note::Key(key));
             }
             Note::Closed(session) if self.ties.of_session(session).next().is_none() => {}
-            Note::Mirror(_) | Note::Closed(_) | Note::Circle(_) => self.notes.push_back(note),
+            Note::Mirror(_) | Note::Closed(_) => self.notes.push_back(note),
             Note::Unconfirmed { .. } | Note::Shorten { .. } => self.notes.push_back(note),
             Note::Unheard { grant, .. } => {
                 if self.unshown.remove(&grant.fence) {
@@ -86,6 +86,13 @@ impl<K: Keyspace> Transaction<'_, K> {
                 self.engine.notes.push_back(note);
             }
         }
+
+        // A command that reaches only one slot would search in vain, once for each request of a burst.
+        while self.keys.reaches_all()
+            && let Some(id) = self.engine.unsearched.pop_front()
+        {
+            self.break_circle(id);
+        }
     }
 
     /// Works off one note. Returns `false` if some of its keys are out of reach.
@@ -104,7 +111,6 @@ impl<K: Keyspace> Transaction<'_, K> {
             Note::Key(key) => self.check_ties(key),
             Note::Mirror(key) => self.mirror(key.as_key()),
             Note::Closed(session) => return self.close(*session),
-            Note::Circle(id) => return self.break_circle(*id),
             Note::Unheard { keys, owner, grant } => {
                 for key in keys {
                     self.take_back(key.as_key(), owner.as_bytes(), *grant);
@@ -166,18 +172,17 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.engine.ties.of_session(session).next().is_none()
     }
 
-    /// Refuses a wait that has closed a circle. Returns `false` if the search could not reach all keys.
-    fn break_circle(&mut self, id: WaiterId) -> bool {
+    /// Refuses a wait that has closed a cycle.
+    fn break_circle(&mut self, id: WaiterId) {
         let queue = &self.engine.queue;
-        let Some(waiter) = queue.get(id) else { return true };
+        let Some(waiter) = queue.get(id) else { return };
         let client = waiter.ask.client;
 
         let found = deadlock::search(queue, self.keys, self.now.at, Asker::queued(waiter));
-        let Err(circle) = found else { return found == Ok(false) };
+        let Err(circle) = found else { return };
 
         let fault = self.deadlock(circle, client);
         self.engine.dismiss(id, Verdict::Fault(fault), self.now.at);
-        true
     }
 
     /// Undoes a grant, if the lease still has its token: takes one hold back, and after an upgrade the exclusive mode.

@@ -76,8 +76,6 @@ pub enum Note {
     Mirror(KeyBuf),
     /// A connection has closed.
     Closed(Client),
-    /// This wait may have closed a circle through keys that were out of reach.
-    Circle(WaiterId),
     /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has
     /// shown it.
     Unheard {
@@ -135,6 +133,8 @@ pub struct Engine {
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) ties: Ties,
     pub(super) notes: VecDeque<Note>,
+    /// The waits that may have closed a cycle through keys that were out of reach, oldest first.
+    pub(super) unsearched: VecDeque<WaiterId>,
     pub(super) decisions: Vec<Decision>,
     /// Renewals and releases by owners that held nothing, and when they came.
     pub(super) late: Vec<(KeyBuf, Owner, Late, Millis)>,
@@ -166,10 +166,10 @@ impl Engine {
         core::mem::take(&mut self.decisions)
     }
 
-    /// Whether there is something to do at `now` that may need a write: a note, a freed line, or a lease that is over
-    /// and has waiters behind it.
+    /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed line, or
+    /// a lease that is over and has waiters behind it.
     pub fn has_work(&self, now: Millis) -> bool {
-        !self.notes.is_empty() || self.queue.has_open(now)
+        !self.notes.is_empty() || !self.unsearched.is_empty() || self.queue.has_open(now)
     }
 
     /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
@@ -231,6 +231,7 @@ impl Engine {
         self.unshown.clear();
         self.shortenings.clear();
         self.notes.clear();
+        self.unsearched.clear();
         self.ties.clear();
     }
 

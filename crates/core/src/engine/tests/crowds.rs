@@ -219,6 +219,87 @@ fn to_queue_behind_thousands_costs_no_more_when_one_of_them_waits_for_several_ke
     assert!(entangled < plain * 30, "{plain:?} behind one for one key, {entangled:?} behind one for two");
 }
 
+/// Workers that queue for [`KEY`], whose holder waits for a third lock. There is no deadlock.
+struct Workers {
+    crowd: Crowd,
+}
+
+impl Workers {
+    fn new() -> Self {
+        let mut workers = Self { crowd: Crowd::new() };
+        workers.request("last", &["third"], Mode::Exclusive);
+        workers.request("holder", &["k"], Mode::Exclusive);
+        workers.request("holder", &["third"], Mode::Exclusive);
+        workers
+    }
+
+    /// Takes these keys, or waits for them. Returns how often that touched a key, or asked for one in vain.
+    fn request(&mut self, owner: &str, names: &[&str], mode: Mode) -> usize {
+        let Crowd { engine, memory, now } = &mut self.crowd;
+        let keys: Vec<_> = names.iter().map(|name| Key { db: Db(0), name: name.as_bytes() }).collect();
+        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, form: Form::Acquire };
+        let wait = Some(Wait { until: None, user: User(0) });
+
+        let before = memory.opens + memory.asks.get();
+        transact(engine, memory, *now, |step| step.acquire(&keys, owner.as_bytes(), &ask, wait)).unwrap();
+        memory.opens + memory.asks.get() - before
+    }
+
+    /// Gives each worker a shared hold on a key that a writer waits for.
+    fn with_permits(count: usize) -> Self {
+        let mut workers = Self::new();
+        for number in 0..count {
+            workers.request(&name(number), &["tickets"], Mode::Shared(Limit::NONE));
+        }
+        workers.request("writer", &["tickets"], Mode::Exclusive);
+        workers
+    }
+}
+
+#[test]
+fn the_search_costs_the_same_behind_many_waiters_for_several_keys() {
+    let last_cost = |count: usize| {
+        let mut workers = Workers::with_permits(count);
+        let costs =
+            (0..count).map(|number| workers.request(&name(number), &["k", &name(number)], Mode::Exclusive));
+        costs.fold(0, |_, cost| cost)
+    };
+
+    assert_eq!(last_cost(100), last_cost(1_000));
+}
+
+#[test]
+fn the_search_costs_the_same_beside_many_shared_locks_with_waiters() {
+    let last_cost = |count: usize| {
+        let mut workers = Workers::new();
+        for number in 0..count {
+            let key = format!("shared-{number}");
+            workers.request("reader", &[&key], Mode::Shared(Limit::NONE));
+            workers.request("other reader", &[&key], Mode::Shared(Limit::NONE));
+            workers.request(&format!("writer-{number}"), &[&key], Mode::Exclusive);
+        }
+
+        let costs = (0..count).map(|number| workers.request(&name(number), &["k"], Mode::Exclusive));
+        costs.fold(0, |_, cost| cost)
+    };
+
+    assert_eq!(last_cost(100), last_cost(1_000));
+}
+
+#[test]
+fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
+    let last_cost = |count: usize| {
+        let mut workers = Workers::with_permits(count);
+        // The keys `third` and `tickets` are in another slot, and no deferred work runs in between.
+        workers.crowd.memory.far = Some(b't');
+
+        let costs = (0..count).map(|number| workers.request(&name(number), &["k"], Mode::Exclusive));
+        costs.fold(0, |_, cost| cost)
+    };
+
+    assert_eq!(last_cost(100), last_cost(1_000));
+}
+
 /// Two owners that wait for each other, one of them at the end of so long a line: what the closing one is told.
 fn close_a_circle_through(waiters: usize) -> Result<Answer, Fault> {
     let mut crowd = Crowd::new();

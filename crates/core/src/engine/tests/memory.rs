@@ -131,6 +131,10 @@ impl Keyspace for Memory {
         !self.is_far(key)
     }
 
+    fn reaches_all(&self) -> bool {
+        self.far.is_none()
+    }
+
     fn open(&mut self, key: Key<'_>) -> KeyId {
         assert!(!self.is_far(key), "a key beyond reach was touched: {key:?}");
         self.opens += 1;
