@@ -108,9 +108,9 @@ def where(results: dict[str, Any]) -> str:
     for name, result in results.items():
         # Instructions do not depend on the machine.
         machine = ("{date}" if name == "growth" else text).format_map(result["machine"])
-        runs[machine, next(iter(result["versions"].items()))].append(name)
+        runs[machine, next(iter(result["versions"].items())), result["versions"]["redislock"]].append(name)
     items = []
-    for (machine, _), names in runs.items():
+    for (machine, *_), names in runs.items():
         versions = dict.fromkeys(" ".join(pair) for name in names for pair in results[name]["versions"].items())
         items.append(f"- **{', '.join(names)}**: {machine}. {', '.join(versions)}.")
     return "\n".join(textwrap.fill(item, 120, subsequent_indent="  ", break_on_hyphens=False) for item in items)
