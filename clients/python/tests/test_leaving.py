@@ -67,6 +67,15 @@ def test_an_acquire_that_is_interrupted_after_the_grant_holds_nothing(one_server
     until(lambda: nothing_left(one_server))
 
 
+@pytest.fixture
+def ctrl_c_raises():
+    """A shell's background jobs ignore SIGINT."""
+    earlier = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, earlier)
+
+
+@pytest.mark.usefixtures("ctrl_c_raises")
 def test_a_ctrl_c_that_does_not_wake_the_thread_ends_its_wait(one_server):
     """A signal that comes just before the thread blocks only sets a flag, as `interrupt_main` does."""
     one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
