@@ -30,6 +30,8 @@ MODULE ?= $(DEBUG_MODULE)
 ON_SERVERS = servers=$$(scripts/servers.sh $(SERVER)); \
 	export REDISLOCK_SERVERS=$$servers REDISLOCK_MODULE=$(MODULE) RUST_TEST_THREADS=$(THREADS);
 CARGO_TEST = $(CARGO) test $(WORKSPACE) --no-fail-fast
+# All test programs but the module's. Choosing them by package would make cargo build the libraries once more.
+OTHER_TESTS := faults $(sort $(basename $(notdir $(wildcard clients/*/tests/*.rs crates/*/tests/*.rs))))
 # How long `make fuzz` runs in all. What it keeps lies in target/fuzz.
 SECONDS := 600
 FUZZERS := decode_lock decode_record arguments requests
@@ -53,9 +55,10 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 .PHONY: test
 # The runs with faults are for `make test-all`.
 test: TEST = --skip worlds:: --skip planted::
-test: setup lint debug unit integration ## for each change: lints, unit tests, the module and its clients on one server
-	@# The suite of the clients waits most of its time.
-	$(MAKE) --jobs 2 --output-sync clients python node LANGUAGES="--rules rust python node"
+test: setup lint debug ## for each change: lints, unit tests, the module and its clients on one server
+	@# Tests on servers wait more than they compute, so they run side by side.
+	$(MAKE) --jobs 2 --output-sync --old-file debug rust-clients module unit TEST="$(TEST)"
+	$(MAKE) --jobs 3 --output-sync clients python node LANGUAGES="--rules rust python node"
 
 .PHONY: test-all
 test-all: test ## that, and all servers, upgrades, faults, fuzzing, all languages, recipes, monitoring and packages
@@ -130,8 +133,11 @@ module: debug ## run the module's tests (SERVER, TEST)
 	$(ON_SERVERS) $(CARGO_TEST) --test module -- $(TEST)
 
 .PHONY: integration
-integration: debug ## tell whether a server passes: the tests of the module, the Rust client and the program (SERVER, TEST)
-	$(ON_SERVERS) $(CARGO_TEST) --test '*' -- $(TEST)
+integration: module rust-clients ## tell whether a server passes: the tests of the module, the Rust client and the program (SERVER, TEST)
+
+.PHONY: rust-clients
+rust-clients: debug ## run all other Rust tests on servers: the client, the command-line tool, faults (SERVER, TEST)
+	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST)
 	$(ON_SERVERS) $(CARGO_TEST) --doc -- $(TEST)
 
 .PHONY: planted
