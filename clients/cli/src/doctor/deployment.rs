@@ -81,7 +81,8 @@ fn clocks(servers: &[Facts]) -> Vec<Finding> {
     };
     let wrong = known.iter().filter(|(_, clock)| is_wrong(clock.ahead, clock.error)).map(|(server, clock)| {
         let why = "A running server does not mind. But if the clock is corrected while the server is down, the end of \
-                   each lease moves, and fencing tokens may fall after a loss of data. Start a time service on that machine, such as chrony.";
+                   each lease moves, and fencing tokens may fall after a loss of data. Start a time service on that \
+                   machine, such as chrony.";
         server.finding("clock", format!("the clock is {}", words(clock.ahead - right)), why, Vec::new())
     });
     let mut wrong: Vec<_> = wrong.collect();
