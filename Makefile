@@ -55,7 +55,7 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 .PHONY: test
 # The runs with faults are for `make test-all`.
 test: TEST = --skip worlds:: --skip planted::
-test: setup lint debug ## for each change: lints, unit tests, the module and its clients on one server
+test: setup servers lint debug ## for each change: lints, unit tests, the module and its clients on one server
 	@# Tests on servers wait more than they compute, so they run side by side.
 	$(MAKE) --jobs 2 --output-sync --old-file debug rust-clients module unit TEST="$(TEST)"
 	$(MAKE) --jobs 3 --output-sync clients python node LANGUAGES="--rules rust python node"
