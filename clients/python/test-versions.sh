@@ -36,6 +36,10 @@ run_tests --numprocesses 4 --dist worksteal -m slow
 echo "python: the oldest libraries"
 pip install --no-compile redis==5.0.2 valkey==6.0.0
 # The frameworks have their own demands on redis-py, and test.sh has run them.
-# After a failover, this version's cluster client drops nodes without closing them. test.sh checks for leaks.
-run_tests --numprocesses 4 --dist worksteal -W ignore::ResourceWarning \
+# After a failover, this version's cluster client drops nodes without closing them. Their finalizers warn, and raise an
+# error if the event loop has ended by then. test.sh checks for leaks.
+warnings='error
+ignore::ResourceWarning
+ignore:.*AbstractConnection.__del__:pytest.PytestUnraisableExceptionWarning'
+run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warnings" \
     -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent'
