@@ -3,9 +3,9 @@
 use crate::ffi::inner_call::server_setting;
 use crate::ffi::{Ctx, detached};
 use crate::reply::excerpt;
-use crate::server::clock;
 use crate::server::replay_rights::{self, Loss};
 use crate::server::settings::{self, SETTINGS};
+use crate::server::{clock, durability};
 use redislock_core::quorum::{Cause, Quorum, Settings};
 use redislock_core::{Client, Contact, Entry, Log, Means, Millis, Stuck, Trouble};
 use std::ffi::CStr;
@@ -75,6 +75,8 @@ fn dangers(ctx: Ctx<'_>) -> Vec<String> {
     } else if setting(c"no-appendfsync-on-rewrite") == "yes" {
         dangers
             .push("a crash during a save can lose grants, since no-appendfsync-on-rewrite is yes".to_owned());
+    } else if durability::may_reply_before_sync(ctx) {
+        dangers.push("a crash can lose the last grants, since io-threads is above 1".to_owned());
     }
     if setting(c"timeout") != "0" {
         dangers.push("timeout closes idle connections, and ends their SESSION leases: use 0".to_owned());

@@ -1,6 +1,7 @@
 //! What the server is and does: its clock, its role, its settings, and whether it takes writes.
 
 pub(crate) mod clock;
+pub(crate) mod durability;
 pub(crate) mod handover;
 pub(crate) mod import;
 pub(crate) mod key_lookup;

@@ -4,8 +4,7 @@
 //! `appendfsync always` since the last quarantine was over. It has every grant that was ever acknowledged. So the end
 //! of each quarantine is recorded, and without such a record an AOF is not trusted.
 
-use super::{clock, role, settings};
-use crate::ffi::inner_call::server_setting;
+use super::{clock, durability, role, settings};
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::replication::{self, Signal};
 use crate::ffi::{Ctx, events};
@@ -196,10 +195,7 @@ pub(crate) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
     let is_of_primary = events::is_full_sync() && end > 0;
     FAILOVER.borrow().from_full_sync = is_of_primary.then(|| clock::now().1.to_steady(end));
 
-    let is_set = |name, value| server_setting(ctx, name).is_some_and(|setting| setting == value);
-    // With `no-appendfsync-on-rewrite yes`, nothing is synced while a child saves or rewrites.
-    let is_complete = || is_set(c"appendfsync", "always") && is_set(c"no-appendfsync-on-rewrite", "no");
-    if until().is_some() && is_aof && end > 0 && is_complete() {
+    if until().is_some() && is_aof && end > 0 && durability::has_every_grant(ctx) {
         let (now, offset) = clock::now();
         let until = offset.to_steady(end);
         UNTIL.store(until.0, Ordering::Relaxed);

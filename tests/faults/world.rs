@@ -222,8 +222,8 @@ impl World {
         };
         // Where there are few servers, Valkey's I/O threads can work all the time.
         let has_few_servers = matches!(self.shape, Shape::One | Shape::Replicated | Shape::Cluster);
-        let settings = |builder| match version.is_production() && has_few_servers {
-            true => settings(builder).io_threads(2),
+        let settings = |builder: Builder| match version.is_production() && has_few_servers {
+            true => settings(builder.io_threads(2)),
             false => settings(builder),
         };
         let start = |clock: &Clock| settings(Server::builder(version)).clock(clock);

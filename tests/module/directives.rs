@@ -144,6 +144,29 @@ every_server! {
         hand_off_in_every_way(cluster.node(0));
     }
 
+    /// From version 8 on, I/O threads can send a reply before its write is in the file.
+    fn an_aof_beside_io_threads_spares_no_quarantine(version) {
+        for threads in [1, 2] {
+            let with_max_ttl = |max_ttl| {
+                Server::builder(version)
+                    .aof(Fsync::Always)
+                    .config("io-threads", threads)
+                    .module_args(["quarantine", "yes", "max-ttl", max_ttl])
+            };
+            let mut server = with_max_ttl("100").start();
+            let mut client = server.connect();
+            eventually(SOON, || !say(&mut client, "LOCK.ACQUIRE k A 100").is_error());
+
+            server.reconfigure(|_| with_max_ttl("600000"));
+            server.restart();
+
+            let expects_quarantine = threads > 1 && version.release() >= (8, 0);
+            let reply = say(&mut server.connect(), "LOCK.ACQUIRE other B 100");
+            assert_eq!(reply.is_error() && reply.error_code() == "QUARANTINE", expects_quarantine, "{reply:?}");
+            assert_eq!(server.log().contains("io-threads is above 1"), expects_quarantine);
+        }
+    }
+
     /// With `no-appendfsync-on-rewrite yes`, a power failure can take grants from a file with `appendfsync always`.
     fn an_aof_that_is_not_always_synced_spares_no_quarantine(version) {
         for (skips_syncs, expects_quarantine) in [("no", false), ("yes", true)] {

@@ -114,7 +114,7 @@ impl Builder {
         self
     }
 
-    /// Keeps an append-only file.
+    /// Keeps an append-only file. `Always` turns I/O threads off, since they can reply before the sync.
     #[must_use]
     pub fn aof(self, fsync: Fsync) -> Self {
         let word = match fsync {
@@ -122,7 +122,12 @@ impl Builder {
             Fsync::EverySec => "everysec",
             Fsync::No => "no",
         };
-        self.config("appendonly", "yes").config("appendfsync", word)
+        let builder = self.config("appendonly", "yes").config("appendfsync", word);
+
+        match fsync {
+            Fsync::Always => builder.config("io-threads", 1),
+            Fsync::EverySec | Fsync::No => builder,
+        }
     }
 
     /// Whether a rewrite of the append-only file begins with an RDB image (the default), or is commands alone.

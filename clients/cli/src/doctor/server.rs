@@ -126,6 +126,11 @@ fn persistence(server: &Facts) -> Option<Finding> {
         ("1", _) if skips_syncs(server) => {
             ("no-appendfsync-on-rewrite is yes".into(), &[("no-appendfsync-on-rewrite", "no")])
         }
+        ("1", _) if may_reply_before_sync(server) => {
+            let why = "I/O threads can send a grant before it is in the append-only file. After a crash the server then \
+                       grants that lock again. Restart it with io-threads 1, or give the module `quarantine yes`.";
+            return Some(server.finding("persistence", "io-threads is above 1", why, Vec::new()));
+        }
         _ => return None,
     };
     let why = "After a crash the server has forgotten the last grants, and grants these locks again. The setting \
@@ -136,6 +141,15 @@ fn persistence(server: &Facts) -> Option<Finding> {
 /// Whether the append-only file is not synced while a child saves or rewrites, whatever `appendfsync` says.
 fn skips_syncs(server: &Facts) -> bool {
     server.setting("no-appendfsync-on-rewrite") == Some("yes")
+}
+
+/// From Redis 8 and Valkey 8 on, I/O threads work while the main thread does, and may not wait for its sync.
+fn may_reply_before_sync(server: &Facts) -> bool {
+    let version = Some(server.info("valkey_version")).filter(|version| !version.is_empty());
+    let version = version.unwrap_or(server.info("redis_version"));
+    let is_old = version.starts_with("6.") || version.starts_with("7.");
+
+    !is_old && server.number("io-threads") > Some(1)
 }
 
 fn has_quarantine(server: &Facts) -> bool {

@@ -17,11 +17,12 @@ use crate::client::redis::{
 /// usual one.
 const LOOKS: usize = 7;
 
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "cluster-migration-barrier",
     "cluster-allow-replica-migration",
     "appendfsync",
     "no-appendfsync-on-rewrite",
+    "io-threads",
     "save",
     "stop-writes-on-bgsave-error",
     "min-replicas-to-write",

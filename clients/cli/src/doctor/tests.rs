@@ -75,6 +75,8 @@ fn nothing_is_found_where_all_is_well() {
         "connected_slaves:2, min-replicas-to-write 1",
         "rdb_last_bgsave_status:err, stop-writes-on-bgsave-error no",
         "tcp-keepalive 60",
+        "io-threads 4",
+        "io-threads 1, redis_version:8.8.0",
         "cluster_enabled:1, cluster_size:1",
     ] {
         assert_eq!(examine(&[with(fine)], 1, &USE), [], "{fine}");
@@ -92,6 +94,8 @@ fn each_fault_of_a_server_is_found_with_what_mends_it() {
         ("aof_enabled:0", "persistence", "CONFIG SET appendfsync always"),
         ("appendfsync everysec", "persistence", "CONFIG SET appendfsync always"),
         ("no-appendfsync-on-rewrite yes", "persistence", "CONFIG SET no-appendfsync-on-rewrite no"),
+        ("io-threads 4, redis_version:8.8.0", "persistence", ""),
+        ("io-threads 4, valkey_version:9.1.0", "persistence", ""),
         ("aof-use-rdb-preamble no", "preamble", "CONFIG SET aof-use-rdb-preamble yes"),
         ("aof_last_write_status:err", "saving", ""),
         ("rdb_last_bgsave_status:err", "saving", "BGSAVE"),
