@@ -80,6 +80,34 @@ fn check_with_a_replica(version: Version, lines: &[&'static str]) {
     assert_b_holds_all(&mut primary.connect());
 }
 
+/// Restarts a server that has `appendfsync always` and this directive. It must warn if and only if it begins a quarantine.
+fn check_restart_from_aof(
+    version: Version,
+    name: &str,
+    value: &str,
+    warning: &str,
+    expects_quarantine: bool,
+) {
+    let with_max_ttl = |max_ttl| {
+        Server::builder(version).aof(Fsync::Always).config(name, value).module_args([
+            "quarantine",
+            "yes",
+            "max-ttl",
+            max_ttl,
+        ])
+    };
+    let mut server = with_max_ttl("100").start();
+    let mut client = server.connect();
+    eventually(SOON, || !say(&mut client, "LOCK.ACQUIRE k A 100").is_error());
+
+    server.reconfigure(|_| with_max_ttl("600000"));
+    server.restart();
+
+    let reply = say(&mut server.connect(), "LOCK.ACQUIRE other B 100");
+    assert_eq!(reply.is_error() && reply.error_code() == "QUARANTINE", expects_quarantine, "{reply:?}");
+    assert_eq!(server.log().contains(warning), expects_quarantine);
+}
+
 every_server! {
     fn directives_that_watch_commands_and_keys(version) {
         check_with_a_replica(version, &[
@@ -146,47 +174,18 @@ every_server! {
 
     /// From version 8 on, I/O threads can send a reply before its write is in the file.
     fn an_aof_beside_io_threads_spares_no_quarantine(version) {
-        for threads in [1, 2] {
-            let with_max_ttl = |max_ttl| {
-                Server::builder(version)
-                    .aof(Fsync::Always)
-                    .config("io-threads", threads)
-                    .module_args(["quarantine", "yes", "max-ttl", max_ttl])
-            };
-            let mut server = with_max_ttl("100").start();
-            let mut client = server.connect();
-            eventually(SOON, || !say(&mut client, "LOCK.ACQUIRE k A 100").is_error());
+        let warning = "io-threads is above 1";
 
-            server.reconfigure(|_| with_max_ttl("600000"));
-            server.restart();
-
-            let expects_quarantine = threads > 1 && version.release() >= (8, 0);
-            let reply = say(&mut server.connect(), "LOCK.ACQUIRE other B 100");
-            assert_eq!(reply.is_error() && reply.error_code() == "QUARANTINE", expects_quarantine, "{reply:?}");
-            assert_eq!(server.log().contains("io-threads is above 1"), expects_quarantine);
-        }
+        check_restart_from_aof(version, "io-threads", "1", warning, false);
+        check_restart_from_aof(version, "io-threads", "2", warning, version.release() >= (8, 0));
     }
 
     /// With `no-appendfsync-on-rewrite yes`, a power failure can take grants from a file with `appendfsync always`.
     fn an_aof_that_is_not_always_synced_spares_no_quarantine(version) {
-        for (skips_syncs, expects_quarantine) in [("no", false), ("yes", true)] {
-            let with_max_ttl = |max_ttl| {
-                Server::builder(version)
-                    .aof(Fsync::Always)
-                    .config("no-appendfsync-on-rewrite", skips_syncs)
-                    .module_args(["quarantine", "yes", "max-ttl", max_ttl])
-            };
-            let mut server = with_max_ttl("100").start();
-            let mut client = server.connect();
-            eventually(SOON, || !say(&mut client, "LOCK.ACQUIRE k A 100").is_error());
+        let warning = "no-appendfsync-on-rewrite is yes";
 
-            server.reconfigure(|_| with_max_ttl("600000"));
-            server.restart();
-
-            let reply = say(&mut server.connect(), "LOCK.ACQUIRE other B 100");
-            assert_eq!(reply.is_error() && reply.error_code() == "QUARANTINE", expects_quarantine, "{reply:?}");
-            assert_eq!(server.log().contains("no-appendfsync-on-rewrite is yes"), expects_quarantine);
-        }
+        check_restart_from_aof(version, "no-appendfsync-on-rewrite", "no", warning, false);
+        check_restart_from_aof(version, "no-appendfsync-on-rewrite", "yes", warning, true);
     }
 
     /// Past `busy-reply-threshold` the server handles connections in the middle of a script.

@@ -71,7 +71,7 @@ pub async fn caught_up(locker: &Locker) {
     }
 }
 
-/// Takes a lock with so short a ttl that a busy machine may be too slow for it. The client rightly says so then.
+/// Takes a lock with a short ttl. On a busy machine that can fail with `TooSlow`, so this function tries again.
 pub async fn short_lease(request: LockRequest) -> Guard {
     let end = std::time::Instant::now() + SOON;
     loop {
