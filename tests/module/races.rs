@@ -3,7 +3,7 @@
 //! Each round lets one owner hold, a second one wait and a third one wait behind it. Then the lock is given back, or
 //! lapses, while the second wait is ended: by its timeout, by CLIENT UNBLOCK, by CLIENT KILL, by the client's own end.
 //! Whoever comes first, the second owner holds if it was told so, and otherwise the third one holds. The exception is a
-//! client that closes its connection in the iteration of the hand-off: the module can't know whether it got the reply.
+//! grant that some reply may have shown before the connection closed: that lease runs on.
 //!
 //! `make soak` plays 100,000 rounds on each server.
 
@@ -96,15 +96,21 @@ impl Table {
         let long = usize::from(end != End::Timeout);
         self.until_lined_up(long);
         send!(self.third, "LOCK.ACQUIRE", "k", "C", 60_000, "WAIT", 0);
-        self.until_lined_up(1 + long);
+        let is_shown_by_info = self.until_lined_up(1 + long);
         let label = format!("round {round}: {free:?} against {end:?}");
         self.collide(free, end, id, &second, began + Duration::from_millis(ttl));
         let told = hear(second, end, &label);
+
+        // With I/O threads, a kill can drop a reply that the module has written.
+        let may_run_on = match end {
+            End::Close => true,
+            End::Kill => is_shown_by_info || self.server.version().is_production(),
+            _ => false,
+        };
         if told {
             let back = cmd!(self.control, "LOCK.RELEASE", "k", "B");
             assert_eq!(back, Reply::Int(0), "{label}: it was told that it holds, and does not");
-        } else if end == End::Close || (end == End::Kill && self.server.version().is_production()) {
-            // With I/O threads, a kill can drop a reply that the module has written. Then the lease runs on.
+        } else if may_run_on {
             // The hand-off may still be to come, so this also ends the wait.
             cmd!(self.control, "LOCK.RELEASE", "k", "B", "ALL");
         }
@@ -120,15 +126,18 @@ impl Table {
         assert_eq!(cmd!(self.control, "LOCK.RELEASE", "k", "A").int(), 0, "{label}: nobody is left behind");
     }
 
-    /// Waits until so many stand in line, or the race is over already.
-    fn until_lined_up(&mut self, count: usize) {
-        let control = &mut self.control;
+    /// Waits until so many stand in line, or the race is over already. Returns whether LOCK.INFO has shown a hand-off.
+    fn until_lined_up(&mut self, count: usize) -> bool {
         eventually(SOON, || {
-            let info = cmd!(control, "LOCK.INFO", "k");
-            info.is_nil()
-                || info.field("waiters").int() >= count as i64
-                || info.field("holders").array().iter().any(|holder| holder.field("owner").text() != "A")
-        });
+            let info = cmd!(self.control, "LOCK.INFO", "k");
+            if info.is_nil() {
+                return Some(false);
+            }
+
+            let holders = info.field("holders").array();
+            let is_handed_off = holders.iter().any(|holder| holder.field("owner").text() != "A");
+            (is_handed_off || info.field("waiters").int() >= count as i64).then_some(is_handed_off)
+        })
     }
 
     /// Frees the lock and ends the wait, in either order, as close to one another as can be.
