@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use redislock_testkit::{Builder, Client, Reply, Server, Version, cmd, eventually};
+use redislock_testkit::{Builder, Client, Reply, Server, Version, cmd, eventually, wait_until_members_agree};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -119,6 +119,7 @@ impl Group {
             let mut client: Client = replica.connect();
             eventually(PATIENCE, || !cmd!(client, "CLUSTER", "REPLICATE", &id).is_error());
         }
+        wait_until_members_agree(&members[0]);
 
         Self { manager: Manager::Cluster, members, voters }
     }

@@ -2,8 +2,8 @@
 
 use crate::support::waiter;
 use redislock_testkit::{
-    Builder, Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, every_server,
-    holders, send, slot_of, until_waiting,
+    Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, every_server, holders,
+    send, slot_of, until_waiting,
 };
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -120,32 +120,6 @@ fn work(
         );
         done.fetch_add(1, Ordering::Relaxed);
     }
-}
-
-/// Another node of the cluster, as a replica of one of its primaries.
-pub(crate) fn add_replica(cluster: &Cluster, settings: Builder, primary: usize) -> Server {
-    let replica = settings.cluster().start();
-    let mut client = replica.connect();
-    cmd!(client, "CLUSTER", "MEET", "127.0.0.1", cluster.node(primary).port()).ok();
-    let id = cmd!(cluster.node(primary).connect(), "CLUSTER", "MYID").text().to_owned();
-    eventually(SOON, || cmd!(client, "CLUSTER", "REPLICATE", &id) == Reply::Simple("OK".into()));
-    eventually(SOON, || client.info("master_link_status").as_deref() == Some("up"));
-    // It must know all, and all must know it as what it is, before it can be voted for.
-    eventually(SOON, || {
-        let nodes = cmd!(client, "CLUSTER", "NODES");
-        let known =
-            nodes.text().lines().filter(|line| line.contains("master") && line.contains(" connected"));
-        known.count() == cluster.nodes().len() && !nodes.text().contains("handshake")
-    });
-    let own = cmd!(client, "CLUSTER", "MYID").text().to_owned();
-    for node in cluster.nodes() {
-        let mut node = node.connect();
-        eventually(SOON, || {
-            let nodes = cmd!(node, "CLUSTER", "NODES");
-            nodes.text().lines().any(|line| line.starts_with(&own) && line.contains("slave"))
-        });
-    }
-    replica
 }
 
 /// Moves the slots of some keys around while clients take, renew and release locks at them.
@@ -309,7 +283,7 @@ every_server! {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let old = cluster.node(home);
-        let replica = add_replica(&cluster, Server::builder(version), home);
+        let replica = cluster.add_replica(home, |builder| builder);
         let mut control = old.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         let tag = "{k}2";
@@ -345,7 +319,7 @@ every_server! {
     fn a_killed_primary_is_replaced(version) {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
-        let replica = add_replica(&cluster, Server::builder(version), home);
+        let replica = cluster.add_replica(home, |builder| builder);
         let fence = cmd!(cluster.node(home).connect(), "LOCK.ACQUIRE", "k", "A", 60_000).int();
         redislock_testkit::wait_in_sync(cluster.node(home), &replica);
         cluster.node(home).kill9();

@@ -1,10 +1,10 @@
 //! The setting `replicas` when the primary changes: which new primary goes on, and which one waits out every lease.
 
-use crate::cluster::add_replica;
 use crate::group::{Group, MAX_TTL, fail_over_in_cluster, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, say};
 use redislock_testkit::{
     Builder, Clock, Cluster, Fsync, Server, Version, cmd, eventually, every_server, promote, wait_in_sync,
+    wait_until_members_agree,
 };
 
 /// Asserts that a primary has a majority, and grants nothing for this reason.
@@ -25,7 +25,7 @@ fn grant_behind_first_replica(group: &Group) {
 fn shard(version: Version, settings: impl Fn(Builder) -> Builder) -> (Cluster, [Server; 2]) {
     let builder = |builder| settings(with_replicas(builder, 2));
     let cluster = Cluster::start_with(version, 1, builder);
-    let replicas = [(); 2].map(|()| add_replica(&cluster, builder(Server::builder(version)), 0));
+    let replicas = [(); 2].map(|()| cluster.add_replica(0, builder));
 
     open(cluster.node(0), &[&replicas[0], &replicas[1]]);
     (cluster, replicas)
@@ -225,6 +225,7 @@ every_server! {
         until_field(&replicas[0], "lock_replicas_online", "2");
         wait_in_sync(&replicas[0], &replicas[1]);
         until_field(&replicas[1], "lock_failover_ready", "1");
+        wait_until_members_agree(&replicas[0]);
 
         // The old primary gets a stream that is shorter than that of the next one, or the same.
         cluster.node(0).stop_signal();

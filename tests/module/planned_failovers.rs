@@ -1,6 +1,5 @@
 //! `quarantine yes` without the setting `replicas`: a failover that loses nothing costs no quarantine.
 
-use crate::cluster::add_replica;
 use crate::group::{MAX_TTL, fail_over_in_cluster, until_field};
 use crate::support::{SOON, say};
 use redislock_testkit::{Builder, Cluster, Proxy, Server, cmd, eventually, every_server, wait_in_sync};
@@ -59,7 +58,7 @@ every_server! {
 
     fn a_cluster_failover_begins_a_quarantine_only_if_it_is_forced(version) {
         let cluster = Cluster::start_with(version, 1, with_quarantine);
-        let (one, other) = (cluster.node(0), &add_replica(&cluster, with_quarantine(Server::builder(version)), 0));
+        let (one, other) = (cluster.node(0), &cluster.add_replica(0, with_quarantine));
         end_quarantine(one, other);
 
         let acquire = |server: &Server| {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::cmd;
+use crate::gossip::{members_known_to, wait_until_members_agree};
 use crate::server::Server;
 use crate::version::Version;
 use crate::wait::eventually;
@@ -70,6 +71,26 @@ impl Cluster {
                 info.text().contains("cluster_state:ok") && info.text().contains(&known)
             });
         }
+    }
+
+    /// Starts a replica of the node with this index, and waits until it is in sync and all members agree on that.
+    ///
+    /// # Panics
+    /// When that takes more than a minute.
+    #[track_caller]
+    pub fn add_replica(&self, primary: usize, settings: impl FnOnce(Builder) -> Builder) -> Server {
+        let replica = settings(Server::builder(self.nodes[primary].version()).cluster()).start();
+        let mut client = replica.connect();
+        for member in members_known_to(self.nodes[primary].port()) {
+            cmd!(client, "CLUSTER", "MEET", "127.0.0.1", member.port).ok();
+        }
+
+        let id = self.id(primary);
+        eventually(PATIENCE, || !cmd!(client, "CLUSTER", "REPLICATE", &id).is_error());
+        eventually(PATIENCE, || client.info("master_link_status").as_deref() == Some("up"));
+
+        wait_until_members_agree(&replica);
+        replica
     }
 
     /// The nodes.

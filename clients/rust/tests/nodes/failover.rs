@@ -6,12 +6,14 @@ use redislock_client::redis::cluster::{ClusterClientBuilder, NodeAddress};
 use redislock_client::redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use redislock_client::redis::{ConnectionAddr, Value};
 use redislock_client::{Error, Locker, LockerBuilder, LossReason};
-use redislock_testkit::{Cluster, Proxy, Server, Version, cmd, slot_of, until_waiting, wait_in_sync};
+use redislock_testkit::{
+    Builder, Cluster, Proxy, Server, Version, cmd, slot_of, until_waiting, wait_in_sync,
+};
 
 use crate::support::*;
 
 /// A Sentinel that starts no failover by itself, however the machine stalls.
-pub(crate) fn sentinel_of(primary: &Server) -> redislock_testkit::Builder {
+pub(crate) fn sentinel_of(primary: &Server) -> Builder {
     Server::builder(Version::first())
         .sentinel_of(primary)
         .config("sentinel down-after-milliseconds", "primary 60000")
@@ -122,10 +124,12 @@ async fn a_sentinel_client_subscribes_to_another_sentinel_when_its_own_has_died(
 }
 
 fn cluster() -> Cluster {
-    let module = redislock_testkit::newest_module();
-    Cluster::start_with(Version::first(), 3, |builder| {
-        builder.module(&module).config("cluster-node-timeout", 60_000)
-    })
+    Cluster::start_with(Version::first(), 3, patient_member)
+}
+
+/// No failover begins by itself.
+fn patient_member(builder: Builder) -> Builder {
+    builder.module(redislock_testkit::newest_module()).config("cluster-node-timeout", 60_000)
 }
 
 fn locker_of(cluster: &Cluster) -> Locker {
@@ -141,26 +145,11 @@ fn key_at(cluster: &Cluster, node: usize) -> String {
     (0..).map(|number| format!("k{number}")).find(|key| cluster.node_for_key(key) == node).unwrap()
 }
 
-/// Adds a replica of this primary to the cluster.
-fn replica_in(cluster: &Cluster, primary: &Server) -> Server {
-    let replica = settings(Version::first()).cluster().config("cluster-node-timeout", 60_000).start();
-    let id = cmd!(primary.connect(), "CLUSTER", "MYID").text().to_owned();
-    for node in cluster.nodes() {
-        cmd!(replica.connect(), "CLUSTER", "MEET", "127.0.0.1", i64::from(node.port())).ok();
-    }
-
-    block_until("it replicates", || !cmd!(replica.connect(), "CLUSTER", "REPLICATE", &id).is_error());
-    for node in cluster.nodes() {
-        block_until("all know it", || cmd!(node.connect(), "CLUSTER", "NODES").text().contains("slave"));
-    }
-    replica
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hung_member_stops_no_other_shard_and_is_left_after_its_failover() {
     let cluster = cluster();
     let (hung, healthy) = (key_at(&cluster, 0), key_at(&cluster, 1));
-    let replica = replica_in(&cluster, cluster.node(0));
+    let replica = cluster.add_replica(0, patient_member);
     let locker = locker_of(&cluster);
 
     let elsewhere = locker.lock(&healthy).ttl(ms(8000)).acquire_within(SOON).await.unwrap();

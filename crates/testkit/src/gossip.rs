@@ -1,0 +1,63 @@
+//! What the members of a cluster know about each other.
+
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::cmd;
+use crate::server::Server;
+use crate::wait::eventually;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The part of a line of CLUSTER NODES that all members come to agree on.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) port: u16,
+    id: String,
+    flags: String,
+    primary: String,
+    link: String,
+    slots: Vec<String>,
+}
+
+impl Member {
+    fn parse(line: &str) -> Self {
+        let words: Vec<&str> = line.split(' ').collect();
+        let [id, address, flags, primary, _ping, _pong, _epoch, link, slots @ ..] = &words[..] else {
+            panic!("not a line of CLUSTER NODES: {line}");
+        };
+        let port = address.split([':', '@']).nth(1).and_then(|port| port.parse().ok());
+
+        Self {
+            port: port.expect("the address has a port"),
+            id: id.to_string(),
+            flags: flags.trim_start_matches("myself,").to_owned(),
+            primary: primary.to_string(),
+            link: link.to_string(),
+            slots: slots.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
+
+/// The members as the one on this port sees them, in the order of their ports.
+pub(crate) fn members_known_to(port: u16) -> Vec<Member> {
+    let nodes = cmd!(Client::connect(port), "CLUSTER", "NODES");
+
+    let mut members: Vec<Member> = nodes.text().lines().map(Member::parse).collect();
+    members.sort_by_key(|member| member.port);
+    members
+}
+
+/// Waits until all members of this server's cluster know the same members, roles and slots. All must be running.
+///
+/// A test calls this before a failover. A replica takes over only the slots that it knows its primary to have.
+///
+/// # Panics
+/// When that takes more than a minute.
+#[track_caller]
+pub fn wait_until_members_agree(server: &Server) {
+    eventually(PATIENCE, || {
+        let members = members_known_to(server.port());
+        members.iter().all(|member| members_known_to(member.port) == members)
+    });
+}
