@@ -44,8 +44,6 @@ impl Job {
         // This program as it was when it started, even if its file was replaced or deleted since.
         let mut starter = Command::new("/proc/self/exe");
         starter.arg0(NAME).args(orders.to_arguments()).envs(environment.iter().cloned());
-        // In a group of its own, it survives what is sent to the group of redislock.
-        starter.process_group(0);
         let prepare = move || {
             SigSet::all().thread_block()?;
             fcntl(&theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;

@@ -10,6 +10,7 @@ mod glob;
 mod hand_over;
 mod inspect;
 mod job;
+mod launch;
 mod list;
 mod lock;
 mod login;

@@ -5,20 +5,20 @@ use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::prctl::{set_child_subreaper, set_name, set_pdeathsig};
+use nix::sys::prctl::{set_child_subreaper, set_name};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
-use nix::unistd::{Pid, getpgid, getppid};
+use nix::unistd::{Pid, getppid};
 
 use crate::exit::SOFTWARE;
+use crate::launch::launch;
 use crate::news::{News, RunUntil, now};
 use crate::signals;
 use crate::tree::{self, Change};
@@ -114,7 +114,7 @@ impl Supervisor {
         let signals = signals::open(&SigSet::all())?;
         let alarm = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
         let redislock = getppid();
-        let command = spawn(&orders.command, redislock)?;
+        let command = launch(&orders.command)?;
         let mut supervisor = Self {
             redislock,
             line: Some(line.try_clone()?),
@@ -293,20 +293,4 @@ impl Supervisor {
 
 fn is_readable(line: &UnixStream) -> bool {
     poll(&mut [PollFd::new(line.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
-}
-
-/// Starts the command in the process group of redislock: there it may use the terminal, and gets its keys.
-fn spawn(command: &[OsString], redislock: Pid) -> io::Result<Pid> {
-    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut starter = Command::new(program);
-    starter.args(arguments).process_group(getpgid(Some(redislock))?.as_raw());
-    let inherit = move || {
-        SigSet::empty().thread_set_mask()?;
-        set_pdeathsig(Signal::SIGKILL)?;
-        Ok(())
-    };
-    // SAFETY: these are plain system calls, which may be made between fork and exec.
-    unsafe { starter.pre_exec(inherit) };
-    let child = starter.spawn()?;
-    Ok(Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?))
 }

@@ -2,9 +2,9 @@
 
 mod support;
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use redislock_testkit::{Server, cmd};
 use support::*;
@@ -242,6 +242,31 @@ fn a_command_that_is_killed_while_it_is_stopped_ends_the_job() {
     signal(command, "KILL");
     assert_eq!(end(&mut job.program), 128 + 9);
     assert!(!is_locked(&job.server, "k"));
+}
+
+/// Cron and systemd start a script in a new session, whose process group is orphaned.
+#[test]
+fn the_end_of_the_command_does_not_hang_up_a_stopped_process_of_an_orphaned_group() {
+    let (dir, server) = (tempdir().unwrap(), server());
+    let script = r#"sleep 1000 & echo $! >other; read line; "$0" exec --key k -- true; echo $? >status"#;
+    let mut shell = Command::new("setsid")
+        .args(["--wait", "sh", "-c", script, env!("CARGO_BIN_EXE_redislock")])
+        .env("REDISLOCK_NODES", server.url())
+        .current_dir(&dir)
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+
+    let other = number_in(dir.path(), "other");
+    signal(other, "STOP");
+    wait_until("the other process is stopped", || state(other) == Some('T'));
+
+    writeln!(shell.stdin.as_mut().unwrap()).unwrap();
+    assert_eq!(end(&mut shell), 0);
+    assert_eq!(number_in(dir.path(), "status"), 0);
+
+    assert_eq!(state(other), Some('T'));
+    signal(other, "KILL");
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! How the supervisor starts the command.
+//!
+//! The command stays in the process group of redislock: there it may use the terminal, and gets its keys. The supervisor
+//! moves to a new session, where it survives what is sent to that group.
+//!
+//! A new group in the same session would not do. Under cron or systemd, the group of redislock is orphaned: no member has
+//! its parent in another group of the session. The command would be such a member, so its end would orphan the group
+//! again. If any member is stopped then, the kernel sends SIGHUP and SIGCONT to the group.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{self, Command};
+
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid, fork, setsid};
+
+use crate::exit::SOFTWARE;
+
+/// Starts the command, and moves this process to a new session before the command runs.
+pub(crate) fn launch(command: &[OsString]) -> io::Result<Pid> {
+    let (program, arguments) = command.split_first().ok_or(ErrorKind::InvalidInput)?;
+    let mut starter = Command::new(program);
+    starter.args(arguments);
+
+    let (parent_end, mut child_end) = UnixStream::pair()?;
+
+    // SAFETY: the supervisor has only one thread.
+    match unsafe { fork() }? {
+        ForkResult::Parent { child } => {
+            drop(child_end);
+            leave_session_and_start(child, parent_end)
+        }
+        ForkResult::Child => {
+            drop(parent_end);
+            let Err(error) = exec_when_told(&mut starter, &mut child_end);
+
+            let _ = child_end.write_all(&error.raw_os_error().unwrap_or(0).to_ne_bytes());
+            process::exit(SOFTWARE.into())
+        }
+    }
+}
+
+/// Runs in the supervisor. Fails with the child's error if the command can't be run.
+fn leave_session_and_start(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
+    setsid()?;
+    socket.write_all(&[0])?;
+
+    // A successful exec closes the other end.
+    let mut error_number = [0; size_of::<i32>()];
+    if socket.read_exact(&mut error_number).is_err() {
+        return Ok(child);
+    }
+
+    waitpid(child, None)?;
+    Err(io::Error::from_raw_os_error(i32::from_ne_bytes(error_number)))
+}
+
+/// Runs in the child, and returns only if the command can't be run.
+fn exec_when_told(starter: &mut Command, socket: &mut UnixStream) -> io::Result<Infallible> {
+    set_pdeathsig(Signal::SIGKILL)?;
+    socket.read_exact(&mut [0])?;
+
+    SigSet::empty().thread_set_mask()?;
+    Err(starter.exec())
+}
