@@ -105,7 +105,8 @@ impl Table {
         let may_run_on = match end {
             End::Close => true,
             End::Kill => is_shown_by_info || self.server.version().is_production(),
-            _ => false,
+            End::UnblockError => is_shown_by_info,
+            End::Timeout | End::Unblock | End::Reset => false,
         };
         if told {
             let back = cmd!(self.control, "LOCK.RELEASE", "k", "B");
