@@ -3,6 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+/// Major, minor and patch.
+pub(super) type Version = [u32; 3];
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     /// Its address, without a login.
@@ -75,6 +78,18 @@ impl Facts {
 
     pub(super) fn number(&self, setting: &str) -> Option<u64> {
         self.setting(setting)?.parse().ok()
+    }
+
+    pub(super) fn is_valkey(&self) -> bool {
+        self.info.contains_key("valkey_version")
+    }
+
+    /// The server's own version. Valkey also reports a fixed `redis_version`, for old clients.
+    pub(super) fn version(&self) -> Option<Version> {
+        let field = if self.is_valkey() { "valkey_version" } else { "redis_version" };
+        let mut numbers = self.info(field).split(['.', '-']).map(|number| number.parse().ok());
+
+        Some([numbers.next()??, numbers.next()??, numbers.next()??])
     }
 
     /// The module's version as the server knows it: 100 is 0.1.0.

@@ -4,11 +4,8 @@
 use std::ops::Range;
 
 use super::access::User;
-use super::facts::Facts;
+use super::facts::{Facts, Version};
 use super::finding::Finding;
-
-/// Major, minor and patch.
-type Version = [u32; 3];
 
 const AFFECTED_REDIS: Range<Version> = [7, 0, 0]..[8, 6, 0];
 const AFFECTED_VALKEY: Range<Version> = [7, 0, 0]..[9, 1, 2];
@@ -54,14 +51,9 @@ fn restricted_default_user(server: &Facts) -> Option<Finding> {
 
 /// The server's version, if it has the bug.
 fn affected_version(server: &Facts) -> Option<Version> {
-    let (text, affected) = match server.info("valkey_version") {
-        "" => (server.info("redis_version"), AFFECTED_REDIS),
-        text => (text, AFFECTED_VALKEY),
-    };
-    let mut numbers = text.split(['.', '-']).map(|number| number.parse().ok());
-    let version = [numbers.next()??, numbers.next()??, numbers.next()??];
+    let affected = if server.is_valkey() { AFFECTED_VALKEY } else { AFFECTED_REDIS };
 
-    affected.contains(&version).then_some(version)
+    server.version().filter(|version| affected.contains(version))
 }
 
 #[cfg(test)]

@@ -145,9 +145,7 @@ fn skips_syncs(server: &Facts) -> bool {
 
 /// From Redis 8 and Valkey 8 on, I/O threads work while the main thread does, and may not wait for its sync.
 fn may_reply_before_sync(server: &Facts) -> bool {
-    let version = Some(server.info("valkey_version")).filter(|version| !version.is_empty());
-    let version = version.unwrap_or(server.info("redis_version"));
-    let is_old = version.starts_with("6.") || version.starts_with("7.");
+    let is_old = server.version().is_some_and(|version| version < [8, 0, 0]);
 
     !is_old && server.number("io-threads") > Some(1)
 }
@@ -214,7 +212,7 @@ fn keepalive(server: &Facts) -> Option<Finding> {
         _ => return None,
     };
     let why = format!(
-        "When a machine loses power or its network, the server notices it {after}. Until then its waiters stay in line \
+        "When a machine loses power or its network, the server notices it {after}. Until then its waiters stay queued \
          and are granted locks that nobody uses. The new value counts for new connections."
     );
     Some(server.finding("keepalive", problem, why, server.set(&[("tcp-keepalive", "10")])))
@@ -227,8 +225,8 @@ fn is_nearly(used: u64, limit: u64) -> bool {
 fn clients(server: &Facts) -> Option<Finding> {
     let (used, limit) = (server.count("connected_clients"), server.number("maxclients")?);
     is_nearly(used, limit).then(|| {
-        let why = "Each request that waits has a connection. At the limit the server refuses new ones, also to holders that \
-                   come back to renew. The system's limit of open files must allow for it.";
+        let why = "At the limit the server refuses new connections, also to holders that reconnect to renew. Each waiter \
+                   without a mailbox has one of its own. A higher limit needs as many open files.";
         let commands = server.set(&[("maxclients", &limit.saturating_mul(2).to_string())]);
         server.finding("clients", format!("{used} of {limit} connections (maxclients) are used"), why, commands)
     })
@@ -238,9 +236,9 @@ fn waiters(server: &Facts) -> Option<Finding> {
     let (used, limit) = (server.count("lock_places"), server.number("lock.max-waiters")?);
     is_nearly(used, limit).then(|| {
         let why = "At the limit, requests that would wait get the error QUEUEFULL. Look first at which lock they wait for. \
-                   Each one that waits takes about 32 KB of memory.";
+                   A waiter takes about 1 KB of memory with a mailbox, and about 40 KB if it blocks a connection.";
         let commands = server.set_module("max-waiters", &(2 * limit).min(1_000_000).to_string());
-        server.finding("waiters", format!("{used} of {limit} places in line (max-waiters) are used"), why, commands)
+        server.finding("waiters", format!("{used} of {limit} queue positions (max-waiters) are used"), why, commands)
     })
 }
 
@@ -249,7 +247,8 @@ fn waiters(server: &Facts) -> Option<Finding> {
 fn quarantine(server: &Facts) -> Option<Finding> {
     let keeps_all = server.info("aof_enabled") == "1"
         && server.setting("appendfsync") == Some("always")
-        && !skips_syncs(server);
+        && !skips_syncs(server)
+        && !may_reply_before_sync(server);
     let is_alone = !server.is_replica() && server.count("connected_slaves") == 0;
     let longest = server.number("lock.max-ttl").filter(|longest| *longest > LONGEST_QUARANTINE)?;
     (has_quarantine(server) && !(keeps_all && is_alone)).then(|| {

@@ -107,6 +107,11 @@ fn each_fault_of_a_server_is_found_with_what_mends_it() {
         ("connected_clients:8000", "clients", "CONFIG SET maxclients 20000"),
         ("lock_places:8000", "waiters", "CONFIG SET lock.max-waiters 20000"),
         ("aof_enabled:0, lock.quarantine yes", "quarantine", "CONFIG SET lock.max-ttl 3600000"),
+        (
+            "io-threads 4, redis_version:8.8.0, lock.quarantine yes",
+            "quarantine",
+            "CONFIG SET lock.max-ttl 3600000",
+        ),
         ("lock_panics:1", "panics", ""),
     ];
     for (fault, rule, command) in cases {
