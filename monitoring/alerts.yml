@@ -43,11 +43,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value | humanize }} leases on {{ $labels.instance }} ended by time in 15 minutes"
+          summary: "{{ $value | humanize }} leases on {{ $labels.instance }} expired in 15 minutes"
           description: >-
             Their owners did not release them: they have crashed, have lost their connection, or take longer than their
-            ttl. LOCK.LOG shows the keys and the owners. If your programs let locks end by time on purpose, raise the
-            threshold.
+            ttl. LOCK.LOG shows the keys and the owners. If your programs let locks expire on purpose, raise the threshold.
 
       - alert: RedislockLongWait
         expr: redis_script_values{key="lock_longest_wait"} > 60000
@@ -57,7 +56,7 @@ groups:
         annotations:
           summary: "A request on {{ $labels.instance }} has waited for a lock for more than a minute"
           description: >-
-            LOCK.BUSY shows the longest lines, and who holds these locks. 'redislock info KEY' shows one of them. If the
+            LOCK.BUSY shows the longest queues, and who holds these locks. 'redislock info KEY' shows one of them. If the
             holder works, wait for it or make its work shorter. If it is stuck, stop it. Then take the lock away from
             it: 'redislock break KEY'.
 
@@ -68,8 +67,8 @@ groups:
         annotations:
           summary: "Owners on {{ $labels.instance }} wait for one another"
           description: >-
-            The server has refused the request that would have closed the circle, so nobody is stuck. LOCK.LOG shows
-            each owner of the circle, what it holds and what it wants. Let all programs take these locks in the same
+            The server has refused the request that would have closed the cycle, so nobody is stuck. LOCK.LOG shows
+            each owner of the cycle, what it holds and what it wants. Let all programs take these locks in the same
             order, or together with LOCK.MACQUIRE.
 
       - alert: RedislockLinesNearlyFull
@@ -79,20 +78,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The lines for locks on {{ $labels.instance }} are nearly full"
+          summary: "The lock queues on {{ $labels.instance }} are nearly full"
           description: >-
-            At max-waiters (10000 by default) further requests get the error QUEUEFULL instead of a place in line.
-            LOCK.BUSY shows the longest lines, and who holds these locks. If so many waiters are normal, raise the
-            setting: 'CONFIG SET lock.max-waiters 20000'. Each costs a connection and about 32 KB of memory.
+            At max-waiters (100000 by default), further requests that would wait get the error QUEUEFULL.
+            LOCK.BUSY shows the longest queues, and who holds these locks. If so many waiters are normal, raise the
+            setting: 'CONFIG SET lock.max-waiters 200000'. A waiter takes about 1 KB of memory with a mailbox, and about
+            40 KB if it blocks a connection.
 
       - alert: RedislockLinesFull
         expr: increase(redis_errors_total{err="QUEUEFULL"}[5m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "The lines for locks on {{ $labels.instance }} are full"
+          summary: "The lock queues on {{ $labels.instance }} are full"
           description: >-
-            Requests with WAIT get the error QUEUEFULL. LOCK.BUSY shows the longest lines, and who holds these locks. If
+            Requests with WAIT get the error QUEUEFULL. LOCK.BUSY shows the longest queues, and who holds these locks. If
             a holder is stuck, take the lock away from it: 'redislock break KEY'. Otherwise raise the setting
             max-waiters.
 
@@ -105,8 +105,9 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the connections of {{ $labels.instance }} are in use"
           description: >-
-            Each waiter needs a connection. When none is left, nobody can release a lock from a new connection. LOCK.BUSY
-            shows the longest lines, CLIENT LIST all connections. Raise maxclients, or end what connects too often.
+            At maxclients, a holder that reconnects can't renew or release. CLIENT LIST shows all connections. A waiter
+            needs one of its own unless it uses a mailbox, as the packages do from 0.3.0 on. Raise maxclients, or upgrade
+            those clients.
 
       - alert: RedislockEvictions
         expr: >-

@@ -56,7 +56,7 @@ Suggests: redis-server (>= 5:6.2.2), prometheus-redis-exporter
 Section: database
 Priority: optional
 Description: distributed locks as commands of Redis and Valkey
- A module for the server, with leases, fencing tokens, and waiting in line; and
+ A module for the server, with leases, fencing tokens, and fair queues; and
  the program redislock, which runs a command under a lock and shows who holds
  one. With alerts for Prometheus and a dashboard for Grafana.
 END

@@ -202,7 +202,7 @@ pub(crate) enum Command {
     /// The next one who waits gets the lock. `redislock exec` ends a command whose lock was taken away.
     ///
     /// With `--owner` and without a key, everything is taken away from this owner: all locks that it holds, and its
-    /// places in line. redislock shows them and asks first.
+    /// positions in queues. redislock shows them and asks first.
     Break {
         /// The key of the lock, also as `list` shows it
         #[arg(required_unless_present = "owner", value_parser = name())]
