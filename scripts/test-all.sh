@@ -57,6 +57,13 @@ start() { # GROUP NICENESS
         sed --unbuffered "s/^/$1: /" | tee "target/test-all-$1.log"
 }
 
+# The other groups have written on since a failure, so its report comes once more, without backtraces. The logs of servers
+# follow a panic and can be long, so the panics come last.
+repeat_failure() { # LOG
+    grep -vE '^\w+: +([0-9]+: |at )' "$1" | tail -n 60
+    tail -n 2000 "$1" | grep --after-context 1 --no-group-separator ' panicked at ' | tail -n 12 || true
+}
+
 run --jobs 2 build variants
 run doc
 mkdir -p target
@@ -70,8 +77,7 @@ trap 'kill -- "${groups[@]/#/-}"' INT TERM
 set +m
 failed=
 for group in "${!groups[@]}"; do wait "${groups[$group]}" || failed+=" $group"; done
-# The other groups have written on since a failure, so its report comes once more, without backtraces.
-for group in $failed; do grep -vE '^\w+: +([0-9]+: |at )' "target/test-all-$group.log" | tail -n 60; done
+for group in $failed; do repeat_failure "target/test-all-$group.log"; done
 [[ -z $failed ]] || { echo "test-all: FAILED:$failed" >&2 && exit 1; }
 trap - INT TERM
 # Alone: beside the Rust tests its proxies can stand still for seconds, and correct clients then time out.
