@@ -137,16 +137,17 @@ async def holders_waiters_and_sessions_follow_a_planned_sentinel_failover(s: Sta
 async def fail_over(sentinel: int, name: str, replica: int) -> None:
     """Asks for a failover until Sentinel knows the replica, and waits for its end."""
 
-    async def has_switched() -> bool:
-        primary = fields(await ask(sentinel, "SENTINEL", "MASTER", name))
-        if int(primary["port"]) == replica:
-            return True
-
+    async def is_accepted() -> bool:
         with suppress(ServerError):
-            await ask(sentinel, "SENTINEL", "FAILOVER", name)
+            return bool(await ask(sentinel, "SENTINEL", "FAILOVER", name))
         return False
 
-    await until(has_switched, bool)
+    async def primary_port() -> int:
+        return int(fields(await ask(sentinel, "SENTINEL", "MASTER", name))["port"])
+
+    # One more request could arrive after the switch, and would fail over back to the old primary.
+    await until(is_accepted, bool)
+    await until(primary_port, lambda port: port == replica)
 
 
 async def drop_pooled_connections(server: int, session_key: str) -> None:

@@ -47,9 +47,9 @@ pub(crate) fn is_primary(server: &Server) -> bool {
 impl Group {
     /// Starts one server with each of these settings, and waits until the primary grants.
     pub(crate) fn start(manager: Manager, version: Version, settings: Vec<Builder>) -> Self {
-        let group = match manager {
+        let mut group = match manager {
             Manager::Cluster => Self::start_cluster(version, settings),
-            Manager::Person | Manager::Sentinel => Self::start_replicated(manager, version, settings),
+            Manager::Person | Manager::Sentinel => Self::start_replicated(manager, settings),
         };
 
         let primary = &group.members[0];
@@ -63,10 +63,16 @@ impl Group {
             order(primary, &["LOCK.ACQUIRE", "ready", "tester", "1"]).is_some_and(|reply| !reply.is_error())
         });
 
+        // Sentinel comes last. It asks for the replicas when it starts, and then only every ten seconds. And it would take
+        // a short stall of the primary for a failure, while the steps above need that primary.
+        if manager == Manager::Sentinel {
+            group.voters.push(Server::builder(version).sentinel_of(primary).start());
+        }
+
         group
     }
 
-    fn start_replicated(manager: Manager, version: Version, settings: Vec<Builder>) -> Self {
+    fn start_replicated(manager: Manager, settings: Vec<Builder>) -> Self {
         let mut members: Vec<Server> = Vec::new();
         for builder in settings {
             let builder =
@@ -74,15 +80,7 @@ impl Group {
             members.push(builder.start());
         }
 
-        let mut voters = Vec::new();
-        if manager == Manager::Sentinel {
-            // It asks for the replicas when it starts, and then only every ten seconds.
-            let count = format!("connected_slaves:{}", members.len() - 1);
-            eventually(PATIENCE, || says(&members[0], &["INFO", "replication"], &count));
-            voters.push(Server::builder(version).sentinel_of(&members[0]).start());
-        }
-
-        Self { manager, members, voters }
+        Self { manager, members, voters: Vec::new() }
     }
 
     /// The group serves all slots but two, which make voters of two more primaries.

@@ -101,7 +101,8 @@ describe("a primary that hangs", { concurrency: true }, () => {
       const id = String(await hung.admin.call("CLUSTER", "MYID"));
       for (const { port } of nodes) await replica.admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
       await eventually(() => replica.admin.call("CLUSTER", "REPLICATE", id).then(Boolean, () => false));
-      await eventually(async () => /known_nodes:4/.test(String(await replica.admin.call("CLUSTER", "INFO"))));
+      // It takes over only the slots that it knows of.
+      await eventually(async () => /cluster_state:ok/.test(String(await replica.admin.call("CLUSTER", "INFO"))));
 
       // The key "b" is in a slot of the first node.
       const { client, close } = await library.openCluster(nodes[1]!.port);

@@ -12,11 +12,12 @@ use redislock_testkit::{
 
 use crate::support::*;
 
-/// A Sentinel that starts no failover by itself, however the machine stalls.
+/// A Sentinel that neither starts a failover by itself nor aborts one, however the machine stalls.
 pub(crate) fn sentinel_of(primary: &Server) -> Builder {
     Server::builder(Version::first())
         .sentinel_of(primary)
         .config("sentinel down-after-milliseconds", "primary 60000")
+        .config("sentinel failover-timeout", "primary 60000")
 }
 
 /// What becomes of the locker's subscription to the announcements of a Sentinel.
