@@ -21,7 +21,8 @@ fn churn(client: &mut Client, seed: u64, rounds: usize) {
     };
     for _ in 0..rounds {
         let (key, owner) = (format!("k{}", pick(12)), format!("owner-{}", pick(4)));
-        let ttl = 20_000 + pick(50_000);
+        // Longer than any test: on a replica, a lease outlives its original by the delay of the transfer.
+        let ttl = 600_000 + pick(50_000);
         match pick(12) {
             0 | 1 => cmd!(client, "LOCK.ACQUIRE", key, owner, ttl),
             2 | 3 => cmd!(client, "LOCK.ACQUIRE", key, owner, ttl, "SHARED"),

@@ -148,9 +148,12 @@ every_server! {
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", policy).ok();
             let mut written = room_for;
             eventually(6 * SOON, || {
-                for _ in 0..100 {
-                    written += 1;
-                    write(&mut client, written);
+                // Pipelined: with I/O threads on a busy machine, a round trip for each write takes minutes in all.
+                for _ in 0..10 {
+                    let batch = written + 1..=written + 10;
+                    batch.clone().for_each(|n| send!(client, "SET", format!("cache{n}"), &value, "EX", 1_000));
+                    batch.for_each(|_| drop(client.read()));
+                    written += 10;
                 }
                 written > 3 * room_for && number("lock_restored") >= LOCKS / 2
             });

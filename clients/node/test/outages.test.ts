@@ -64,8 +64,7 @@ describe("an outage", { concurrency: true }, () => {
       await locks.using("k", {}, () => {});
       await server.admin.config("RESETSTAT");
 
-      relay.isDown = true;
-      relay.sockets[0]!.destroy();
+      relay.goDown();
       await new Promise((resolve) => (client as unknown as Redis).once("reconnecting", resolve));
       const calls = Array.from({ length: 300 }, (_, at) => locks.acquire(`${at}`, { wait: 0 }));
       await Promise.all(calls.map((call) => assert.rejects(call, (error) => !(error instanceof LockNotGrantedError))));
@@ -83,8 +82,7 @@ describe("an outage", { concurrency: true }, () => {
       const locks = new Locks(client, { logger: recorder() });
       await locks.using("k", {}, () => {});
 
-      relay.isDown = true;
-      relay.sockets[0]!.destroy();
+      relay.goDown();
       await new Promise((resolve) => (client as unknown as Redis).once("reconnecting", resolve));
       const wait = locks.acquire("k", { wait: Infinity });
       close();

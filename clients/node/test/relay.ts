@@ -26,6 +26,12 @@ export class Relay {
     return relay;
   }
 
+  /** Cuts every connection, and accepts no new one until `isDown` is cleared. */
+  goDown(): void {
+    this.isDown = true;
+    for (const socket of this.sockets) socket.destroy();
+  }
+
   #serve(near: Socket): void {
     if (this.isDown) {
       near.destroy();

@@ -54,9 +54,12 @@ class Proxy:
 class _Link:
     def __init__(self, proxy: Proxy, client: socket.socket, server: socket.socket):
         self._proxy = proxy
+        self._client = client
         self._ends = (client, server)
         self._doomed = False
         self.requests = b""
+        # What has been sent on to the client.
+        self.replies = b""
         self.silent = proxy.silent
         proxy.links.append(self)
         threading.Thread(target=self._pass, args=(client, server, self._request), daemon=True).start()
@@ -72,6 +75,8 @@ class _Link:
             while data := source.recv(65536):
                 if look(data) and not self.silent:
                     target.sendall(data)
+                    if target is self._client:
+                        self.replies += data
         # Silence swallows the end of a link, too.
         if not self.silent:
             self.cut()

@@ -170,7 +170,9 @@ def test_a_wait_on_a_server_that_hangs_is_no_refusal(front, proxy, one_server):
     one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
     lock = redislock.Lock(front.client(proxy.port, socket_timeout=None), "orders:42", blocking_timeout=3)
     waiter = front.start(lock.acquire)
-    front.until(lambda: one_server.waiters("orders:42") or waiter.done())
+
+    # Without that reply, a client that has no socket timeout hangs in the request itself.
+    front.until(lambda: any(b"PENDING" in link.replies for link in proxy.links) or waiter.done())
     proxy.silent = True
     proxy.silence()
     with pytest.raises(front.errors.TimeoutError):
