@@ -35,10 +35,12 @@ pub(crate) async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bo
     event(as_json, "granted", &lock, json!({}));
     // A shell may leave children to this process, as for `2> >(logger)`. They are not those of the command.
     let earlier: Vec<_> = tree::descendants().iter().map(|process| process.pid).collect();
+    let continues = Signals::new(&Signal::SIGCONT.into())
+        .map_err(|error| Failure::system("signals cannot be read", error))?;
     let job = Job::start(exec, &environment(&lock, exec), run_until(&lock, exec)).map_err(|error| {
         Failure::system("the command cannot be started, for which /proc is needed", error)
     })?;
-    let course = follow(&lock, &job, exec, signals, as_json).await?;
+    let course = follow(&lock, &job, exec, signals, &continues, as_json).await?;
     if !job.conclude().is_ok_and(|status| status.success()) {
         // What it looked after must not go on alone.
         tree::wipe_out();
@@ -80,6 +82,7 @@ async fn follow(
     job: &Job,
     exec: &Exec,
     signals: &Signals,
+    continues: &Signals,
     as_json: bool,
 ) -> Result<Course, Failure> {
     let mut course = Course::default();
@@ -110,6 +113,7 @@ async fn follow(
                 None => return Ok(course),
             },
             received = signals.next() => pass_on(received, job, course.ended.is_some()),
+            received = continues.next() => go_on(received, job),
             () = sleep(exec.request.ttl / WORDS_PER_TTL) => {}
             () = sleep_until(explain_at.unwrap_or_else(Instant::now)), if explain_at.is_some() => {
                 explain_at = None;
@@ -128,6 +132,13 @@ fn pass_on(received: Received, job: &Job, has_ended: bool) {
             let _ = raise(Signal::SIGSTOP);
         }
         _ => job.pass_on(received.signal),
+    }
+}
+
+/// `fg` and `bg` continue only the process group of redislock. A command such as `timeout` has left it.
+fn go_on(received: Received, job: &Job) {
+    if received.sender != job.supervisor() && !tree::shares_group() {
+        job.pass_on(Signal::SIGCONT);
     }
 }
 

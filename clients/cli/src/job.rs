@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl::set_child_subreaper;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigHandler, SigSet, Signal, kill, signal};
 use nix::unistd::Pid;
 use tokio::net::UnixStream;
 
@@ -31,6 +31,11 @@ impl Job {
     ) -> io::Result<Self> {
         // Were the supervisor killed, its children would come here to be ended.
         set_child_subreaper(true)?;
+
+        // If the caller ignores SIGCHLD, that is inherited, and the kernel discards the exit status of every child.
+        // SAFETY: the default action runs no code of this program.
+        unsafe { signal(Signal::SIGCHLD, SigHandler::SigDfl) }?;
+
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let orders = Orders {
@@ -44,6 +49,8 @@ impl Job {
         // This program as it was when it started, even if its file was replaced or deleted since.
         let mut starter = Command::new("/proc/self/exe");
         starter.arg0(NAME).args(orders.to_arguments()).envs(environment.iter().cloned());
+        // In a group of its own, it survives what is sent to the group of redislock.
+        starter.process_group(0);
         let prepare = move || {
             SigSet::all().thread_block()?;
             fcntl(&theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;

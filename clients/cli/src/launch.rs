@@ -1,11 +1,12 @@
 //! How the supervisor starts the command.
 //!
-//! The command stays in the process group of redislock: there it may use the terminal, and gets its keys. The supervisor
-//! moves to a new session, where it survives what is sent to that group.
+//! The command runs in the process group of redislock: there it may use the terminal, and gets its keys. Its parent, the
+//! supervisor, is in another group.
 //!
-//! A new group in the same session would not do. Under cron or systemd, the group of redislock is orphaned: no member has
-//! its parent in another group of the session. The command would be such a member, so its end would orphan the group
-//! again. If any member is stopped then, the kernel sends SIGHUP and SIGCONT to the group.
+//! Under cron or systemd, the group of redislock leads its session and is orphaned: no member has its parent in another
+//! group of the session. The command would be such a member, so its end would orphan the group again. If any member is
+//! stopped then, the kernel sends SIGHUP and SIGCONT to the group. So the supervisor leaves such a session. It stays in
+//! all others, because job control needs the command's parent there.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -17,12 +18,12 @@ use std::process::{self, Command};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, Pid, fork, setsid};
+use nix::unistd::{ForkResult, Pid, fork, getsid, setpgid, setsid};
 
 use crate::exit::SOFTWARE;
 
-/// Starts the command, and moves this process to a new session before the command runs.
-pub(crate) fn launch(command: &[OsString]) -> io::Result<Pid> {
+/// Starts the command in this process group.
+pub(crate) fn launch(command: &[OsString], group: Pid) -> io::Result<Pid> {
     let (program, arguments) = command.split_first().ok_or(ErrorKind::InvalidInput)?;
     let mut starter = Command::new(program);
     starter.args(arguments);
@@ -33,7 +34,12 @@ pub(crate) fn launch(command: &[OsString]) -> io::Result<Pid> {
     match unsafe { fork() }? {
         ForkResult::Parent { child } => {
             drop(child_end);
-            leave_session_and_start(child, parent_end)
+            setpgid(child, group)?;
+
+            if group == getsid(None)? {
+                leave_session(group)?;
+            }
+            let_exec(child, parent_end)
         }
         ForkResult::Child => {
             drop(parent_end);
@@ -45,9 +51,15 @@ pub(crate) fn launch(command: &[OsString]) -> io::Result<Pid> {
     }
 }
 
-/// Runs in the supervisor. Fails with the child's error if the command can't be run.
-fn leave_session_and_start(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
+/// The leader of a group can't start a session, so the supervisor first joins another group.
+fn leave_session(other_group: Pid) -> io::Result<()> {
+    setpgid(Pid::this(), other_group)?;
     setsid()?;
+    Ok(())
+}
+
+/// Runs in the supervisor. Fails with the child's error if the command can't be run.
+fn let_exec(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
     socket.write_all(&[0])?;
 
     // A successful exec closes the other end.

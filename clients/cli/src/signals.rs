@@ -40,6 +40,9 @@ pub(crate) fn block() -> io::Result<SigSet> {
     let set: SigSet =
         CAUGHT.into_iter().filter(|signal| ignored & (1 << (*signal as u32 - 1)) == 0).collect();
     set.thread_block()?;
+
+    // `exec` reads this one apart from the others. Blocking it does not keep the process from going on.
+    SigSet::from(SIGCONT).thread_block()?;
     Ok(set)
 }
 

@@ -15,7 +15,7 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
-use nix::unistd::{Pid, getppid};
+use nix::unistd::{Pid, getpgid, getppid};
 
 use crate::exit::SOFTWARE;
 use crate::launch::launch;
@@ -114,7 +114,7 @@ impl Supervisor {
         let signals = signals::open(&SigSet::all())?;
         let alarm = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
         let redislock = getppid();
-        let command = launch(&orders.command)?;
+        let command = launch(&orders.command, getpgid(Some(redislock))?)?;
         let mut supervisor = Self {
             redislock,
             line: Some(line.try_clone()?),

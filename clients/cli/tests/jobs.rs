@@ -97,6 +97,48 @@ fn ctrl_z_stops_the_whole_job_and_fg_goes_on_with_it() {
     assert!(!is_locked(&server, "k"));
 }
 
+/// `timeout` puts itself and its child into a new process group.
+#[test]
+fn ctrl_z_and_fg_reach_a_command_that_has_its_own_process_group() {
+    let (dir, server) = (tempdir().unwrap(), server());
+    let terminal = Terminal::new(&server, dir.path());
+    terminal.enter(&format!("redislock exec --key k -- timeout 600 sh -c '{UNTIL_END}'"));
+    let command = number_in(dir.path(), "command");
+
+    terminal.press("\x1a");
+    terminal.wait_for("Stopped");
+    wait_until("the command is stopped", || state(command) == Some('T'));
+
+    terminal.enter("fg");
+    wait_until("the command goes on", || state(command) != Some('T'));
+
+    std::fs::write(dir.path().join("end"), "now\n").unwrap();
+    terminal.wait_for("finished");
+}
+
+#[test]
+fn the_exit_status_is_kept_when_the_caller_ignores_sigchld() {
+    let server = server();
+
+    for (command, status) in [("true", 0), ("false", 1), ("no-such-command", 127)] {
+        let output = Command::new("env")
+            .args([
+                "--ignore-signal=CHLD",
+                env!("CARGO_BIN_EXE_redislock"),
+                "exec",
+                "--key",
+                "k",
+                "--",
+                command,
+            ])
+            .env("REDISLOCK_NODES", server.url())
+            .output()
+            .unwrap();
+
+        assert_eq!(code(&output), status, "{command}: {}", text(&output.stderr));
+    }
+}
+
 #[test]
 fn a_job_that_stays_stopped_loses_the_lock_and_is_ended() {
     let (dir, server) = (tempdir().unwrap(), server());
