@@ -32,7 +32,7 @@ pub(crate) fn replica_connected(ctx: Ctx<'_>) {
     static WAS_SAID: AtomicBool = AtomicBool::new(false);
     let needs_none = server_setting(ctx, c"min-replicas-to-write").is_some_and(|setting| setting == "0");
     if needs_none && !WAS_SAID.swap(true, Ordering::Relaxed) {
-        let danger = "a primary that lost its replicas goes on granting: set min-replicas-to-write";
+        let danger = "a failover can lose grants: give the module the setting replicas, or at least set min-replicas-to-write";
         ctx.log(c"warning", &format!("redislock: {danger}"));
     }
 }
@@ -54,7 +54,7 @@ pub(crate) fn users_loaded(ctx: Ctx<'_>) {
     };
     let danger = format!(
         "this server replays the AOF's transactions with the rights of the default user, so a restart loses {loss}: \
-         give that user ~* &* +@all (it can stay off), or upgrade to Redis 8.6 or Valkey 9.1.2"
+         turn that user off and give it ~* &* +@all, or upgrade to Redis 8.6 or Valkey 9.1.2"
     );
     ctx.log(c"warning", &format!("redislock: {danger}"));
 }

@@ -227,8 +227,8 @@ pub(crate) enum Command {
     /// Looks at each server behind the nodes, also at replicas and at all members of a cluster. Writes what is wrong, why
     /// it matters, and the commands that mend it, and nothing if all is well. The commands need the password in
     /// REDISCLI_AUTH. It changes nothing itself. The user needs the rights for INFO, TIME, CONFIG GET, ACL LIST and
-    /// COMMAND INFO; what the server does not answer is said on standard error. The exit status is 1 if something is
-    /// wrong, and 69 if a server is out of reach.
+    /// COMMAND INFO, and in a cluster for CLUSTER INFO, NODES and SLOTS; what the server does not answer is said on
+    /// standard error. The exit status is 1 if something is wrong, and 69 if a server is out of reach.
     Doctor {
         /// The ttl that your programs use, against which the time for an answer is judged
         #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = duration)]
@@ -299,7 +299,8 @@ pub(crate) struct Exec {
     /// Leave the lock held for this long after the grant, even if the command ends earlier
     ///
     /// With `--nonblock`, a short job that several machines start at nearly the same time then runs once. redislock
-    /// still exits when the command has ended; the lock expires by itself.
+    /// still exits when the command has ended; the lock expires by itself. TIME must not exceed the server's `max-ttl`:
+    /// otherwise redislock prints a warning, and the lock expires within `--ttl`.
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "session")]
     pub(crate) hold_at_least: Option<Duration>,
 

@@ -33,7 +33,8 @@ pub(crate) const STATUSES: [(u8, &str); 8] = [
     (SOFTWARE, "the operating system refused something that redislock needs"),
     (
         NOT_GRANTED,
-        "somebody else had the lock until the wait ended (--conflict-exit-code gives another status)",
+        "somebody else had the lock until the wait ended, this owner holds it already, or the wait would deadlock \
+         (--conflict-exit-code gives another status)",
     ),
     (LOST, "the lock was lost: `exec` has ended the command, or `release` found it not held"),
     (NOT_RUN, "the command was found, but could not be run"),

@@ -91,8 +91,9 @@ const TOP: [(&str, &str); 5] = [
     ),
     (
         "What it may ask",
-        "INFO, SCAN, LOCK.INFO and LOCK.WAITERS; for administrators also LOCK.BUSY, LOCK.LOG and CLIENT LIST, and LOCK.BREAK \
-         to take a lock away. When a command is refused, redislock says so in its place and shows the rest.",
+        "INFO, SCAN, LOCK.INFO and LOCK.WAITERS, and SELECT, MULTI and EXEC for locks in other databases; for administrators \
+         also LOCK.BUSY, LOCK.LOG and CLIENT LIST, and LOCK.BREAK to take a lock away. When a command is refused, redislock \
+         says so in its place and shows the rest.",
     ),
     (
         "What it costs",

@@ -23,7 +23,8 @@ pub enum Error {
         /// The votes of the last round.
         votes: Votes,
     },
-    /// Too few nodes could be reached for a majority. Nothing is known about other holders.
+    /// Too few nodes could serve the request: they are unreachable, out of memory, read-only, without their replicas, or
+    /// in quarantine. Nothing is known about other holders.
     #[error("no majority of the nodes could be reached ({votes})")]
     NoQuorum {
         /// Every node's vote.

@@ -29,7 +29,7 @@
 //! |---|---|---|---|
 //! | **one server** | no, while it [keeps its data](#when-a-server-loses-data) | no failure: while the server is down, nobody gets the lock | always |
 //! | **a primary with replicas** (Sentinel, cluster) | after a failover, if the new primary has missed a grant. The module's setting `replicas` prevents that; [`acknowledged_by`](LockRequest::acknowledged_by) only makes it rarer | the loss of the primary | above all that the new primary has seen; beyond that, if the servers' clocks agree |
-//! | **three or five independent servers** | no, while a majority [keeps its data](#when-a-server-loses-data) | the loss of a minority | [always](#several-independent-servers) |
+//! | **three or five independent servers** | no, if each server [keeps its data or has a quarantine](#when-a-server-loses-data) | the loss of a minority | [always](#several-independent-servers) |
 //!
 //! All of this assumes that clocks run at the same rate, to within one percent. And a process can be paused between its
 //! check of the guard and its write. So a resource that must never have two writers has to check the
@@ -40,9 +40,11 @@
 //! A server that restarts without its latest writes has forgotten some grants, and grants those locks again. Either of
 //! these prevents that:
 //!
-//! * `appendonly yes` with `appendfsync always`. Every grant then costs a write to disk.
+//! * `appendonly yes`, `appendfsync always`, `no-appendfsync-on-rewrite no` and, from Redis 8 and Valkey 8 on,
+//!   `io-threads 1`. Every grant then costs a write to disk.
 //! * The module's setting `quarantine yes`. After a restart or a promotion, the server refuses new grants until every
-//!   lease that it may have forgotten has expired. The locker treats it as unreachable meanwhile.
+//!   lease that it may have forgotten has expired. That takes `max-ttl`, a day by default, so lower that setting, too. The
+//!   locker treats the server as unreachable meanwhile.
 //!
 //! # Waiting
 //!

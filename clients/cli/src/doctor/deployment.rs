@@ -55,8 +55,8 @@ fn versions(servers: &[Facts]) -> Vec<Finding> {
     let old = servers.iter().filter_map(|server| {
         let version = server.module().filter(|version| *version < newest)?;
         let why = format!(
-            "It lacks newer commands, and it may not read the locks that a newer module sends.{} Replace the file of the \
-             module and restart the server, replicas first.",
+            "It lacks newer commands, and it may not read the locks that a newer module sends.{} Upgrade the replicas \
+             first, as docs/operating.md describes. Don't copy over the file of the module: that crashes a running server.",
             server.danger_to_slots()
         );
         let problem = format!("the module is old: it is {}, and there is {}", show(version), show(newest));

@@ -128,13 +128,15 @@ fn persistence(server: &Facts) -> Option<Finding> {
         }
         ("1", _) if may_reply_before_sync(server) => {
             let why = "I/O threads can send a grant before it is in the append-only file. After a crash the server then \
-                       grants that lock again. Restart it with io-threads 1, or give the module `quarantine yes`.";
+                       grants that lock again. Restart it with io-threads 1, or give the module `quarantine yes` and a \
+                       short max-ttl.";
             return Some(server.finding("persistence", "io-threads is above 1", why, Vec::new()));
         }
         _ => return None,
     };
     let why = "After a crash the server has forgotten the last grants, and grants these locks again. The setting \
-               `quarantine yes` of the module is the other way, without the cost of a write for each grant.";
+               `quarantine yes` of the module is the other way, without the cost of a write for each grant. After \
+               each start it grants no lock for max-ttl, a day by default, so lower that, too.";
     Some(server.finding("persistence", problem, why, server.set(settings)))
 }
 

@@ -167,7 +167,8 @@ class Lock(LockLogic, redis.lock.Lock):
         """Runs a command in the server if the lock is held at that instant, and returns its reply.
 
         Raises `LockNotOwnedError` if not, and then nothing ran. The command is sent once: after a `ConnectionError` or
-        `TimeoutError` it may have run. Needs Redis 7.0 or later, or Valkey.
+        `TimeoutError` it may have run. Needs Redis 7.0 or later, or Valkey. Of a lock on several names, the server
+        checks only the first.
 
         >>> with client.lock("orders:42", timeout=10) as lock:
         ...     lock.guarded("INCR", "orders")
@@ -189,6 +190,8 @@ class Redis(MakesLocks[Lock], redis.Redis):
 
     def close(self) -> None:
         """Ends this client's waits for locks, finishes its releases, and closes it. Locks that are held stay so.
+
+        A client that was given a `connection_pool` does not close it. Its waits and releases then go on.
 
         >>> redislock.Redis.from_url(url).close()
         """

@@ -126,7 +126,10 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
         return await self._owned()
 
     async def guarded(self, *command: Any) -> Any:
-        """Runs a command in the server if the lock is held at that instant, and returns its reply."""
+        """Runs a command in the server if the lock is held at that instant, and returns its reply.
+
+        Of a lock on several names, the server checks only the first.
+        """
         return await self._guarded(command)
 
 
@@ -142,6 +145,9 @@ class Redis(MakesLocks[Lock], redis.asyncio.Redis):  # type: ignore[misc]
     _lock_class = Lock
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
-        """Ends this client's waits for locks, finishes its releases, and closes it. Locks that are held stay so."""
+        """Ends this client's waits for locks, finishes its releases, and closes it. Locks that are held stay so.
+
+        A client that was given a `connection_pool` does not close it. Its waits and releases then go on.
+        """
         await finish(self, close_connection_pool)
         await super().aclose(close_connection_pool)
