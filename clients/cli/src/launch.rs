@@ -36,7 +36,8 @@ pub(crate) fn launch(command: &[OsString], group: Pid) -> io::Result<Pid> {
             drop(child_end);
             setpgid(child, group)?;
 
-            if group == getsid(None)? {
+            // In a PID namespace, both ids are 0 if their leaders are outside of it.
+            if group.as_raw() != 0 && group == getsid(None)? {
                 leave_session(group)?;
             }
             let_exec(child, parent_end)
