@@ -18,6 +18,9 @@ const FIRST_FIXED_VALKEY: Version = Version::new(9, 1, 2);
 /// What the module's records need. SELECT stands inside a block, and later records depend on it, too.
 const COMMANDS: [&[&str]; 3] = [&["LOCK.APPLY", "", ""], &["LOCK.RELEASE", "", ""], &["SELECT", "0"]];
 
+/// What clients move locks with. The module does not lend the default user these rights, but warns if it lacks them.
+const MOVES: [&[&str]; 2] = [&["RENAME", "", ""], &["MOVE", "", "0"]];
+
 const SELECTOR_IF_OFF: &[u8] = b"(~* +lock.apply +select +lock.release)";
 
 /// An ACL SAVE during the load would keep the selector, so a user that is on does not get LOCK.RELEASE. A release that
@@ -37,14 +40,17 @@ pub(crate) enum Loss {
 
 /// What a restart from the AOF would lose with today's default user.
 pub(crate) fn loss(ctx: Ctx<'_>) -> Option<Loss> {
-    let user = restricted_user(ctx)?;
+    let user = replaying_user(ctx)?;
 
-    Some(if user.rules().is_some() { Loss::OtherCommands } else { Loss::Locks })
+    if !may_run_all(&user, &COMMANDS) {
+        return Some(if user.rules().is_some() { Loss::OtherCommands } else { Loss::Locks });
+    }
+    (!may_run_all(&user, &MOVES)).then_some(Loss::OtherCommands)
 }
 
 /// The AOF will be loaded.
 pub(crate) fn grant(ctx: Ctx<'_>) {
-    let Some(user) = restricted_user(ctx) else { return };
+    let Some(user) = replaying_user(ctx).filter(|user| !may_run_all(user, &COMMANDS)) else { return };
     let Some(rules) = user.rules() else { return };
 
     if user.apply(if rules.is_on { SELECTOR_IF_ON } else { SELECTOR_IF_OFF }) {
@@ -71,8 +77,8 @@ pub(crate) fn revoke() {
     }
 }
 
-/// The default user, if this server has the bug and that user may not run the module's records on every key.
-fn restricted_user(ctx: Ctx<'_>) -> Option<DefaultUser> {
+/// The default user, if this server has the bug.
+fn replaying_user(ctx: Ctx<'_>) -> Option<DefaultUser> {
     // Redis 6.2 has neither this API nor the bug.
     let user = DefaultUser::get()?;
     let is_fixed = match Release::of(ctx)? {
@@ -80,5 +86,10 @@ fn restricted_user(ctx: Ctx<'_>) -> Option<DefaultUser> {
         Release::Valkey(valkey) => valkey >= FIRST_FIXED_VALKEY,
     };
 
-    (!is_fixed && !COMMANDS.iter().all(|command| user.may_run(command))).then_some(user)
+    (!is_fixed).then_some(user)
+}
+
+/// Whether the user may run these commands on every key.
+fn may_run_all(user: &DefaultUser, commands: &[&[&str]]) -> bool {
+    commands.iter().all(|command| user.may_run(command))
 }

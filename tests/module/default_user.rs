@@ -7,6 +7,7 @@ use crate::support::{SOON, at_once, say, wait};
 use redislock_testkit::{Client, Fsync, Server, Version, cmd, eventually, every_server, holders};
 
 const WARNING: &str = "replays the AOF's transactions with the rights of the default user";
+const ALL_RIGHTS: &str = "default off ~* &* +@all";
 
 fn start(version: Version, default_user: &str) -> Server {
     Server::builder(version).default_user(default_user).aof(Fsync::Always).start()
@@ -80,15 +81,15 @@ every_server! {
     }
 
     fn the_log_warns_exactly_where_a_restart_loses_other_commands(version) {
-        for line in ["default off", "default off ~* &* +@all"] {
+        for line in ["default off", "default off ~* &* +@all -rename", ALL_RIGHTS] {
             let server = start(version, line);
-            at_once(&mut server.connect(), &["MULTI", "SET a v", "SET b v", "EXEC"]);
+            at_once(&mut server.connect(), &["MULTI", "SET a v", "RENAME a b", "SET a v", "EXEC"]);
 
             server.restart();
 
             let mut client = server.connect();
-            let is_lost = say(&mut client, "EXISTS a b").int() == 0;
-            assert!(!is_lost || line == "default off", "the advice of the warning helps");
+            let is_lost = say(&mut client, "EXISTS a b").int() < 2;
+            assert!(!is_lost || line != ALL_RIGHTS, "the advice of the warning helps");
             if is_lost {
                 eventually(SOON, || server.log().contains(WARNING));
             } else {
