@@ -56,6 +56,26 @@ fn all_end(processes: &[u32]) {
     }
 }
 
+/// Presses Ctrl-Z and enters `fg`, and waits each time until the command has followed.
+fn suspend_and_resume(terminal: &Terminal, command: u32) {
+    terminal.press("\x1a");
+    terminal.wait_for("Stopped");
+    wait_until("the command is stopped", || state(command) == Some('T'));
+
+    terminal.enter("fg");
+    wait_until("the command goes on", || state(command) != Some('T'));
+}
+
+/// `redislock exec` with this command, as the last arguments of another program.
+fn exec_through(caller: &str, arguments: &[&str], server: &Server, command: &str) -> Command {
+    let tool = redislock(&[server]);
+
+    let mut caller = Command::new(caller);
+    caller.args(arguments).arg(tool.get_program()).args(tool.get_args());
+    caller.args(["exec", "--key", "k", "--", command]);
+    caller
+}
+
 #[test]
 fn the_command_reads_from_the_terminal_while_its_input_is_a_pipe() {
     let (dir, server) = (tempdir().unwrap(), server());
@@ -84,11 +104,7 @@ fn ctrl_z_stops_the_whole_job_and_fg_goes_on_with_it() {
     terminal.enter(&format!("echo hi | redislock exec --key k -- sh -c '{UNTIL_END}; exit 3'"));
     let command = number_in(dir.path(), "command");
     for _ in 0..3 {
-        terminal.press("\x1a");
-        terminal.wait_for("Stopped");
-        wait_until("the command is stopped", || state(command) == Some('T'));
-        terminal.enter("fg");
-        wait_until("the command goes on", || state(command) != Some('T'));
+        suspend_and_resume(&terminal, command);
     }
     std::fs::write(dir.path().join("end"), "now\n").unwrap();
     terminal.wait_for("finished");
@@ -105,12 +121,7 @@ fn ctrl_z_and_fg_reach_a_command_that_has_its_own_process_group() {
     terminal.enter(&format!("redislock exec --key k -- timeout 600 sh -c '{UNTIL_END}'"));
     let command = number_in(dir.path(), "command");
 
-    terminal.press("\x1a");
-    terminal.wait_for("Stopped");
-    wait_until("the command is stopped", || state(command) == Some('T'));
-
-    terminal.enter("fg");
-    wait_until("the command goes on", || state(command) != Some('T'));
+    suspend_and_resume(&terminal, command);
 
     std::fs::write(dir.path().join("end"), "now\n").unwrap();
     terminal.wait_for("finished");
@@ -121,19 +132,7 @@ fn the_exit_status_is_kept_when_the_caller_ignores_sigchld() {
     let server = server();
 
     for (command, status) in [("true", 0), ("false", 1), ("no-such-command", 127)] {
-        let output = Command::new("env")
-            .args([
-                "--ignore-signal=CHLD",
-                env!("CARGO_BIN_EXE_redislock"),
-                "exec",
-                "--key",
-                "k",
-                "--",
-                command,
-            ])
-            .env("REDISLOCK_NODES", server.url())
-            .output()
-            .unwrap();
+        let output = exec_through("env", &["--ignore-signal=CHLD"], &server, command).output().unwrap();
 
         assert_eq!(code(&output), status, "{command}: {}", text(&output.stderr));
     }
@@ -290,10 +289,8 @@ fn a_command_that_is_killed_while_it_is_stopped_ends_the_job() {
 #[test]
 fn the_end_of_the_command_does_not_hang_up_a_stopped_process_of_an_orphaned_group() {
     let (dir, server) = (tempdir().unwrap(), server());
-    let script = r#"sleep 1000 & echo $! >other; read line; "$0" exec --key k -- true; echo $? >status"#;
-    let mut shell = Command::new("setsid")
-        .args(["--wait", "sh", "-c", script, env!("CARGO_BIN_EXE_redislock")])
-        .env("REDISLOCK_NODES", server.url())
+    let script = r#"sleep 1000 & echo $! >other; read line; "$@"; echo $? >status"#;
+    let mut shell = exec_through("setsid", &["--wait", "sh", "-c", script, "sh"], &server, "true")
         .current_dir(&dir)
         .stdin(Stdio::piped())
         .spawn()
