@@ -57,11 +57,10 @@ start() { # GROUP NICENESS
         sed --unbuffered "s/^/$1: /" | tee "target/test-all-$1.log"
 }
 
-# The other groups have written on since a failure, so its report comes once more, without backtraces. The logs of servers
-# follow a panic and can be long, so the panics come last.
+# The other groups have written on since a failure, so its report comes once more, without backtraces.
 repeat_failure() { # LOG
     grep -vE '^\w+: +([0-9]+: |at )' "$1" | tail -n 60
-    tail -n 2000 "$1" | grep --after-context 1 --no-group-separator ' panicked at ' | tail -n 12 || true
+    scripts/failures.sh "$1"
 }
 
 run --jobs 2 build variants

@@ -22,10 +22,17 @@ FIRST_PORT=10700 ./installed.sh "${servers[0]}" "$classpath" >"$log" 2>&1 &
 installed=$!
 
 status=0
-./junit.sh "${servers[0]}" "$classpath" '.*' || status=$?
+run_classes() { # SERVER PATTERN
+    if ! ./junit.sh "$1" "$classpath" "$2"; then
+        echo "FAILED: the Java tests on $1"
+        status=1
+    fi
+}
+
+run_classes "${servers[0]}" '.*'
 for server in "${servers[@]:1}"; do
     # What these classes test does not depend on the server's version.
-    ./junit.sh "$server" "$classpath" '(?!.*(Failover|Listener|OldLibrary|Outage|Readme)Test).*' || status=$?
+    run_classes "$server" '(?!.*(Failover|Listener|OldLibrary|Outage|Readme)Test).*'
 done
 
 wait "$installed" || status=$?
