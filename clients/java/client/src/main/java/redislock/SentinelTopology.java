@@ -3,6 +3,7 @@ package redislock;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -20,8 +21,14 @@ final class SentinelTopology implements Topology {
         Runnable subscribe(String sentinel, Runnable onEvent, String... events);
     }
 
-    /** What a Sentinel says. Each failover raises the epoch. */
-    private record View(String primary, long epoch) {}
+    /**
+     * What a Sentinel says.
+     *
+     * @param primary the address of the primary
+     * @param epoch each failover raises it
+     * @param poll the number of the poll that this answers
+     */
+    private record View(String primary, long epoch, long poll) {}
 
     /** Events can get lost, and a user may lack the right to subscribe. So Sentinels are also asked this often. */
     private static final int POLL_TIME = 1000;
@@ -95,10 +102,12 @@ final class SentinelTopology implements Topology {
         String former;
         Gate<String> waiting;
         synchronized (this) {
-            if (!watching) {
+            // An event starts a poll while another may be under way, and their callbacks can run in either order.
+            if (!watching || view.poll() < source.lastAnswered) {
                 return;
             }
 
+            source.lastAnswered = view.poll();
             source.view = view;
             source.failed = false;
             if (watches.stream().anyMatch(other -> other.overrules(view))) {
@@ -147,10 +156,12 @@ final class SentinelTopology implements Topology {
     /** The connections to one Sentinel: one to ask it, and one for its events. */
     private final class Watch {
         private final String sentinel;
+        private final AtomicLong polls = new AtomicLong();
 
         // Guarded by the topology.
         private @Nullable View view;
         private boolean failed;
+        private long lastAnswered;
 
         // Guarded by this watch.
         private @Nullable Channel channel;
@@ -176,11 +187,13 @@ final class SentinelTopology implements Topology {
                 return;
             }
 
+            long number = polls.incrementAndGet();
+
             // SENTINEL MASTER names the new primary only when the failover is complete, so it gives just the epoch.
             var state = connection.send(Command.of("SENTINEL", "MASTER", name));
             var address = connection.send(Command.of("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name));
             state.handle((reply, error) -> error == null ? epoch((List<?>) reply.value()) : 0)
-                    .thenCombine(address, (epoch, reply) -> new View(address(reply.value()), epoch))
+                    .thenCombine(address, (epoch, reply) -> new View(address(reply.value()), epoch, number))
                     .whenComplete((answer, error) -> {
                         if (error == null) {
                             subscribe();
