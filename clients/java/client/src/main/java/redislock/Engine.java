@@ -42,6 +42,10 @@ final class Engine implements Link.Observer {
         return release;
     }
 
+    boolean isClosing() {
+        return closing;
+    }
+
     void watchFailovers(Consumer<String> watcher) {
         failoverWatchers.add(watcher);
     }

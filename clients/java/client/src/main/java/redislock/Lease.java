@@ -23,6 +23,9 @@ public final class Lease implements AutoCloseable {
     /** However short the ttl is, a connection is not given up after less silence than this, in milliseconds. */
     private static final int LEAST_PATIENCE = 500;
 
+    /** The longest pause between the tries to check a lease after a failover, in milliseconds. */
+    private static final int CHECK_TIME = 1000;
+
     final Term term;
     final Claim claim;
 
@@ -44,6 +47,9 @@ public final class Lease implements AutoCloseable {
 
     /** If that keeps the holder from relying on a longer ttl, the lease is renewed in steps until this time. */
     private volatile double bridgeUntil;
+
+    /** Whether a failover has happened, and the new primary has not yet said if it has this lease. */
+    private volatile boolean inDoubt;
 
     Lease(Engine engine, Claim claim, LockOptions options, Grant grant) {
         this.engine = engine;
@@ -206,7 +212,9 @@ public final class Lease implements AutoCloseable {
                     unansweredTtl = sureTtl;
                 }
                 engine.log.trouble("renewal", error, () -> "could not renew " + claim.name());
-                renewAt(Clock.now() + Math.min(options.ttl, sureTtl) / 10.0);
+
+                double pause = Math.min(options.ttl, sureTtl) / 10.0;
+                renewAt(Clock.now() + (inDoubt ? Math.min(pause, CHECK_TIME) : pause));
                 throw error;
             }
 
@@ -215,6 +223,7 @@ public final class Lease implements AutoCloseable {
             } else {
                 options = wanted;
                 server = grant.server();
+                inDoubt = false;
                 bridgeUntil = sureTtl < ttl ? grant.began() + ttl : 0;
                 term.moveTo(Clock.deadline(grant.began(), sureTtl));
                 renewAt(grant.began() + sureTtl / 3.0);
@@ -232,6 +241,12 @@ public final class Lease implements AutoCloseable {
 
     /** A silent connection is given up while there is still time to renew on another one. */
     private void renewInBackground() {
+        if (engine.isClosing()) {
+            // No renewal can succeed any more, and the tries would delay those of other Locks objects.
+            term.trouble = LockException.locksClosed();
+            return;
+        }
+
         inTurn(() -> {
             long ttl = options.renew ? options.ttl : (long) (bridgeUntil - Clock.now());
             if (!options.renew && (bridgeUntil == 0 || ttl <= term.left())) {
@@ -246,6 +261,7 @@ public final class Lease implements AutoCloseable {
     /** The new primary may never have received this lease. Its holder must not learn that only much later. */
     private void checkAfterFailover(String formerPrimary) {
         if (formerPrimary.equals(server)) {
+            inDoubt = true;
             renewInBackground();
         }
     }

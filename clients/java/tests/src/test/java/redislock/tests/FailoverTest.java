@@ -81,7 +81,14 @@ class FailoverTest extends Fixture {
         Thread.sleep(1000);
         assertTrue(lease.isHeld());
 
+        // The new primary refuses the first check, as one does whose replicas have not connected yet.
+        replica.call("CONFIG SET min-replicas-to-write 5");
         sentinel.call("SENTINEL FAILOVER main");
+        until(() -> sentinel.log().contains("+switch-master")); // before that, Sentinel ends the replica's clients
+        until(() -> replica.says("INFO errorstats", "noreplicas"));
+        assertTrue(lease.isHeld());
+
+        replica.call("CONFIG SET min-replicas-to-write 0");
         until(() -> !lease.isHeld());
     }
 

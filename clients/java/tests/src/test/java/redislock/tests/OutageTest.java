@@ -15,6 +15,7 @@ import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
 import redislock.Lease;
 import redislock.LockException;
+import redislock.LockLostException;
 import redislock.LockNotGrantedException;
 
 /** What a program sees of a server that grants nothing. */
@@ -98,6 +99,18 @@ class OutageTest extends Fixture {
 
         server.restart();
         waiter.get().close();
+    }
+
+    @Test
+    void aClosedLocksObjectTriesNoRenewal() throws Exception {
+        var log = keep(new LogLines());
+        String key = "abandoned-" + library;
+        Lease lease = locks.acquire(key, locks.options().ttl(Duration.ofSeconds(6)));
+        locks.close();
+
+        log.await(key + " was lost at");
+        assertEquals(0, log.count("could not renew " + key));
+        assertSays(LockLostException.class, "this Locks object is closed", lease::check);
     }
 
     @Test
