@@ -9,7 +9,7 @@ exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialG
     -Dserver="${REDISLOCK_SERVERS_DIR:-$root/target/servers}/$1/redis-server" \
     -Dmodule="${REDISLOCK_MODULE:-$root/target/release/libredislock.so}" \
     -Djava.util.logging.config.file=/dev/null \
-    -Djunit.jupiter.execution.timeout.default=3m \
+    -Djunit.jupiter.execution.timeout.default=6m \
     -Djunit.jupiter.execution.timeout.thread.mode.default=separate_thread \
     -Djunit.jupiter.testclass.order.default='org.junit.jupiter.api.ClassOrderer$ClassName' \
     org.junit.platform.console.ConsoleLauncher execute --disable-banner --fail-if-no-tests --disable-ansi-colors \

@@ -1,7 +1,7 @@
 package redislock.tests;
 
 import static java.util.concurrent.TimeUnit.HOURS;
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
@@ -76,7 +76,7 @@ class DeadlockTest extends Fixture {
 
     @Test
     void waitingForOnesOwnLeaseToExpireIsNoDeadlock() throws Exception {
-        lock.lock(500, MILLISECONDS);
+        lock.lock(3, SECONDS);
         var options = locks.options().holding(List.of(lock.lease()));
         locks.acquire("k", options).close();
     }

@@ -1,6 +1,5 @@
 package redislock.tests;
 
-import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -13,6 +12,7 @@ import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import redislock.Lease;
@@ -125,12 +125,17 @@ class MultiLockTest extends Fixture {
         ServerLock both = locks.getMultiLock(a, lock);
         Lease holderOfK = locks.acquire("k");
 
+        var nested = new CompletableFuture<Lease>();
         var waiter = start(() -> {
-            a.lock(2, SECONDS);
-            both.lock(2, SECONDS);
+            a.lock();
+            nested.complete(a.lease());
+            both.lock();
             return a.isHeldByCurrentThread();
         });
         server.awaitWaiters("k", 1);
+
+        server.call("LOCK.BREAK a");
+        assertThrows(LockLostException.class, nested.get()::renew);
         Lease holderOfA = locks.acquire("a");
 
         holderOfK.close();

@@ -94,7 +94,7 @@ class RegistryTest extends Fixture {
 
     @Test
     void twoRegistriesInOneThreadAreSeparate() throws Exception {
-        Lock brief = new ServerLockRegistry(locks, "orders", 300).obtain("42");
+        Lock brief = new ServerLockRegistry(locks, "orders", 1000).obtain("42");
         order.lock();
         assertFalse(brief.tryLock());
         order.unlock();

@@ -90,7 +90,7 @@ class ReplayTest extends Fixture {
     @Test
     void redisson5697_aHolderThatIsCutOffKnowsBeforeTheNextGrant() throws Exception {
         var proxy = keep(new Proxy(server));
-        Lease first = connect(proxy.url()).acquire("k", locks.options().ttl(Duration.ofMillis(500)));
+        Lease first = connect(proxy.url()).acquire("k", locks.options().ttl(Duration.ofSeconds(1)));
         var told = new CountDownLatch(1);
         first.onLost(told::countDown);
         var bothHeld = locks.acquireAsync("k").thenApply(second -> first.isHeld());
@@ -112,6 +112,9 @@ class ReplayTest extends Fixture {
         for (Lease lease : leases) until(() -> Instant.now().plus(lease.remaining()).isAfter(unrenewed));
         leases.forEach(Lease::check);
         assertEquals(20_000L, server.call("DBSIZE"));
+
+        // Otherwise they would all be lost during a later test, and fill the log.
+        leases.forEach(Lease::handOver);
     }
 
     @Test

@@ -45,7 +45,7 @@ class ServerLockTest extends Fixture {
     @Test
     void b01_unlockOfALostLockSaysWhenAndWhy() throws Exception {
         Instant before = Instant.now();
-        lock.lock(200, MILLISECONDS);
+        lock.lock(1, SECONDS);
         Lease next = locks.acquire("k");
         assertFalse(lock.isHeldByCurrentThread());
         Instant after = Instant.now();
@@ -99,11 +99,11 @@ class ServerLockTest extends Fixture {
 
     @Test
     void aNestedHoldWithRenewalsOutlastsALongerLease() throws Exception {
-        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(5)));
-        brief.lock(6, SECONDS);
+        ServerLock brief = locks.getLock("k", locks.options().ttl(Duration.ofSeconds(9)));
+        brief.lock(10, SECONDS);
         brief.lock();
 
-        Thread.sleep(6500);
+        Thread.sleep(10_200);
         assertTrue(server.has("k"));
         assertTrue(brief.isHeldByCurrentThread());
     }

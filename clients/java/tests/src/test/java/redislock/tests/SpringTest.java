@@ -52,7 +52,7 @@ class SpringTest extends Fixture {
         assertThrows(IllegalArgumentException.class, () -> registry.obtain(42));
         assertThrows(IllegalStateException.class, order::unlock);
         assertThrows(IllegalStateException.class, () -> registry.renewLock("42"));
-        order.lock(Duration.ofMillis(200));
+        order.lock(Duration.ofSeconds(1));
         until(() -> !server.has("orders:42"));
         assertSays(ConcurrentModificationException.class, "was lost at", order::unlock);
         server.call("SET orders:42 data");

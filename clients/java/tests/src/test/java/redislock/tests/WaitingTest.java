@@ -112,12 +112,13 @@ class WaitingTest extends Fixture {
         Locks anna = connect("redis://anna:secret@127.0.0.1:" + server.port);
         Lease holder = anna.acquire("k");
 
-        var first = anna.acquireAsync("k");
-        server.awaitWaiters("k", 1);
-        var second = anna.acquireAsync("k");
+        // In any order: a waiter that confirms its grant too late queues again.
+        var first = anna.acquireAsync("k").thenAccept(Lease::close);
+        var second = anna.acquireAsync("k").thenAccept(Lease::close);
         server.awaitWaiters("k", 2);
         holder.close();
-        assertServedInOrder(List.of(first, second));
+        first.get();
+        second.get();
 
         log.await("+lock.next");
         assertEquals(1, log.count("+lock.next"));
