@@ -63,6 +63,10 @@ async def start(name: str, *options: str, module: Path | None = None) -> AsyncIt
 async def start_sentinel(name: str, primary_name: str, primary: int) -> AsyncIterator[int]:
     """Runs a Sentinel that decides alone, and gives its port."""
     async with _run(name, f"sentinel monitor {primary_name} 127.0.0.1 {primary} 1\n", ["--sentinel"]) as port:
+        # After a pause of 2 s, such as a slow fsync, a Sentinel does nothing for 30 s. Redis 6.2 can't change that.
+        with suppress(ServerError):
+            await ask(port, "SENTINEL", "DEBUG", "tilt-trigger", 60_000)
+
         yield port
 
 
@@ -71,15 +75,16 @@ def _reserve_port() -> Iterator[int]:
     """Keeps a port and that of its cluster bus bound, so that the system gives them to nobody else."""
     while True:
         with socket.socket() as server, socket.socket() as bus:
-            for reserved in (server, bus):
-                reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-
             server.bind(("127.0.0.1", 0))
             port = server.getsockname()[1]
             try:
                 bus.bind(("127.0.0.1", port + 10_000))
             except (OSError, OverflowError):
                 continue
+
+            # This lets the server bind them. Set earlier, it would let two reservations share a port.
+            for reserved in (server, bus):
+                reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 
             yield port
             return
