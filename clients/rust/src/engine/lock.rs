@@ -81,6 +81,8 @@ pub(crate) struct Lock {
     is_counted: bool,
     /// Whether the log has said that renewals fail.
     is_failing: bool,
+    /// Whether a node has another primary, and no renewal has succeeded since.
+    is_unconfirmed: bool,
     places: Vec<Place>,
     /// Holds have numbers, so only one is asked for at a time.
     asking: Option<(Id, Acquisition)>,
@@ -120,7 +122,10 @@ impl Lock {
                     acquisition.note_waiting(serial, vote, cx);
                 }
             }
-            Input::Failover => self.lease.renew_at = self.lease.renew_at.min(cx.now),
+            Input::Failover => {
+                self.is_unconfirmed = true;
+                self.lease.renew_at = self.lease.renew_at.min(cx.now);
+            }
             Input::Disconnected(node) => self.places[node].tied = None,
             Input::Time => self.advance(Acquisition::woken, cx),
         }
@@ -459,6 +464,7 @@ impl Lock {
             (_, Err(Error::Lost(reason))) => self.lose(reason.clone(), cx),
             (Ask::Renew { ttl, .. }, Ok(())) => {
                 self.is_failing = false;
+                self.is_unconfirmed = false;
                 Arc::make_mut(&mut self.terms).ttl = ttl;
                 self.lease.prolong(ttl, started);
             }
@@ -466,12 +472,20 @@ impl Lock {
                 if !std::mem::replace(&mut self.is_failing, true) {
                     cx.reports.push(Report::NotRenewed(self.terms.clone(), error.clone()));
                 }
-                self.lease.renew_at = self.lease.renew_at.min(cx.now.after(cx.up_to(self.terms.ttl / 20)));
+
+                let pause = cx.up_to(self.longest_pause_after_a_failed_renewal());
+                self.lease.renew_at = self.lease.renew_at.min(cx.now.after(pause));
             }
             _ => {}
         }
         cx.reports.push(Report::Verdict(ask, verdict.clone()));
         cx.done(call, verdict);
+    }
+
+    /// A new primary may lack the lock, and the holder of a long lease must not learn that only minutes later.
+    fn longest_pause_after_a_failed_renewal(&self) -> Duration {
+        let usual = self.terms.ttl / 20;
+        if self.is_unconfirmed { usual.min(Duration::from_secs(2)) } else { usual }
     }
 
     /// A node that holds nothing while a majority has renewed has restarted without its memory, or was out of reach.

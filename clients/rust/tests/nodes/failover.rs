@@ -84,6 +84,37 @@ async fn a_url_follows_a_planned_failover_past_a_hung_sentinel() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_lease_is_checked_again_soon_if_the_new_primary_refuses_at_first() {
+    let old = server();
+    let new = settings(Version::first()).replica_of(&old).start();
+    wait_in_sync(&old, &new);
+    let sentinel = sentinel_of(&old).start();
+
+    let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
+    let locker = Locker::builder().node(url).node_timeout(PATIENT).build().unwrap();
+    let holder = locker.lock("k").ttl(ms(86_400_000)).acquire_within(SOON).await.unwrap();
+    wait_in_sync(&old, &new);
+
+    // The new primary lacks the lock, and takes no writes, as one whose replicas have not connected yet.
+    cmd!(new.connect(), "CONFIG", "SET", "replica-read-only", "no").ok();
+    assert_eq!(cmd!(new.connect(), "DEL", "k").int(), 1);
+    cmd!(new.connect(), "CONFIG", "SET", "min-replicas-to-write", "5").ok();
+
+    block_until("the failover begins", || {
+        !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
+    });
+    // Until the end of the failover, Sentinel may close the connections of the new primary.
+    block_until("the failover ends", || sentinel.log().contains("+switch-master"));
+    block_until("a renewal is refused", || {
+        cmd!(new.connect(), "INFO", "errorstats").text().contains("NOREPLICAS")
+    });
+    assert_eq!(holder.loss(), None);
+
+    cmd!(new.connect(), "CONFIG", "SET", "min-replicas-to-write", "0").ok();
+    eventually("the holder knows", || holder.loss().is_some()).await;
+}
+
 fn with_sentinel_client(hung: u16, working: u16) -> LockerBuilder {
     let sentinels = [hung, working].map(|port| ConnectionAddr::Tcp("127.0.0.1".into(), port));
     let client = SentinelClientBuilder::new(sentinels, "primary", SentinelServerType::Master).unwrap();
