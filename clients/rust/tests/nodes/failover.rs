@@ -20,6 +20,13 @@ pub(crate) fn sentinel_of(primary: &Server) -> Builder {
         .config("sentinel failover-timeout", "primary 60000")
 }
 
+/// A Sentinel refuses a failover until it has found the replica.
+fn begin_failover(sentinel: &Server) {
+    block_until("the failover begins", || {
+        !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
+    });
+}
+
 /// What becomes of the locker's subscription to the announcements of a Sentinel.
 #[derive(PartialEq)]
 enum Subscription {
@@ -60,9 +67,7 @@ async fn follows_a_planned_failover(
         }
     }
 
-    block_until("the failover begins", || {
-        !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
-    });
+    begin_failover(&sentinel);
     let waiters = || new.try_connect().and_then(|mut client| client.try_cmd(&["LOCK.WAITERS", "k"]));
     block_until("it waits at the new primary", || waiters().is_ok_and(|queue| queue.array().len() == 1));
     assert_eq!(session.loss(), Some(LossReason::SessionEnded));
@@ -101,9 +106,7 @@ async fn a_long_lease_is_checked_again_soon_if_the_new_primary_refuses_at_first(
     assert_eq!(cmd!(new.connect(), "DEL", "k").int(), 1);
     cmd!(new.connect(), "CONFIG", "SET", "min-replicas-to-write", "5").ok();
 
-    block_until("the failover begins", || {
-        !cmd!(sentinel.connect(), "SENTINEL", "FAILOVER", "primary").is_error()
-    });
+    begin_failover(&sentinel);
     // Until the end of the failover, Sentinel may close the connections of the new primary.
     block_until("the failover ends", || sentinel.log().contains("+switch-master"));
     block_until("a renewal is refused", || {

@@ -30,6 +30,12 @@ class FailoverTest extends Fixture {
         return keep(new Server("sentinel monitor main 127.0.0.1 " + server.port + " 1"));
     }
 
+    /** Waits for the end of the failover: before that, Sentinel closes the connections of the new primary. */
+    private static void failOver(Server sentinel) throws Exception {
+        sentinel.call("SENTINEL FAILOVER main");
+        until(() -> sentinel.log().contains("+switch-master"));
+    }
+
     @Test
     void aPlannedFailoverIsFollowedWhileTheOldPrimaryStillGrants() throws Exception {
         server.call("CONFIG SET repl-diskless-sync-delay 0");
@@ -49,8 +55,7 @@ class FailoverTest extends Fixture {
         server.call("ACL SETUSER default -replicaof -slaveof");
         replica.call("CONFIG SET replica-read-only no");
         replica.call("DEL forgotten");
-        sentinel.call("SENTINEL FAILOVER main");
-        until(() -> sentinel.log().contains("+switch-master"));
+        failOver(sentinel);
 
         replica.awaitWaiters("k", 1);
         until(() -> !session.isHeld() && !forgotten.isHeld());
@@ -83,8 +88,7 @@ class FailoverTest extends Fixture {
 
         // The new primary refuses the first check, as one does whose replicas have not connected yet.
         replica.call("CONFIG SET min-replicas-to-write 5");
-        sentinel.call("SENTINEL FAILOVER main");
-        until(() -> sentinel.log().contains("+switch-master")); // before that, Sentinel ends the replica's clients
+        failOver(sentinel);
         until(() -> replica.says("INFO errorstats", "noreplicas"));
         assertTrue(lease.isHeld());
 
