@@ -1,10 +1,10 @@
-//! What it costs to hand a lock on, against what people use for it today, and how late a lapse is.
+//! What it costs to hand a lock on, against what people use for it today, and how late an expiry is.
 //!
 //! One run on one server, both sides in turn, so that the ratios hold though machines and their moods differ:
 //!
 //! - from `LOCK.RELEASE` to the next waiter's answer, against `RPUSH` and `BLPOP`, at 1 and at 5,000 waiters,
 //! - the server's own time for a release, a hand-off and a new request, from 10 to 5,000 waiters,
-//! - how long after its deadline a lock is handed on, 1,000 locks among 1,000,000 other keys that expire, on an idle
+//! - how long after its deadline a lock is handed off, 1,000 locks among 1,000,000 other keys that expire, on an idle
 //!   server and on a busy one. A fence is the server's wall clock at its grant, so the server itself says it.
 //!
 //! REDISLOCK_SERVERS=redis-7.0 keeps it to some servers, BENCH_KEYS says how many other keys there are.
@@ -33,35 +33,35 @@ fn server(version: Version) -> Server {
     Server::builder(version).config("maxclients", 15_000).start()
 }
 
-/// Clients in a line that goes round: whoever was served lines up again.
-struct Line {
+/// Clients in a queue that goes round: whoever was served queues again.
+struct Queue {
     waiters: VecDeque<(String, Client)>,
     control: Client,
     /// Who holds the lock now.
     holder: Option<(String, Client)>,
 }
 
-impl Line {
+impl Queue {
     fn of_locks(server: &Server, count: usize) -> Self {
         let mut control = server.connect();
         let mut holder = ("W-".to_owned(), server.connect());
         send!(holder.1, "LOCK.ACQUIRE", "k", &holder.0, 86_400_000);
         holder.1.read().int();
-        let mut line = VecDeque::new();
+        let mut queue = VecDeque::new();
         for n in 0..count {
             let (owner, mut client) = (format!("W{n}"), server.connect());
             send!(client, "LOCK.ACQUIRE", "k", &owner, 86_400_000, "WAIT", 0);
-            line.push_back((owner, client));
+            queue.push_back((owner, client));
         }
         until_blocked(server, count);
         control.set_patience(Duration::from_secs(60));
-        let mut line = Self { waiters: line, control, holder: Some(holder) };
-        // They lined up in any order, since each came on its own connection.
-        let order = cmd!(line.control, "LOCK.WAITERS", "k");
+        let mut queue = Self { waiters: queue, control, holder: Some(holder) };
+        // They queued in any order, since each came on its own connection.
+        let order = cmd!(queue.control, "LOCK.WAITERS", "k");
         let order: Vec<String> =
             order.array().iter().map(|waiter| waiter.field("owner").text().to_owned()).collect();
-        line.sort_by(&order);
-        line
+        queue.sort_by(&order);
+        queue
     }
 
     fn sort_by(&mut self, order: &[String]) {
@@ -85,18 +85,18 @@ impl Line {
         Self { waiters, control: server.connect(), holder: None }
     }
 
-    /// One hand-off, when all have lined up again. Each side is asked right before its turn, so that neither server
+    /// One hand-off, when all have queued again. Each side is asked right before its turn, so that neither server
     /// has slept longer than the other.
     fn next(&mut self, waiters: usize) -> Duration {
         if waiters == 1 {
             until_blocked_quickly(&mut self.control);
         }
-        self.hand_on()
+        self.hand_off()
     }
 
     /// One hand-off: from the release to the answer of who is next.
-    fn hand_on(&mut self) -> Duration {
-        let (owner, mut client) = self.waiters.pop_front().expect("a line");
+    fn hand_off(&mut self) -> Duration {
+        let (owner, mut client) = self.waiters.pop_front().expect("a queue");
         let start = Instant::now();
         let before = match &self.holder {
             Some((holder, _)) => {
@@ -128,9 +128,9 @@ impl Line {
 
 fn latency(version: Version, waiters: usize) {
     let server = server(version);
-    let mut locks = Line::of_locks(&server, waiters);
+    let mut locks = Queue::of_locks(&server, waiters);
     let other = self::server(version);
-    let mut pops = Line::of_pops(&other, waiters);
+    let mut pops = Queue::of_pops(&other, waiters);
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         if round % 2 == 0 {
@@ -161,11 +161,11 @@ fn server_time(version: Version) {
     let mut least = f64::MAX;
     for waiters in SIZES {
         let server = server(version);
-        let mut locks = Line::of_locks(&server, waiters);
-        let ours = cpu_of(&server, || locks.hand_on());
+        let mut locks = Queue::of_locks(&server, waiters);
+        let ours = cpu_of(&server, || locks.hand_off());
         let other = self::server(version);
-        let mut pops = Line::of_pops(&other, waiters);
-        let theirs = cpu_of(&other, || pops.hand_on());
+        let mut pops = Queue::of_pops(&other, waiters);
+        let theirs = cpu_of(&other, || pops.hand_off());
         least = least.min(ours);
         println!(
             "  server time a hand-off at {waiters:>4} waiters: {ours:>6.2} us ({:.2} of the least), BLPOP {theirs:>6.2} us",
@@ -204,14 +204,14 @@ fn lateness(version: Version, keys: usize) {
                     scope.spawn(move || be_busy(&mut client, stop));
                 }
             }
-            let late = lapses(&server);
+            let late = expiries(&server);
             stop.store(true, Ordering::Relaxed);
             late
         });
         late.sort_unstable();
         let at = |per_mille: usize| late[(late.len() * per_mille / 1000).min(late.len() - 1)] as f64 / 1e3;
         println!(
-            "  lapse among {keys} keys, {}: p50 {:.2} ms, p99 {:.2} ms after the deadline, the least {:.2} ms",
+            "  expiry among {keys} keys, {}: p50 {:.2} ms, p99 {:.2} ms after the deadline, the least {:.2} ms",
             if busy { "busy" } else { "idle" },
             at(500),
             at(990),
@@ -228,10 +228,10 @@ fn be_busy(client: &mut Client, stop: &AtomicBool) {
     }
 }
 
-/// How long after its deadline each of a thousand locks was handed on, in microseconds.
-fn lapses(server: &Server) -> Vec<i64> {
+/// How long after its deadline each of a thousand locks was handed off, in microseconds.
+fn expiries(server: &Server) -> Vec<i64> {
     let mut control = server.connect();
-    let mut line: Vec<Client> = (0..1_000)
+    let mut queue: Vec<Client> = (0..1_000)
         .map(|n| {
             cmd!(control, "LOCK.ACQUIRE", format!("k{n}"), "A", 600_000).int();
             let mut client = server.connect();
@@ -239,8 +239,8 @@ fn lapses(server: &Server) -> Vec<i64> {
             client
         })
         .collect();
-    until_blocked(server, line.len());
-    let deadlines: Vec<i64> = (0..line.len())
+    until_blocked(server, queue.len());
+    let deadlines: Vec<i64> = (0..queue.len())
         .map(|n| {
             let ttl = 500 + (n as i64 * 37 % 1_000);
             let time = cmd!(control, "TIME");
@@ -250,8 +250,8 @@ fn lapses(server: &Server) -> Vec<i64> {
         })
         .collect();
     let late =
-        line.iter_mut().zip(&deadlines).map(|(client, deadline)| client.read().int() - deadline).collect();
-    for n in 0..line.len() {
+        queue.iter_mut().zip(&deadlines).map(|(client, deadline)| client.read().int() - deadline).collect();
+    for n in 0..queue.len() {
         cmd!(control, "DEL", format!("k{n}"));
     }
     late

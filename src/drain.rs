@@ -1,7 +1,7 @@
-//! What happens without a command: waits and leases end, and locks are handed on.
+//! What happens without a command: waits and leases end, and locks are handed off.
 //!
 //! The server's events leave notes and grant nothing, since a write in the middle of another command would become part
-//! of it. The drain grants: a timer calls it at the end of the same turn of the event loop, or at the earliest
+//! of it. The drain grants: a timer calls it at the end of the same event-loop iteration, or at the earliest
 //! deadline. It is the one place where the module writes without having been asked, so it asks the server first.
 
 use crate::ffi::callbacks::Purpose;
@@ -78,8 +78,8 @@ fn drain(ctx: Ctx<'_>) {
     if let Some(mut state) = state::borrow() {
         state.settle(now);
         if state.clients.has_due() && !event_loop::can_wake() {
-            // A client that is gone by then is found before the event loop sleeps, and the next waiter has its turn.
-            timers::drain_this_turn();
+            // A client that is gone by then is found before the event loop sleeps, and the next waiter is granted.
+            timers::drain_this_iteration();
         }
         state.clients.unblock_due();
         timers::set(&state.engine, &state.clients, now.at);
@@ -109,7 +109,7 @@ fn write(ctx: Ctx<'_>, now: Millis) {
         quarantine::record(ctx);
     }
     match answer {
-        Writes::Taken => step.end_leases_and_hand_on(),
+        Writes::Taken => step.end_leases_and_hand_off(),
         Writes::Refused | Writes::Paused => timers::hold_off(now),
         // A replica must not end a lease, though on Redis 6.2 its timers see expired keys.
         Writes::Replica => step.engine().abdicate(&Verdict::Unblocked, now),

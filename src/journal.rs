@@ -105,9 +105,9 @@ pub(crate) fn introduce(log: &mut Log) {
 fn describe(entry: &Entry) -> Option<String> {
     let key = excerpt(&entry.incident.key.name);
     match &entry.incident.trouble {
-        Trouble::Deadlock(circle) => {
-            let circle: Vec<String> = circle.iter().map(|stuck| describe_stuck(entry, stuck)).collect();
-            Some(format!("deadlock, the first one was refused: {}", circle.join("; ")))
+        Trouble::Deadlock(cycle) => {
+            let cycle: Vec<String> = cycle.iter().map(|stuck| describe_stuck(entry, stuck)).collect();
+            Some(format!("deadlock, the first one was refused: {}", cycle.join("; ")))
         }
         Trouble::Broken { means: Means::Break, by } => {
             let owner = excerpt(entry.incident.owner.as_bytes());

@@ -8,7 +8,7 @@
 //!
 //! - `callbacks`: everything that the server tells the module
 //! - `commands`: one file for each command
-//! - `drain`: what happens without a command: leases and waits that end, locks that are handed on
+//! - `drain`: what happens without a command: leases and waits that end, locks that are handed off
 //! - `majority`: with the setting `replicas`, asks the replicas to confirm grants
 //! - `step`: transactions of the core, with the server's keys and clients
 //! - `held`: answers that wait for that

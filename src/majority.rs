@@ -98,8 +98,8 @@ pub(crate) fn configure(ctx: Ctx<'_>) -> Result<(), String> {
 
 /// Registers the command filter if this server needs it in its present role, and removes it if not.
 pub(crate) fn watch_commands() {
-    let awaits_handover = quarantine::is_enabled() && !role::is_primary();
-    command_filter::set_enabled(settings::REPLICAS.is_on() || awaits_handover);
+    let awaits_planned_failover = quarantine::is_enabled() && !role::is_primary();
+    command_filter::set_enabled(settings::REPLICAS.is_on() || awaits_planned_failover);
 }
 
 /// Calls for a survey of the replicas, before another acknowledgement is counted.
@@ -151,7 +151,7 @@ pub(crate) fn work(ctx: Ctx<'_>) {
 
         // Waiters could only be granted in vain. Their clients may find a primary that has a majority.
         if let Err(refusal) = state.quorum.admit(now)
-            && !state.engine.queue().is_empty()
+            && !state.engine.queues().is_empty()
         {
             state.engine.dismiss_all(&Verdict::Fault(fault_of(refusal)), now);
             timers::drain_before_sleep();

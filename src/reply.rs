@@ -146,8 +146,8 @@ pub(crate) fn explain(fault: Fault) -> String {
         }
         Fault::ClusterDown => "CLUSTERDOWN The cluster is down".to_owned(),
         Fault::Waits => "ERR this owner waits for the key already, with a different request".to_owned(),
-        Fault::Deadlock(circle) => describe(&circle),
-        Fault::QueueFull => "QUEUEFULL the lines have as many places as max-waiters allows".to_owned(),
+        Fault::Deadlock(cycle) => describe(&cycle),
+        Fault::QueueFull => "QUEUEFULL the queues have as many waiters as max-waiters allows".to_owned(),
         Fault::Ahead(most) => {
             format!("ERR token must be at most {}, a day ahead of this server's clock", most.get())
         }
@@ -163,10 +163,10 @@ pub(crate) fn explain(fault: Fault) -> String {
     }
 }
 
-fn describe(circle: &[Owner]) -> String {
-    let names: Vec<String> = circle.iter().map(|owner| format!("'{}'", excerpt(owner.as_bytes()))).collect();
+fn describe(cycle: &[Owner]) -> String {
+    let names: Vec<String> = cycle.iter().map(|owner| format!("'{}'", excerpt(owner.as_bytes()))).collect();
     let first = names.first().map_or("", String::as_str);
-    format!("DEADLOCK the wait would close a circle: {} waits for {first}", names.join(" waits for "))
+    format!("DEADLOCK the wait would close a cycle: {} waits for {first}", names.join(" waits for "))
 }
 
 /// The beginning of some bytes, as text for a message.

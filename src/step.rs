@@ -118,11 +118,11 @@ impl<'a> Step<'a> {
         }
     }
 
-    pub(crate) fn end_leases_and_hand_on(&mut self) {
+    pub(crate) fn end_leases_and_hand_off(&mut self) {
         let ended = restore::ended(self.now.at);
         // What lies at such a key now may be of another type. Then there is nothing to end.
         self.request(|locks| ended.iter().for_each(|key| _ = locks.refresh(key.as_key())));
-        self.state.engine.hand_on_due(&mut self.keys, self.now);
+        self.state.engine.hand_off_due(&mut self.keys, self.now);
     }
 
     /// Blocks the caller, whose request waits. Returns whether that was possible; if not, the request is gone.

@@ -41,7 +41,7 @@ pub(crate) fn table() -> Table {
         ),
         row("the same, where each also waits for a key of its own", CROWD, wait_for_two_behind_permits),
         row("the end of a wait by its timeout, beside N waiters", CROWD, timeout),
-        row("an expiry and its hand-off, beside N waiters", CROWD, lapse),
+        row("an expiry and its hand-off, beside N waiters", CROWD, expiry),
         row("an idle second in a cluster, with a waiter for N keys", OTHER_KEYS, idle_in_a_cluster),
         row("an idle second after the eviction of N locks", LOCKS, idle_after_eviction),
         row_per_lock("RENAME of a key with N SESSION holders, per holder", rename),
@@ -207,12 +207,12 @@ fn request_behind_permits(workers: usize, request: fn(&str) -> Vec<String>) -> u
     wait(&mut meter, request("asker"))
 }
 
-/// What it costs to put a request into its line. Its connection ends each time, and the request with it.
+/// What it costs to put a request into its queue. Its connection ends each time, and the request with it.
 fn wait(meter: &mut Meter, request: Vec<String>) -> u64 {
     let request = [request, words(&["WAIT", "0"])].concat();
     let act = |meter: &mut Meter, mut asker: Client| {
         asker.send(&request);
-        // Its answer comes after the request was put into its line.
+        // Its answer comes after the request was put into its queue.
         meter.settle();
         asker
     };
@@ -235,7 +235,7 @@ fn timeout(others: usize) -> u64 {
     meter.cost(0, prepare, act)
 }
 
-fn lapse(others: usize) -> u64 {
+fn expiry(others: usize) -> u64 {
     let (mut meter, _others) = beside_waiters(others);
     let prepare = |meter: &mut Meter, _| {
         cmd!(meter.control, "LOCK.RELEASE", KEY, "B");

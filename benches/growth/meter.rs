@@ -49,7 +49,7 @@ impl Meter {
     pub(crate) fn connect(&self) -> Client {
         let mut client = self.server.connect();
         client.set_patience(Duration::from_secs(300));
-        // The server has accepted it now, and reads what it sends next in the same turn as what others send.
+        // The server has accepted it now, and reads what it sends next in the same event-loop iteration as what others send.
         cmd!(client, "PING");
         client
     }

@@ -15,7 +15,7 @@ use crate::{reply, state};
 use redislock_core::{Client, Note};
 
 pub(super) fn closed(client: u64) {
-    if let Some(session) = Client::tied(client) {
+    if let Some(session) = Client::bound(client) {
         leave(Message::Note(Note::Closed(session)));
     }
     if let Some(connection) = Client::new(client) {

@@ -46,14 +46,14 @@ pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
 
 /// Write nothing here: on Redis 8 and Valkey the key is still there, and a new value calls this again, without end.
 pub(super) fn unlinked(db: Option<Db>, name: Str<'_>, lock: &Lock) {
-    // Nobody waits at a replica, and after a load all lines are looked at.
+    // Nobody waits at a replica, and after a load all queues are looked at.
     if keys::is_deleting() || !role::is_primary() || is_loading() {
         return;
     }
     let is_alive = lock.latest() > clock::now().0.at && is_alive(db, name);
     conclude(departure::note(db, name, lock, is_alive), Some(Means::Replacement));
-    // Most often an event follows. If another value replaces the lock, there is none, and the drain looks at the line.
-    if state::borrow().is_some_and(|state| !state.engine.queue().is_empty() || state.engine.ties() > 0) {
+    // Most often an event follows. If another value replaces the lock, there is none, and the drain looks at the queue.
+    if state::borrow().is_some_and(|state| !state.engine.queues().is_empty() || state.engine.bindings() > 0) {
         timers::drain_before_sleep();
     }
 }
@@ -79,9 +79,9 @@ const SAME_END: u64 = 2;
 /// Valkey also tells of an expiry when a command sets a time in the past. That was meant, and the key was alive until
 /// then.
 fn taken(ctx: Ctx<'_>, mut departure: Departure, is_evicted: bool) {
-    let has_lapsed = departure.lock.latest() <= clock::now().0.at;
-    if has_lapsed || (departure.is_alive && !is_evicted) {
-        for _ in departure.lock.iter().filter(|_| has_lapsed) {
+    let has_expired = departure.lock.latest() <= clock::now().0.at;
+    if has_expired || (departure.is_alive && !is_evicted) {
+        for _ in departure.lock.iter().filter(|_| has_expired) {
             ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, c"lock.lapsed", departure.name());
         }
         // The lease has ended here, even if a dump has just read the lock. MIGRATE did not move it.
@@ -138,10 +138,10 @@ fn look_at_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     // Inside MULTI, Valkey 9.1 gives the context the database of the transaction, and not that of the event.
     let db = open.db().unwrap_or_else(|| ctx.db());
     let Content::Lock(lock) = open.content() else { return };
-    let tied = |(owner, lease): (&Owner, &Lease)| {
-        Some((owner.clone(), lease.client.filter(|client| client.is_tied())?))
+    let bound = |(owner, lease): (&Owner, &Lease)| {
+        Some((owner.clone(), lease.client.filter(|client| client.is_bound())?))
     };
-    let ties = has_arrived.then(|| lock.iter().filter_map(tied).collect());
+    let bindings = has_arrived.then(|| lock.iter().filter_map(bound).collect());
     drop(open);
 
     // An atomic slot migration brings the native TTL by the other node's clock. By this node's clock it may be over, and
@@ -150,8 +150,8 @@ fn look_at_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
         OpenKey::for_ttl(ctx, key).mirror(clock::now().1);
     }
     let key = Key { db, name: key.as_bytes() }.to_buf();
-    if let Some(ties) = ties {
-        leave(Message::Note(Note::Arrived { key: key.clone(), ties }));
+    if let Some(bindings) = bindings {
+        leave(Message::Note(Note::Arrived { key: key.clone(), bindings }));
     }
     // A payload brings its own deadline, whatever time to live was said with it. And a lock can arrive without one, when
     // it was just put back or made persistent.

@@ -1,7 +1,7 @@
 //! What the module does when the server calls. This is the list of all that the server can tell us.
 //!
 //! Most calls come in the middle of somebody else's command, where a write of ours would become part of that command.
-//! So they only leave a note, and call for a drain in the same turn of the event loop.
+//! So they only leave a note, and call for a drain in the same event-loop iteration.
 
 mod connections;
 mod info;
@@ -42,7 +42,7 @@ impl Callbacks for Module {
         }
         drain::overdue(ctx);
         if iterations::count_quiet_tick() {
-            timers::drain_this_turn();
+            timers::drain_this_iteration();
         }
     }
 

@@ -4,7 +4,7 @@ use crate::ffi::Ctx;
 use crate::ffi::command_filter::Filtered;
 use crate::ffi::detached;
 use crate::keyspace::restore;
-use crate::server::{handover, links, quarantine, resync, role, settings};
+use crate::server::{links, planned_failover, quarantine, resync, role, settings};
 use crate::step::Step;
 use crate::waiting::timers;
 use crate::{journal, majority, state};
@@ -40,7 +40,7 @@ fn promoted(ctx: Ctx<'_>) {
         heard
     });
 
-    quarantine::promoted(ctx, heard, handover::was_planned(ctx));
+    quarantine::promoted(ctx, heard, planned_failover::was_planned(ctx));
 }
 
 fn follows(ctx: Ctx<'_>, was_primary: bool) {
@@ -86,7 +86,7 @@ pub(super) fn replica_changed(ctx: Ctx<'_>, is_online: bool) {
 /// The server is about to run a command, which may be one of replication.
 pub(super) fn before_command(command: Filtered<'_>) {
     if !settings::REPLICAS.is_on() {
-        return handover::watch(&command);
+        return planned_failover::watch(&command);
     }
 
     if command.is(0, "REPLCONF") {

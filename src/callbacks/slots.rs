@@ -12,12 +12,12 @@ const KEYS_A_TICK: usize = 500;
 /// How many were looked at in this round.
 static LOOKED_AT: AtomicUsize = AtomicUsize::new(0);
 
-/// The server does not tell when a slot moves. Waiters of a slot that has gone are told so when their line is looked
-/// at: some lines a tick, one after the other, so that a node with many is not held up.
+/// The server does not tell when a slot moves. Waiters of a slot that has gone are told so when their queue is looked
+/// at: some queues a tick, one after the other, so that a node with many is not held up.
 pub(super) fn look_for_moved_slots() {
-    let Some(state) = state::borrow().filter(|state| !state.engine.queue().is_empty()) else { return };
+    let Some(state) = state::borrow().filter(|state| !state.engine.queues().is_empty()) else { return };
     let from = LOOKED_AT.load(Ordering::Relaxed);
-    let samples = state.engine.queue().samples().skip(from).take(KEYS_A_TICK);
+    let samples = state.engine.queues().samples().skip(from).take(KEYS_A_TICK);
     let notes: Vec<Note> = samples.map(|key| Note::Key(key.to_buf())).collect();
     drop(state);
     LOOKED_AT.store(if notes.len() < KEYS_A_TICK { 0 } else { from + KEYS_A_TICK }, Ordering::Relaxed);

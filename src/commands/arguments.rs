@@ -10,7 +10,7 @@ use redislock_core::{Fence, HOLDS_MAX, Holds, Lease, Limit, Mode, OWNER_MAX, Own
 /// The greatest timeout, request id and cursor: what every client's number type holds.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
 
-/// How many keys one request may name. Each may be a place in a line, and all are held at once.
+/// How many keys one request may name. Each may be a place in a queue, and all are held at once.
 const KEYS_MAX: u64 = 1_024;
 
 /// How many other owners of its task a request may name. The deadlock search looks at each of them.

@@ -1,4 +1,4 @@
-//! LOCK.BUSY: the longest lines.
+//! LOCK.BUSY: the longest queues.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use super::info::look;
@@ -18,7 +18,7 @@ impl Command for Busy {
     const SPEC: Spec = Spec {
         name: c"LOCK.BUSY",
         usage: "[COUNT n]",
-        summary: c"Shows the keys with the most waiting requests, the longest line first.",
+        summary: c"Shows the keys with the most waiting requests, the longest queue first.",
         since: c"0.2.0",
         complexity: c"O(N) with N keys that have waiting requests",
         flags: c"readonly admin",
@@ -31,22 +31,22 @@ impl Command for Busy {
         let now = clock::now().0.at;
         let mut state = state::borrow().ok_or(Error::BUSY)?;
         let home = call.ctx.db();
-        let mut lines = Vec::new();
-        let busiest: Vec<KeyBuf> = state.engine.queue().busiest(most).into_iter().map(Key::to_buf).collect();
+        let mut queues = Vec::new();
+        let busiest: Vec<KeyBuf> = state.engine.queues().busiest(most).into_iter().map(Key::to_buf).collect();
         for key in busiest.iter().map(KeyBuf::as_key) {
             call.ctx.select(key.db);
             let holders =
                 look(call.ctx, &mut state.engine, key, now, HOLDERS).map_or(Vec::new(), |seen| seen.holders);
-            let mut waiters = state.engine.queue().waiters(key).map(|(_, waiter)| waiter);
-            lines.push(Reply::Map(vec![
+            let mut waiters = state.engine.queues().waiters(key).map(|(_, waiter)| waiter);
+            queues.push(Reply::Map(vec![
                 ("key", Reply::Bytes(key.name.into())),
                 ("db", Reply::int(key.db.0)),
-                ("waiters", Reply::int(state.engine.queue().waiting(key))),
+                ("waiters", Reply::int(state.engine.queues().waiting(key))),
                 ("waited", Reply::int(waiters.next().map_or(0, |first| now.since(first.since)))),
                 ("holders", Reply::Array(holders)),
             ]));
         }
         call.ctx.select(home);
-        Ok(Reply::Array(lines))
+        Ok(Reply::Array(queues))
     }
 }

@@ -114,15 +114,15 @@ impl<'a> Call<'a> {
         Client::new(self.ctx.caller())
     }
 
-    /// The caller's connection, for a lease. With SESSION the lease is tied to it.
-    pub(super) fn session(&self, is_tied: bool) -> Result<Option<Client>, Error> {
-        if !is_tied {
+    /// The caller's connection, for a lease. With SESSION the lease is bound to it.
+    pub(super) fn session(&self, is_bound: bool) -> Result<Option<Client>, Error> {
+        if !is_bound {
             return Ok(self.client());
         }
         if self.ctx.flags().is_script() {
             return Err(Error::new("ERR SESSION can't be used in scripts"));
         }
-        let session = self.ctx.connection().and_then(Client::tied);
+        let session = self.ctx.connection().and_then(Client::bound);
         session.map(Some).ok_or(Error::new("ERR SESSION needs a connection, and there is none"))
     }
 }

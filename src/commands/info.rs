@@ -28,7 +28,7 @@ impl Command for Info {
         let name = args.key()?;
         let key = call.key(name);
         let mut state = state::borrow().ok_or(Error::BUSY)?;
-        let waiters = state.engine.queue().waiting(key);
+        let waiters = state.engine.queues().waiting(key);
         let Seen { mode, limit, holders } =
             look(call.ctx, &mut state.engine, key, clock::now().0.at, usize::MAX)?;
         if holders.is_empty() && waiters == 0 {
@@ -89,14 +89,14 @@ pub(super) fn look(
         if let Mode::Shared(own) = lease.mode {
             seen.limit = seen.limit.into_iter().chain(own.get()).min();
         }
-        let is_tied = engine.tie(key, owner.as_bytes(), &lease).is_some();
+        let is_bound = engine.binding(key, owner.as_bytes(), &lease).is_some();
         seen.holders.push(Reply::Map(vec![
             ("owner", Reply::Bytes(owner.as_bytes().into())),
             ("holds", Reply::int(lease.holds.get())),
             ("fence", Reply::int(lease.fence.get())),
             ("ttl", Reply::int(lease.left(now))),
             ("held", Reply::int(now.since(lease.since))),
-            ("session", Reply::int(is_tied)),
+            ("session", Reply::int(is_bound)),
             ("client", client_id(lease.client)),
         ]));
     }

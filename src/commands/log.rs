@@ -59,7 +59,7 @@ fn show(entry: &Entry, now: Millis) -> Vec<(&'static str, Reply)> {
 /// The name of an event, and what belongs to it.
 fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
     match &entry.incident.trouble {
-        Trouble::Lapsed { held } => ("lapsed", vec![("held", Reply::int(*held))]),
+        Trouble::Expired { held } => ("lapsed", vec![("held", Reply::int(*held))]),
         Trouble::Closed { held } => ("closed", vec![("held", Reply::int(*held))]),
         Trouble::Late { request, by } => {
             let command = match request {
@@ -68,9 +68,9 @@ fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
             };
             ("late", vec![("command", Reply::Bytes(command.into())), ("late", Reply::int(*by))])
         }
-        Trouble::Deadlock(circle) => {
-            let circle = circle.iter().map(|stuck| show_stuck(entry, stuck)).collect();
-            ("deadlock", vec![("circle", Reply::Array(circle))])
+        Trouble::Deadlock(cycle) => {
+            let cycle = cycle.iter().map(|stuck| show_stuck(entry, stuck)).collect();
+            ("deadlock", vec![("circle", Reply::Array(cycle))])
         }
         Trouble::Broken { means, by } => {
             let how = match means {

@@ -27,7 +27,7 @@ impl Command for Waiters {
         let mut state = state::borrow().ok_or(Error::BUSY)?;
         // Data of another type at the key is an error. The lock of an old client is none.
         look(call.ctx, &mut state.engine, key, now, 0)?;
-        let waiters = state.engine.queue().waiters(key).take(most);
+        let waiters = state.engine.queues().waiters(key).take(most);
         let show = |(_, waiter): (WaiterId, &Waiter)| {
             Reply::Map(vec![
                 ("owner", Reply::Bytes(waiter.owner.as_bytes().into())),

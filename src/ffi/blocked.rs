@@ -25,7 +25,7 @@ impl Blocked {
         Some(Self(handle))
     }
 
-    /// Unblocks the client. In the same turn of its event loop the server calls `answer`, and then `answered`.
+    /// Unblocks the client. In the same event-loop iteration the server calls `answer`, and then `answered`.
     pub(crate) fn unblock(self) {
         // SAFETY: a handle is unblocked once. The private data is the handle itself, which is only compared.
         unsafe { required!(RedisModule_UnblockClient)(self.0, self.0.cast::<c_void>()) };

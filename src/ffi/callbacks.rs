@@ -19,8 +19,8 @@ pub(crate) struct Blocked(pub(super) *mut raw::RedisModuleBlockedClient);
 pub(crate) enum Purpose {
     /// The earliest deadline.
     Deadline,
-    /// The end of this turn of the server's event loop.
-    Turn,
+    /// The end of this event-loop iteration.
+    Iteration,
 }
 
 /// The module's part of each callback. It runs on the server's main thread or in a forked child.
@@ -30,9 +30,9 @@ pub(crate) trait Callbacks: LoadProgress + Sync {
     /// The server's tick, ten times a second by default.
     fn tick(&self, ctx: Ctx<'_>);
     /// The event loop will answer unblocked clients and then sleep. Only called after
-    /// [`watch_turns`](super::event_loop::watch_turns).
+    /// [`watch_iterations`](super::event_loop::watch_iterations).
     fn before_sleep(&self, ctx: Ctx<'_>);
-    /// The event loop has slept and begins a turn. Only called after `watch_turns`, too.
+    /// The event loop has slept and begins an iteration. Only called after `watch_iterations`, too.
     fn after_sleep(&self);
     /// A command will run next. Only called while the [filter](super::command_filter::set_enabled) is enabled.
     fn before_command(&self, command: Filtered<'_>);

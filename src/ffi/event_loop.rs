@@ -17,8 +17,8 @@ pub(crate) fn can_wake() -> bool {
     optional!(RedisModule_EventLoopAddOneShot).is_some()
 }
 
-/// Makes the event loop begin its next turn at once. Some servers look up the next timer before the last callbacks of a
-/// turn. If such a callback sets a timer, the loop would sleep too long.
+/// Makes the event loop begin its next iteration at once. Some servers look up the next timer before the last callbacks of an
+/// iteration. If such a callback sets a timer, the loop would sleep too long.
 pub(crate) fn wake() {
     if let Some(add) = optional!(RedisModule_EventLoopAddOneShot) {
         // SAFETY: the callback is a function, and needs no data.
@@ -30,12 +30,12 @@ unsafe extern "C" fn woken(_data: *mut c_void) {}
 
 /// From now on the server calls [`before_sleep`](super::Callbacks::before_sleep) and
 /// [`after_sleep`](super::Callbacks::after_sleep). Returns `false` if it can't.
-pub(crate) fn watch_turns() -> bool {
+pub(crate) fn watch_iterations() -> bool {
     subscribe(Some(turned))
 }
 
-/// Ends [`watch_turns`]. Don't call this from an event's callback.
-pub(crate) fn ignore_turns() {
+/// Ends [`watch_iterations`]. Don't call this from an event's callback.
+pub(crate) fn ignore_iterations() {
     subscribe(None);
 }
 
@@ -55,10 +55,12 @@ unsafe extern "C" fn turned(
     match sub {
         raw::REDISMODULE_SUBEVENT_EVENTLOOP_BEFORE_SLEEP => {
             // SAFETY: the server's context for this callback.
-            shield("end of a turn", (), || callbacks().before_sleep(unsafe { Ctx::from_raw(ctx) }));
+            shield("end of an event-loop iteration", (), || {
+                callbacks().before_sleep(unsafe { Ctx::from_raw(ctx) })
+            });
         }
         raw::REDISMODULE_SUBEVENT_EVENTLOOP_AFTER_SLEEP => {
-            shield("turn of the loop", (), || callbacks().after_sleep());
+            shield("event-loop iteration", (), || callbacks().after_sleep());
         }
         _ => {}
     }

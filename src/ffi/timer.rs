@@ -17,7 +17,7 @@ pub(crate) struct Timer(raw::RedisModuleTimerID);
 const LONGEST: i64 = 1_000_000;
 
 impl Timer {
-    /// Fires after this many milliseconds or earlier. With 0 it fires in the same turn of the event loop.
+    /// Fires after this many milliseconds or earlier. With 0 it fires in the same event-loop iteration.
     pub(crate) fn start(ctx: Ctx<'_>, purpose: Purpose, millis: u64) -> Self {
         let period = i64::try_from(millis).unwrap_or(LONGEST).min(LONGEST);
         let data = without_provenance_mut(purpose as usize);
@@ -34,7 +34,7 @@ impl Timer {
 
 unsafe extern "C" fn fired(ctx: *mut raw::RedisModuleCtx, data: *mut c_void) {
     // In the order of their numbers, one of which is the data.
-    let purposes = [Purpose::Deadline, Purpose::Turn];
+    let purposes = [Purpose::Deadline, Purpose::Iteration];
     // SAFETY: the server's context for this callback.
     shield("timer", (), || callbacks().timer(unsafe { Ctx::from_raw(ctx) }, purposes[data.addr()]));
 }

@@ -33,7 +33,7 @@ fn name(event: Event) -> Option<&'static CStr> {
         Event::Released => c"lock.released",
         Event::Downgraded => c"lock.downgraded",
         Event::Fenced => c"lock.fenced",
-        Event::Lapsed => c"lock.lapsed",
+        Event::Expired => c"lock.lapsed",
         Event::Revoked => c"lock.revoked",
         Event::Closed => c"lock.closed",
         Event::Mirrored => return None,

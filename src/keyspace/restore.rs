@@ -3,7 +3,7 @@
 //!
 //! Nothing may be written when the server tells of it. So [`Keys`](super::keys::Keys) puts the lock back where a
 //! transaction opens the key and finds it empty: from Redis 7.2 on before the next command, and otherwise at the latest
-//! in the drain of the same turn. In the AOF and on replicas the server's own deletion then comes first, and the
+//! in the drain of the same event-loop iteration. In the AOF and on replicas the server's own deletion then comes first, and the
 //! records of the lock after it.
 
 use super::deadlines::Deadlines;

@@ -2,10 +2,10 @@
 
 pub(crate) mod clock;
 pub(crate) mod durability;
-pub(crate) mod handover;
 pub(crate) mod import;
 pub(crate) mod key_lookup;
 pub(crate) mod links;
+pub(crate) mod planned_failover;
 pub(crate) mod quarantine;
 mod release;
 pub(crate) mod replay_rights;

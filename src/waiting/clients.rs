@@ -80,7 +80,7 @@ impl Clients {
         None
     }
 
-    /// Whether clients are to be unblocked at the end of this turn.
+    /// Whether clients are to be unblocked at the end of this event-loop iteration.
     pub(crate) fn has_due(&self) -> bool {
         !self.due.is_empty() || !self.answered_otherwise.is_empty()
     }

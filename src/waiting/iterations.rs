@@ -20,7 +20,7 @@ struct Watch {
 pub(crate) fn watch() -> bool {
     let mut watch = WATCH.borrow();
     let watch =
-        watch.get_or_insert_with(|| Watch { is_subscribed: event_loop::watch_turns(), quiet_ticks: 0 });
+        watch.get_or_insert_with(|| Watch { is_subscribed: event_loop::watch_iterations(), quiet_ticks: 0 });
 
     watch.quiet_ticks = 0;
     watch.is_subscribed
@@ -40,7 +40,7 @@ pub(crate) fn end_watch() -> bool {
     let was_subscribed = ended.is_some_and(|watch| watch.is_subscribed);
 
     if was_subscribed {
-        event_loop::ignore_turns();
+        event_loop::ignore_iterations();
     }
     was_subscribed
 }

@@ -1,4 +1,4 @@
-//! When the module acts without a command: at the end of a turn of the server's event loop, and when a lease or a wait
+//! When the module acts without a command: at the end of an event-loop iteration, and when a lease or a wait
 //! ends.
 //!
 //! The functions here only say when. What is done then is in [`drain`](crate::drain).
@@ -14,7 +14,7 @@ use crate::waiting::iterations;
 use redislock_core::{Engine, Millis};
 
 static TIMERS: MainThread<Timers> = MainThread::new(Timers {
-    turn: None,
+    iteration: None,
     deadline: None,
     is_early: false,
     is_firing: false,
@@ -25,8 +25,8 @@ static TIMERS: MainThread<Timers> = MainThread::new(Timers {
 });
 
 struct Timers {
-    /// Fires in this turn of the event loop.
-    turn: Option<Timer>,
+    /// Fires in this event-loop iteration.
+    iteration: Option<Timer>,
     /// Fires at the earliest deadline, which is this.
     deadline: Option<(Timer, Millis)>,
     /// The last deadline timer fired too early. The wall clock was set back while the server went through its timers:
@@ -35,11 +35,11 @@ struct Timers {
     /// The callback of a timer runs now. If the callback sets a new timer, and the time of that one comes before the
     /// callback ends, Redis 6.2 computes a wrong time for the new timer and fires it days later.
     is_firing: bool,
-    /// The timer of this turn was therefore set to fire later.
+    /// The timer of this event-loop iteration was therefore set to fire later.
     is_late: bool,
-    /// The event loop was told not to sleep before the timer of this turn.
+    /// The event loop was told not to sleep before the timer of this event-loop iteration.
     is_awake: bool,
-    /// The event loop may have looked at unblocked clients in this turn already. Their next commands run after that.
+    /// The event loop may have looked at unblocked clients in this event-loop iteration already. Their next commands run after that.
     is_past_answers: bool,
     /// Until then the server need not be asked again whether it takes writes.
     not_before: Millis,
@@ -51,35 +51,35 @@ const ASK_AGAIN: u64 = 5;
 /// How long a callback of a timer may take at most after it has set another one, in milliseconds.
 const AFTER_CALLBACK: u64 = 2;
 
-/// How often to look whether a connection has closed that a lease is tied to, in milliseconds, on a server whose event
+/// How often to look whether a connection has closed that a lease is bound to, in milliseconds, on a server whose event
 /// loop can't be woken. It would sleep on for up to a tenth of a second.
 const LOOK: u64 = 3;
 
 impl Timers {
-    /// Sets the timer of this turn anew.
-    fn start_turn(&mut self, ctx: Ctx<'_>, is_late: bool) {
-        if let Some(old) = self.turn.take() {
+    /// Sets the timer of this event-loop iteration anew.
+    fn start_iteration_timer(&mut self, ctx: Ctx<'_>, is_late: bool) {
+        if let Some(old) = self.iteration.take() {
             old.stop(ctx);
         }
         let millis = if is_late { AFTER_CALLBACK } else { 0 };
-        self.turn = Some(Timer::start(ctx, Purpose::Turn, millis));
+        self.iteration = Some(Timer::start(ctx, Purpose::Iteration, millis));
         self.is_late = is_late;
     }
 }
 
-/// Calls for a drain in this turn of the event loop.
-pub(crate) fn drain_this_turn() {
+/// Calls for a drain in this event-loop iteration.
+pub(crate) fn drain_this_iteration() {
     let mut timers = TIMERS.borrow();
     let must_be_late = timers.is_firing && !event_loop::can_wake();
-    if timers.turn.is_some() && (must_be_late || !timers.is_late) {
+    if timers.iteration.is_some() && (must_be_late || !timers.is_late) {
         return;
     }
-    detached::with(|ctx| timers.start_turn(ctx, must_be_late));
+    detached::with(|ctx| timers.start_iteration_timer(ctx, must_be_late));
 }
 
 /// The same, where the event loop may be about to sleep.
 pub(crate) fn drain_before_sleep() {
-    drain_this_turn();
+    drain_this_iteration();
     if !std::mem::replace(&mut TIMERS.borrow().is_awake, true) {
         event_loop::wake();
     }
@@ -90,35 +90,35 @@ pub(crate) fn drain_promptly() {
     if iterations::watch() && TIMERS.borrow().is_past_answers {
         drain_before_sleep();
     } else {
-        drain_this_turn();
+        drain_this_iteration();
     }
 }
 
-/// Sees to it that there is a drain when something is next to be done, and that waiters are answered in this turn.
+/// Sees to it that there is a drain when something is next to be done, and that waiters are answered in this event-loop iteration.
 pub(crate) fn set(engine: &Engine, clients: &Clients, now: Millis) {
     if clients.has_due() {
-        answer_this_turn();
+        answer_this_iteration();
     }
     let mut due = match engine.has_work(now) || restore::has_work(now) {
         true => Some(now),
         false => engine.next_due().into_iter().chain(restore::next_due()).min(),
     };
-    if engine.ties() > 0 && !event_loop::can_wake() {
+    if engine.bindings() > 0 && !event_loop::can_wake() {
         let look = Millis(now.0 + LOOK);
         due = Some(due.map_or(look, |due| due.min(look)));
     }
     let not_before = TIMERS.borrow().not_before;
     match due.map(|due| due.max(not_before)) {
         None => {}
-        Some(due) if due <= now => drain_this_turn(),
+        Some(due) if due <= now => drain_this_iteration(),
         Some(due) => drain_at(due, now),
     }
 }
 
 /// Waiters are answered when the event loop says that it is about to sleep, or by a timer where it says nothing.
-fn answer_this_turn() {
+fn answer_this_iteration() {
     if !iterations::watch() {
-        drain_this_turn();
+        drain_this_iteration();
     } else if TIMERS.borrow().is_past_answers {
         event_loop::wake();
     }
@@ -144,7 +144,7 @@ pub(crate) fn fired(purpose: Purpose) {
             let due = timers.deadline.take().map(|(_, due)| due);
             timers.is_early = due.is_some_and(|due| clock::now().0.at < due);
         }
-        Purpose::Turn => timers.turn = None,
+        Purpose::Iteration => timers.iteration = None,
     }
     timers.is_awake = false;
     timers.is_firing = true;
@@ -165,7 +165,7 @@ pub(crate) fn stop(ctx: Ctx<'_>) {
     let mut timers = TIMERS.borrow();
     timers.is_awake = false;
     let deadline = timers.deadline.take().map(|(timer, _)| timer);
-    timers.turn.take().into_iter().chain(deadline).for_each(|timer| timer.stop(ctx));
+    timers.iteration.take().into_iter().chain(deadline).for_each(|timer| timer.stop(ctx));
 }
 
 /// The server does not take writes now. It is asked again in a while.

@@ -31,7 +31,7 @@ fn event(line: &str) -> Event {
         "acquire" => (Verb::Acquire, Mode::Exclusive),
         "share" => (Verb::Acquire, Mode::Shared(None)),
         "share2" => (Verb::Acquire, Mode::Shared(Some(2))),
-        "tie" => (Verb::Acquire, Mode::Exclusive),
+        "binding" => (Verb::Acquire, Mode::Exclusive),
         "nest" => (Verb::Reenter(2), Mode::Exclusive),
         "close" => (Verb::Close, Mode::Exclusive),
         "renew" => (Verb::Renew, Mode::Exclusive),
@@ -49,7 +49,7 @@ fn event(line: &str) -> Event {
         ttl: number(4).unwrap_or(0),
         mode,
         wait: number(5),
-        session: words[3] == "tie",
+        session: words[3] == "binding",
     };
     let at = |index| Duration::from_millis(number(index).expect("a time"));
     Event {
@@ -97,7 +97,7 @@ fn holders_that_cannot_stand_together() {
 
 #[test]
 fn leases_that_end_with_their_connection() {
-    let (a, b) = ("0 1 A tie 100 = 5", "50 51 B acquire 10 = 6");
+    let (a, b) = ("0 1 A binding 100 = 5", "50 51 B acquire 10 = 6");
     // Nobody knows whether the connection was still there.
     check(&[a, b], "");
     check(&[a, b, "60 61 A nest 100 = lost", "61 61 A close = lost"], "");

@@ -9,7 +9,7 @@ use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::holds::{Hold, Holds, ROUNDING};
 
 /// For how long a lock may lie free before its waiters. A fault may last a third of it.
-const HANDED_ON: Duration = Duration::from_secs(5);
+const HANDED_OFF: Duration = Duration::from_secs(5);
 
 /// What holds in a world whatever is done to it. The rest of the rules holds everywhere.
 #[derive(Clone, Copy, Debug)]
@@ -191,7 +191,7 @@ impl OneKey<'_> {
             .collect()
     }
 
-    /// Waiters that somebody passed who asked after they were seen in the line.
+    /// Waiters that somebody passed who asked after they were seen in the queue.
     fn passed(&self, history: &History) -> Wrong {
         let mut later: Vec<&Hold> = self.holds.clone();
         later.sort_by_key(|hold| hold.asked);
@@ -215,7 +215,7 @@ impl OneKey<'_> {
                     let end = wait.sent + Duration::from_millis(wait.request.wait.unwrap_or(0));
                     let is_passed = match wait.outcome(0) {
                         Some(Outcome::Held(own)) => fence < own,
-                        // A line does not move with its slot. A wait may time out before the old node sends it away.
+                        // A queue does not move with its slot. A wait may time out before the old node sends it away.
                         Some(Outcome::No) => {
                             answer < end.saturating_sub(ROUNDING) && !history.moves_slot_during(wait)
                         }
@@ -245,7 +245,7 @@ impl OneKey<'_> {
             let mut free = wait.sent;
             let within = taken.iter().filter(|(first, last)| *last > wait.sent && *first < wait.ended);
             for (first, last) in within.copied().chain([(wait.ended, wait.ended)]) {
-                if first.saturating_sub(free) > HANDED_ON {
+                if first.saturating_sub(free) > HANDED_OFF {
                     wrong.push((first, format!("nobody holds it from {free:?} to {first:?}: {wait}")));
                 }
                 free = free.max(last);

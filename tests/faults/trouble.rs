@@ -19,7 +19,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
     let any = fault.pick(0, stage.servers().len());
     let (server, link) = (&stage.servers()[any], &stage.links[any]);
     let main = &stage.servers()[stage.main()];
-    // Older servers may lose a lock that they evict in the very turn in which such a fault comes: see docs/guarantees.md.
+    // Older servers may lose a lock that they evict in the very event-loop iteration in which such a fault comes: see docs/guarantees.md.
     let loses = match fault.kind {
         Kind::Kill | Kind::PowerLoss | Kind::FullDisk => main.version().is_redis_6(),
         Kind::Failover => !main.version().has_post_notification_jobs(),

@@ -441,7 +441,7 @@ every_server! {
         assert!(sees("DEL k"));
     }
 
-    fn b87_watch_sees_the_end_of_a_lease_and_a_hand_over(version) {
+    fn b87_watch_sees_the_end_of_a_lease_and_a_hand_off(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         // The watch must begin before the lease ends.
@@ -453,10 +453,10 @@ every_server! {
         send!(waiter, "LOCK.ACQUIRE", "k", "B", 50_000, "WAIT", 0);
         eventually(SOON, || server.info("lock_waiters") == "1");
         at_once(&mut client, &["LOCK.RENEW k A 300", "WATCH k"]);
-        let handed_over = watched(&server, &mut client, "k", |_| {
+        let handed_off = watched(&server, &mut client, "k", |_| {
             waiter.read().int();
         });
-        assert!(handed_over);
+        assert!(handed_off);
     }
 
     fn b87_a_transaction_tries_once_and_never_blocks(version) {

@@ -84,7 +84,7 @@ every_server! {
         assert!(answer_after(&mut b, began, 300).int() > fence);
     }
 
-    /// Back and forth, at random, while a line moves on by lapses.
+    /// Back and forth, at random, while a queue moves on by expiries.
     fn b111_a_clock_that_jumps_about(version) {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();

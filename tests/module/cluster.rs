@@ -1,4 +1,4 @@
-//! Locks and lines in a cluster, while slots move and nodes fail.
+//! Locks and queues in a cluster, while slots move and nodes fail.
 
 use crate::support::waiter;
 use redislock_testkit::{
@@ -176,13 +176,13 @@ every_server! {
         let mut a = cluster.node(from).connect();
         let fence = cmd!(a, "LOCK.REENTER", key, "A", 60_000).array()[1].int();
         cmd!(a, "LOCK.REENTER", key, "A", 60_000).array();
-        let mut line = [waiter(cluster.node(from), key, "B"), waiter(cluster.node(from), key, "C")];
+        let mut queue = [waiter(cluster.node(from), key, "B"), waiter(cluster.node(from), key, "C")];
         cluster.begin_migration(slot, from, to);
-        for client in &mut line {
+        for client in &mut queue {
             assert_eq!(client.read_timeout(Duration::from_millis(250)), None, "the lock is still here");
         }
         assert_eq!(cluster.migrate_keys(slot, from, to), 1);
-        for client in &mut line {
+        for client in &mut queue {
             let code = client.read().error_code().to_owned();
             assert!(code == "TRYAGAIN" || code == "MOVED", "{code}");
         }
@@ -224,8 +224,8 @@ every_server! {
         assert_eq!(holders(&mut new, "{t}free"), [""; 0]);
     }
 
-    /// A lease tied to a connection of the old node is bounded by its ttl alone once it has moved.
-    fn a_tie_does_not_move_with_its_slot(version) {
+    /// A lease bound to a connection of the old node is bounded by its ttl alone once it has moved.
+    fn a_binding_does_not_move_with_its_slot(version) {
         let cluster = Cluster::start(version, 3);
         let slot = slot_of("k");
         let from = cluster.node_for_slot(slot);
@@ -252,7 +252,7 @@ every_server! {
         move_slots_under_load(version, 600);
     }
 
-    /// A cluster that has failed serves nobody: those who wait are sent to look around, and what is tied stays so.
+    /// A cluster that has failed serves nobody: those who wait are sent to look around, and what is bound stays so.
     fn waits_end_when_the_cluster_is_down(version) {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
@@ -260,12 +260,12 @@ every_server! {
         let mut holder = node.connect();
         let fence = cmd!(holder, "LOCK.ACQUIRE", "k", "A", 60_000, "SESSION").int();
         // More than a server looks at in a tick.
-        let line: Vec<Client> = (0..100).map(|n| waiter(node, "k", &format!("W{n}"))).collect();
+        let queue: Vec<Client> = (0..100).map(|n| waiter(node, "k", &format!("W{n}"))).collect();
         let victim = cluster.node((home + 1) % 3);
         victim.stop_signal();
         // By the module, or by those servers that look for it themselves: with the same word.
         let told: BTreeSet<String> =
-            line.into_iter().map(|mut waiter| waiter.read().error_code().to_owned()).collect();
+            queue.into_iter().map(|mut waiter| waiter.read().error_code().to_owned()).collect();
         assert_eq!(told, BTreeSet::from(["CLUSTERDOWN".to_owned()]));
         let refused = cmd!(node.connect(), "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 0);
         assert_eq!(refused.error_code(), "CLUSTERDOWN");
@@ -275,7 +275,7 @@ every_server! {
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "A", 60_000).int(), fence);
         let mut c = waiter(node, "k", "C");
         holder.close();
-        assert!(c.read().int() > fence, "the tie has outlived it");
+        assert!(c.read().int() > fence, "the binding has outlived it");
     }
 
     /// A replica takes over in order: waiters of the old primary are sent on, and locks go on at the new one.
@@ -288,7 +288,7 @@ every_server! {
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         let tag = "{k}2";
         cmd!(control, "LOCK.ACQUIRE", tag, "A", 60_000).int();
-        let mut line = [waiter(old, "k", "B"), waiter(old, "k", "C"), waiter(old, tag, "D")];
+        let mut queue = [waiter(old, "k", "B"), waiter(old, "k", "C"), waiter(old, tag, "D")];
         // One of them becomes due about when the old primary stops taking writes.
         cmd!(control, "LOCK.RENEW", tag, "A", 60).int();
         let mut asked = Instant::now() - SOON;
@@ -301,7 +301,7 @@ every_server! {
             }
             replica.info("role") == "master"
         });
-        for (index, client) in line.iter_mut().enumerate() {
+        for (index, client) in queue.iter_mut().enumerate() {
             let answer = client.read();
             let sent_on = matches!(&answer, Reply::Error(text) if ["UNBLOCKED", "MOVED", "TRYAGAIN", "REDIRECT"]
                 .iter().any(|code| text.starts_with(code)));

@@ -57,7 +57,7 @@ impl Contender<'_> {
     fn round(&mut self, keys: u64, shares: bool) {
         let key = format!("key-{}", self.roll(keys));
         let shared = shares && self.roll(3) > 0;
-        // Short leases lapse in the middle of things; long ones are given back.
+        // Short leases expire in the middle of things; long ones are given back.
         let ttl = if self.roll(2) == 0 { 5 + self.roll(20) } else { 60_000 };
         let asked = Instant::now();
         let reply = match shared {
@@ -68,7 +68,7 @@ impl Contender<'_> {
         let fence = match reply {
             Reply::Int(fence) => fence,
             Reply::Nil => return,
-            // Its own short lease, which it left to lapse.
+            // Its own short lease, which it left to expire.
             Reply::Error(error) if error.starts_with("HELD ") => return,
             other => panic!("{other:?}"),
         };
@@ -114,7 +114,7 @@ fn contend(server: &Server, keys: u64, shares: bool, time: Duration) {
     assert!(history.len() > 50, "only {} grants", history.len());
     history.check();
     fences_rise(&grants);
-    // What was left to lapse is gone by itself.
+    // What was left to expire is gone by itself.
     let mut client = server.connect();
     eventually(SOON, || (0..keys).all(|key| LockInfo::of(&mut client, format!("key-{key}")).is_none()));
 }

@@ -1,8 +1,8 @@
-//! Random histories of a few owners on a real server: every circle is told at once, to the one who would close it,
+//! Random histories of a few owners on a real server: every cycle is told at once, to the one who would close it,
 //! and everything else comes to an end.
 //!
 //! What the server says is compared with a play of our own: whoever waits for nothing gives back what it has, and
-//! whoever then stands first in all its lines and fits is granted, as long as that goes on. Those who are left are
+//! whoever then stands first in all its queues and fits is granted, as long as that goes on. Those who are left are
 //! stuck.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ impl Request {
 #[derive(Clone, Debug, Default)]
 struct World {
     holders: BTreeMap<&'static str, BTreeMap<&'static str, Mode>>,
-    lines: BTreeMap<&'static str, Vec<&'static str>>,
+    queues: BTreeMap<&'static str, Vec<&'static str>>,
     pending: BTreeMap<&'static str, Request>,
 }
 
@@ -83,9 +83,9 @@ impl World {
 
     fn ask(&mut self, owner: &'static str, request: &Request) {
         for key in &request.keys {
-            let line = self.lines.entry(key).or_default();
-            let place = if request.upgrade { 0 } else { line.len() };
-            line.insert(place, owner);
+            let queue = self.queues.entry(key).or_default();
+            let place = if request.upgrade { 0 } else { queue.len() };
+            queue.insert(place, owner);
         }
         self.pending.insert(owner, request.clone());
     }
@@ -127,14 +127,14 @@ impl World {
                 holders.retain(|owner, _| pending.contains_key(owner));
             }
             let next = self.pending.iter().find(|(owner, request)| {
-                request.keys.iter().all(|key| self.lines[key].first() == Some(owner))
+                request.keys.iter().all(|key| self.queues[key].first() == Some(owner))
                     && self.fits(owner, request)
             });
             let Some((owner, request)) = next.map(|(owner, request)| (*owner, request.clone())) else {
                 return self.pending.into_keys().collect();
             };
             self.pending.remove(owner);
-            self.lines.values_mut().for_each(|line| line.retain(|other| *other != owner));
+            self.queues.values_mut().for_each(|queue| queue.retain(|other| *other != owner));
             self.join(owner, &request);
         }
     }
@@ -222,14 +222,14 @@ impl History {
         self.steps.push(format!("    {reply:?}"));
         if reply.is_error() {
             assert_eq!(reply.error_code(), "DEADLOCK", "{:#?}", self.steps);
-            assert!(stuck.contains(owner), "there is no circle: {:#?}", self.steps);
-            let circle: Vec<_> = reply.error().split('\'').skip(1).step_by(2).collect();
+            assert!(stuck.contains(owner), "there is no cycle: {:#?}", self.steps);
+            let cycle: Vec<_> = reply.error().split('\'').skip(1).step_by(2).collect();
             assert!(
-                circle.len() > 2 && circle.first() == Some(&owner) && circle.last() == Some(&owner),
+                cycle.len() > 2 && cycle.first() == Some(&owner) && cycle.last() == Some(&owner),
                 "{reply:?}"
             );
             let waits = |other: &&str| *other == owner || self.world.pending.contains_key(other);
-            assert!(circle.iter().all(waits), "{reply:?}: {:#?}", self.steps);
+            assert!(cycle.iter().all(waits), "{reply:?}: {:#?}", self.steps);
             self.deadlocks += 1;
             let pending = self.world.pending.len();
             self.look_around();
@@ -240,7 +240,7 @@ impl History {
         }
     }
 
-    /// The answer to a request, or nothing once it stands in line.
+    /// The answer to a request, or nothing once it is queued.
     fn answer_or_wait(&mut self, owner: &str, key: &str) -> Option<Reply> {
         let client = self.clients.get_mut(owner).expect("it takes part");
         let end = Instant::now() + PATIENCE;
@@ -252,7 +252,7 @@ impl History {
                 return None;
             }
         }
-        panic!("neither answered nor in line: {:#?}", self.steps);
+        panic!("neither answered nor in the queue: {:#?}", self.steps);
     }
 
     fn give_back(&mut self, owner: &'static str, key: &'static str) {
@@ -277,22 +277,22 @@ impl History {
 
     /// Takes in what waiters were told, and compares what the server shows with what the answers tell.
     fn look_around(&mut self) {
-        let lines = KEYS.map(|key| waiters(&mut self.control, key));
+        let queues = KEYS.map(|key| waiters(&mut self.control, key));
         let waiting: Vec<_> = self.world.pending.keys().copied().collect();
         for owner in waiting {
-            if lines.iter().flatten().any(|waiter| waiter == owner) {
+            if queues.iter().flatten().any(|waiter| waiter == owner) {
                 continue;
             }
             let reply = self.clients.get_mut(owner).expect("it takes part").read();
             self.steps.push(format!("    {owner} is told {reply:?}"));
             let request = self.world.pending.remove(owner).expect("it waits");
             assert!(!reply.is_error() && !reply.is_nil(), "{owner} waited in vain: {:#?}", self.steps);
-            self.world.lines.values_mut().for_each(|line| line.retain(|other| *other != owner));
+            self.world.queues.values_mut().for_each(|queue| queue.retain(|other| *other != owner));
             self.world.join(owner, &request);
         }
-        for (key, line) in KEYS.into_iter().zip(lines) {
-            let expected = self.world.lines.get(key).cloned().unwrap_or_default();
-            assert_eq!(line, expected, "the line of {key}: {:#?}", self.steps);
+        for (key, queue) in KEYS.into_iter().zip(queues) {
+            let expected = self.world.queues.get(key).cloned().unwrap_or_default();
+            assert_eq!(queue, expected, "the queue of {key}: {:#?}", self.steps);
             let info = LockInfo::of(&mut self.control, key);
             let shown: BTreeSet<_> = info
                 .iter()
@@ -340,11 +340,11 @@ fn histories(version: Version, seeds: std::ops::Range<u64>) {
     }
     assert!(history.deadlocks > 5, "{} deadlocks only", history.deadlocks);
     let counted = history.server.info("lock_deadlocks");
-    assert_eq!(counted, history.deadlocks.to_string(), "each circle is told once");
+    assert_eq!(counted, history.deadlocks.to_string(), "each cycle is told once");
 }
 
 /// Owners that take what they like in the order they like, all at the same time, without any timeout. Whoever is told
-/// of a circle gives back all it has. That this ends at all is the proof.
+/// of a cycle gives back all it has. That this ends at all is the proof.
 fn all_at_once(version: Version, rounds: usize) {
     let server = Server::start(version);
     let deadlocks: usize = thread::scope(|scope| {
@@ -412,11 +412,11 @@ fn all_at_once(version: Version, rounds: usize) {
     assert_eq!(server.info("lock_deadlocks"), deadlocks.to_string());
     assert_eq!(server.info("lock_waiters"), "0");
     assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
-    assert!(deadlocks > 0, "no circle was met");
+    assert!(deadlocks > 0, "no cycle was met");
 }
 
 every_server! {
-    fn every_circle_is_told_at_once_to_who_closes_it(version) {
+    fn every_cycle_is_told_at_once_to_who_closes_it(version) {
         histories(version, 0..60);
     }
 
@@ -426,7 +426,7 @@ every_server! {
 
     /// The same with other histories, for as long as SOAK_SECONDS says.
     #[ignore = "long: make soak"]
-    fn soak_every_circle_is_told(version) {
+    fn soak_every_cycle_is_told(version) {
         let seconds = std::env::var("SOAK_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
         let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(60));
         for seed in (1_000..).step_by(60) {

@@ -64,7 +64,7 @@ every_server! {
         refused(&mut client, "it was released");
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 20).int();
         std::thread::sleep(Duration::from_millis(40));
-        refused(&mut client, "it has lapsed, though it still lies in memory");
+        refused(&mut client, "it has expired, though it still lies in memory");
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         cmd!(client, "LOCK.BREAK", "k").int();
         refused(&mut client, "it was revoked");

@@ -56,18 +56,18 @@ fn dump(client: &mut Client, key: &str) -> Vec<u8> {
 
 every_server! {
     /// Inside MULTI, Valkey 9.1 tells a module the database of the transaction for every event.
-    fn a_lock_that_moves_in_a_transaction_keeps_its_tie_and_its_end(version) {
+    fn a_lock_that_moves_in_a_transaction_keeps_its_binding_and_its_end(version) {
         let server = Server::start(version);
         let (mut holder, mut mover) = (server.connect(), server.connect());
-        cmd!(holder, "LOCK.ACQUIRE", "tied", "A", 600_000, "SESSION").int();
+        cmd!(holder, "LOCK.ACQUIRE", "bound", "A", 600_000, "SESSION").int();
         cmd!(holder, "LOCK.ACQUIRE", "timed", "A", 600_000).int();
-        for line in ["MULTI", "MOVE tied 1", "PERSIST timed", "MOVE timed 1", "SELECT 1", "EXEC"] {
+        for line in ["MULTI", "MOVE bound 1", "PERSIST timed", "MOVE timed 1", "SELECT 1", "EXEC"] {
             assert!(!say(&mut mover, line).is_error(), "{line}");
         }
         eventually(SOON, || cmd!(mover, "PTTL", "timed").int() > 0);
-        assert_eq!(holders(&mut mover, "tied"), ["A"]);
+        assert_eq!(holders(&mut mover, "bound"), ["A"]);
         drop(holder);
-        eventually(SOON, || cmd!(mover, "EXISTS", "tied").int() == 0);
+        eventually(SOON, || cmd!(mover, "EXISTS", "bound").int() == 0);
     }
 
     fn each_command_of_a_transaction_works_in_the_database_that_is_selected_then(version) {
@@ -86,7 +86,7 @@ every_server! {
     }
 
     /// Every way to delete a key revokes the lock, and the first waiter has it at once.
-    fn b98_a_deleted_lock_is_handed_on(version) {
+    fn b98_a_deleted_lock_is_handed_off(version) {
         let server = Server::start(version);
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "DEL", "k").int(), 1));
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "UNLINK", "k").int(), 1));
@@ -150,7 +150,7 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["B"]);
     }
 
-    /// Waiters are judged by what their database contains; ties and deadlines follow the data.
+    /// Waiters are judged by what their database contains; bindings and deadlines follow the data.
     fn b95_swapdb_and_move(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -172,7 +172,7 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["A"]);
         let mut d = waiter(&server, "k", "D");
         a.close();
-        assert!(d.read().int() > 0, "the tie has followed");
+        assert!(d.read().int() > 0, "the binding has followed");
         // To a database where another one holds: the waiter waits for that one now.
         let mut x = in_db(&server, 2);
         cmd!(x, "LOCK.ACQUIRE", "k", "X", 60_000).int();
@@ -211,13 +211,13 @@ every_server! {
         cmd!(control, "LOCK.RENEW", "k2", "X", 60_000).nil();
         assert_eq!(cmd!(control, "LOCK.RENEW", "k2", "A", 60_000).int(), fence);
         cmd!(control, "LOCK.RELEASE", "k", "B").int();
-        // Onto a free name, with a line: those wait for who came.
+        // Onto a free name, with a queue: those wait for who came.
         assert_eq!(cmd!(control, "RENAMENX", "k2", "k3").int(), 1);
         assert!(c.read().int() > 0);
         let mut d = waiter(&server, "k3", "D");
         is_silent(&mut d);
         a.close();
-        assert!(d.read().int() > 0, "the tie has followed twice");
+        assert!(d.read().int() > 0, "the binding has followed twice");
         // The deadline as well.
         at_once(&mut control, &["LOCK.ACQUIRE short S 300", "RENAME short renamed"]);
         let mut e = ask(&server, "LOCK.ACQUIRE renamed E 60000 WAIT 0");
@@ -233,7 +233,7 @@ every_server! {
         let payload = dump(&mut control, "k");
         cmd!(control, "LOCK.ACQUIRE", "k3", "B0", 60_000).int();
         let mut c = waiter(&server, "k3", "C");
-        // Onto a key that is held: REPLACE revokes, and its line waits for what came.
+        // Onto a key that is held: REPLACE revokes, and its queue waits for what came.
         assert_eq!(cmd!(control, "RESTORE", "k3", 0, &payload).error_code(), "BUSYKEY");
         cmd!(control, "RESTORE", "k3", 0, &payload, "REPLACE").ok();
         is_silent(&mut c);

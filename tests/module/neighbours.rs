@@ -50,8 +50,8 @@ every_server! {
         }
     }
 
-    /// The same where no command of ours runs: a lapse is handed on by the module itself.
-    fn another_module_locks_when_it_hears_of_a_hand_over(version) {
+    /// The same where no command of ours runs: an expiry is handed off by the module itself.
+    fn another_module_locks_when_it_hears_of_a_hand_off(version) {
         let server = Server::builder(version).listener("lock.granted", "LOCK.REENTER other C 60000").start();
         let [mut client, mut waiter] = [(); 2].map(|()| server.connect());
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 100).int();
@@ -127,13 +127,13 @@ every_server! {
         assert!(late <= ROUNDS / 2, "{late} of {ROUNDS} leases outlived their connections by 100 ms");
     }
 
-    /// A writer leaves the line, and the reader behind it can join the one who holds.
+    /// A writer leaves the queue, and the reader behind it can join the one who holds.
     fn a_waiter_that_closes_holds_nobody_up(version) {
         let server = sleepy(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 600_000, "SHARED").int();
         let took = (0..ROUNDS).map(|_| {
-            let (_, writer, mut reader) = line_up(&server);
+            let (_, writer, mut reader) = queue_up(&server);
             let began = Instant::now();
             writer.close();
             reader.read().int();
@@ -143,7 +143,7 @@ every_server! {
         assert_awake(took.sum());
     }
 
-    /// A writer is granted and leaves in the same turn of the server's loop, so that it never hears of it.
+    /// A writer is granted and leaves in the same event-loop iteration, so that it never hears of it.
     fn a_waiter_that_leaves_at_its_grant_holds_nobody_up(version) {
         for end in ["CLIENT KILL ID <id>", "CLIENT UNBLOCK <id> ERROR"] {
             if end.contains("UNBLOCK") && !version.has_client_unblock() {
@@ -153,7 +153,7 @@ every_server! {
             let mut control = server.connect();
             let took = (0..ROUNDS).map(|_| {
                 cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
-                let (id, _writer, mut reader) = line_up(&server);
+                let (id, _writer, mut reader) = queue_up(&server);
                 let end = end.replace("<id>", &id.to_string());
                 let began = Instant::now();
                 control.send_raw(format!("LOCK.RELEASE k A\r\n{end}\r\n").as_bytes());
@@ -182,7 +182,7 @@ fn assert_awake(took: Duration) {
 }
 
 /// A writer that waits for the lock, with the number of its connection, and a reader behind it.
-fn line_up(server: &Server) -> (i64, Client, Client) {
+fn queue_up(server: &Server) -> (i64, Client, Client) {
     let [mut writer, mut reader] = [(); 2].map(|()| server.connect());
     let id = writer.client_id();
     send!(writer, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 0);

@@ -40,7 +40,7 @@ every_server! {
         cmd!(other, "LOCK.RENEW", "order", "A", LONG).int();
         let id = client(&mut operator);
         assert!(contact(&mut operator, id).contains(" name=web-8 "));
-        // But a session lease is tied to one connection.
+        // But a session lease is bound to one connection.
         cmd!(web, "LOCK.RENEW", "order", "A", LONG, "SESSION").int();
         cmd!(other, "LOCK.RENEW", "order", "A", LONG).int();
         assert_eq!(client(&mut operator), web.client_id());
@@ -49,8 +49,8 @@ every_server! {
         eventually(SOON, || cmd!(operator, "LOCK.INFO", "free").field("holders").array()[0].field("client").int() == 0);
     }
 
-    /// Many locks, and one long line. LOCK.BUSY looks at lines only.
-    fn the_longest_line_is_found_among_many_locks(version) {
+    /// Many locks, and one long queue. LOCK.BUSY looks at queues only.
+    fn the_longest_queue_is_found_among_many_locks(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         (0..2_000).for_each(|n| client.send(&["LOCK.ACQUIRE".to_owned(), format!("k{n}"), "A".to_owned(), LONG.to_string()]));
@@ -78,7 +78,7 @@ every_server! {
     }
 
     /// Leases ended while their owners still worked. INFO counts them, whoever found it first; LOCK.LOG names them.
-    fn leases_that_lapse_are_counted_and_named(version) {
+    fn leases_that_expire_are_counted_and_named(version) {
         let server = Server::start(version);
         let mut client = named(&server, "batch");
         let mut events = server.connect();
@@ -89,19 +89,19 @@ every_server! {
         // The server expires them by itself. Nobody asks.
         eventually(SOON, || number(&server, "lock_lapses") == 250 && number(&server, "lock_held") == 0);
         (0..250).for_each(|_| assert_eq!(events.read().array()[2].text(), "__keyevent@0__:lock.lapsed"));
-        let lapsed = log(&mut client, "lapsed");
-        assert_eq!(lapsed.len(), 128, "as many as log-max-len");
-        let contact = lapsed[0].field("client");
-        assert_eq!((contact.field("id").int(), lapsed[0].field("held").int()), (client.client_id(), 20));
+        let expired = log(&mut client, "lapsed");
+        assert_eq!(expired.len(), 128, "as many as log-max-len");
+        let contact = expired[0].field("client");
+        assert_eq!((contact.field("id").int(), expired[0].field("held").int()), (client.client_id(), 20));
         assert!(contact.get("name").is_none_or(|name| name.text() == "batch"));
         assert!(server.info("lock_holds").contains("count=250"));
-        // Their owners come back, and each of them counts, though not all lapses are shown.
+        // Their owners come back, and each of them counts, though not all expiries are shown.
         (0..250).for_each(|n| cmd!(client, "LOCK.RENEW", format!("k{n}"), "A", 20).nil());
         assert_eq!(number(&server, "lock_late_renewals"), 250);
     }
 
-    /// Who only looks may be the first to find a lapse.
-    fn a_lapse_that_a_look_has_found_is_counted(version) {
+    /// Who only looks may be the first to find an expiry.
+    fn an_expiry_that_a_look_has_found_is_counted(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
@@ -120,13 +120,13 @@ every_server! {
         until_waiting(&server, "fork", 1);
         assert_eq!(cmd!(one, "LOCK.ACQUIRE", "knife", "A", LONG, "WAIT", 0).error_code(), "DEADLOCK");
         let entry = &log(&mut one, "deadlock")[0];
-        let circle = entry.field("circle").array().iter().map(|stuck| {
+        let cycle = entry.field("circle").array().iter().map(|stuck| {
             let name = |field: &str| stuck.field(field).text().to_owned();
             (name("owner"), stuck.field("holds").texts()[0].to_owned(), name("wants"), stuck.field("client").field("id").int())
         });
         let (a, b) = (one.client_id(), entry.field("circle").array()[1].field("client").field("id").int());
         let text = str::to_owned;
-        assert_eq!(circle.collect::<Vec<_>>(), [
+        assert_eq!(cycle.collect::<Vec<_>>(), [
             (text("A"), text("fork"), text("knife"), a),
             (text("B"), text("knife"), text("fork"), b),
         ]);
@@ -136,7 +136,7 @@ every_server! {
         assert!(two.read().int() > 0);
     }
 
-    /// 'It was granted twice': A lapsed, B was granted, and A came back late. The log has each of the three.
+    /// 'It was granted twice': A expired, B was granted, and A came back late. The log has each of the three.
     fn why_two_believed_that_they_held_it(version) {
         let server = Server::builder(version).module_args(["log-wait", "60000"]).start();
         let (mut one, mut two) = (server.connect(), server.connect());

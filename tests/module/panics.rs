@@ -61,7 +61,7 @@ fn use_everything(server: &Server, callback: &str) {
         id.text().lines().find(|line| line.contains("cmd=lock.acquire") || line.contains("cmd=LOCK.ACQUIRE"));
     let id = line.and_then(|line| line.strip_prefix("id=")?.split(' ').next().map(str::to_owned));
     say(&mut client, &format!("CLIENT UNBLOCK {}", id.unwrap_or_else(|| "0".to_owned())));
-    let [_, gone, granted, lapsing] = &mut waiters;
+    let [_, gone, granted, expiring] = &mut waiters;
     send!(gone, "LOCK.ACQUIRE", "k", "C", 50_000, "WAIT", 0);
     wait_until_blocked(server);
     gone.stream().shutdown(std::net::Shutdown::Both).expect("a connection");
@@ -71,8 +71,8 @@ fn use_everything(server: &Server, callback: &str) {
     granted.read_timeout(Duration::from_millis(100));
     granted.stream().shutdown(std::net::Shutdown::Both).expect("a connection");
     say(&mut client, "LOCK.ACQUIRE s A 20");
-    send!(lapsing, "LOCK.ACQUIRE", "s", "B", 50_000, "WAIT", 0);
-    lapsing.read_timeout(Duration::from_millis(100));
+    send!(expiring, "LOCK.ACQUIRE", "s", "B", 50_000, "WAIT", 0);
+    expiring.read_timeout(Duration::from_millis(100));
 
     say(&mut client, "LOCK.ACQUIRE other A 50000");
     let payload = cmd!(client, "DUMP", "other");
@@ -169,8 +169,8 @@ every_server! {
 fn is_called(callback: &str, version: Version) -> bool {
     match callback {
         "CONFIG GET" | "CONFIG SET" => version.has_config(),
-        // Watched for a moment after a hand-over, which may be over before anything happens.
-        "command filter" | "turn of the loop" | "end of a turn" => false,
+        // Watched for a moment after a hand-off, which may be over before anything happens.
+        "command filter" | "event-loop iteration" | "end of an event-loop iteration" => false,
         // Newer servers tell the database.
         "unlink" => version.is_redis_6(),
         "CLIENT UNBLOCK" => version.has_client_unblock(),

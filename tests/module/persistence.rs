@@ -47,7 +47,7 @@ fn make_locks(client: &mut Client) {
     cmd!(client, "LOCK.ACQUIRE", "raised", "A", 50_000).int();
     let far = i64::try_from(now_ms()).unwrap() * 1000 + 3_600_000_000;
     assert_eq!(cmd!(client, "LOCK.FENCE", "raised", "A", far).int(), far);
-    cmd!(client, "LOCK.ACQUIRE", "tied", "A", 50_000, "SESSION").int();
+    cmd!(client, "LOCK.ACQUIRE", "bound", "A", 50_000, "SESSION").int();
     // What is left of these is what counts.
     cmd!(client, "LOCK.ACQUIRE", "released", "A", 50_000).int();
     assert_eq!(cmd!(client, "LOCK.RELEASE", "released", "A").int(), 0);
@@ -158,7 +158,7 @@ every_server! {
             assert_eq!(all_locks(&mut client), before, "{keeps:?}");
             let nested = Holder::of(&mut client, "nested");
             assert_eq!((nested.owner, nested.holds), (b"A".to_vec(), 3), "{keeps:?}");
-            assert!(!Holder::of(&mut client, "tied").session, "{keeps:?}: a tie does not outlive the connection");
+            assert!(!Holder::of(&mut client, "bound").session, "{keeps:?}: a binding does not outlive the connection");
             assert_eq!(LockInfo::of(&mut client, "semaphore").unwrap().limit, Some(5));
             assert_eq!(cmd!(client, "LOCK.RELEASE", "nested", "A").int(), 2);
         }

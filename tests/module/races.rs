@@ -1,7 +1,7 @@
 //! A lock becomes free in the very moment in which a wait for it ends otherwise.
 //!
 //! Each round lets one owner hold, a second one wait and a third one wait behind it. Then the lock is given back, or
-//! lapses, while the second wait is ended: by its timeout, by CLIENT UNBLOCK, by CLIENT KILL, by the client's own end.
+//! expiries, while the second wait is ended: by its timeout, by CLIENT UNBLOCK, by CLIENT KILL, by the client's own end.
 //! Whoever comes first, the second owner holds if it was told so, and otherwise the third one holds. The exception is a
 //! grant that some reply may have shown before the connection closed: that lease runs on.
 //!
@@ -29,7 +29,7 @@ enum End {
     Kill,
     /// The client says that it sends no more, which is the end of the connection for a server.
     Close,
-    /// The client's machine crashes. It can't be asked what it heard, so its lease is tied to the connection.
+    /// The client's machine crashes. It can't be asked what it heard, so its lease is bound to the connection.
     Reset,
 }
 
@@ -37,7 +37,7 @@ enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Free {
     Release,
-    Lapse,
+    Expiry,
 }
 
 /// Numbers that look random, and are the same in each run.
@@ -74,13 +74,13 @@ impl Table {
     }
 
     fn round(&mut self, round: usize, free: Free, end: End) {
-        let ttl = if free == Free::Lapse { 4 + self.dice.roll(4) } else { 60_000 };
+        let ttl = if free == Free::Expiry { 4 + self.dice.roll(4) } else { 60_000 };
         let began = Instant::now();
         assert!(cmd!(self.control, "LOCK.ACQUIRE", "k", "A", ttl).int() > 0);
         let mut second = self.server.connect();
         let id = second.client_id();
         let wait = match end {
-            End::Timeout if free == Free::Lapse => ttl.saturating_sub(elapsed(began)).max(1),
+            End::Timeout if free == Free::Expiry => ttl.saturating_sub(elapsed(began)).max(1),
             End::Timeout => 1 + self.dice.roll(2),
             _ => 50_000,
         };
@@ -94,9 +94,9 @@ impl Table {
             send_and_let_run(&mut second, &ask.join(" "));
         }
         let long = usize::from(end != End::Timeout);
-        self.until_lined_up(long);
+        self.until_queued(long);
         send!(self.third, "LOCK.ACQUIRE", "k", "C", 60_000, "WAIT", 0);
-        let is_shown_by_info = self.until_lined_up(1 + long);
+        let is_shown_by_info = self.until_queued(1 + long);
         let label = format!("round {round}: {free:?} against {end:?}");
         self.collide(free, end, id, &second, began + Duration::from_millis(ttl));
         let told = hear(second, end, &label);
@@ -127,8 +127,8 @@ impl Table {
         assert_eq!(cmd!(self.control, "LOCK.RELEASE", "k", "A").int(), 0, "{label}: nobody is left behind");
     }
 
-    /// Waits until so many stand in line, or the race is over already. Returns whether LOCK.INFO has shown a hand-off.
-    fn until_lined_up(&mut self, count: usize) -> bool {
+    /// Waits until so many is queued, or the race is over already. Returns whether LOCK.INFO has shown a hand-off.
+    fn until_queued(&mut self, count: usize) -> bool {
         eventually(SOON, || {
             let info = cmd!(self.control, "LOCK.INFO", "k");
             if info.is_nil() {
@@ -142,7 +142,7 @@ impl Table {
     }
 
     /// Frees the lock and ends the wait, in either order, as close to one another as can be.
-    fn collide(&mut self, free: Free, end: End, id: i64, second: &Client, lapse: Instant) {
+    fn collide(&mut self, free: Free, end: End, id: i64, second: &Client, expiry: Instant) {
         let release = "LOCK.RELEASE k A\r\n".to_owned();
         let release = if free == Free::Release { release } else { String::new() };
         let by_server = match end {
@@ -151,14 +151,14 @@ impl Table {
             End::UnblockError => Some(format!("CLIENT UNBLOCK {id} ERROR\r\n")),
             End::Kill => Some(format!("CLIENT KILL ID {id}\r\n")),
         };
-        if free == Free::Lapse {
-            spin_until(lapse - Duration::from_micros(300 - self.dice.roll(600).min(300)));
+        if free == Free::Expiry {
+            spin_until(expiry - Duration::from_micros(300 - self.dice.roll(600).min(300)));
         } else if end == End::Timeout {
             spin(Duration::from_micros(self.dice.roll(2_200)));
         }
         let sent = match (by_server, self.dice.roll(4)) {
             (Some(by_server), order @ (0 | 1)) => {
-                // One piece for one connection: all in one turn of the server's loop.
+                // One piece for one connection: all in one event-loop iteration.
                 let mut both = if order == 0 { release.clone() } else { by_server.clone() };
                 let _ = write!(both, "{}", if order == 0 { by_server } else { release });
                 self.control.send_raw(both.as_bytes());
@@ -276,16 +276,16 @@ every_server! {
         play(Server::start(version), 1_800, Free::Release, &ALL);
     }
 
-    /// A lapse, which no command brings about, against every way in which a wait can end.
-    fn b75_b77_lapse_against_the_end_of_a_wait(version) {
-        play(Server::start(version), 480, Free::Lapse, &ALL);
+    /// An expiry, which no command brings about, against every way in which a wait can end.
+    fn b75_b77_expiry_against_the_end_of_a_wait(version) {
+        play(Server::start(version), 480, Free::Expiry, &ALL);
     }
 
     /// The same for long.
     #[ignore = "long: run by `make soak`"]
     fn soak_b75_b77_a_hundred_thousand_rounds(version) {
         play(Server::start(version), 90_000, Free::Release, &ALL);
-        play(Server::start(version), 10_000, Free::Lapse, &ALL);
+        play(Server::start(version), 10_000, Free::Expiry, &ALL);
     }
 }
 
@@ -294,7 +294,7 @@ fn under_valgrind(version: Version) {
     let server = start_under_valgrind(Server::builder(version));
     let mut table = Table::new(server);
     table.rounds(600, Free::Release, &ALL);
-    table.rounds(60, Free::Lapse, &ALL);
+    table.rounds(60, Free::Expiry, &ALL);
     assert_clean_memory(&table.server);
 }
 

@@ -10,7 +10,7 @@ fn with_quarantine(builder: Builder) -> Builder {
 
 every_server! {
     /// The module asks about the empty key, which is in slot 0.
-    fn a_node_without_slot_0_hands_on_guards_and_restores(version) {
+    fn a_node_without_slot_0_hands_off_guards_and_restores(version) {
         let cluster = Cluster::start(version, 2);
         assert_eq!(cluster.node_for_key("foo"), 1);
         let (node, mut client) = (cluster.node(1), cluster.connect_for("foo"));
@@ -43,7 +43,7 @@ every_server! {
         assert!(say(&mut client, "LOCK.ACQUIRE k A 200").int() > 0);
     }
 
-    fn a_node_hands_on_without_the_commands_that_the_module_asks_with(version) {
+    fn a_node_hands_off_without_the_commands_that_the_module_asks_with(version) {
         let renamed = ["CONFIG \"\"", "EXISTS \"\"", "CLUSTER RENAMED"];
         let rename = |builder: Builder, names| builder.config("rename-command", names);
         let node = renamed.into_iter().fold(Server::builder(version).cluster(), rename).start();

@@ -437,7 +437,7 @@ every_server! {
     }
 
     /// A failover in order loses nothing, and neither does the way back.
-    fn a_failover_hands_all_locks_over(version) {
+    fn a_failover_keeps_all_locks(version) {
         let [one, other] = [(); 2].map(|()| Server::start(version));
         follow(&other, &one);
         let mut client = one.connect();

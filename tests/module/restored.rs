@@ -266,7 +266,7 @@ every_server! {
         assert_eq!(restored(&server), 0);
     }
 
-    /// Sessions, holds and the line are as before.
+    /// Sessions, holds and the queue are as before.
     fn a_lock_comes_back_as_it_was(version) {
         let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let [mut client, mut session, mut waiter] = [(); 3].map(|()| server.connect());
@@ -306,7 +306,7 @@ every_server! {
 
     /// Locks are evicted in the turn in which a failover begins, and nothing can be written after that. On older
     /// servers that is too late, and eviction must end first.
-    fn a_failover_hands_over_what_was_just_evicted(version) {
+    fn a_failover_keeps_what_was_just_evicted(version) {
         let old = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let new = Server::builder(version).replica_of(&old).start();
         let mut client = old.connect();
@@ -419,7 +419,7 @@ every_server! {
     }
 
     /// The module asks the server in a way that no renamed command hides.
-    fn nothing_is_handed_on_where_writes_are_refused_and_config_is_renamed(version) {
+    fn nothing_is_handed_off_where_writes_are_refused_and_config_is_renamed(version) {
         if version.is_redis_6() {
             // It can't be asked otherwise. What can't be read counts as a refusal.
             return;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// deleted by its native TTL; each with a waiter behind it. [`run_out`] lets the leases end.
 struct Due {
     session: Option<Client>,
-    line: Vec<Client>,
+    queue: Vec<Client>,
 }
 
 impl Due {
@@ -20,41 +20,41 @@ impl Due {
     fn begin(server: &Server) -> Self {
         let mut control = server.connect();
         let mut session = server.connect();
-        cmd!(session, "LOCK.ACQUIRE", "tied", "A", 60_000, "SESSION").int();
+        cmd!(session, "LOCK.ACQUIRE", "bound", "A", 60_000, "SESSION").int();
         cmd!(control, "LOCK.ACQUIRE", "shared", "R1", 60_000, "SHARED").int();
-        for (key, owner) in [("lapse", "A"), ("lapse2", "A"), ("shared", "R2")] {
+        for (key, owner) in [("expiry", "A"), ("expiry2", "A"), ("shared", "R2")] {
             let mode = if owner == "A" { vec![] } else { vec!["SHARED"] };
             let mut ask = vec!["LOCK.ACQUIRE", key, owner, "60000"];
             ask.extend(mode);
             control.cmd(&ask).int();
         }
-        let keys = ["tied", "lapse", "lapse2", "shared"];
-        let line = keys.map(|key| waiter(server, key, "B")).into();
-        Self { session: Some(session), line }
+        let keys = ["bound", "expiry", "expiry2", "shared"];
+        let queue = keys.map(|key| waiter(server, key, "B")).into();
+        Self { session: Some(session), queue }
     }
 
-    /// Closes the connection whose lease is tied to it.
+    /// Closes the connection whose lease is bound to it.
     fn close(&mut self) {
         drop(self.session.take());
     }
 
     #[track_caller]
-    fn nothing_is_handed_on(&mut self, millis: u64) {
+    fn nothing_is_handed_off(&mut self, millis: u64) {
         let end = Instant::now() + Duration::from_millis(millis);
         while Instant::now() < end {
-            self.line.iter_mut().for_each(|client| is_silent_for(client, 5));
+            self.queue.iter_mut().for_each(|client| is_silent_for(client, 5));
         }
     }
 
     #[track_caller]
-    fn all_is_handed_on(&mut self) {
-        self.line.iter_mut().for_each(|client| assert!(client.read().int() > 0));
+    fn all_is_handed_off(&mut self) {
+        self.queue.iter_mut().for_each(|client| assert!(client.read().int() > 0));
     }
 }
 
 const LAST_RENEWALS: [&str; 4] = [
-    "LOCK.RENEW lapse A 250",
-    "LOCK.RENEW lapse2 A 250",
+    "LOCK.RENEW expiry A 250",
+    "LOCK.RENEW expiry2 A 250",
     "LOCK.RENEW shared R1 250",
     "LOCK.RENEW shared R2 250",
 ];
@@ -119,9 +119,9 @@ every_server! {
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         follow(&two, &one);
         promote(&two);
-        let mut line: Vec<Client> = (0..3).map(|n| waiter(&one, "k", &format!("W{n}"))).collect();
+        let mut queue: Vec<Client> = (0..3).map(|n| waiter(&one, "k", &format!("W{n}"))).collect();
         cmd!(control, "REPLICAOF", "127.0.0.1", two.port()).ok();
-        for client in &mut line {
+        for client in &mut queue {
             assert_eq!(client.read().error_code(), "UNBLOCKED");
         }
         wait_in_sync(&two, &one);
@@ -178,7 +178,7 @@ every_server! {
         wait_in_sync(&one, &two);
         due.close();
         cmd!(control, "FAILOVER", "TO", "127.0.0.1", two.port(), "TIMEOUT", 60_000).ok();
-        for client in &mut due.line {
+        for client in &mut due.queue {
             // Served before the pause began, or sent away by it.
             let answer = client.read();
             assert!(answer.is_error() && answer.error_code() == "UNBLOCKED" || answer.int() > 0, "{answer:?}");
@@ -195,7 +195,7 @@ every_server! {
         assert_eq!((one.info("lock_panics"), two.info("lock_panics")), ("0".into(), "0".into()));
     }
 
-    /// A FAILOVER that is called off: what became due meanwhile is handed on after it.
+    /// A FAILOVER that is called off: what became due meanwhile is handed off after it.
     fn a_failover_that_is_aborted(version) {
         let one = Server::start(version);
         let two = Server::builder(version).replica_of(&one).start();
@@ -206,9 +206,9 @@ every_server! {
         let mut control = one.connect();
         run_out(&mut control, &["SET unheard 1", "FAILOVER"]);
         due.close();
-        due.nothing_is_handed_on(400);
+        due.nothing_is_handed_off(400);
         cmd!(control, "FAILOVER", "ABORT").ok();
-        due.all_is_handed_on();
+        due.all_is_handed_off();
         two.resume();
         wait_in_sync(&one, &two);
     }
@@ -232,7 +232,7 @@ every_server! {
         assert!(next.read().int() > fence);
     }
 
-    /// While clients are paused nothing is handed on, and nothing aborts; after it all is.
+    /// While clients are paused nothing is handed off, and nothing aborts; after it all is.
     fn client_pause_defers_hand_offs(version) {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let replica = Server::builder(version).replica_of(&server).start();
@@ -245,13 +245,13 @@ every_server! {
             run_out(&mut control, &[&format!("CLIENT PAUSE {time} {mode}")]);
             due.close();
             if unpause {
-                due.nothing_is_handed_on(450);
+                due.nothing_is_handed_off(450);
                 cmd!(control, "CLIENT", "UNPAUSE").ok();
             }
-            for client in &mut due.line {
+            for client in &mut due.queue {
                 // A fence is the time of its grant, in microseconds.
                 let after = client.read().int() / 1000 - paused;
-                assert!(unpause || after > 600, "handed on in the pause, after {after} ms");
+                assert!(unpause || after > 600, "handed off in the pause, after {after} ms");
             }
             cmd!(control, "FLUSHALL").ok();
         }
@@ -278,27 +278,27 @@ every_server! {
         assert!(c.read().int() > 0);
     }
 
-    /// With fewer good replicas than asked for, nothing is handed on until there are enough.
+    /// With fewer good replicas than asked for, nothing is handed off until there are enough.
     fn too_few_replicas_defer_hand_offs(version) {
         let server = Server::start(version);
         let mut due = Due::begin(&server);
         let mut control = server.connect();
         run_out(&mut control, &["CONFIG SET min-replicas-to-write 1"]);
         due.close();
-        due.nothing_is_handed_on(450);
-        assert_eq!(cmd!(control, "LOCK.RELEASE", "tied", "A").error_code(), "NOREPLICAS");
+        due.nothing_is_handed_off(450);
+        assert_eq!(cmd!(control, "LOCK.RELEASE", "bound", "A").error_code(), "NOREPLICAS");
         let replica = Server::builder(version).replica_of(&server).start();
-        due.all_is_handed_on();
+        due.all_is_handed_off();
         wait_in_sync(&server, &replica);
-        assert_eq!(holders(&mut replica.connect(), "tied"), ["B"]);
+        assert_eq!(holders(&mut replica.connect(), "bound"), ["B"]);
         // And by the setting.
         cmd!(control, "FLUSHALL").ok();
         let mut due = Due::begin(&server);
         run_out(&mut control, &["CONFIG SET min-replicas-to-write 2"]);
         due.close();
-        due.nothing_is_handed_on(400);
+        due.nothing_is_handed_off(400);
         cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 0).ok();
-        due.all_is_handed_on();
+        due.all_is_handed_off();
     }
 
     /// A failed save makes the server refuse writes, and hand nothing on.
@@ -319,12 +319,12 @@ every_server! {
         cmd!(control, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no").ok();
         run_out(&mut control, &["CONFIG SET stop-writes-on-bgsave-error yes"]);
         due.close();
-        due.nothing_is_handed_on(450);
+        due.nothing_is_handed_off(450);
         assert_eq!(cmd!(control, "LOCK.ACQUIRE", "other", "A", 1_000).error_code(), "MISCONF");
         std::fs::remove_dir(&in_the_way).expect("a folder");
         save(&mut control, "ok");
-        due.all_is_handed_on();
-        // With the setting that lets it write on, it hands on, too.
+        due.all_is_handed_off();
+        // With the setting that lets it write on, it hands off, too.
         cmd!(control, "FLUSHALL").ok();
         std::fs::remove_file(&in_the_way).expect("a dump");
         std::fs::create_dir(&in_the_way).expect("a folder");
@@ -333,7 +333,7 @@ every_server! {
         cmd!(control, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no").ok();
         run_out(&mut control, &[]);
         due.close();
-        due.all_is_handed_on();
+        due.all_is_handed_off();
     }
 
     /// SHUTDOWN while hand-offs become due: the server ends in order, and what it saved is what it answered.
@@ -350,10 +350,10 @@ every_server! {
         assert!(control.try_read().is_ok() || version.is_redis_6());
         due.close();
         if !version.is_redis_6() {
-            let granted = due.line.iter_mut().filter_map(|client| {
+            let granted = due.queue.iter_mut().filter_map(|client| {
                 client.try_read_timeout(Duration::from_millis(100)).ok().flatten()
             });
-            assert_eq!(granted.collect::<Vec<_>>(), [], "handed on while it shuts down");
+            assert_eq!(granted.collect::<Vec<_>>(), [], "handed off while it shuts down");
         }
         std::thread::sleep(Duration::from_millis(300));
         replica.resume();
@@ -361,7 +361,7 @@ every_server! {
         assert!(status.success(), "{status}\n{}", server.log_tail(40));
         server.restart();
         let mut control = server.connect();
-        for key in ["lapse", "lapse2", "shared"] {
+        for key in ["expiry", "expiry2", "shared"] {
             eventually(SOON, || holders(&mut control, key).is_empty());
         }
         assert_eq!(cmd!(control, "GET", "unheard").text(), "1");
@@ -374,31 +374,31 @@ every_server! {
         let mut stream = Stream::of(&server);
         // One record says that the old holder is gone and who the new one is.
         let records = |told: Vec<String>| -> Vec<String> {
-            told.into_iter().filter(|line| line != "MULTI" && line != "EXEC").collect()
+            told.into_iter().filter(|queue| queue != "MULTI" && queue != "EXEC").collect()
         };
-        cmd!(control, "LOCK.ACQUIRE", "lapse", "A", 60_000).int();
-        let mut b = waiter(&server, "lapse", "B");
+        cmd!(control, "LOCK.ACQUIRE", "expiry", "A", 60_000).int();
+        let mut b = waiter(&server, "expiry", "B");
         stream.take();
-        cmd!(control, "LOCK.RENEW", "lapse", "A", 100).int();
+        cmd!(control, "LOCK.RENEW", "expiry", "A", 100).int();
         assert!(b.read().int() > 0);
         let told = records(stream.told());
         // Its native TTL may have ended it first, and said so by itself. If that was early, it came back until its end.
         let (last, before) = told.split_last().expect("a record");
-        assert_eq!(last, "lapse: B alone x1");
-        assert!(before.iter().all(|line| ["DEL lapse", "UNLINK lapse", "lapse: A alone x1"].contains(&line.as_str())), "{before:?}");
+        assert_eq!(last, "expiry: B alone x1");
+        assert!(before.iter().all(|queue| ["DEL expiry", "UNLINK expiry", "expiry: A alone x1"].contains(&queue.as_str())), "{before:?}");
         let mut holder = server.connect();
-        cmd!(holder, "LOCK.ACQUIRE", "tied", "A", 60_000, "SESSION").int();
-        let mut c = waiter(&server, "tied", "C");
+        cmd!(holder, "LOCK.ACQUIRE", "bound", "A", 60_000, "SESSION").int();
+        let mut c = waiter(&server, "bound", "C");
         stream.take();
         holder.close();
         assert!(c.read().int() > 0);
-        assert_eq!(records(stream.told()), ["tied: C alone x1"]);
+        assert_eq!(records(stream.told()), ["bound: C alone x1"]);
         // A deletion is its own words, and the grant comes after it.
-        let mut d = waiter(&server, "tied", "D");
+        let mut d = waiter(&server, "bound", "D");
         stream.take();
-        cmd!(control, "DEL", "tied").int();
+        cmd!(control, "DEL", "bound").int();
         assert!(d.read().int() > 0);
-        assert_eq!(records(stream.told()), ["DEL tied", "tied: D alone x1"]);
+        assert_eq!(records(stream.told()), ["DEL bound", "bound: D alone x1"]);
     }
 
     /// Three releases in one transaction, with waiters behind each: one unit, in order.
@@ -409,14 +409,14 @@ every_server! {
         for key in keys {
             cmd!(control, "LOCK.ACQUIRE", key, "A", 60_000).int();
         }
-        let mut line = keys.map(|key| waiter(&server, key, "B"));
+        let mut queue = keys.map(|key| waiter(&server, key, "B"));
         let mut stream = Stream::of(&server);
         cmd!(control, "MULTI").ok();
         for key in keys {
             cmd!(control, "LOCK.RELEASE", key, "A");
         }
         cmd!(control, "EXEC").array();
-        line.iter_mut().for_each(|client| assert!(client.read().int() > 0));
+        queue.iter_mut().for_each(|client| assert!(client.read().int() > 0));
         let each = keys.map(|key| format!("{key}: B alone x1"));
         let told = stream.told();
         assert_eq!(told.first().map(String::as_str), Some("MULTI"));
@@ -432,14 +432,14 @@ every_server! {
         let mut due = Due::begin(&server);
         run_out(&mut server.connect(), &[]);
         due.close();
-        let fences: Vec<i64> = due.line.iter_mut().map(|client| client.read().int()).collect();
+        let fences: Vec<i64> = due.queue.iter_mut().map(|client| client.read().int()).collect();
         wait_in_sync(&server, &replica);
         server.kill9();
         promote(&replica);
         server.restart();
         for server in [&server, &replica] {
             let mut client = server.connect();
-            for (key, fence) in ["tied", "lapse", "lapse2", "shared"].iter().zip(&fences) {
+            for (key, fence) in ["bound", "expiry", "expiry2", "shared"].iter().zip(&fences) {
                 assert_eq!(holders(&mut client, key), ["B"], "{key}");
                 assert_eq!(cmd!(client, "LOCK.RENEW", key, "B", 60_000).int(), *fence);
             }

@@ -8,9 +8,9 @@ use redislock_testkit::{
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Whether the only holder of a key is tied to a connection.
+/// Whether the only holder of a key is bound to a connection.
 #[track_caller]
-fn is_tied(client: &mut Client, key: &str) -> bool {
+fn is_bound(client: &mut Client, key: &str) -> bool {
     cmd!(client, "LOCK.INFO", key).field("holders").array()[0].field("session").int() == 1
 }
 
@@ -28,7 +28,7 @@ every_server! {
     }
 
     /// A process that holds a lock is killed: whoever waits has it.
-    fn the_lock_of_a_killed_process_is_handed_on(version) {
+    fn the_lock_of_a_killed_process_is_handed_off(version) {
         let server = Server::builder(version).default_user_on().start();
         let mut control = server.connect();
         // A process whose connection is all it has: bash, which can talk to a socket.
@@ -46,7 +46,7 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["B"]);
     }
 
-    /// What ends is exactly what was tied to the connection that was killed.
+    /// What ends is exactly what was bound to the connection that was killed.
     fn b109_exactly_the_killed_connections_locks_end(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -55,22 +55,22 @@ every_server! {
         for key in ["a", "a-b"] {
             cmd!(one, "LOCK.ACQUIRE", key, "X", 60_000, "SESSION").int();
         }
-        cmd!(one, "LOCK.ACQUIRE", "untied", "X", 60_000).int();
+        cmd!(one, "LOCK.ACQUIRE", "unbound", "X", 60_000).int();
         cmd!(two, "LOCK.ACQUIRE", "a-lock-b", "X", 60_000, "SESSION").int();
         cmd!(one, "LOCK.ACQUIRE", "shared", "X", 60_000, "SHARED", "SESSION").int();
         cmd!(two, "LOCK.ACQUIRE", "shared", "Y", 60_000, "SHARED", "SESSION").int();
         cmd!(one, "LOCK.MACQUIRE", 2, "m1", "m2", "X", 60_000, "SESSION").int();
-        let mut line: Vec<Client> = ["a", "a-b", "m1", "m2"].iter().map(|key| waiter(&server, key, "N")).collect();
+        let mut queue: Vec<Client> = ["a", "a-b", "m1", "m2"].iter().map(|key| waiter(&server, key, "N")).collect();
         let mut others: Vec<Client> =
-            ["a-lock-b", "untied", "shared"].iter().map(|key| waiter(&server, key, "N")).collect();
+            ["a-lock-b", "unbound", "shared"].iter().map(|key| waiter(&server, key, "N")).collect();
         assert_eq!(server.info("lock_sessions"), "7");
         assert_eq!(cmd!(control, "CLIENT", "KILL", "ID", id).int(), 1);
-        line.iter_mut().for_each(|next| assert!(next.read().int() > 0));
+        queue.iter_mut().for_each(|next| assert!(next.read().int() > 0));
         for other in &mut others {
             assert_eq!(other.read_timeout(Duration::from_millis(30)), None);
         }
         assert_eq!(holders(&mut control, "shared"), ["Y"]);
-        assert_eq!(holders(&mut control, "untied"), ["X"]);
+        assert_eq!(holders(&mut control, "unbound"), ["X"]);
         assert_eq!(server.info("lock_sessions"), "2");
         assert_eq!(server.info("lock_closures"), "5");
         // The owner learns of it at its next call.
@@ -80,8 +80,8 @@ every_server! {
         assert!(others[2].read().int() > 0);
     }
 
-    /// The connection lives on through RESET, AUTH and SELECT, and so does the tie.
-    fn b109_reset_auth_and_select_keep_the_tie(version) {
+    /// The connection lives on through RESET, AUTH and SELECT, and so does the binding.
+    fn b109_reset_auth_and_select_keep_the_binding(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "ACL", "SETUSER", "guest", "on", ">secret", "~*", "&*", "+@all").ok();
@@ -92,13 +92,13 @@ every_server! {
         cmd!(holder, "AUTH", "guest", "secret").ok();
         cmd!(holder, "SELECT", 3).ok();
         assert_eq!(next.read_timeout(Duration::from_millis(60)), None);
-        assert!(is_tied(&mut control, "k"));
+        assert!(is_bound(&mut control, "k"));
         holder.close();
         assert!(next.read().int() > 0);
     }
 
-    /// The last command with SESSION decides; those without it leave the tie.
-    fn b109_a_lock_is_tied_anew_on_another_connection(version) {
+    /// The last command with SESSION decides; those without it leave the binding.
+    fn b109_a_lock_is_bound_anew_on_another_connection(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let (mut one, mut two) = (server.connect(), server.connect());
@@ -106,11 +106,11 @@ every_server! {
         assert_eq!(cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).error_code(), "HELD");
         cmd!(control, "LOCK.RENEW", "k", "A", 60_000).int();
         cmd!(control, "LOCK.REENTER", "k", "A", 60_000);
-        assert!(is_tied(&mut control, "k"), "without SESSION the tie stays");
+        assert!(is_bound(&mut control, "k"), "without SESSION the binding stays");
         let mut next = waiter(&server, "k", "B");
         cmd!(two, "LOCK.RENEW", "k", "A", 60_000, "SESSION").int();
         one.close();
-        assert_eq!(next.read_timeout(Duration::from_millis(60)), None, "the tie has moved");
+        assert_eq!(next.read_timeout(Duration::from_millis(60)), None, "the binding has moved");
         two.close();
         assert!(next.read().int() > 0, "all holds end with the connection");
         let mut three = server.connect();
@@ -121,8 +121,8 @@ every_server! {
         assert!(after.read().int() > 0);
     }
 
-    /// A waiter's lease is tied to the connection that it waited on.
-    fn a_waiters_lease_is_tied_to_its_connection(version) {
+    /// A waiter's lease is bound to the connection that it waited on.
+    fn a_waiters_lease_is_bound_to_its_connection(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -132,10 +132,10 @@ every_server! {
         let mut third = waiter(&server, "k", "C");
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(second.read().int() > 0);
-        assert!(is_tied(&mut control, "k"));
+        assert!(is_bound(&mut control, "k"));
         second.close_hard();
         assert!(third.read().int() > 0);
-        assert!(!is_tied(&mut control, "k"));
+        assert!(!is_bound(&mut control, "k"));
     }
 
     /// SESSION works in a transaction, and is an error in scripts, where nothing is changed by it.
@@ -146,7 +146,7 @@ every_server! {
         cmd!(holder, "MULTI").ok();
         cmd!(holder, "LOCK.ACQUIRE", "k", "A", 60_000, "SESSION");
         assert!(cmd!(holder, "EXEC").array()[0].int() > 0);
-        assert!(is_tied(&mut control, "k"));
+        assert!(is_bound(&mut control, "k"));
         let script = "return redis.call('LOCK.ACQUIRE', KEYS[1], 'A', 60000, 'SESSION')";
         let refused = cmd!(control, "EVAL", script, 1, "s");
         assert!(refused.error().contains("SESSION"), "{refused:?}");
@@ -156,8 +156,8 @@ every_server! {
         assert!(next.read().int() > 0);
     }
 
-    /// The tie follows the lock through RENAME, MOVE and SWAPDB.
-    fn the_tie_follows_the_lock(version) {
+    /// The binding follows the lock through RENAME, MOVE and SWAPDB.
+    fn the_binding_follows_the_lock(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut holder = server.connect();
@@ -176,15 +176,15 @@ every_server! {
             client
         };
         let (mut in_one, mut in_two) = (other(1), other(2));
-        assert!(is_tied(&mut in_one, "moved"));
-        assert!(is_tied(&mut in_two, "swapped"));
-        assert!(is_tied(&mut in_two, "new-name"));
+        assert!(is_bound(&mut in_one, "moved"));
+        assert!(is_bound(&mut in_two, "swapped"));
+        assert!(is_bound(&mut in_two, "new-name"));
         holder.close();
         eventually(SOON, || holders(&mut in_one, "moved").is_empty());
         eventually(SOON, || holders(&mut in_two, "swapped").is_empty());
         eventually(SOON, || holders(&mut in_two, "new-name").is_empty());
         assert_eq!(holders(&mut in_two, "renamed"), ["Z"]);
-        // The line stayed in its database, whose key is free now.
+        // The queue stayed in its database, whose key is free now.
         assert!(next.read().int() > 0);
     }
 
@@ -215,30 +215,30 @@ every_server! {
         assert_eq!(cmd!(client, "DBSIZE").int(), 2);
     }
 
-    /// A tie is not kept through a restart, and does not go to replicas: the ttl alone bounds the lease then.
-    fn ties_are_not_persisted(version) {
+    /// A binding is not kept through a restart, and does not go to replicas: the ttl alone bounds the lease then.
+    fn bindings_are_not_persisted(version) {
         let server = Server::builder(version).save().start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut holder = server.connect();
         let fence = cmd!(holder, "LOCK.ACQUIRE", "k", "A", 60_000, "SESSION").int();
         wait_in_sync(&server, &replica);
-        assert!(!is_tied(&mut replica.connect(), "k"));
+        assert!(!is_bound(&mut replica.connect(), "k"));
         server.restart();
         let mut control = server.connect();
-        assert!(!is_tied(&mut control, "k"));
+        assert!(!is_bound(&mut control, "k"));
         promote(&replica);
         for server in [&server, &replica] {
             let mut client = server.connect();
             assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 60_000, "SESSION").int(), fence);
-            assert!(is_tied(&mut server.connect(), "k"), "a command with SESSION ties it again");
+            assert!(is_bound(&mut server.connect(), "k"), "a command with SESSION binds it again");
             client.close();
             let mut control = server.connect();
             eventually(SOON, || holders(&mut control, "k").is_empty());
         }
     }
 
-    /// On a server that was demoted and promoted again, ties of before mean nothing.
-    fn ties_end_with_the_role(version) {
+    /// On a server that was demoted and promoted again, bindings of before mean nothing.
+    fn bindings_end_with_the_role(version) {
         let (one, two) = (Server::start(version), Server::start(version));
         let mut holder = one.connect();
         cmd!(holder, "LOCK.ACQUIRE", "k", "A", 60_000, "SESSION").int();

@@ -1,4 +1,4 @@
-//! Several keys at once: all or none, one place in every line.
+//! Several keys at once: all or none, one place in every queue.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -101,11 +101,11 @@ every_server! {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
-        for loss in ["lapse", "LOCK.BREAK x", "DEL x", "LOCK.RELEASE x A"] {
+        for loss in ["expiry", "LOCK.BREAK x", "DEL x", "LOCK.RELEASE x A"] {
             let fence = cmd!(client, "LOCK.MACQUIRE", 3, "x", "y", "z", "A", 50_000).int();
             assert_eq!(say(&mut client, "LOCK.MRENEW 2 y z A 60000").ints(), [fence, fence]);
             match loss {
-                "lapse" => {
+                "expiry" => {
                     cmd!(client, "LOCK.RENEW", "x", "A", 50).int();
                     thread::sleep(Duration::from_millis(80));
                 }
@@ -201,8 +201,8 @@ every_server! {
         }
     }
 
-    /// One place in line: nobody who came later passes in any of the lines, even while a key is free.
-    fn it_waits_in_every_line_at_one_place(version) {
+    /// One place in the queue: nobody who came later passes in any of the queues, even while a key is free.
+    fn it_waits_in_every_queue_at_one_place(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -257,7 +257,7 @@ every_server! {
         last.read().int();
     }
 
-    /// It lapses, gives up, is unblocked, or its connection is closed or killed: whoever stood behind is served.
+    /// It expires, gives up, is unblocked, or its connection is closed or killed: whoever stood behind is served.
     fn who_stands_behind_it_is_served_when_it_goes(version) {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -344,7 +344,7 @@ every_server! {
     }
 
     /// A grant of several keys whose client is gone is taken back from all of them.
-    fn a_grant_that_nobody_hears_of_is_handed_on(version) {
+    fn a_grant_that_nobody_hears_of_is_handed_off(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -373,7 +373,7 @@ every_server! {
         session.close();
         assert!(several.read().int() > 0);
         assert_eq!(held(&mut client, &["x", "y", "z"]), ["B", "B", "A"]);
-        // MRENEW ties as well.
+        // MRENEW binds as well.
         let mut session = server.connect();
         assert_eq!(cmd!(session, "LOCK.MRENEW", 3, "x", "y", "z", "B", 50_000, "SESSION").array()[2], Reply::Nil);
         session.close();
@@ -503,7 +503,7 @@ every_server! {
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
     }
 
-    /// A circle through several keys, and one through a place in line, is told to who closes it.
+    /// A cycle through several keys, and one through a place in the queue, is told to who closes it.
     fn deadlocks_through_several_keys(version) {
         let server = Server::start(version);
         let [mut client, mut b] = [(); 2].map(|()| server.connect());

@@ -37,7 +37,7 @@ every_server! {
     }
 
     /// B20: readers at the head get in together, and those behind a writer after it.
-    fn b20_readers_are_admitted_together_and_in_turn(version) {
+    fn b20_readers_are_admitted_together_and_in_order(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "W1", 50_000).int();
@@ -117,7 +117,7 @@ every_server! {
         assert_eq!(holders(&mut client, "k"), ["B"]);
     }
 
-    /// DOWNGRADE leaves no gap: readers at the head of the line join in the same step, a writer does not get in.
+    /// DOWNGRADE leaves no gap: readers at the head of the queue join in the same step, a writer does not get in.
     fn a_downgrade_lets_waiting_readers_join(version) {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -176,7 +176,7 @@ every_server! {
         }
     }
 
-    /// B38: those who wait with other limits: one line, and whoever can be served without passing is, at once.
+    /// B38: those who wait with other limits: one queue, and whoever can be served without passing is, at once.
     fn b38_waiters_with_different_limits(version) {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -195,7 +195,7 @@ every_server! {
         cmd!(client, "LOCK.RELEASE", "k", "B2").int();
         d.read().int();
         assert_eq!(holders(&mut client, "k"), ["C", "D"]);
-        // C gives up its place in line, and D is served at once.
+        // C gives up its place in the queue, and D is served at once.
         let mut c = wait(&server, "k", "LOCK.ACQUIRE k W 50000 WAIT 0");
         let mut d = wait(&server, "k", "LOCK.ACQUIRE k E 50000 SHARED WAIT 0");
         cmd!(client, "LOCK.RELEASE", "k", "C").int();
@@ -204,7 +204,7 @@ every_server! {
         d.read().int();
     }
 
-    /// A place that becomes free goes to the next in line, once each, and the limit holds all the while.
+    /// A place that becomes free goes to the next in the queue, once each, and the limit holds all the while.
     fn a_semaphore_never_exceeds_its_limit(version) {
         const LIMIT: i64 = 3;
         let server = Server::start(version);
@@ -292,7 +292,7 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), upgraded[1]);
     }
 
-    /// A waiting upgrade goes ahead of all who wait, the second one is told of the circle, and its lease is its own.
+    /// A waiting upgrade goes ahead of all who wait, the second one is told of the cycle, and its lease is its own.
     fn a_waiting_upgrade_goes_first_and_a_second_one_is_a_deadlock(version) {
         let server = Server::start(version);
         let [mut client, mut b] = [(); 2].map(|()| server.connect());
@@ -317,7 +317,7 @@ every_server! {
         writer.read().int();
     }
 
-    /// What was to be upgraded has ended: Null, whether by time, by release or by an operator; and the line goes on.
+    /// What was to be upgraded has ended: Null, whether by time, by release or by an operator; and the queue goes on.
     fn an_upgrade_whose_shared_lease_ends_gets_null(version) {
         let server = Server::start(version);
         let mut client = server.connect();
@@ -376,7 +376,7 @@ every_server! {
         cmd!(client, "LOCK.REENTER", "k", "B", 50_000, "SHARED", "SESSION").array();
         let _waiter = wait(&server, "k", "LOCK.ACQUIRE k C 50000 SHARED LIMIT 2 WAIT 40000");
         for protocol in [2, 3] {
-            // The connection stays, and with it the tie.
+            // The connection stays, and with it the binding.
             client.hello(protocol);
             let reply = cmd!(client, "LOCK.INFO", "k");
             assert_eq!(matches!(reply, Reply::Map(_)), protocol == 3 && version.has_command_docs(), "{reply:?}");
@@ -388,9 +388,9 @@ every_server! {
                 seen.holders.iter().map(|holder| (&holder.owner[..], holder.holds, holder.fence, holder.session)).collect();
             assert_eq!(told, [(&b"A"[..], 1, fences[0], false), (b"B", 2, fences[1], true)]);
             assert!(seen.holders.iter().all(|holder| holder.held <= 50_000 && holder.ttl > 0));
-            let line = cmd!(client, "LOCK.WAITERS", "k");
-            assert_eq!(line.array()[0].field("mode").text(), "shared");
-            assert!((1..=40_000).contains(&line.array()[0].field("timeout").int()));
+            let queue = cmd!(client, "LOCK.WAITERS", "k");
+            assert_eq!(queue.array()[0].field("mode").text(), "shared");
+            assert!((1..=40_000).contains(&queue.array()[0].field("timeout").int()));
         }
     }
 
@@ -569,11 +569,11 @@ every_server! {
         assert_eq!(client.info("lock_panics").as_deref(), Some("0"));
     }
 
-    /// What ended and whom it was handed on to is one unit, whoever began it: a command, a timer, an event.
+    /// What ended and whom it was handed off to is one unit, whoever began it: a command, a timer, an event.
     fn a_batch_travels_as_one_unit(version) {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
-        for ending in ["release", "lapse", "close", "delete"] {
+        for ending in ["release", "expiry", "close", "delete"] {
             let mut holder = server.connect();
             cmd!(holder, "LOCK.ACQUIRE", "k", "A", 50_000, "SESSION").int();
             let mut readers = ["B", "C"].map(|owner| {
@@ -599,14 +599,14 @@ every_server! {
             // Where the server finds first that the key has expired, the deletion is its own too.
             let plain = |told: &[String]| {
                 let text = told.join("\n").replace("UNLINK k", "DEL k").replace("DEL k", "k: A gone");
-                if ending != "lapse" {
+                if ending != "expiry" {
                     return text;
                 }
                 // The renewal comes first, on Redis 6.2 as a unit.
                 let text = text.trim_start_matches("MULTI\nk: A alone x1\nEXEC\n").trim_start_matches("k: A alone x1\n");
                 let text = text.replace("k: A gone\nMULTI", "MULTI\nk: A gone");
                 // Where the server's clock is a millisecond ahead, the key expires before the lease ends. The lock then
-                // comes back until its end, and is handed on after that.
+                // comes back until its end, and is handed off after that.
                 text.replace("k: A gone\nk: A alone x1\n", "").replace("MULTI\nEXEC\n", "")
             };
             assert_eq!(plain(&stream.told()), unit.join("\n"), "{ending}, to replicas");

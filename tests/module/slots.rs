@@ -22,7 +22,7 @@ fn single(version: Version) -> Cluster {
 }
 
 every_server! {
-    /// A key has moved away, and before the node has looked at its line, a command for another key comes.
+    /// A key has moved away, and before the node has looked at its queue, a command for another key comes.
     fn b84_a_command_for_another_slot_grants_nothing_that_has_moved(version) {
         let cluster = Cluster::start_with(version, 2, |node| node.default_user_on());
         let from = cluster.node_for_key("k");
@@ -111,7 +111,7 @@ every_server! {
     }
 
     /// Waits that end, and locks that are deleted, while commands for other slots go on without a pause.
-    fn lines_of_other_slots_are_served_between_commands(version) {
+    fn queues_of_other_slots_are_served_between_commands(version) {
         let cluster = single(version);
         let node = cluster.node(0);
         let mut client = node.connect();

@@ -14,7 +14,7 @@ use redislock_testkit::{Client, LockInfo, Reply, Server, Version, cmd, eventuall
 
 /// The steps that a real server can play beside requests.
 const STEPS: [&str; 12] =
-    ["look", "stream", "tied", "break", "del", "set", "rename", "flush", "swap", "close", "gone", "unblock"];
+    ["look", "stream", "bound", "break", "del", "set", "rename", "flush", "swap", "close", "gone", "unblock"];
 
 /// Every story of a file that a real server can play, with the name of its test.
 fn stories(file: &str) -> Vec<(String, String)> {
@@ -139,13 +139,13 @@ impl Stage {
                     }
                 }
             }
-            ["tied"] => {
-                // Redis 6.2 may run the module's timers a few milliseconds late, and they count the ties anew.
+            ["bound"] => {
+                // Redis 6.2 may run the module's timers a few milliseconds late, and they count the bindings anew.
                 let end = Instant::now() + SOON;
                 loop {
-                    let tied = vec![self.server.info("lock_sessions")];
-                    if tied == expected || Instant::now() > end {
-                        return tied;
+                    let bound = vec![self.server.info("lock_sessions")];
+                    if bound == expected || Instant::now() > end {
+                        return bound;
                     }
                 }
             }
@@ -367,7 +367,7 @@ impl Stage {
         let (db, name) = parse(at);
         cmd!(self.control, "SELECT", db).ok();
         let reply = cmd!(self.control, "LOCK.INFO", name);
-        let line = if reply.is_error() { Vec::new() } else { waiters(&mut self.control, name) };
+        let queue = if reply.is_error() { Vec::new() } else { waiters(&mut self.control, name) };
         cmd!(self.control, "SELECT", 0).ok();
         if reply.is_error() {
             return "data".to_owned();
@@ -378,16 +378,16 @@ impl Stage {
         let held = info.iter().flat_map(|info| &info.holders).map(|holder| {
             let owner = String::from_utf8_lossy(&holder.owner);
             let left = (holder.ttl + SCALE - 1) / SCALE;
-            let tied = if holder.session { " tied" } else { "" };
+            let bound = if holder.session { " bound" } else { "" };
             format!(
-                "{owner} {mode} x{} {} for {left}{tied}",
+                "{owner} {mode} x{} {} for {left}{bound}",
                 holder.holds,
                 self.describe(&Reply::Int(holder.fence))
             )
         });
         let held: Vec<_> = held.collect();
         let held = if held.is_empty() { "free".to_owned() } else { held.join(" + ") };
-        line.into_iter().fold(held, |all, owner| format!("{all} | {owner}"))
+        queue.into_iter().fold(held, |all, owner| format!("{all} | {owner}"))
     }
 }
 
@@ -434,7 +434,7 @@ enum Said {
 
 fn event_of(event: &str) -> Said {
     match event {
-        "released" | "lapsed" | "revoked" | "closed" => Said::Ended,
+        "released" | "expired" | "revoked" | "closed" => Said::Ended,
         "granted" => Said::Granted,
         _ => Said::Changed,
     }

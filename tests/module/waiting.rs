@@ -41,14 +41,14 @@ fn release_while_another_asks(version: Version, rounds: u64) {
 }
 
 every_server! {
-    /// A lock passes along the line, in the order in which they came, one at a time.
+    /// A lock passes along the queue, in the order in which they came, one at a time.
     fn first_come_first_served(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "W0", 60_000).int();
-        let mut line: Vec<Client> =
+        let mut queue: Vec<Client> =
             (1..=12).map(|n| waiter(&server, "k", &format!("W{n}"), 60_000, 0)).collect();
-        for (n, client) in line.iter_mut().enumerate() {
+        for (n, client) in queue.iter_mut().enumerate() {
             assert_eq!(cmd!(control, "LOCK.RELEASE", "k", format!("W{n}")).int(), 0);
             let next = client.read().int();
             assert!(next > fence, "fences rise");
@@ -57,7 +57,7 @@ every_server! {
             assert_eq!(waiters(&mut control, "k").len(), 11 - n, "one is woken, and no more");
             cmd!(control, "LOCK.ACQUIRE", "k", "newcomer", 1_000).nil();
         }
-        for mut client in line {
+        for mut client in queue {
             assert_eq!(cmd!(client, "PING").text(), "PONG", "each was answered once");
         }
     }
@@ -94,9 +94,9 @@ every_server! {
         let mut huge = waiter(&server, "k", "D", 60_000, longest);
         is_silent(&mut endless);
         is_silent(&mut huge);
-        let line = cmd!(control, "LOCK.WAITERS", "k");
-        assert_eq!(line.array()[0].field("timeout").int(), -1);
-        let left = line.array()[1].field("timeout").int();
+        let queue = cmd!(control, "LOCK.WAITERS", "k");
+        assert_eq!(queue.array()[0].field("timeout").int(), -1);
+        let left = queue.array()[1].field("timeout").int();
         assert!(left <= longest as i64 && left > (longest - 60_000) as i64, "{left}");
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(endless.read().int() > 0);
@@ -131,28 +131,28 @@ every_server! {
         release_while_another_asks(version, 10_000);
     }
 
-    /// Nobody is thrown out of the line before the end of its own wait, however long the holder renews.
-    fn b26_live_waiters_stay_in_line(version) {
+    /// Nobody is thrown out of the queue before the end of its own wait, however long the holder renews.
+    fn b26_live_waiters_stay_queued(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "T1", 10_000);
-        let mut line: Vec<Client> =
+        let mut queue: Vec<Client> =
             (2..=5).map(|n| waiter(&server, "k", &format!("T{n}"), 60_000, 600_000)).collect();
         for _ in 0..30 {
             assert!(cmd!(control, "LOCK.RENEW", "k", "T1", 10_000).int() > 0);
             thread::sleep(Duration::from_millis(50));
         }
-        line.push(waiter(&server, "k", "newcomer", 60_000, 600_000));
+        queue.push(waiter(&server, "k", "newcomer", 60_000, 600_000));
         let owners = ["T1", "T2", "T3", "T4", "T5", "newcomer"];
         assert_eq!(waiters(&mut control, "k"), owners[1..]);
-        for (owner, next) in owners.iter().zip(&mut line) {
+        for (owner, next) in owners.iter().zip(&mut queue) {
             cmd!(control, "LOCK.RELEASE", "k", owner);
             assert!(next.read().int() > 0);
         }
     }
 
     /// A lease that ends by time wakes the waiter, though no command comes.
-    fn b28_lapse_wakes_waiters_on_an_idle_server(version) {
+    fn b28_expiry_wakes_waiters_on_an_idle_server(version) {
         let server = Server::start(version);
         let mut a = server.connect();
         let mut b = server.connect();
@@ -165,8 +165,8 @@ every_server! {
         cmd!(a, "LOCK.RENEW", "k", "A", 1_000).nil();
     }
 
-    /// A client that gives up leaves the line at once.
-    fn b29_an_abandoned_wait_leaves_the_line(version) {
+    /// A client that gives up leaves the queue at once.
+    fn b29_an_abandoned_wait_leaves_the_queue(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -252,7 +252,7 @@ every_server! {
         assert!(again.read().int() > 0, "those who wait stay");
     }
 
-    /// Who would close a circle is told at once, with the circle; the others go on.
+    /// Who would close a cycle is told at once, with the cycle; the others go on.
     fn a_deadlock_is_told_to_who_closes_it(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -272,7 +272,7 @@ every_server! {
         assert_eq!(server.info("lock_deadlocks"), "1");
     }
 
-    /// Circles of three to five owners are found as well.
+    /// Cycles of three to five owners are found as well.
     fn deadlocks_of_several_owners(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -281,9 +281,9 @@ every_server! {
             for n in 0..size {
                 cmd!(control, "LOCK.ACQUIRE", key(n), format!("O{n}"), 60_000);
             }
-            let mut line = Vec::new();
+            let mut queue = Vec::new();
             for n in 0..size - 1 {
-                line.push(waiter(&server, &key(n + 1), &format!("O{n}"), 60_000, 0));
+                queue.push(waiter(&server, &key(n + 1), &format!("O{n}"), 60_000, 0));
             }
             let last = format!("O{}", size - 1);
             let told = cmd!(control, "LOCK.ACQUIRE", key(0), &last, 60_000, "WAIT", 0);
@@ -292,7 +292,7 @@ every_server! {
             // It lets go, and all get on in turn.
             cmd!(control, "LOCK.RELEASE", key(size - 1), &last);
             for n in (0..size - 1).rev() {
-                assert!(line[n].read().int() > 0);
+                assert!(queue[n].read().int() > 0);
                 cmd!(control, "LOCK.RELEASE", key(n), format!("O{n}"));
                 cmd!(control, "LOCK.RELEASE", key(n + 1), format!("O{n}"));
             }
@@ -301,7 +301,7 @@ every_server! {
     }
 
     /// The queue can be looked at, in order, with what each waits for.
-    fn the_line_can_be_seen(version) {
+    fn the_queue_can_be_seen(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         assert_eq!(cmd!(control, "LOCK.WAITERS", "k").array(), []);
@@ -312,8 +312,8 @@ every_server! {
         until_waiting(&server, "k", 2);
         for protocol in [2, 3] {
             control.hello(protocol);
-            let line = cmd!(control, "LOCK.WAITERS", "k");
-            let [b, c] = line.array() else { panic!("{line:?}") };
+            let queue = cmd!(control, "LOCK.WAITERS", "k");
+            let [b, c] = queue.array() else { panic!("{queue:?}") };
             assert_eq!((b.field("owner").text(), b.field("mode").text()), ("B", "exclusive"));
             assert_eq!((c.field("owner").text(), c.field("mode").text()), ("C", "shared"));
             let (waited, left) = (b.field("waited").int(), b.field("timeout").int());
@@ -422,7 +422,7 @@ every_server! {
         assert_eq!(cmd!(control, "EXISTS", "free").int(), 0);
     }
 
-    /// A release in a script or a transaction hands on; those who wait pass whoever comes later in it.
+    /// A release in a script or a transaction hands off; those who wait pass whoever comes later in it.
     fn hand_offs_inside_scripts_and_transactions(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -444,8 +444,8 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["D"]);
     }
 
-    /// A transaction that watches a lock fails when it was handed over, or lapsed.
-    fn b87_watch_notices_hand_over_and_lapse(version) {
+    /// A transaction that watches a lock fails when it was handed over, or expired.
+    fn b87_watch_notices_hand_off_and_expiry(version) {
         let server = Server::start(version);
         let (mut control, mut watcher) = (server.connect(), server.connect());
         let mut try_after = |watch: &[&str], event: &mut dyn FnMut()| {
@@ -464,7 +464,7 @@ every_server! {
         }));
         let mut c = waiter(&server, "k", "C", 60_000, 0);
         let watch = ["LOCK.RENEW k B 300", "WATCH k"];
-        assert!(try_after(&watch, &mut || assert!(c.read().int() > 0)), "it lapsed, and was handed on");
+        assert!(try_after(&watch, &mut || assert!(c.read().int() > 0)), "it expired, and was handed off");
     }
 
     /// CLIENT UNBLOCK ends a wait, in both its forms.
@@ -500,8 +500,8 @@ every_server! {
         assert!(cmd!(b, "LOCK.ACQUIRE", "k", "B", 60_000).int() > 0);
     }
 
-    /// A waiter that is killed leaves the line; so does one whose user is deleted.
-    fn killed_waiters_leave_the_line(version) {
+    /// A waiter that is killed leaves the queue; so does one whose user is deleted.
+    fn killed_waiters_leave_the_queue(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -589,7 +589,7 @@ every_server! {
         let server = Server::builder(version).config("maxclients", 12).start();
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A0", 60_000);
-        let mut line: Vec<Client> = (1..=8).map(|n| waiter(&server, "k", &format!("A{n}"), 60_000, 0)).collect();
+        let mut queue: Vec<Client> = (1..=8).map(|n| waiter(&server, "k", &format!("A{n}"), 60_000, 0)).collect();
         let mut more = Vec::new();
         eventually(SOON, || {
             let mut client = server.try_connect().expect("the system still connects");
@@ -597,7 +597,7 @@ every_server! {
             more.push(client);
             refused
         });
-        for (n, next) in line.iter_mut().enumerate() {
+        for (n, next) in queue.iter_mut().enumerate() {
             assert_eq!(cmd!(control, "LOCK.RELEASE", "k", format!("A{n}")).int(), 0);
             assert!(next.read().int() > 0);
         }
@@ -690,7 +690,7 @@ every_server! {
         assert!(format!("{pushes:?}").contains("\"k\""), "a tracked lock that changes is told: {pushes:?}");
     }
 
-    /// Readers at the head of the line are let in together; nobody passes a waiting writer.
+    /// Readers at the head of the queue are let in together; nobody passes a waiting writer.
     fn b20_readers_are_let_in_together(version) {
         let server = Server::start(version);
         let mut control = server.connect();
@@ -716,7 +716,7 @@ every_server! {
         assert!(late.read().int() > 0);
     }
 
-    /// A request for several keys waits in every line and holds nothing meanwhile.
+    /// A request for several keys waits in every queue and holds nothing meanwhile.
     fn several_keys_are_waited_for_together(version) {
         let server = Server::start(version);
         let mut control = server.connect();

@@ -1,9 +1,9 @@
-//! Deadlock detection: would this wait close a circle of owners that wait for one another?
+//! Deadlock detection: would this wait close a cycle of owners that wait for one another?
 //!
 //! The search simulates the best case. Owners that wait for nothing release all they have. Waiters at the head of all
-//! their lines are granted when the remaining holders admit them. This repeats until nothing changes. The order does
+//! their queues are granted when the remaining holders admit them. This repeats until nothing changes. The order does
 //! not matter, since no grant prevents another. An owner that still waits then is stuck forever. Waits that would be
-//! stuck are refused at once, so an asker that is stuck is part of a circle. The search returns the shortest one.
+//! stuck are refused at once, so an asker that is stuck is part of a cycle. The search returns the shortest one.
 //!
 //! A request can name other owners of its task. They can't release while it waits, so the search counts their leases
 //! as leases of the owner that waits.
@@ -21,7 +21,7 @@ use crate::keyspace::Keyspace;
 use crate::lock::{Limit, Lock, Mode};
 use crate::log::Stuck;
 use crate::owner::Owner;
-use crate::queue::{Queue, Waiter};
+use crate::queue::{Queues, Waiter};
 use crate::request::{User, WaiterId};
 use crate::time::Millis;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -97,9 +97,9 @@ struct Node<'a> {
 struct Wait {
     node: usize,
     /// How many holders it allows. `None` for an upgrade whose shared lease has ended: it gets nothing, and leaves as
-    /// soon as somebody looks at the line.
+    /// soon as somebody looks at the queue.
     limit: Option<Limit>,
-    /// Its lines, and its position in each. Empty when it is granted.
+    /// Its queues, and its position in each. Empty when it is granted.
     places: Vec<(usize, usize)>,
 }
 
@@ -108,7 +108,7 @@ struct Crowd<'a> {
     key: Key<'a>,
     standing: BTreeSet<Stand>,
     /// The waits for the key in their order. The first `served` of them are granted, or were found on the way back.
-    line: Vec<usize>,
+    queue: Vec<usize>,
     served: usize,
     /// The holders were found on the way back.
     is_walked: bool,
@@ -120,13 +120,13 @@ struct Link {
     node: usize,
     next: usize,
     /// The key that it waits for.
-    line: usize,
+    queue: usize,
     /// The other one holds the key. Otherwise it waits ahead.
     is_held: bool,
 }
 
 struct Search<'a, K> {
-    queue: &'a Queue,
+    queues: &'a Queues,
     keys: &'a mut K,
     now: Millis,
     /// Requests of other users are ignored.
@@ -148,13 +148,13 @@ struct Search<'a, K> {
 /// Searches for the cycle that this request closes. Without one, returns whether keys were out of reach, so that there
 /// may be a cycle through them.
 pub(crate) fn search<'a, K: Keyspace>(
-    queue: &'a Queue,
+    queues: &'a Queues,
     keys: &'a mut K,
     now: Millis,
     asker: Asker<'a>,
 ) -> Result<bool, Vec<Stuck>> {
     let mut holding = asker.holding.to_vec();
-    if let Some(request) = queue.requests_of(asker.owner).find(|request| request.wait.user == asker.user) {
+    if let Some(request) = queues.requests_of(asker.owner).find(|request| request.wait.user == asker.user) {
         holding.extend(request.holding().iter().map(Owner::as_bytes));
     }
     holding.retain(|owner| *owner != asker.owner);
@@ -162,7 +162,7 @@ pub(crate) fn search<'a, K: Keyspace>(
     holding.dedup();
 
     let mut search = Search {
-        queue,
+        queues,
         keys,
         now,
         user: asker.user,
@@ -186,7 +186,7 @@ pub(crate) fn search<'a, K: Keyspace>(
     }
 
     search.play();
-    search.circle().map_or(Ok(search.is_partial), Err)
+    search.cycle().map_or(Ok(search.is_partial), Err)
 }
 
 impl<'a, K: Keyspace> Search<'a, K> {
@@ -203,23 +203,23 @@ impl<'a, K: Keyspace> Search<'a, K> {
         if !names.is_empty() {
             let wait = self.wait(node, Some(mode.limit()));
             for key in names {
-                let line = self.crowd(*key)?;
+                let queue = self.crowd(*key)?;
                 // A holder waits for an upgrade, and stands first.
                 let is_upgrade = self.may_hold(*key, self.asker);
-                let position = if is_upgrade { 0 } else { self.crowds[line].line.len() };
-                self.crowds[line].line.insert(position, wait);
+                let position = if is_upgrade { 0 } else { self.crowds[queue].queue.len() };
+                self.crowds[queue].queue.insert(position, wait);
             }
         }
         let mut next = 0;
         while next < self.nodes.len() {
-            for line in self.queue.lines_of_owner(self.nodes[next].owner) {
-                self.crowd(self.queue.key(line))?;
+            for queue in self.queues.queues_of_owner(self.nodes[next].owner) {
+                self.crowd(self.queues.key(queue))?;
             }
             next += 1;
         }
-        for (line, crowd) in self.crowds.iter().enumerate() {
-            for (position, wait) in crowd.line.iter().enumerate() {
-                self.waits[*wait].places.push((line, position));
+        for (queue, crowd) in self.crowds.iter().enumerate() {
+            for (position, wait) in crowd.queue.iter().enumerate() {
+                self.waits[*wait].places.push((queue, position));
             }
         }
         Some(())
@@ -227,19 +227,19 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
     /// Adds a key with its holders and waiters.
     fn crowd(&mut self, key: Key<'a>) -> Option<usize> {
-        if let Some(line) = self.by_key.get(&key) {
-            return Some(*line);
+        if let Some(queue) = self.by_key.get(&key) {
+            return Some(*queue);
         }
-        let line = self.crowds.len();
-        self.by_key.insert(key, line);
+        let queue = self.crowds.len();
+        self.by_key.insert(key, queue);
         let standing = BTreeSet::new();
-        self.crowds.push(Crowd { key, standing, line: Vec::new(), served: 0, is_walked: false });
+        self.crowds.push(Crowd { key, standing, queue: Vec::new(), served: 0, is_walked: false });
         for (index, holder) in self.holders(key)?.into_iter().enumerate() {
             let node = self.node(holder.waiter);
             let of_task = (holder.owner != holder.waiter).then_some(index);
-            self.stand(line, Stand { limit: holder.mode.limit(), node, of_task });
+            self.stand(queue, Stand { limit: holder.mode.limit(), node, of_task });
         }
-        for (id, waiter) in self.queue.waiters(key) {
+        for (id, waiter) in self.queues.waiters(key) {
             self.visit(1)?;
             if waiter.wait.user == self.user {
                 let wait = self.by_id.get(&id).copied().unwrap_or_else(|| {
@@ -249,10 +249,10 @@ impl<'a, K: Keyspace> Search<'a, K> {
                     self.wait(node, (!is_over).then(|| waiter.ask.mode.limit()))
                 });
                 self.by_id.insert(id, wait);
-                self.crowds[line].line.push(wait);
+                self.crowds[queue].queue.push(wait);
             }
         }
-        Some(line)
+        Some(queue)
     }
 
     /// Whether an owner holds a running lease, as far as the key can be looked at.
@@ -269,19 +269,19 @@ impl<'a, K: Keyspace> Search<'a, K> {
             return Some(Vec::new());
         }
 
-        let (queue, now, user, asker) = (self.queue, self.now, self.user, self.asker);
+        let (queues, now, user, asker) = (self.queues, self.now, self.user, self.asker);
         let key = self.keys.open(key);
         let Some(lock) = self.keys.find(key).lock() else { return Some(Vec::new()) };
 
         // The shorter list is searched: the holders, or all owners that are blocked.
-        let steps = lock.len().min(queue.blocked_count());
+        let steps = lock.len().min(queues.blocked_count());
         self.visits_left = self.visits_left.checked_sub(steps)?;
 
-        let blocked = |owner: &Owner| queue.blocked_owner(owner.as_bytes(), user);
+        let blocked = |owner: &Owner| queues.blocked_owner(owner.as_bytes(), user);
         let mut others: Vec<(&Owner, &Owner)> = if steps == lock.len() {
             lock.iter().filter_map(|(owner, _)| blocked(owner)).collect()
         } else {
-            queue.blocked_owners().filter_map(blocked).collect()
+            queues.blocked_owners().filter_map(blocked).collect()
         };
         others.sort_unstable();
         others.dedup();
@@ -324,16 +324,16 @@ impl<'a, K: Keyspace> Search<'a, K> {
         wait
     }
 
-    fn stand(&mut self, line: usize, stand: Stand) {
-        self.crowds[line].standing.insert(stand);
-        self.nodes[stand.node].stands.push((line, stand));
+    fn stand(&mut self, queue: usize, stand: Stand) {
+        self.crowds[queue].standing.insert(stand);
+        self.nodes[stand.node].stands.push((queue, stand));
     }
 
     /// Grants and releases until nothing changes.
     fn play(&mut self) {
         let mut open: Vec<usize> = (0..self.crowds.len()).collect();
-        while let Some(line) = open.pop() {
-            while let Some(wait) = self.crowds[line].line.get(self.crowds[line].served).copied()
+        while let Some(queue) = open.pop() {
+            while let Some(wait) = self.crowds[queue].queue.get(self.crowds[queue].served).copied()
                 && self.can_be_granted(&self.waits[wait])
             {
                 self.grant(wait, &mut open);
@@ -342,32 +342,32 @@ impl<'a, K: Keyspace> Search<'a, K> {
     }
 
     fn can_be_granted(&self, wait: &Wait) -> bool {
-        wait.places.iter().all(|(line, position)| {
-            let crowd = &self.crowds[*line];
+        wait.places.iter().all(|(queue, position)| {
+            let crowd = &self.crowds[*queue];
             crowd.served == *position && wait.limit.is_none_or(|limit| crowd.admits(wait.node, limit))
         })
     }
 
     fn grant(&mut self, wait: usize, open: &mut Vec<usize>) {
         let Wait { node, limit, ref mut places } = self.waits[wait];
-        for (line, _) in core::mem::take(places) {
-            self.crowds[line].served += 1;
+        for (queue, _) in core::mem::take(places) {
+            self.crowds[queue].served += 1;
             if let Some(limit) = limit {
-                self.stand(line, Stand { limit, node, of_task: None });
+                self.stand(queue, Stand { limit, node, of_task: None });
             }
-            open.push(line);
+            open.push(queue);
         }
         self.nodes[node].pending -= 1;
         if self.nodes[node].pending == 0 {
-            for (line, stand) in core::mem::take(&mut self.nodes[node].stands) {
-                self.crowds[line].standing.remove(&stand);
-                open.push(line);
+            for (queue, stand) in core::mem::take(&mut self.nodes[node].stands) {
+                self.crowds[queue].standing.remove(&stand);
+                open.push(queue);
             }
         }
     }
 
     /// The shortest way from the asker through stuck owners back to the asker.
-    fn circle(&mut self) -> Option<Vec<Stuck>> {
+    fn cycle(&mut self) -> Option<Vec<Stuck>> {
         let asker = 0;
         if self.nodes[asker].pending == 0 {
             return None;
@@ -387,17 +387,17 @@ impl<'a, K: Keyspace> Search<'a, K> {
         }
         let back = |link: &Link| found[link.node].filter(|_| link.node != asker);
         let way = core::iter::successors(Some(found[asker]?), back);
-        let mut circle: Vec<Stuck> = way.map(|link| self.stuck(link, found[link.node])).collect();
-        circle.reverse();
-        Some(circle)
+        let mut cycle: Vec<Stuck> = way.map(|link| self.stuck(link, found[link.node])).collect();
+        cycle.reverse();
+        Some(cycle)
     }
 
-    /// An owner of a circle, by the link from it and the link to it.
+    /// An owner of a cycle, by the link from it and the link to it.
     fn stuck(&self, from: Link, to: Option<Link>) -> Stuck {
-        let (owner, key) = (self.nodes[from.node].owner, self.crowds[from.line].key);
-        let request = self.queue.line_of(key).and_then(|line| self.queue.own(owner, line));
-        let client = request.and_then(|id| self.queue.get(id)?.ask.client);
-        let holds = to.filter(|to| to.is_held).map(|to| self.crowds[to.line].key.to_buf());
+        let (owner, key) = (self.nodes[from.node].owner, self.crowds[from.queue].key);
+        let request = self.queues.queue_of(key).and_then(|queue| self.queues.own(owner, queue));
+        let client = request.and_then(|id| self.queues.get(id)?.ask.client);
+        let holds = to.filter(|to| to.is_held).map(|to| self.crowds[to.queue].key.to_buf());
         Stuck { owner: Owner::checked(owner), client, holds, wants: key.to_buf() }
     }
 
@@ -407,16 +407,16 @@ impl<'a, K: Keyspace> Search<'a, K> {
         let mut blockers = Vec::new();
         for wait in &self.nodes[node].waits {
             let Wait { limit, places, .. } = &self.waits[*wait];
-            for &(line, position) in places {
-                let link = |next, is_held| Link { node, next, line, is_held };
-                let crowd = &mut self.crowds[line];
+            for &(queue, position) in places {
+                let link = |next, is_held| Link { node, next, queue, is_held };
+                let crowd = &mut self.crowds[queue];
                 if !crowd.is_walked && limit.is_some_and(|limit| !crowd.admits(node, limit)) {
                     let others = crowd.standing.iter().filter(|stand| !stand.is_own_of(node));
                     blockers.extend(others.map(|stand| link(stand.node, true)));
                     // If this node is the asker, it was filtered out, so later nodes must visit these holders again.
                     crowd.is_walked = node != 0;
                 }
-                let ahead = crowd.line.get(crowd.served..position).into_iter().flatten();
+                let ahead = crowd.queue.get(crowd.served..position).into_iter().flatten();
                 blockers.extend(ahead.map(|wait| link(self.waits[*wait].node, false)));
                 crowd.served = crowd.served.max(position);
             }

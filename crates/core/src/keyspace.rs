@@ -67,7 +67,7 @@ pub enum Event {
     /// A higher token.
     Fenced,
     /// The lease ended by time.
-    Lapsed,
+    Expired,
     /// An operator ended the lease.
     Revoked,
     /// The lease ended with its connection.

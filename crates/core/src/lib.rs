@@ -5,7 +5,7 @@
 //! ([`Decision`]).
 //!
 //! - [`Lock`]: the holders of one key. The server stores it.
-//! - [`Queue`]: the waiters. They are in memory only.
+//! - [`Queues`]: the waiters. They are in memory only.
 //! - [`Mailboxes`]: the outcomes of requests that wait without blocking their connection.
 //! - [`Transaction`]: requests, and what they change. It works on an [`Engine`].
 //! - [`quorum`]: when a primary with replicas may answer, so that no failover gives two holders.
@@ -48,7 +48,7 @@ pub use lock::{Change, HOLDS_MAX, Holds, Lease, Limit, Lock, Mode};
 pub use log::{Contact, Entry, Incident, Late, Log, Means, Stuck, Trouble};
 pub use mailbox::{Address, MailboxId, Mailboxes, READ_MAX, Read, RequestId};
 pub use owner::{OWNER_MAX, Owner};
-pub use queue::{Queue, Waiter};
+pub use queue::{Queues, Waiter};
 pub use request::{
     Answer, Ask, Caller, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId,
 };

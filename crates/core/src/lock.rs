@@ -94,7 +94,7 @@ pub struct Lease {
     pub deadline: Millis,
     /// When it was granted first.
     pub since: Millis,
-    /// The connection that it is tied to, or otherwise the one that last asked. It is never encoded.
+    /// The connection that it is bound to, or otherwise the one that last asked. It is never encoded.
     pub client: Option<Client>,
 }
 
@@ -264,7 +264,7 @@ impl Lock {
     }
 
     /// A holder whose lease is over at `now`.
-    pub(crate) fn lapsed(&self, now: Millis) -> Option<(&Owner, &Lease)> {
+    pub(crate) fn expired(&self, now: Millis) -> Option<(&Owner, &Lease)> {
         match &self.0 {
             Holders::One(owner, lease) => (!lease.runs(now)).then_some((owner, lease)),
             Holders::Many(many) => {

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 /// The same trouble with the same key and owner within this time is one entry, in milliseconds.
 const SAME: u64 = 60_000;
 
-/// How many entries are kept at least, though fewer may be shown. A late request is recognized while its lapse is among
-/// them, and many leases can lapse at once.
+/// How many entries are kept at least, though fewer may be shown. A late request is recognized while its expiry is among
+/// them, and many leases can expire at once.
 const KEPT: usize = 5_000;
 
 /// Incidents with longer names of keys are not logged, since the log would take any amount of memory.
@@ -39,7 +39,7 @@ pub struct Incident {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
     /// The lease ended by time, before its owner gave it back.
-    Lapsed {
+    Expired {
         /// For how long the owner had held it, in milliseconds.
         held: u64,
     },
@@ -55,7 +55,7 @@ pub enum Trouble {
         /// How long after the end, in milliseconds.
         by: u64,
     },
-    /// A wait would have closed this circle, or has closed it. The first owner was refused.
+    /// A wait would have closed this cycle, or has closed it. The first owner was refused.
     Deadlock(Vec<Stuck>),
     /// Somebody ended the lease.
     Broken {
@@ -98,14 +98,14 @@ pub enum Means {
     Replacement,
 }
 
-/// An owner in a circle of owners that wait for one another.
+/// An owner in a cycle of owners that wait for one another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stuck {
     /// The owner.
     pub owner: Owner,
     /// Its connection.
     pub client: Option<Client>,
-    /// The key that it holds and the one before it waits for; `None` if it only stands ahead of that one in a line.
+    /// The key that it holds and the one before it waits for; `None` if it only stands ahead of that one in a queue.
     pub holds: Option<KeyBuf>,
     /// The key that it waits for.
     pub wants: KeyBuf,
@@ -157,7 +157,7 @@ impl Incident {
 
     fn subject(&self) -> Subject {
         let kind = match self.trouble {
-            Trouble::Lapsed { .. } => LAPSED,
+            Trouble::Expired { .. } => EXPIRED,
             Trouble::Closed { .. } => CLOSED,
             Trouble::Late { request: Late::Renewal, .. } => 2,
             Trouble::Late { request: Late::Release, .. } => 3,
@@ -172,22 +172,22 @@ impl Incident {
     }
 
     fn has_long_names(&self) -> bool {
-        let circle = if let Trouble::Deadlock(circle) = &self.trouble { &circle[..] } else { &[] };
-        circle.iter().map(|stuck| &stuck.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
+        let cycle = if let Trouble::Deadlock(cycle) = &self.trouble { &cycle[..] } else { &[] };
+        cycle.iter().map(|stuck| &stuck.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
     }
 
     /// The connections that it names.
     fn clients(&self) -> impl Iterator<Item = Client> {
-        let (by, circle) = match &self.trouble {
+        let (by, cycle) = match &self.trouble {
             Trouble::Broken { by, .. } => (*by, &[][..]),
-            Trouble::Deadlock(circle) => (None, &circle[..]),
+            Trouble::Deadlock(cycle) => (None, &cycle[..]),
             _ => (None, &[][..]),
         };
-        self.client.into_iter().chain(by).chain(circle.iter().filter_map(|stuck| stuck.client))
+        self.client.into_iter().chain(by).chain(cycle.iter().filter_map(|stuck| stuck.client))
     }
 }
 
-const LAPSED: u8 = 0;
+const EXPIRED: u8 = 0;
 const CLOSED: u8 = 1;
 
 /// The last entries. Each operation takes logarithmic time.
@@ -277,8 +277,8 @@ impl Log {
     }
 
     /// A lease has ended by time, at its deadline. That may be noticed later.
-    pub(crate) fn lapse(&mut self, key: Key<'_>, owner: &Owner, lease: &Lease) {
-        let trouble = Trouble::Lapsed { held: lease.span() };
+    pub(crate) fn add_expiry(&mut self, key: Key<'_>, owner: &Owner, lease: &Lease) {
+        let trouble = Trouble::Expired { held: lease.span() };
         self.add(lease.deadline, Incident::of_lease(key, owner, lease, trouble));
     }
 
@@ -296,7 +296,7 @@ impl Log {
     /// The last time that a lease of this owner ended under it, if that is still known.
     pub(crate) fn ended(&self, key: &KeyBuf, owner: &Owner) -> Option<&Entry> {
         let change = |kind| self.latest.get(&(kind, key.clone(), Some(owner.clone())));
-        self.entries.get(change(LAPSED).max(change(CLOSED))?)
+        self.entries.get(change(EXPIRED).max(change(CLOSED))?)
     }
 
     /// Notes who is behind the connections of the new entries, and shows each entry.
@@ -314,26 +314,26 @@ impl Log {
 mod tests {
     use super::*;
 
-    fn lapse(log: &mut Log, name: &[u8]) {
+    fn expiry(log: &mut Log, name: &[u8]) {
         let (key, owner) = (Key { db: crate::key::Db(0), name }, Owner::checked(b"A"));
-        let trouble = Trouble::Lapsed { held: 1 };
+        let trouble = Trouble::Expired { held: 1 };
         log.add(Millis(0), Incident { key: key.to_buf(), owner, fence: None, client: None, trouble });
     }
 
     #[test]
     fn long_names_take_no_memory() {
         let mut log = Log::default();
-        lapse(&mut log, &[b'k'; NAME_MAX]);
-        lapse(&mut log, &[b'k'; NAME_MAX + 1]);
+        expiry(&mut log, &[b'k'; NAME_MAX]);
+        expiry(&mut log, &[b'k'; NAME_MAX + 1]);
         assert_eq!(log.iter().count(), 1);
     }
 
     #[test]
-    fn restored_locks_take_little_memory_and_displace_no_lapse() {
+    fn restored_locks_take_little_memory_and_displace_no_expiry() {
         let mut log = Log::default();
         let key = |name: &[u8]| Key { db: crate::key::Db(0), name }.to_buf();
         let owner = Owner::checked(b"A");
-        lapse(&mut log, b"k");
+        expiry(&mut log, b"k");
 
         for number in 0..2 * KEPT {
             let trouble = Trouble::Restored { is_evicted: true };
@@ -349,9 +349,9 @@ mod tests {
     #[test]
     fn a_log_that_is_switched_off_keeps_nothing() {
         let mut log = Log::default();
-        lapse(&mut log, b"k");
+        expiry(&mut log, b"k");
         log.max_len = 0;
-        lapse(&mut log, b"l");
+        expiry(&mut log, b"l");
         log.max_len = 10;
         assert_eq!(log.iter().count(), 0);
     }

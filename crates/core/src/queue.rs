@@ -1,9 +1,9 @@
-//! The waiters: one line for each key, first in, first out.
+//! The waiters: one queue for each key, first in, first out.
 //!
 //! Every operation takes logarithmic time, so a release costs nearly the same with ten waiters or ten thousand.
 //!
-//! The queue also knows which lines must be looked at: [`Queue::free`] marks a line, [`Queue::looked_at`] removes the
-//! mark, and [`Queue::watch`] says when a lease of its lock ends.
+//! The queue also knows which queues must be looked at: [`Queues::free`] marks a queue, [`Queues::looked_at`] removes the
+//! mark, and [`Queues::watch`] says when a lease of its lock ends.
 
 use crate::key::{Db, Key, KeyBuf};
 use crate::lock::Lock;
@@ -33,11 +33,11 @@ pub struct Waiter {
     pub since: Millis,
     /// When the wait ends, and who waits.
     pub wait: Wait,
-    /// Its place in each of its lines: a number that rises, or 0 for an upgrade, which stands first.
+    /// Its place in each of its queues: a number that rises, or 0 for an upgrade, which stands first.
     place: u64,
-    /// The line of each key, in the order of the request.
-    lines: Vec<LineId>,
-    /// The index of the line that stopped it last time.
+    /// The queue of each key, in the order of the request.
+    queue_ids: Vec<QueueId>,
+    /// The index of the queue that stopped it last time.
     stopped: usize,
     /// Other owners of the same task, which can't release while this request waits.
     holding: Box<[Owner]>,
@@ -56,22 +56,22 @@ impl Waiter {
 
     /// How many keys it waits for.
     pub(crate) fn key_count(&self) -> usize {
-        self.lines.len()
+        self.queue_ids.len()
     }
 }
 
-pub(crate) type LineId = usize;
+pub(crate) type QueueId = usize;
 
 /// The waiters of one key, and what the queue must know of the lock.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
-struct Line {
+struct Queue {
     key: KeyBuf,
     /// The waiters, by their places.
     waiters: BTreeSet<(u64, usize)>,
     /// Those of its waiters whose owners also wait for other keys.
     entangled: BTreeSet<usize>,
-    /// The line must be looked at. Lines that are freed later have higher numbers.
+    /// The queue must be looked at. Queues that are freed later have higher numbers.
     freed: Option<u64>,
     /// When the next lease of the lock ends.
     due: Option<Millis>,
@@ -80,30 +80,30 @@ struct Line {
     is_exclusive: bool,
 }
 
-/// All lines of the server.
+/// All queues of the server.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
-pub struct Queue {
+pub struct Queues {
     waiters: Slab<Waiter>,
-    lines: Slab<Line>,
-    by_key: BTreeMap<Db, BTreeMap<Box<[u8]>, LineId>>,
-    /// The lines of each owner, and its waiter there.
+    all: Slab<Queue>,
+    by_key: BTreeMap<Db, BTreeMap<Box<[u8]>, QueueId>>,
+    /// The queues of each owner, and its waiter there.
     by_owner: BTreeMap<Owner, Positions>,
-    /// The lines whose key has a lock, by its only holder, or by `None` for several.
-    by_holder: BTreeMap<Option<Owner>, BTreeSet<LineId>>,
+    /// The queues whose key has a lock, by its only holder, or by `None` for several.
+    by_holder: BTreeMap<Option<Owner>, BTreeSet<QueueId>>,
     /// The owners that a waiter has named as part of its task, each with that waiter.
     by_holding: BTreeSet<(Owner, usize)>,
     timeouts: BTreeSet<(Millis, usize)>,
-    freed: BTreeSet<(u64, LineId)>,
-    dues: BTreeSet<(Millis, LineId)>,
-    /// How many places all lines have together.
+    freed: BTreeSet<(u64, QueueId)>,
+    dues: BTreeSet<(Millis, QueueId)>,
+    /// How many places all queues have together.
     places: usize,
-    /// The last number of a waiter, a place or a freed line.
+    /// The last number of a waiter, a place or a freed queue.
     number: u64,
 }
 
 /// Questions.
-impl Queue {
+impl Queues {
     /// How many requests wait.
     pub fn len(&self) -> usize {
         self.waiters.len()
@@ -114,40 +114,40 @@ impl Queue {
         self.waiters.is_empty()
     }
 
-    /// How many places all lines have together. A request for several keys takes one in each.
+    /// How many places all queues have together. A request for several keys takes one in each.
     pub fn places(&self) -> usize {
         self.places
     }
 
     /// How many wait for a key.
     pub fn waiting(&self, key: Key<'_>) -> usize {
-        self.line_of(key).map_or(0, |line| self.lines[line].waiters.len())
+        self.queue_of(key).map_or(0, |queue| self.all[queue].waiters.len())
     }
 
-    pub(crate) fn line_of(&self, key: Key<'_>) -> Option<LineId> {
+    pub(crate) fn queue_of(&self, key: Key<'_>) -> Option<QueueId> {
         self.by_key.get(&key.db)?.get(key.name).copied()
     }
 
-    pub(crate) fn key(&self, line: LineId) -> Key<'_> {
-        self.lines[line].key.as_key()
+    pub(crate) fn key(&self, queue: QueueId) -> Key<'_> {
+        self.all[queue].key.as_key()
     }
 
-    /// The keys with the longest lines, at most so many, longest first.
+    /// The keys with the longest queues, at most so many, longest first.
     pub fn busiest(&self, most: usize) -> Vec<Key<'_>> {
-        let mut lines: Vec<&Line> = self.lines.iter().map(|(_, line)| line).collect();
-        let longest = |line: &&Line| core::cmp::Reverse(line.waiters.len());
-        if most < lines.len() {
-            lines.select_nth_unstable_by_key(most, longest);
-            lines.truncate(most);
+        let mut queue_ids: Vec<&Queue> = self.all.iter().map(|(_, queue)| queue).collect();
+        let longest = |queue: &&Queue| core::cmp::Reverse(queue.waiters.len());
+        if most < queue_ids.len() {
+            queue_ids.select_nth_unstable_by_key(most, longest);
+            queue_ids.truncate(most);
         }
-        lines.sort_by_key(longest);
-        lines.into_iter().map(|line| line.key.as_key()).collect()
+        queue_ids.sort_by_key(longest);
+        queue_ids.into_iter().map(|queue| queue.key.as_key()).collect()
     }
 
     /// The waiters of a key, in order.
     pub fn waiters(&self, key: Key<'_>) -> impl Iterator<Item = (WaiterId, &Waiter)> {
-        let lines = self.line_of(key).into_iter();
-        lines.flat_map(|line| &self.lines[line].waiters).map(|(_, index)| self.entry(*index))
+        let queue_ids = self.queue_of(key).into_iter();
+        queue_ids.flat_map(|queue| &self.all[queue].waiters).map(|(_, index)| self.entry(*index))
     }
 
     /// The waiter with this id, while it waits.
@@ -157,7 +157,7 @@ impl Queue {
 
     /// The keys of a waiter, in the order of its request.
     pub fn keys(&self, id: WaiterId) -> impl Iterator<Item = Key<'_>> {
-        self.get(id).into_iter().flat_map(|waiter| &waiter.lines).map(|line| self.key(*line))
+        self.get(id).into_iter().flat_map(|waiter| &waiter.queue_ids).map(|queue| self.key(*queue))
     }
 
     /// All waiters, in no particular order.
@@ -165,11 +165,11 @@ impl Queue {
         self.waiters.iter().map(|(index, _)| self.entry(index))
     }
 
-    /// The first key of each waiter that is at the head of the line there. In a cluster these keys cover every slot
+    /// The first key of each waiter that is at the head of the queue there. In a cluster these keys cover every slot
     /// that has waiters, since all keys of a request are in one slot.
     pub fn samples(&self) -> impl Iterator<Item = Key<'_>> {
-        let is_first = |line| self.head(line).is_some_and(|(_, waiter)| waiter.lines[0] == line);
-        self.lines.iter().filter(move |(line, _)| is_first(*line)).map(|(_, line)| line.key.as_key())
+        let is_first = |queue| self.head(queue).is_some_and(|(_, waiter)| waiter.queue_ids[0] == queue);
+        self.all.iter().filter(move |(queue, _)| is_first(*queue)).map(|(_, queue)| queue.key.as_key())
     }
 
     fn entry(&self, index: usize) -> (WaiterId, &Waiter) {
@@ -177,13 +177,13 @@ impl Queue {
         (WaiterId { index: u32::try_from(index).unwrap_or(u32::MAX), number: waiter.number }, waiter)
     }
 
-    pub(crate) fn lines_of_owner(&self, owner: &[u8]) -> impl Iterator<Item = LineId> {
-        self.by_owner.get(owner).into_iter().flat_map(Positions::iter).map(|(line, _)| line)
+    pub(crate) fn queues_of_owner(&self, owner: &[u8]) -> impl Iterator<Item = QueueId> {
+        self.by_owner.get(owner).into_iter().flat_map(Positions::iter).map(|(queue, _)| queue)
     }
 
-    /// The request of an owner in this line. There is one at most.
-    pub(crate) fn own(&self, owner: &[u8], line: LineId) -> Option<WaiterId> {
-        let index = self.by_owner.get(owner)?.get(line)?;
+    /// The request of an owner in this queue. There is one at most.
+    pub(crate) fn own(&self, owner: &[u8], queue: QueueId) -> Option<WaiterId> {
+        let index = self.by_owner.get(owner)?.get(queue)?;
         Some(self.entry(index).0)
     }
 
@@ -223,42 +223,42 @@ impl Queue {
 
     /// The waiters of this key whose owners also wait for other keys.
     pub(crate) fn entangled(&self, key: Key<'_>) -> impl Iterator<Item = &Waiter> {
-        let indexes = self.line_of(key).into_iter().flat_map(|line| &self.lines[line].entangled);
+        let indexes = self.queue_of(key).into_iter().flat_map(|queue| &self.all[queue].entangled);
         indexes.map(|index| &self.waiters[*index])
     }
 
     /// The keys that have waiters, and this owner as their only holder.
     pub(crate) fn held_alone_by(&self, owner: &[u8]) -> impl Iterator<Item = Key<'_>> + use<'_> {
-        let lines = self.by_holder.get(&Some(Owner::checked(owner)));
-        lines.into_iter().flatten().map(|line| self.key(*line))
+        let queue_ids = self.by_holder.get(&Some(Owner::checked(owner)));
+        queue_ids.into_iter().flatten().map(|queue| self.key(*queue))
     }
 
     /// The keys that have waiters and several holders.
     pub(crate) fn crowded(&self) -> impl Iterator<Item = Key<'_>> {
-        self.by_holder.get(&None).into_iter().flatten().map(|line| self.key(*line))
+        self.by_holder.get(&None).into_iter().flatten().map(|queue| self.key(*queue))
     }
 
-    /// The first waiter of a line; `None` if the line no longer exists.
-    pub(crate) fn head(&self, line: LineId) -> Option<(WaiterId, &Waiter)> {
-        let (_, index) = self.lines.get(line)?.waiters.first()?;
+    /// The first waiter of a queue; `None` if the queue no longer exists.
+    pub(crate) fn head(&self, queue: QueueId) -> Option<(WaiterId, &Waiter)> {
+        let (_, index) = self.all.get(queue)?.waiters.first()?;
         Some(self.entry(*index))
     }
 
-    /// The line where a waiter is judged in this turn, and its index. Turn 0 is the line that stopped it last time.
-    pub(crate) fn turn(&self, id: WaiterId, turn: usize) -> Option<(usize, LineId)> {
+    /// The queue in which a waiter is checked at this attempt, and its index. Attempt 0 is the queue that stopped it last time.
+    pub(crate) fn nth_to_check(&self, id: WaiterId, attempt: usize) -> Option<(usize, QueueId)> {
         let waiter = self.get(id)?;
-        let nth = (waiter.stopped + turn) % waiter.lines.len();
-        Some((nth, waiter.lines[nth]))
+        let nth = (waiter.stopped + attempt) % waiter.queue_ids.len();
+        Some((nth, waiter.queue_ids[nth]))
     }
 
-    /// Remembers which line stopped a waiter.
+    /// Remembers which queue stopped a waiter.
     pub(crate) fn stop(&mut self, id: WaiterId, nth: usize) {
         self.waiters[id.index as usize].stopped = nth;
     }
 }
 
 /// Adding and removing waiters.
-impl Queue {
+impl Queues {
     /// An id that no waiter has, or will have.
     pub(crate) fn unqueued_id(&mut self) -> WaiterId {
         WaiterId { index: u32::MAX, number: self.next_number() }
@@ -269,7 +269,7 @@ impl Queue {
         self.number
     }
 
-    /// Adds a request at the end of its lines, or an upgrade at the head.
+    /// Adds a request at the end of its queues, or an upgrade at the head.
     pub(crate) fn push(
         &mut self,
         keys: &[Key<'_>],
@@ -281,21 +281,21 @@ impl Queue {
     ) -> WaiterId {
         let (number, owner) = (self.next_number(), Owner::checked(owner));
         let place = if is_upgrade { 0 } else { number };
-        let lines: Vec<LineId> = keys.iter().map(|key| self.line_for(*key)).collect();
+        let queue_ids: Vec<QueueId> = keys.iter().map(|key| self.queue_for(*key)).collect();
 
-        for (line, index) in self.entangles(&owner, &lines, self.waiters.vacant_key()) {
-            self.lines[line].entangled.insert(index);
+        for (queue, index) in self.entangles(&owner, &queue_ids, self.waiters.vacant_key()) {
+            self.all[queue].entangled.insert(index);
         }
-        self.places += lines.len();
+        self.places += queue_ids.len();
 
         let holding = Box::default();
         let waiter =
-            Waiter { number, owner: owner.clone(), ask, since, wait, place, lines, stopped: 0, holding };
+            Waiter { number, owner: owner.clone(), ask, since, wait, place, queue_ids, stopped: 0, holding };
         let index = self.waiters.insert(waiter);
         let own = self.by_owner.entry(owner).or_default();
-        for line in &self.waiters[index].lines {
-            self.lines[*line].waiters.insert((place, index));
-            own.insert(*line, index);
+        for queue in &self.waiters[index].queue_ids {
+            self.all[*queue].waiters.insert((place, index));
+            own.insert(*queue, index);
         }
         self.timeouts.extend(wait.until.map(|until| (until, index)));
         self.entry(index).0
@@ -321,13 +321,13 @@ impl Queue {
 
     /// The positions that are entangled only because of the request with this index: its own, and that of its owner's
     /// only other request. `by_owner` is without the request.
-    fn entangles(&self, owner: &Owner, lines: &[LineId], index: usize) -> Vec<(LineId, usize)> {
+    fn entangles(&self, owner: &Owner, queue_ids: &[QueueId], index: usize) -> Vec<(QueueId, usize)> {
         let others = self.by_owner.get(owner);
-        if others.is_none() && lines.len() == 1 {
+        if others.is_none() && queue_ids.len() == 1 {
             return Vec::new();
         }
 
-        let own = lines.iter().map(|line| (*line, index));
+        let own = queue_ids.iter().map(|queue| (*queue, index));
         let lone = others.filter(|others| others.len() == 1).into_iter().flat_map(Positions::iter);
         own.chain(lone).collect()
     }
@@ -345,22 +345,22 @@ impl Queue {
         self.entry(index).0
     }
 
-    /// The line of a key. If there is none, it is made, and must get a waiter.
-    fn line_for(&mut self, key: Key<'_>) -> LineId {
-        self.line_of(key).unwrap_or_else(|| {
-            let line = self.lines.insert(Line { key: key.to_buf(), ..Line::default() });
-            self.by_key.entry(key.db).or_default().insert(key.name.into(), line);
-            line
+    /// The queue of a key. If there is none, it is made, and must get a waiter.
+    fn queue_for(&mut self, key: Key<'_>) -> QueueId {
+        self.queue_of(key).unwrap_or_else(|| {
+            let queue = self.all.insert(Queue { key: key.to_buf(), ..Queue::default() });
+            self.by_key.entry(key.db).or_default().insert(key.name.into(), queue);
+            queue
         })
     }
 
-    /// Removes a waiter, and frees the lines whose head it was. Returns whether it still waited.
+    /// Removes a waiter, and frees the queues whose head it was. Returns whether it still waited.
     pub(crate) fn remove(&mut self, id: WaiterId) -> bool {
         if self.get(id).is_none() {
             return false;
         }
         let index = id.index as usize;
-        let Waiter { owner, wait, place, lines, holding, .. } = self.waiters.remove(index);
+        let Waiter { owner, wait, place, queue_ids, holding, .. } = self.waiters.remove(index);
         for named in holding {
             self.by_holding.remove(&(named, index));
         }
@@ -368,40 +368,40 @@ impl Queue {
             self.timeouts.remove(&(until, index));
         }
         match self.by_owner.get_mut(&owner) {
-            Some(own) if own.len() > lines.len() => lines.iter().for_each(|line| own.remove(*line)),
+            Some(own) if own.len() > queue_ids.len() => queue_ids.iter().for_each(|queue| own.remove(*queue)),
             _ => drop(self.by_owner.remove(&owner)),
         }
-        for (line, index) in self.entangles(&owner, &lines, index) {
-            self.lines[line].entangled.remove(&index);
+        for (queue, index) in self.entangles(&owner, &queue_ids, index) {
+            self.all[queue].entangled.remove(&index);
         }
-        self.places -= lines.len();
-        lines.into_iter().for_each(|line| self.leave(line, (place, index)));
+        self.places -= queue_ids.len();
+        queue_ids.into_iter().for_each(|queue| self.leave(queue, (place, index)));
         true
     }
 
-    fn leave(&mut self, line: LineId, place: (u64, usize)) {
-        let waiters = &mut self.lines[line].waiters;
+    fn leave(&mut self, queue: QueueId, place: (u64, usize)) {
+        let waiters = &mut self.all[queue].waiters;
         if waiters.len() == 1 {
-            return self.drop_line(line);
+            return self.drop_queue(queue);
         }
         let was_first = waiters.first() == Some(&place);
         waiters.remove(&place);
-        if was_first && !self.is_blocked(line) {
-            self.free(line);
+        if was_first && !self.is_blocked(queue) {
+            self.free(queue);
         }
     }
 
-    /// Whether another owner holds the lock exclusively, so that the head of the line can't be granted.
-    fn is_blocked(&self, line: LineId) -> bool {
-        let Line { holder, is_exclusive, .. } = &self.lines[line];
+    /// Whether another owner holds the lock exclusively, so that the head of the queue can't be granted.
+    fn is_blocked(&self, queue: QueueId) -> bool {
+        let Queue { holder, is_exclusive, .. } = &self.all[queue];
         *is_exclusive
-            && holder.as_ref().and_then(Option::as_ref) != self.head(line).map(|(_, head)| &head.owner)
+            && holder.as_ref().and_then(Option::as_ref) != self.head(queue).map(|(_, head)| &head.owner)
     }
 
-    fn drop_line(&mut self, line: LineId) {
-        self.looked_at(line);
-        self.watch(line, None);
-        let Line { key, .. } = self.lines.remove(line);
+    fn drop_queue(&mut self, queue: QueueId) {
+        self.looked_at(queue);
+        self.watch(queue, None);
+        let Queue { key, .. } = self.all.remove(queue);
         if let Some(names) = self.by_key.get_mut(&key.db) {
             names.remove(&key.name);
             if names.is_empty() {
@@ -411,92 +411,93 @@ impl Queue {
     }
 }
 
-/// The lines that must be looked at.
-impl Queue {
-    /// Marks a line: something that blocked it is gone.
-    pub(crate) fn free(&mut self, line: LineId) {
-        if self.lines[line].freed.is_none() {
+/// The queues that must be looked at.
+impl Queues {
+    /// Marks a queue: something that blocked it is gone.
+    pub(crate) fn free(&mut self, queue: QueueId) {
+        if self.all[queue].freed.is_none() {
             let number = self.next_number();
-            self.lines[line].freed = Some(number);
-            self.freed.insert((number, line));
+            self.all[queue].freed = Some(number);
+            self.freed.insert((number, queue));
         }
     }
 
-    /// Frees the lines of this name in all databases.
+    /// Frees the queues of this name in all databases.
     pub(crate) fn free_name(&mut self, name: &[u8]) {
-        let lines: Vec<LineId> = self.by_key.values().filter_map(|names| names.get(name)).copied().collect();
-        lines.into_iter().for_each(|line| self.free(line));
+        let queue_ids: Vec<QueueId> =
+            self.by_key.values().filter_map(|names| names.get(name)).copied().collect();
+        queue_ids.into_iter().for_each(|queue| self.free(queue));
     }
 
-    /// Frees all lines of a database; of all databases for `None`.
+    /// Frees all queues of a database; of all databases for `None`.
     pub(crate) fn free_all(&mut self, db: Option<Db>) {
-        let lines = self.lines.iter().filter(|(_, line)| db.is_none_or(|db| line.key.db == db));
-        let lines: Vec<LineId> = lines.map(|(line, _)| line).collect();
-        lines.into_iter().for_each(|line| self.free(line));
+        let queue_ids = self.all.iter().filter(|(_, queue)| db.is_none_or(|db| queue.key.db == db));
+        let queue_ids: Vec<QueueId> = queue_ids.map(|(queue, _)| queue).collect();
+        queue_ids.into_iter().for_each(|queue| self.free(queue));
     }
 
-    /// Updates what the queue knows of the lock before a line.
-    pub(crate) fn watch(&mut self, line: LineId, lock: Option<&Lock>) {
-        self.lines[line].is_exclusive = lock.is_some_and(Lock::is_exclusive);
-        self.set_due(line, lock.map(Lock::earliest));
+    /// Updates what the queue knows of the lock before a queue.
+    pub(crate) fn watch(&mut self, queue: QueueId, lock: Option<&Lock>) {
+        self.all[queue].is_exclusive = lock.is_some_and(Lock::is_exclusive);
+        self.set_due(queue, lock.map(Lock::earliest));
         let holder = lock.map(Lock::only);
-        if self.lines[line].holder.as_ref().map(Option::as_ref) == holder {
+        if self.all[queue].holder.as_ref().map(Option::as_ref) == holder {
             return;
         }
         let holder = holder.map(Option::<&Owner>::cloned);
-        if let Some(old) = core::mem::replace(&mut self.lines[line].holder, holder.clone())
-            && let Some(lines) = self.by_holder.get_mut(&old)
+        if let Some(old) = core::mem::replace(&mut self.all[queue].holder, holder.clone())
+            && let Some(queue_ids) = self.by_holder.get_mut(&old)
         {
-            lines.remove(&line);
-            if lines.is_empty() {
+            queue_ids.remove(&queue);
+            if queue_ids.is_empty() {
                 self.by_holder.remove(&old);
             }
         }
         if let Some(holder) = holder {
-            self.by_holder.entry(holder).or_default().insert(line);
+            self.by_holder.entry(holder).or_default().insert(queue);
         }
     }
 
-    /// Whether there is a time at which a line must be looked at.
-    pub(crate) fn has_due(&self, line: LineId) -> bool {
-        self.lines[line].due.is_some()
+    /// Whether there is a time at which a queue must be looked at.
+    pub(crate) fn has_due(&self, queue: QueueId) -> bool {
+        self.all[queue].due.is_some()
     }
 
-    /// Sets when a line must be looked at, even if it was not freed.
-    pub(crate) fn set_due(&mut self, line: LineId, due: Option<Millis>) {
-        let old = core::mem::replace(&mut self.lines[line].due, due);
+    /// Sets when a queue must be looked at, even if it was not freed.
+    pub(crate) fn set_due(&mut self, queue: QueueId, due: Option<Millis>) {
+        let old = core::mem::replace(&mut self.all[queue].due, due);
         if old != due {
-            old.map(|old| self.dues.remove(&(old, line)));
-            self.dues.extend(due.map(|due| (due, line)));
+            old.map(|old| self.dues.remove(&(old, queue)));
+            self.dues.extend(due.map(|due| (due, queue)));
         }
     }
 
-    /// Removes the mark of a line.
-    pub(crate) fn looked_at(&mut self, line: LineId) {
-        if let Some(number) = self.lines[line].freed.take() {
-            self.freed.remove(&(number, line));
+    /// Removes the mark of a queue.
+    pub(crate) fn looked_at(&mut self, queue: QueueId) {
+        if let Some(number) = self.all[queue].freed.take() {
+            self.freed.remove(&(number, queue));
         }
     }
 
-    /// The last number. Lines that are freed from now on have higher ones.
+    /// The last number. Queues that are freed from now on have higher ones.
     pub(crate) fn last_number(&self) -> u64 {
         self.number
     }
 
-    /// The freed lines with higher numbers than this, in the order in which they were freed.
-    pub(crate) fn freed_after(&self, number: u64) -> impl Iterator<Item = LineId> {
-        self.freed.range((number + 1, 0)..).map(|(_, line)| *line)
+    /// The freed queues with higher numbers than this, in the order in which they were freed.
+    pub(crate) fn freed_after(&self, number: u64) -> impl Iterator<Item = QueueId> {
+        self.freed.range((number + 1, 0)..).map(|(_, queue)| *queue)
     }
 
-    /// The lines whose lock has a lease that is over at `now`, earliest first.
-    pub(crate) fn due(&self, now: Millis) -> impl Iterator<Item = LineId> {
-        self.dues.iter().take_while(move |(due, _)| *due <= now).map(|(_, line)| *line)
+    /// The queues whose lock has a lease that is over at `now`, earliest first.
+    pub(crate) fn due(&self, now: Millis) -> impl Iterator<Item = QueueId> {
+        self.dues.iter().take_while(move |(due, _)| *due <= now).map(|(_, queue)| *queue)
     }
 
-    /// Whether a line must be looked at before a request for its key is decided.
-    pub(crate) fn is_open(&self, line: LineId, now: Millis) -> bool {
-        let line = &self.lines[line];
-        line.freed.is_some() || line.due.is_some_and(|due| due <= now)
+    /// Whether a queue must be looked at before a request for its key is decided.
+    pub(crate) fn is_open(&self, queue: QueueId, now: Millis) -> bool {
+        let queue = &self.all[queue];
+        queue.freed.is_some() || queue.due.is_some_and(|due| due <= now)
     }
 
     pub(crate) fn has_open(&self, now: Millis) -> bool {

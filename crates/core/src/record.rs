@@ -1,7 +1,7 @@
 //! Locks as bytes, for RDB, DUMP, replicas and the AOF.
 //!
 //! Numbers are little-endian, with their width in bits. Times are wall time in milliseconds since 1970. The connection
-//! that a lease is tied to is not encoded, because it exists on one server only.
+//! that a lease is bound to is not encoded, because it exists on one server only.
 //!
 //! ```text
 //! lock    = header holders:32 holder*                          in the order of their owners

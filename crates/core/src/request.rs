@@ -16,7 +16,7 @@ pub struct Ask {
     pub ttl: Ttl,
     /// Exclusive or shared.
     pub mode: Mode,
-    /// The connection that asks. The lease may be tied to it.
+    /// The connection that asks. The lease may be bound to it.
     pub client: Option<Client>,
     /// Whether the owner may nest.
     pub form: Form,
@@ -131,7 +131,7 @@ pub enum Fault {
     /// These owners would wait for one another: each for the next, and the last for the first, which has sent the
     /// request.
     Deadlock(Vec<Owner>),
-    /// All lines together have no place left.
+    /// All queues together have no place left.
     QueueFull,
     /// The token is too far ahead of the clock. This is the greatest allowed one.
     Ahead(Fence),

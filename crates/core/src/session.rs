@@ -1,4 +1,4 @@
-//! Ties between leases and connections. A tied lease ends when its connection closes.
+//! Bindings between leases and connections. A bound lease ends when its connection closes.
 
 use crate::key::{Db, Key, KeyBuf};
 use crate::owner::Owner;
@@ -6,7 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use core::fmt;
 use core::num::NonZeroU64;
 
-/// A connection behind a lease or a request: its number, which a server never uses twice, and whether the lease is tied
+/// A connection behind a lease or a request: its number, which a server never uses twice, and whether the lease is bound
 /// to it. Every lease has one of these, so both are in one word.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Client(NonZeroU64);
@@ -19,8 +19,8 @@ impl Client {
         NonZeroU64::new(word).map(Self)
     }
 
-    /// The same, for a lease that is tied to it.
-    pub fn tied(id: u64) -> Option<Self> {
+    /// The same, for a lease that is bound to it.
+    pub fn bound(id: u64) -> Option<Self> {
         Self::new(id).map(|client| Self(client.0 | 1))
     }
 
@@ -29,41 +29,41 @@ impl Client {
         self.0.get() / 2
     }
 
-    /// Whether the lease is tied to it.
-    pub fn is_tied(self) -> bool {
+    /// Whether the lease is bound to it.
+    pub fn is_bound(self) -> bool {
         self.0.get() % 2 == 1
     }
 
-    /// The same connection, without the tie.
-    pub(crate) fn untied(self) -> Option<Self> {
+    /// The same connection, without the binding.
+    pub(crate) fn unbound(self) -> Option<Self> {
         Self::new(self.id())
     }
 
-    /// What a lease names after a request from `asker`. A tie stays until another request ties the lease.
+    /// What a lease names after a request from `asker`. A binding stays until another request binds the lease.
     pub(crate) fn after(old: Option<Self>, asker: Option<Self>) -> Option<Self> {
-        let is_tied = |client: &Self| client.is_tied();
-        asker.filter(is_tied).or(old.filter(is_tied)).or(asker).or(old)
+        let is_bound = |client: &Self| client.is_bound();
+        asker.filter(is_bound).or(old.filter(is_bound)).or(asker).or(old)
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.is_tied() { "tied to " } else { "" }, self.id())
+        write!(f, "{}{}", if self.is_bound() { "bound to " } else { "" }, self.id())
     }
 }
 
-/// All ties of the server.
+/// All bindings of the server.
 ///
-/// The lease itself also names its connection, so that the tie survives RENAME. A tie is valid only if both agree: an
+/// The lease itself also names its connection, so that the binding survives RENAME. A binding is valid only if both agree: an
 /// entry here may be left over from a deleted lock, and a name in a lease from the time before a failover.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
-pub(crate) struct Ties {
+pub(crate) struct Bindings {
     by_lease: BTreeMap<(KeyBuf, Owner), Client>,
     by_session: BTreeSet<(Client, KeyBuf, Owner)>,
 }
 
-impl Ties {
+impl Bindings {
     pub(crate) fn of(&self, key: Key<'_>, owner: &[u8]) -> Option<Client> {
         if self.is_empty() {
             return None;
@@ -71,8 +71,8 @@ impl Ties {
         self.by_lease.get(&(key.to_buf(), Owner::checked(owner))).copied()
     }
 
-    /// Ties a lease to this connection instead of any other.
-    pub(crate) fn tie(&mut self, session: Client, key: Key<'_>, owner: &[u8]) {
+    /// Binds a lease to this connection instead of any other.
+    pub(crate) fn bind(&mut self, session: Client, key: Key<'_>, owner: &[u8]) {
         let lease = (key.to_buf(), Owner::checked(owner));
         let old = self.by_lease.insert(lease.clone(), session);
         if old != Some(session) {
@@ -81,7 +81,7 @@ impl Ties {
         }
     }
 
-    pub(crate) fn untie(&mut self, key: Key<'_>, owner: &[u8]) {
+    pub(crate) fn unbind(&mut self, key: Key<'_>, owner: &[u8]) {
         if self.is_empty() {
             return;
         }
@@ -97,18 +97,20 @@ impl Ties {
     }
 
     pub(crate) fn of_key(&self, key: &KeyBuf) -> impl Iterator<Item = (&Owner, Client)> {
-        let ties = self.by_lease.range((key.clone(), Owner::FIRST)..);
-        ties.take_while(move |((other, _), _)| other == key).map(|((_, owner), session)| (owner, *session))
+        let bindings = self.by_lease.range((key.clone(), Owner::FIRST)..);
+        bindings
+            .take_while(move |((other, _), _)| other == key)
+            .map(|((_, owner), session)| (owner, *session))
     }
 
-    /// The keys of this name that have ties, in all databases.
+    /// The keys of this name that have bindings, in all databases.
     pub(crate) fn keys_named(&self, name: &[u8]) -> BTreeSet<KeyBuf> {
         let first = KeyBuf { name: name.into(), db: Db(0) };
-        let ties = self.by_lease.range((first, Owner::FIRST)..).map(|((key, _), _)| key);
-        ties.take_while(|key| *key.name == *name).cloned().collect()
+        let bindings = self.by_lease.range((first, Owner::FIRST)..).map(|((key, _), _)| key);
+        bindings.take_while(|key| *key.name == *name).cloned().collect()
     }
 
-    /// The keys of a database that have ties; of all databases for `None`.
+    /// The keys of a database that have bindings; of all databases for `None`.
     pub(crate) fn keys_in(&self, db: Option<Db>) -> BTreeSet<KeyBuf> {
         let keys = self.by_lease.keys().map(|(key, _)| key);
         keys.filter(|key| db.is_none_or(|db| key.db == db)).cloned().collect()
@@ -142,14 +144,14 @@ impl Ties {
 }
 
 #[cfg(test)]
-impl Ties {
+impl Bindings {
     /// Checks that both indexes say the same.
     pub(crate) fn audit(&self) {
         assert_eq!(self.by_lease.len(), self.by_session.len());
         for ((key, owner), session) in &self.by_lease {
             assert!(
                 self.by_session.contains(&(*session, key.clone(), owner.clone())),
-                "a tie that its connection does not know"
+                "a binding that its connection does not know"
             );
         }
     }

@@ -30,7 +30,7 @@ pub struct Holder {
     pub ttl: i64,
     /// How long it has held, in milliseconds.
     pub held: i64,
-    /// Whether the lease is tied to a connection.
+    /// Whether the lease is bound to a connection.
     pub session: bool,
 }
 

@@ -16,8 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// When the server refuses.
 #[track_caller]
 pub fn waiters(client: &mut Client, key: impl Arg) -> Vec<String> {
-    let line = cmd!(client, "LOCK.WAITERS", key);
-    line.array().iter().map(|waiter| lossy(waiter.field("owner"))).collect()
+    let queue = cmd!(client, "LOCK.WAITERS", key);
+    queue.array().iter().map(|waiter| lossy(waiter.field("owner"))).collect()
 }
 
 /// The owners that hold a key of database 0.

@@ -20,13 +20,13 @@ impl<'a, K: Keyspace> Search<'a, K> {
     /// Others may wait behind a request that is queued already. They came later, so a cycle through them is theirs to
     /// find.
     pub(super) fn excludes_cycle(&mut self, names: &[Key<'a>]) -> bool {
-        let queue = self.queue;
-        let Some(request) = queue.requests_of(self.asker).next() else {
+        let queues = self.queues;
+        let Some(request) = queues.requests_of(self.asker).next() else {
             return self.excludes_cycle_at(names);
         };
 
         let queued_keys: Vec<Key<'a>> =
-            queue.lines_of_owner(self.asker).map(|line| queue.key(line)).collect();
+            queues.queues_of_owner(self.asker).map(|queue| queues.key(queue)).collect();
         let is_only_request = names.is_empty() && queued_keys.len() == request.key_count();
 
         is_only_request && !request.is_upgrade() && self.excludes_cycle_at(&queued_keys)
@@ -79,13 +79,13 @@ impl<'a, K: Keyspace> Search<'a, K> {
     /// An owner that is held up holds up the keys that it holds or waits for. Each of those holds up its waiters, and
     /// their tasks.
     fn asker_may_hold_up(&mut self, keys: &[Key<'a>]) -> Option<bool> {
-        let queue = self.queue;
+        let queues = self.queues;
         let mut open: Vec<Key<'a>> = Vec::new();
 
         // The holder of a freed key may be another one than the queue knows.
-        for line in queue.freed_after(0) {
+        for queue in queues.freed_after(0) {
             self.visit(1)?;
-            open.push(queue.key(line));
+            open.push(queues.key(queue));
         }
         for owner in self.holding.clone().into_iter().chain([self.asker]) {
             self.add_held_keys(owner, &[], &mut open)?;
@@ -96,7 +96,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
         let wanted: BTreeSet<Key<'a>> = keys.iter().copied().collect();
         let without_queue: Vec<Key<'a>> =
-            keys.iter().copied().filter(|key| queue.waiting(*key) == 0).collect();
+            keys.iter().copied().filter(|key| queues.waiting(*key) == 0).collect();
         let mut seen_keys: BTreeSet<Key<'a>> = BTreeSet::new();
 
         while let Some(key) = open.pop() {
@@ -107,10 +107,10 @@ impl<'a, K: Keyspace> Search<'a, K> {
                 continue;
             }
 
-            for (_, waiter) in queue.waiters(key) {
-                for line in queue.lines_of_owner(waiter.owner.as_bytes()) {
+            for (_, waiter) in queues.waiters(key) {
+                for queue in queues.queues_of_owner(waiter.owner.as_bytes()) {
                     self.visit(1)?;
-                    open.push(queue.key(line));
+                    open.push(queues.key(queue));
                 }
                 for owner in waiter.holding().iter().chain([&waiter.owner]) {
                     self.add_held_keys(owner.as_bytes(), &without_queue, &mut open)?;
@@ -123,16 +123,16 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
     /// Adds the keys that this owner may hold, among those with waiters and the `others`.
     fn add_held_keys(&mut self, owner: &[u8], others: &[Key<'a>], keys: &mut Vec<Key<'a>>) -> Option<()> {
-        let queue = self.queue;
+        let queues = self.queues;
         self.visit(1)?;
 
-        for key in queue.held_alone_by(owner) {
+        for key in queues.held_alone_by(owner) {
             self.visit(1)?;
             keys.push(key);
         }
 
         // The queue does not know who holds these.
-        for key in queue.crowded().chain(others.iter().copied()) {
+        for key in queues.crowded().chain(others.iter().copied()) {
             self.visit(1)?;
             if !self.keys.reaches(key) || self.lock(key).is_some_and(|lock| lock.get(owner).is_some()) {
                 keys.push(key);
@@ -144,7 +144,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
     /// Whether no holder is blocked, and no waiter waits for another key. Then all waiters are granted in order.
     fn is_clear(&mut self, key: Key<'_>) -> bool {
-        if self.queue.entangled(key).next().is_some() {
+        if self.queues.entangled(key).next().is_some() {
             return false;
         }
 
@@ -158,7 +158,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
     /// A key depends on the keys that its blocked holders wait for, and on the other keys of its waiters. A waiter for
     /// one key leads nowhere else, so the length of a queue costs nothing.
     fn depends_on_asker(&mut self, keys: &[Key<'a>]) -> Option<bool> {
-        let queue = self.queue;
+        let queues = self.queues;
         let mut seen_keys: BTreeSet<Key<'a>> = keys.iter().copied().collect();
         let mut seen_owners: BTreeSet<&[u8]> = BTreeSet::new();
         let mut open = keys.to_vec();
@@ -170,13 +170,13 @@ impl<'a, K: Keyspace> Search<'a, K> {
             }
 
             let blocked_holders = holders.iter().map(|holder| holder.waiter);
-            let entangled_waiters = queue.entangled(key).map(|waiter| waiter.owner.as_bytes());
+            let entangled_waiters = queues.entangled(key).map(|waiter| waiter.owner.as_bytes());
 
             for owner in blocked_holders.chain(entangled_waiters) {
                 self.visit(1)?;
 
                 if seen_owners.insert(owner) {
-                    let wanted = queue.lines_of_owner(owner).map(|line| queue.key(line));
+                    let wanted = queues.queues_of_owner(owner).map(|queue| queues.key(queue));
                     open.extend(wanted.filter(|key| seen_keys.insert(*key)));
                 }
             }

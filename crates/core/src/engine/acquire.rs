@@ -47,7 +47,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         // Opening a key may hand off another one of them, so all are opened first.
-        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_on_and_open(*name)).collect();
+        let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_off_and_open(*name)).collect();
         for key in &keys {
             self.show_to_owner(*key, owner);
         }
@@ -87,7 +87,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let mut all = Judgement::Grant(Plan::Fresh);
         for (name, key) in names.iter().zip(keys) {
             let mut one = self.judge_key(*key, owner, ask)?;
-            if one == Judgement::Grant(Plan::Fresh) && self.engine.queue.line_of(*name).is_some() {
+            if one == Judgement::Grant(Plan::Fresh) && self.engine.queues.queue_of(*name).is_some() {
                 one = Judgement::Wait;
             }
             if matches!(all, Judgement::Grant(_)) {
@@ -112,7 +112,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let outcomes = self.engine.mailboxes.outcomes();
         let needed = match own_request {
             Some(_) => outcomes,
-            None => outcomes + self.engine.queue.places() + names.len(),
+            None => outcomes + self.engine.queues.places() + names.len(),
         };
         if needed > self.engine.max_waiters {
             return Err(Fault::QueueFull);
@@ -120,8 +120,8 @@ impl<K: Keyspace> Transaction<'_, K> {
 
         if let Some(own) = own_request {
             self.engine.decide(own, Verdict::Replaced);
-            let new = self.engine.queue.replace(own, *ask, wait);
-            let has_other_task = self.engine.queue.set_holding(new, asker.holding);
+            let new = self.engine.queues.replace(own, *ask, wait);
+            let has_other_task = self.engine.queues.set_holding(new, asker.holding);
 
             // The search for a cycle may still be to come, and other owners of the task need a new one.
             if let Some(unsearched) = self.engine.unsearched.iter_mut().find(|id| **id == own) {
@@ -133,16 +133,16 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         let is_upgrade = self.lease_at(keys[0], owner)?.is_some();
-        let is_hidden = self.check_circle(asker, ask, is_upgrade)?;
+        let is_hidden = self.check_cycle(asker, ask, is_upgrade)?;
 
-        let id = self.engine.queue.push(names, owner, *ask, is_upgrade, self.now.at, wait);
-        self.engine.queue.set_holding(id, asker.holding);
+        let id = self.engine.queues.push(names, owner, *ask, is_upgrade, self.now.at, wait);
+        self.engine.queues.set_holding(id, asker.holding);
         if is_hidden {
             self.engine.unsearched.push_back(id);
         }
         for (name, key) in names.iter().zip(keys) {
-            if let Some(line) = self.engine.queue.line_of(*name) {
-                self.begin_watch(line, *key);
+            if let Some(queue) = self.engine.queues.queue_of(*name) {
+                self.begin_watch(queue, *key);
             }
         }
         Ok(id)
@@ -150,20 +150,20 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     /// The waiting request of this owner for the same keys in the same mode. A different one is an error.
     fn own_request(&self, names: &[Key<'_>], owner: &[u8], mode: Mode) -> Result<Option<WaiterId>, Fault> {
-        let queue = &self.engine.queue;
-        let own = |name: &Key<'_>| queue.own(owner, queue.line_of(*name)?);
+        let queues = &self.engine.queues;
+        let own = |name: &Key<'_>| queues.own(owner, queues.queue_of(*name)?);
         let Some(id) = names.iter().find_map(own) else { return Ok(None) };
         let same_keys =
-            queue.keys(id).count() == names.len() && names.iter().all(|name| own(name) == Some(id));
-        let same_mode = queue.get(id).is_some_and(|waiter| waiter.ask.mode == mode);
+            queues.keys(id).count() == names.len() && names.iter().all(|name| own(name) == Some(id));
+        let same_mode = queues.get(id).is_some_and(|waiter| waiter.ask.mode == mode);
         if same_keys && same_mode { Ok(Some(id)) } else { Err(Fault::Waits) }
     }
 
-    /// Refuses a wait that would close a circle. Returns whether there may be one at keys that are out of reach.
-    fn check_circle(&mut self, asker: Asker<'_>, ask: &Ask, is_upgrade: bool) -> Result<bool, Fault> {
+    /// Refuses a wait that would close a cycle. Returns whether there may be one at keys that are out of reach.
+    fn check_cycle(&mut self, asker: Asker<'_>, ask: &Ask, is_upgrade: bool) -> Result<bool, Fault> {
         let Asker { names, owner, .. } = asker;
-        let queue = &self.engine.queue;
-        let first = queue.waiters(names[0]).next().map(|(_, first)| first);
+        let queues = &self.engine.queues;
+        let first = queues.waiters(names[0]).next().map(|(_, first)| first);
         let found = match first.filter(|first| is_upgrade && first.is_upgrade()) {
             // Two shared holders that both wait for an upgrade wait for each other, whoever their users are.
             Some(rival) => {
@@ -175,8 +175,8 @@ impl<K: Keyspace> Transaction<'_, K> {
                     stuck(rival.owner.clone(), rival.ask.client),
                 ])
             }
-            None => deadlock::search(queue, self.keys, self.now.at, asker),
+            None => deadlock::search(queues, self.keys, self.now.at, asker),
         };
-        found.map_err(|circle| self.deadlock(circle, ask.client))
+        found.map_err(|cycle| self.deadlock(cycle, ask.client))
     }
 }

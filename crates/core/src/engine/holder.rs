@@ -22,7 +22,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.lease_at(key, owner)
     }
 
-    /// Lets a lease end exactly `ttl` from now, and ties it to `client` if that asks for it. `None` when the owner
+    /// Lets a lease end exactly `ttl` from now, and binds it to `client` if that asks for it. `None` when the owner
     /// holds no running lease: a lease that has ended is never revived.
     ///
     /// # Errors
@@ -51,9 +51,9 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// [`Fault::WrongType`], and [`Fault::Hold`] when the named hold is neither the last one nor the one before.
     pub fn release(&mut self, name: Key<'_>, owner: &[u8], portion: Portion) -> Result<Option<u32>, Fault> {
         let key = self.open_for(name, owner);
-        let queue = &self.engine.queue;
+        let queues = &self.engine.queues;
         if portion == Portion::All
-            && let Some(own) = queue.line_of(name).and_then(|line| queue.own(owner, line))
+            && let Some(own) = queues.queue_of(name).and_then(|queue| queues.own(owner, queue))
         {
             self.engine.dismiss(own, Verdict::Refused, self.now.at);
         }
@@ -131,8 +131,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         fence: Option<Fence>,
         by: Option<Client>,
     ) -> Result<usize, Fault> {
-        let key = self.hand_on_and_open(name);
-        let Some(lock) = self.end_lapsed(key)? else { return Ok(0) };
+        let key = self.hand_off_and_open(name);
+        let Some(lock) = self.remove_expired(key)? else { return Ok(0) };
         let is_meant = |lease: &Lease| fence.is_none_or(|fence| lease.fence == fence);
         let one = owner.and_then(|owner| Some((Owner::checked(owner), *lock.get(owner)?)));
         let all = owner.is_none().then(|| lock.iter().map(|(owner, lease)| (owner.clone(), *lease)));
@@ -148,7 +148,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     /// Opens a key for a request of this owner.
     fn open_for(&mut self, name: Key<'_>, owner: &[u8]) -> KeyId {
-        let key = self.hand_on_and_open(name);
+        let key = self.hand_off_and_open(name);
         self.show_to_owner(key, owner);
         key
     }

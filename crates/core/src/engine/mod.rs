@@ -1,4 +1,4 @@
-//! Carries out requests, and hands locks on to waiters.
+//! Carries out requests, and hands locks off to waiters.
 
 mod acquire;
 mod apply;

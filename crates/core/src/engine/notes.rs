@@ -13,40 +13,40 @@ use crate::session::Client;
 use alloc::vec::Vec;
 
 impl Engine {
-    /// Takes a note. Lines are freed at once. What needs a look at a key waits for a transaction.
+    /// Takes a note. Queues are freed at once. What needs a look at a key waits for a transaction.
     pub fn note(&mut self, note: Note) {
         match note {
             Note::Key(key) => {
-                if let Some(line) = self.queue.line_of(key.as_key()) {
-                    self.queue.free(line);
+                if let Some(queue) = self.queues.queue_of(key.as_key()) {
+                    self.queues.free(queue);
                 }
-                if self.ties.of_key(&key).next().is_some() {
+                if self.bindings.of_key(&key).next().is_some() {
                     self.notes.push_back(Note::Key(key));
                 }
             }
             Note::Name(name) => {
-                self.queue.free_name(&name);
-                self.notes.extend(self.ties.keys_named(&name).into_iter().map(Note::Key));
+                self.queues.free_name(&name);
+                self.notes.extend(self.bindings.keys_named(&name).into_iter().map(Note::Key));
             }
             Note::Database(db) => {
-                self.queue.free_all(db);
-                self.notes.extend(self.ties.keys_in(db).into_iter().map(Note::Key));
+                self.queues.free_all(db);
+                self.notes.extend(self.bindings.keys_in(db).into_iter().map(Note::Key));
             }
-            Note::Arrived { key, ties } => {
-                for (owner, session) in ties {
-                    // The lock has just left another key, which one of the last notes names. Otherwise the tie is from
+            Note::Arrived { key, bindings } => {
+                for (owner, session) in bindings {
+                    // The lock has just left another key, which one of the last notes names. Otherwise the binding is from
                     // before a failover.
-                    let was_tied_at = |note: &Note| match note {
-                        Note::Key(left) => self.ties.of(left.as_key(), owner.as_bytes()) == Some(session),
+                    let was_bound_at = |note: &Note| match note {
+                        Note::Key(left) => self.bindings.of(left.as_key(), owner.as_bytes()) == Some(session),
                         _ => false,
                     };
-                    if self.notes.iter().rev().any(was_tied_at) {
-                        self.ties.tie(session, key.as_key(), owner.as_bytes());
+                    if self.notes.iter().rev().any(was_bound_at) {
+                        self.bindings.bind(session, key.as_key(), owner.as_bytes());
                     }
                 }
                 self.note(Note::Key(key));
             }
-            Note::Closed(session) if self.ties.of_session(session).next().is_none() => {}
+            Note::Closed(session) if self.bindings.of_session(session).next().is_none() => {}
             Note::Mirror(_) | Note::Closed(_) => self.notes.push_back(note),
             Note::Unconfirmed { .. } | Note::Shorten { .. } => self.notes.push_back(note),
             Note::Unheard { grant, .. } => {
@@ -57,10 +57,10 @@ impl Engine {
         }
     }
 
-    /// Two databases were swapped. Ties and notes go with the locks. Waiters stay in their database, where other locks
-    /// are now, so their lines must be looked at.
+    /// Two databases were swapped. Bindings and notes go with the locks. Waiters stay in their database, where other locks
+    /// are now, so their queues must be looked at.
     pub fn swapped(&mut self, one: Db, other: Db) {
-        self.ties.swap(one, other);
+        self.bindings.swap(one, other);
         for note in &mut self.notes {
             match note {
                 Note::Key(key) | Note::Mirror(key) => key.swap(one, other),
@@ -70,8 +70,8 @@ impl Engine {
                 _ => {}
             }
         }
-        self.queue.free_all(Some(one));
-        self.queue.free_all(Some(other));
+        self.queues.free_all(Some(one));
+        self.queues.free_all(Some(other));
     }
 }
 
@@ -91,7 +91,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         while self.keys.reaches_all()
             && let Some(id) = self.engine.unsearched.pop_front()
         {
-            self.break_circle(id);
+            self.break_cycle(id);
         }
     }
 
@@ -108,7 +108,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             {
                 return false;
             }
-            Note::Key(key) => self.check_ties(key),
+            Note::Key(key) => self.check_bindings(key),
             Note::Mirror(key) => self.mirror(key.as_key()),
             Note::Closed(session) => return self.close(*session),
             Note::Unheard { keys, owner, grant } => {
@@ -127,15 +127,15 @@ impl<K: Keyspace> Transaction<'_, K> {
         true
     }
 
-    /// Ends the ties of leases that are no longer at this key.
-    fn check_ties(&mut self, key: &KeyBuf) {
+    /// Ends the bindings of leases that are no longer at this key.
+    fn check_bindings(&mut self, key: &KeyBuf) {
         let id = self.keys.open(key.as_key());
-        let ties: Vec<_> =
-            self.engine.ties.of_key(key).map(|(owner, session)| (owner.clone(), session)).collect();
-        for (owner, session) in ties {
+        let bindings: Vec<_> =
+            self.engine.bindings.of_key(key).map(|(owner, session)| (owner.clone(), session)).collect();
+        for (owner, session) in bindings {
             let lease = self.keys.find(id).lock().and_then(|lock| lock.get(owner.as_bytes()).copied());
             if lease.is_none_or(|lease| lease.client != Some(session)) {
-                self.engine.ties.untie(key.as_key(), owner.as_bytes());
+                self.engine.bindings.unbind(key.as_key(), owner.as_bytes());
             }
         }
     }
@@ -143,7 +143,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Corrects the native TTL, here and on replicas, by writing the last lease once more.
     fn mirror(&mut self, name: Key<'_>) {
         let key = self.keys.open(name);
-        let Ok(Some(lock)) = self.end_lapsed(key) else { return };
+        let Ok(Some(lock)) = self.remove_expired(key) else { return };
         let last = lock.iter().max_by_key(|(_, lease)| lease.deadline).map(|(owner, _)| owner.clone());
         if let Some(owner) = last
             && let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes())
@@ -152,10 +152,10 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Ends the leases that are tied to a connection. Returns `false` if some are out of reach.
+    /// Ends the leases that are bound to a connection. Returns `false` if some are out of reach.
     fn close(&mut self, session: Client) -> bool {
-        let ties: Vec<_> = self.engine.ties.of_session(session).cloned().collect();
-        for (_, name, owner) in ties {
+        let bindings: Vec<_> = self.engine.bindings.of_session(session).cloned().collect();
+        for (_, name, owner) in bindings {
             if !self.keys.reaches(name.as_key()) {
                 continue;
             }
@@ -167,21 +167,21 @@ impl<K: Keyspace> Transaction<'_, K> {
                 let incident = Incident::of_lease(name.as_key(), &owner, &lease, trouble);
                 self.engine.log.add(self.now.at, incident);
             }
-            self.engine.ties.untie(name.as_key(), owner.as_bytes());
+            self.engine.bindings.unbind(name.as_key(), owner.as_bytes());
         }
-        self.engine.ties.of_session(session).next().is_none()
+        self.engine.bindings.of_session(session).next().is_none()
     }
 
     /// Refuses a wait that has closed a cycle.
-    fn break_circle(&mut self, id: WaiterId) {
-        let queue = &self.engine.queue;
-        let Some(waiter) = queue.get(id) else { return };
+    fn break_cycle(&mut self, id: WaiterId) {
+        let queues = &self.engine.queues;
+        let Some(waiter) = queues.get(id) else { return };
         let client = waiter.ask.client;
 
-        let found = deadlock::search(queue, self.keys, self.now.at, Asker::queued(waiter));
-        let Err(circle) = found else { return };
+        let found = deadlock::search(queues, self.keys, self.now.at, Asker::queued(waiter));
+        let Err(cycle) = found else { return };
 
-        let fault = self.deadlock(circle, client);
+        let fault = self.deadlock(cycle, client);
         self.engine.dismiss(id, Verdict::Fault(fault), self.now.at);
     }
 

@@ -171,7 +171,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         if !self.engine.shortenings.is_empty() {
             self.engine.shortenings.remove(&holder());
         }
-        if client.is_some_and(Client::is_tied) && client != before.client {
+        if client.is_some_and(Client::is_bound) && client != before.client {
             provisional.bound.push(holder());
         }
     }
@@ -204,7 +204,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 impl Engine {
     /// An id for a request that is in no queue, and whose answer comes later.
     pub fn new_waiter_id(&mut self) -> WaiterId {
-        self.queue.unqueued_id()
+        self.queues.unqueued_id()
     }
 
     /// Makes the answer to a waiter provisional. `None` if it tells of no lock, and may be sent at once.
@@ -244,7 +244,7 @@ impl Engine {
     /// lock. All requests after it must have failed before: their answers may have shown its grant.
     pub fn fail(&mut self, provisional: Provisional, decision: Option<&mut Decision>, verdict: Verdict) {
         for (key, owner) in &provisional.bound {
-            self.ties.untie(key.as_key(), owner.as_bytes());
+            self.bindings.unbind(key.as_key(), owner.as_bytes());
         }
         for (key, owner, shortening) in &provisional.shortened {
             self.take_shortening(key, owner, *shortening);

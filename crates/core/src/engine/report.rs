@@ -21,14 +21,14 @@ impl Engine {
                 let trouble = Trouble::Broken { means, by: None };
                 self.log.add(now, Incident::of_lease(key, owner, lease, trouble));
             } else {
-                self.stats.lapses += 1;
-                self.log.lapse(key, owner, lease);
+                self.stats.expiries += 1;
+                self.log.add_expiry(key, owner, lease);
             }
         }
     }
 
     /// Counts and logs the requests that came after the end of a lease. Call it when a transaction is over and
-    /// [`departed`](Self::departed) knows of its keys: the server may have found a lapse first.
+    /// [`departed`](Self::departed) knows of its keys: the server may have found an expiry first.
     pub fn report_late(&mut self) {
         if self.late.is_empty() {
             return;
@@ -62,14 +62,14 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Counts and logs a circle of owners. The first one has sent the request on this connection, or waits.
-    pub(super) fn deadlock(&mut self, mut circle: Vec<Stuck>, client: Option<Client>) -> Fault {
+    /// Counts and logs a cycle of owners. The first one has sent the request on this connection, or waits.
+    pub(super) fn deadlock(&mut self, mut cycle: Vec<Stuck>, client: Option<Client>) -> Fault {
         self.engine.stats.deadlocks += 1;
-        let owners = circle.iter().map(|stuck| stuck.owner.clone()).collect();
-        if let Some(asker) = circle.first_mut() {
+        let owners = cycle.iter().map(|stuck| stuck.owner.clone()).collect();
+        if let Some(asker) = cycle.first_mut() {
             asker.client = client;
             let (key, owner) = (asker.wants.clone(), asker.owner.clone());
-            let incident = Incident { key, owner, fence: None, client, trouble: Trouble::Deadlock(circle) };
+            let incident = Incident { key, owner, fence: None, client, trouble: Trouble::Deadlock(cycle) };
             self.engine.log.add(self.now.at, incident);
         }
         Fault::Deadlock(owners)

@@ -9,9 +9,9 @@ use crate::lock::{Change, Lease};
 use crate::log::{Incident, Late, Log, Trouble};
 use crate::mailbox::Mailboxes;
 use crate::owner::Owner;
-use crate::queue::Queue;
+use crate::queue::Queues;
 use crate::request::{Decision, Grant, Verdict, WaiterId};
-use crate::session::{Client, Ties};
+use crate::session::{Bindings, Client};
 use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +29,7 @@ pub struct Stats {
     /// Leases that ended by a release.
     pub releases: u64,
     /// Leases that ended by time.
-    pub lapses: u64,
+    pub expiries: u64,
     /// Leases that an operator revoked.
     pub revocations: u64,
     /// Leases that ended with their connection.
@@ -48,7 +48,7 @@ impl Stats {
     pub(super) fn count(&mut self, change: Change, event: Event) {
         match (change, event) {
             (Change::Gone, Event::Released) => self.releases += 1,
-            (Change::Gone, Event::Lapsed) => self.lapses += 1,
+            (Change::Gone, Event::Expired) => self.expiries += 1,
             (Change::Gone, Event::Revoked) => self.revocations += 1,
             (Change::Gone, Event::Closed) => self.closures += 1,
             _ => {}
@@ -70,7 +70,7 @@ pub enum Note {
         /// Where it is now.
         key: KeyBuf,
         /// The leases that name a connection.
-        ties: Vec<(Owner, Client)>,
+        bindings: Vec<(Owner, Client)>,
     },
     /// Another command has changed the native TTL of this lock.
     Mirror(KeyBuf),
@@ -106,7 +106,7 @@ pub enum Note {
     },
 }
 
-/// The waiters, the ties between leases and connections, the last fencing token, and what is still to be done.
+/// The waiters, the bindings between leases and connections, the last fencing token, and what is still to be done.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Engine {
@@ -125,13 +125,13 @@ pub struct Engine {
     pub max_waiters: usize,
     /// Until this time new holders are refused, since the server may have lost grants.
     pub quarantine: Option<Millis>,
-    pub(super) queue: Queue,
+    pub(super) queues: Queues,
     pub(super) mailboxes: Mailboxes,
     /// The tokens of the hand-offs that no reply has shown yet.
     pub(super) unshown: BTreeSet<Fence>,
     /// The holders whose latest request is a renewal that shortens the lease once the replicas have confirmed it.
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
-    pub(super) ties: Ties,
+    pub(super) bindings: Bindings,
     pub(super) notes: VecDeque<Note>,
     /// The waits that may have closed a cycle through keys that were out of reach, oldest first.
     pub(super) unsearched: VecDeque<WaiterId>,
@@ -141,24 +141,24 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine whose lines may have this many places together.
+    /// An engine whose queues may have this many places together.
     pub fn new(max_waiters: usize) -> Self {
         Self { max_waiters, ..Self::default() }
     }
 
     /// The waiters.
-    pub fn queue(&self) -> &Queue {
-        &self.queue
+    pub fn queues(&self) -> &Queues {
+        &self.queues
     }
 
-    /// How many leases are tied to connections.
-    pub fn ties(&self) -> usize {
-        self.ties.len()
+    /// How many leases are bound to connections.
+    pub fn bindings(&self) -> usize {
+        self.bindings.len()
     }
 
-    /// The connection that this lease is still tied to.
-    pub fn tie(&self, key: Key<'_>, owner: &[u8], lease: &Lease) -> Option<Client> {
-        lease.client.filter(|client| client.is_tied() && self.ties.of(key, owner) == Some(*client))
+    /// The connection that this lease is still bound to.
+    pub fn binding(&self, key: Key<'_>, owner: &[u8], lease: &Lease) -> Option<Client> {
+        lease.client.filter(|client| client.is_bound() && self.bindings.of(key, owner) == Some(*client))
     }
 
     /// Takes out the answers to waiters, in the order in which they were decided. Each waiter has one.
@@ -166,20 +166,20 @@ impl Engine {
         core::mem::take(&mut self.decisions)
     }
 
-    /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed line, or
+    /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed queue, or
     /// a lease that is over and has waiters behind it.
     pub fn has_work(&self, now: Millis) -> bool {
-        !self.notes.is_empty() || !self.unsearched.is_empty() || self.queue.has_open(now)
+        !self.notes.is_empty() || !self.unsearched.is_empty() || self.queues.has_open(now)
     }
 
     /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
     pub fn next_due(&self) -> Option<Millis> {
-        self.queue.next_due().into_iter().chain(self.mailboxes.next_due()).min()
+        self.queues.next_due().into_iter().chain(self.mailboxes.next_due()).min()
     }
 
     /// Ends every wait whose time is over.
     pub(super) fn end_waits(&mut self, now: Millis) {
-        while let Some(id) = self.queue.timed_out(now) {
+        while let Some(id) = self.queues.timed_out(now) {
             self.dismiss(id, Verdict::Refused, now);
         }
     }
@@ -199,22 +199,22 @@ impl Engine {
 
     /// Removes a waiter, and notes how long it has waited. Returns whether it still waited.
     pub(super) fn end_wait(&mut self, id: WaiterId, now: Millis, is_granted: bool) -> bool {
-        let Some(waiter) = self.queue.get(id) else { return false };
+        let Some(waiter) = self.queues.get(id) else { return false };
         let waited = waiter.wait.until.map_or(now, |until| until.min(now)).since(waiter.since);
         self.waits.add(waited);
         if self.log.long_wait.is_some_and(|long| long <= waited)
-            && let Some(key) = self.queue.keys(id).next()
+            && let Some(key) = self.queues.keys(id).next()
         {
             let (key, owner, client) = (key.to_buf(), waiter.owner.clone(), waiter.ask.client);
             let trouble = Trouble::Waited { waited, is_granted };
             self.log.add(now, Incident { key, owner, fence: None, client, trouble });
         }
-        self.queue.remove(id)
+        self.queues.remove(id)
     }
 
     /// Decides the answer of a waiter that is not granted. It stays in the queue.
     pub(super) fn decide(&mut self, id: WaiterId, verdict: Verdict) {
-        if let Some(waiter) = self.queue.get(id) {
+        if let Some(waiter) = self.queues.get(id) {
             let form = waiter.ask.form;
             self.decisions.push(Decision { waiter: id, verdict, form, granted: None, confirmed_until: None });
         }
@@ -232,12 +232,12 @@ impl Engine {
         self.shortenings.clear();
         self.notes.clear();
         self.unsearched.clear();
-        self.ties.clear();
+        self.bindings.clear();
     }
 
     /// Ends every wait with this answer.
     pub fn dismiss_all(&mut self, verdict: &Verdict, now: Millis) {
-        let ids: Vec<WaiterId> = self.queue.iter().map(|(id, _)| id).collect();
+        let ids: Vec<WaiterId> = self.queues.iter().map(|(id, _)| id).collect();
         for id in ids {
             self.dismiss(id, verdict.clone(), now);
         }

@@ -1,9 +1,9 @@
 //! A transaction over the engine, the keys and the time. Every request is part of one.
 //!
-//! It first deals with what happened before: waits that are over, and notes. At its end it hands on the locks that it
+//! It first deals with what happened before: waits that are over, and notes. At its end it hands off the locks that it
 //! freed. So no request runs between an event and its consequences.
 //!
-//! **The rule for lines.** A line is looked at only when something that blocked it is gone: a holder, an exclusive
+//! **The rule for queues.** A queue is looked at only when something that blocked it is gone: a holder, an exclusive
 //! mode, a hold of an upgrader, or a waiter ahead; or when a lease of its lock has ended. No other change can let a
 //! waiter in.
 
@@ -14,7 +14,7 @@ use crate::fence::Fence;
 use crate::key::Key;
 use crate::keyspace::{Event, Found, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Lock, Mode};
-use crate::queue::{LineId, Queue};
+use crate::queue::{QueueId, Queues};
 use crate::request::{Ask, Decision, Fault, Form, Grant, Verdict, WaiterId};
 use crate::session::Client;
 use crate::time::{Millis, Now};
@@ -22,14 +22,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 /// Requests that are carried out together. Call [`end`](Transaction::end) after the last one. If a transaction is
-/// dropped instead, the next drain hands on what it freed.
+/// dropped instead, the next drain hands off what it freed.
 #[derive(Debug)]
 pub struct Transaction<'t, K> {
     pub(super) engine: &'t mut Engine,
     pub(super) keys: &'t mut K,
     pub(super) now: Now,
-    /// Only lines that were freed after this number are looked at: a request does not pay for what happened at other
-    /// keys. With 0 it is all lines within reach, also those whose locks have a lease that has ended.
+    /// Only queues that were freed after this number are looked at: a request does not pay for what happened at other
+    /// keys. With 0 it is all queues within reach, also those whose locks have a lease that has ended.
     after: u64,
 }
 
@@ -40,7 +40,7 @@ impl Engine {
         self.end_earlier_waits(now.at);
         let mut transaction = Transaction { engine: self, keys, now, after: 0 };
         transaction.work_off_notes();
-        transaction.after = transaction.engine.queue.last_number();
+        transaction.after = transaction.engine.queues.last_number();
         transaction
     }
 
@@ -62,19 +62,19 @@ impl Engine {
     }
 
     /// Does everything that is due at `now`. Call it only when this server may write.
-    pub fn hand_on_due<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
+    pub fn hand_off_due<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
         let mut transaction = self.begin(keys, now);
         transaction.after = 0;
-        transaction.hand_on();
+        transaction.hand_off();
         transaction.engine.end_waits(now.at);
         transaction.end();
     }
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// Ends the transaction, and hands on the locks that it freed.
+    /// Ends the transaction, and hands off the locks that it freed.
     pub fn end(mut self) {
-        self.hand_on();
+        self.hand_off();
     }
 
     /// Ends the leases of a key that are over.
@@ -87,24 +87,24 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Opens a key for a request. Waiters that can be granted there come first.
-    pub(super) fn hand_on_and_open(&mut self, name: Key<'_>) -> KeyId {
-        if let Some(line) = self.engine.queue.line_of(name)
-            && self.engine.queue.is_open(line, self.now.at)
+    pub(super) fn hand_off_and_open(&mut self, name: Key<'_>) -> KeyId {
+        if let Some(queue) = self.engine.queues.queue_of(name)
+            && self.engine.queues.is_open(queue, self.now.at)
         {
-            self.look(line);
-            self.hand_on();
+            self.look(queue);
+            self.hand_off();
         }
         self.keys.open(name)
     }
 
     /// Ends the leases at a key that are over, and returns the lock that is left; `None` when nobody holds it.
-    pub(super) fn end_lapsed(&mut self, key: KeyId) -> Result<Option<&mut Lock>, Fault> {
+    pub(super) fn remove_expired(&mut self, key: KeyId) -> Result<Option<&mut Lock>, Fault> {
         while let Found::Lock(lock) = self.keys.find(key)
-            && let Some((owner, lease)) = lock.lapsed(self.now.at)
+            && let Some((owner, lease)) = lock.expired(self.now.at)
         {
             let (owner, lease) = (owner.clone(), *lease);
-            self.write(key, owner.as_bytes(), Change::Gone, Event::Lapsed);
-            self.engine.log.lapse(self.keys.name(key), &owner, &lease);
+            self.write(key, owner.as_bytes(), Change::Gone, Event::Expired);
+            self.engine.log.add_expiry(self.keys.name(key), &owner, &lease);
         }
         match self.keys.find(key) {
             Found::Nothing => Ok(None),
@@ -115,7 +115,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Changes one holder. Nothing else changes a lock, so ties, statistics, records and lines are kept right here.
+    /// Changes one holder. Nothing else changes a lock, so bindings, statistics, records and queues are kept right here.
     pub(super) fn write(&mut self, key: KeyId, owner: &[u8], change: Change, event: Event) {
         let lock = match self.keys.find(key) {
             Found::Lock(lock) => Some(lock),
@@ -134,70 +134,71 @@ impl<K: Keyspace> Transaction<'_, K> {
             Applied::Changed => {}
             Applied::Freed => self.keys.free(key),
         }
-        self.tie(key, owner, old, change);
+        self.bind(key, owner, old, change);
         self.engine.stats.count(change, event);
         if let (Change::Gone, Some(old)) = (change, old) {
             self.engine.holds.add(self.now.at.min(old.deadline).since(old.since));
         }
         self.keys.record(key, owner, change, event, self.engine.counter.last());
-        if let Some(line) = self.engine.queue.line_of(self.keys.name(key)) {
+        if let Some(queue) = self.engine.queues.queue_of(self.keys.name(key)) {
             match old {
-                Some(old) if self.makes_way(line, owner, &old, change) => self.engine.queue.free(line),
-                _ => self.watch(line, key),
+                Some(old) if self.makes_way(queue, owner, &old, change) => self.engine.queues.free(queue),
+                _ => self.watch(queue, key),
             }
         }
     }
 
-    fn tie(&mut self, key: KeyId, owner: &[u8], old: Option<Lease>, change: Change) {
-        let tied = |lease: Lease| lease.client.filter(|client| client.is_tied());
+    fn bind(&mut self, key: KeyId, owner: &[u8], old: Option<Lease>, change: Change) {
+        let bound = |lease: Lease| lease.client.filter(|client| client.is_bound());
         let new = match change {
-            Change::Held(lease) => tied(lease),
+            Change::Held(lease) => bound(lease),
             Change::Gone => None,
         };
         match new {
-            Some(client) => self.engine.ties.tie(client, self.keys.name(key), owner),
-            None if old.and_then(tied).is_some() => self.engine.ties.untie(self.keys.name(key), owner),
+            Some(client) => self.engine.bindings.bind(client, self.keys.name(key), owner),
+            None if old.and_then(bound).is_some() => self.engine.bindings.unbind(self.keys.name(key), owner),
             None => {}
         }
     }
 
-    /// Whether the change of a holder may let a waiter of this line in.
-    fn makes_way(&self, line: LineId, owner: &[u8], old: &Lease, change: Change) -> bool {
+    /// Whether the change of a holder may let a waiter of this queue in.
+    fn makes_way(&self, queue: QueueId, owner: &[u8], old: &Lease, change: Change) -> bool {
         let Change::Held(new) = change else { return true };
-        let queue = &self.engine.queue;
-        let waits_for_upgrade =
-            || queue.head(line).is_some_and(|(_, head)| head.is_upgrade() && head.owner.as_bytes() == owner);
+        let queues = &self.engine.queues;
+        let waits_for_upgrade = || {
+            queues.head(queue).is_some_and(|(_, head)| head.is_upgrade() && head.owner.as_bytes() == owner)
+        };
         let lets_others_in = old.mode == Mode::Exclusive && new.mode != Mode::Exclusive;
         lets_others_in || (old.holds != new.holds && waits_for_upgrade())
     }
 
-    /// Watches a key that stops a waiter, unless its line is to be looked at anyway. A later time would be put off
+    /// Watches a key that stops a waiter, unless its queue is to be looked at anyway. A later time would be put off
     /// again and again by those who come.
-    pub(super) fn begin_watch(&mut self, line: LineId, key: KeyId) {
-        if !self.engine.queue.has_due(line) {
-            self.watch(line, key);
+    pub(super) fn begin_watch(&mut self, queue: QueueId, key: KeyId) {
+        if !self.engine.queues.has_due(queue) {
+            self.watch(queue, key);
         }
     }
 
-    /// Tells the queue what the lock before a line is now.
-    fn watch(&mut self, line: LineId, key: KeyId) {
+    /// Tells the queue what the lock before a queue is now.
+    fn watch(&mut self, queue: QueueId, key: KeyId) {
         let found = self.keys.find(key);
         let is_foreign = matches!(found, Found::Foreign);
-        self.engine.queue.watch(line, found.lock().as_deref());
+        self.engine.queues.watch(queue, found.lock().as_deref());
         if is_foreign {
-            self.engine.queue.set_due(line, Some(Millis(self.now.at.0 + FOREIGN_LOOK)));
+            self.engine.queues.set_due(queue, Some(Millis(self.now.at.0 + FOREIGN_LOOK)));
         }
     }
 }
 
-/// How often a line is looked at while its key has a foreign lock, in milliseconds. No event reports its end.
+/// How often a queue is looked at while its key has a foreign lock, in milliseconds. No event reports its end.
 const FOREIGN_LOOK: u64 = 5;
 
 /// Granting, to newcomers and to waiters.
 impl<K: Keyspace> Transaction<'_, K> {
     /// Judges a request at one key, without regard to its waiters.
     pub(super) fn judge_key(&mut self, key: KeyId, owner: &[u8], ask: &Ask) -> Result<Judgement, Fault> {
-        match self.end_lapsed(key) {
+        match self.remove_expired(key) {
             Err(Fault::Foreign) => Ok(match judge(None, owner, ask)? {
                 Judgement::Grant(_) => Judgement::Wait,
                 refused => refused,
@@ -270,51 +271,51 @@ impl<K: Keyspace> Transaction<'_, K> {
         Ok(fence)
     }
 
-    /// The running lease of an owner at an open key, with the connection that it is still tied to.
+    /// The running lease of an owner at an open key, with the connection that it is still bound to.
     pub(super) fn lease_at(&mut self, key: KeyId, owner: &[u8]) -> Result<Option<Lease>, Fault> {
-        let lease = match self.end_lapsed(key) {
+        let lease = match self.remove_expired(key) {
             Err(Fault::Foreign) => None,
             lock => lock?.and_then(|lock| lock.get(owner).copied()),
         };
         Ok(lease.map(|lease| {
-            let tie = self.engine.tie(self.keys.name(key), owner, &lease);
-            Lease { client: tie.or(lease.client.and_then(Client::untied)), ..lease }
+            let binding = self.engine.binding(self.keys.name(key), owner, &lease);
+            Lease { client: binding.or(lease.client.and_then(Client::unbound)), ..lease }
         }))
     }
 }
 
-/// Handing on: a lock that became free goes to the next waiter.
+/// Handing off: a lock that became free goes to the next waiter.
 impl<K: Keyspace> Transaction<'_, K> {
-    /// Looks at every line in scope until no waiter can be granted.
-    fn hand_on(&mut self) {
-        while let Some(line) = self.next_line() {
-            self.look(line);
+    /// Looks at every queue in scope until no waiter can be granted.
+    fn hand_off(&mut self) {
+        while let Some(queue) = self.next_queue() {
+            self.look(queue);
         }
     }
 
-    fn next_line(&self) -> Option<LineId> {
-        let queue = &self.engine.queue;
-        let due = (self.after == 0).then(|| queue.due(self.now.at)).into_iter().flatten();
-        queue.freed_after(self.after).chain(due).find(|line| self.keys.reaches(queue.key(*line)))
+    fn next_queue(&self) -> Option<QueueId> {
+        let queues = &self.engine.queues;
+        let due = (self.after == 0).then(|| queues.due(self.now.at)).into_iter().flatten();
+        queues.freed_after(self.after).chain(due).find(|queue| self.keys.reaches(queues.key(*queue)))
     }
 
-    /// Answers the waiters at the head of a line, up to the first that must go on waiting.
-    fn look(&mut self, line: LineId) {
-        let key = self.keys.open(self.engine.queue.key(line));
-        while let Some((head, _)) = self.engine.queue.head(line)
-            && self.serve(head, line)
+    /// Answers the waiters at the head of a queue, up to the first that must go on waiting.
+    fn look(&mut self, queue: QueueId) {
+        let key = self.keys.open(self.engine.queues.key(queue));
+        while let Some((head, _)) = self.engine.queues.head(queue)
+            && self.serve(head, queue)
         {}
-        if self.engine.queue.head(line).is_some() {
-            self.watch(line, key);
-            self.engine.queue.looked_at(line);
-            assert!(!self.engine.queue.is_open(line, self.now.at), "a line would be looked at for ever");
+        if self.engine.queues.head(queue).is_some() {
+            self.watch(queue, key);
+            self.engine.queues.looked_at(queue);
+            assert!(!self.engine.queues.is_open(queue, self.now.at), "a queue would be looked at for ever");
         }
     }
 
-    /// Answers the waiter at the head of a line that has changed, unless it must go on waiting. Returns whether it was
+    /// Answers the waiter at the head of a queue that has changed, unless it must go on waiting. Returns whether it was
     /// answered.
-    fn serve(&mut self, id: WaiterId, changed: LineId) -> bool {
-        let Some(waiter) = self.engine.queue.get(id) else { return false };
+    fn serve(&mut self, id: WaiterId, changed: QueueId) -> bool {
+        let Some(waiter) = self.engine.queues.get(id) else { return false };
         let (owner, ask) = (waiter.owner.clone(), waiter.ask);
         let (plan, keys) = match self.judge_waiter(id, changed, owner.as_bytes()) {
             Ok(granted) => granted,
@@ -324,8 +325,8 @@ impl<K: Keyspace> Transaction<'_, K> {
                 return true;
             }
         };
-        let names = self.engine.queue.keys(id).map(Key::to_buf).collect();
-        // It leaves before the grant. If its line ends with it, the grant then has no line to keep up to date.
+        let names = self.engine.queues.keys(id).map(Key::to_buf).collect();
+        // It leaves before the grant. If its queue ends with it, the grant then has no queue to keep up to date.
         assert!(self.engine.end_wait(id, self.now.at, true), "a waiter would be granted twice");
         let verdict = match self.grant(&keys, owner.as_bytes(), &ask, plan) {
             Ok(grant) => {
@@ -356,45 +357,45 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn judge_waiter(
         &mut self,
         id: WaiterId,
-        changed: LineId,
+        changed: QueueId,
         owner: &[u8],
     ) -> Result<(Plan, Vec<KeyId>), Option<Verdict>> {
         let (mut plan, key) = self.judge_at(id, changed, owner)?;
-        let mut keys = vec![key; self.engine.queue.keys(id).count()];
-        for turn in 0..keys.len() {
-            let Some((nth, line)) = self.engine.queue.turn(id, turn) else { return Err(None) };
-            if line != changed {
-                (plan, keys[nth]) = self.judge_at(id, line, owner).inspect_err(|_| {
-                    self.engine.queue.stop(id, nth);
+        let mut keys = vec![key; self.engine.queues.keys(id).count()];
+        for attempt in 0..keys.len() {
+            let Some((nth, queue)) = self.engine.queues.nth_to_check(id, attempt) else { return Err(None) };
+            if queue != changed {
+                (plan, keys[nth]) = self.judge_at(id, queue, owner).inspect_err(|_| {
+                    self.engine.queues.stop(id, nth);
                 })?;
             }
         }
         Ok((plan, keys))
     }
 
-    /// Judges a waiter at the key of one of its lines.
+    /// Judges a waiter at the key of one of its queues.
     fn judge_at(
         &mut self,
         id: WaiterId,
-        line: LineId,
+        queue: QueueId,
         owner: &[u8],
     ) -> Result<(Plan, KeyId), Option<Verdict>> {
-        let waiter = self.engine.queue.get(id).ok_or(None)?;
+        let waiter = self.engine.queues.get(id).ok_or(None)?;
         let (ask, is_upgrade) = (waiter.ask, waiter.is_upgrade());
-        let key = self.keys.open(self.engine.queue.key(line));
+        let key = self.keys.open(self.engine.queues.key(queue));
         if is_upgrade && matches!(self.lease_at(key, owner), Ok(None)) {
             return Err(Some(Verdict::Refused));
         }
-        let is_first = |queue: &Queue| queue.head(line).is_some_and(|(head, _)| head == id);
+        let is_first = |queues: &Queues| queues.head(queue).is_some_and(|(head, _)| head == id);
         let judged = self.judge_key(key, owner, &ask);
         match self.check_quarantine(&ask, judged) {
             Err(fault) => Err(Some(Verdict::Fault(fault))),
             Ok(Judgement::Refuse) => Err(Some(Verdict::Refused)),
-            // A waiter is granted only when it is the first in all of its lines.
-            Ok(Judgement::Grant(plan)) if is_first(&self.engine.queue) => Ok((plan, key)),
+            // A waiter is granted only when it is the first in all of its queues.
+            Ok(Judgement::Grant(plan)) if is_first(&self.engine.queues) => Ok((plan, key)),
             Ok(_) => {
                 // A foreign lock may have come without an event, and will end without one.
-                self.begin_watch(line, key);
+                self.begin_watch(queue, key);
                 Err(None)
             }
         }

@@ -99,7 +99,7 @@ proptest! {
                 prop_assert_eq!(lock.admits(shared(limit)), fits);
             }
             prop_assert!(!lock.admits(Mode::Exclusive));
-            let ended = lock.lapsed(Millis(now)).map(|(owner, _)| map[&owner.as_bytes()[0]].1);
+            let ended = lock.expired(Millis(now)).map(|(owner, _)| map[&owner.as_bytes()[0]].1);
             prop_assert_eq!(ended, map.values().map(|(_, end)| *end).filter(|end| *end <= now).min());
         }
     }

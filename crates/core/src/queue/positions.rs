@@ -1,6 +1,6 @@
 //! The queues in which one owner waits.
 
-use super::LineId;
+use super::QueueId;
 use alloc::collections::BTreeMap;
 
 /// For each queue in which an owner waits, the index of its waiter there.
@@ -10,8 +10,8 @@ use alloc::collections::BTreeMap;
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct Positions {
-    inline: Option<(LineId, usize)>,
-    others: BTreeMap<LineId, usize>,
+    inline: Option<(QueueId, usize)>,
+    others: BTreeMap<QueueId, usize>,
 }
 
 impl Positions {
@@ -19,29 +19,29 @@ impl Positions {
         usize::from(self.inline.is_some()) + self.others.len()
     }
 
-    pub(super) fn get(&self, line: LineId) -> Option<usize> {
+    pub(super) fn get(&self, queue: QueueId) -> Option<usize> {
         match self.inline {
-            Some((inline, waiter)) if inline == line => Some(waiter),
-            _ => self.others.get(&line).copied(),
+            Some((inline, waiter)) if inline == queue => Some(waiter),
+            _ => self.others.get(&queue).copied(),
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (LineId, usize)> {
-        self.inline.into_iter().chain(self.others.iter().map(|(line, waiter)| (*line, *waiter)))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (QueueId, usize)> {
+        self.inline.into_iter().chain(self.others.iter().map(|(queue, waiter)| (*queue, *waiter)))
     }
 
     /// Adds a queue in which the owner does not wait yet.
-    pub(super) fn insert(&mut self, line: LineId, waiter: usize) {
+    pub(super) fn insert(&mut self, queue: QueueId, waiter: usize) {
         if self.inline.is_none() {
-            self.inline = Some((line, waiter));
+            self.inline = Some((queue, waiter));
         } else {
-            self.others.insert(line, waiter);
+            self.others.insert(queue, waiter);
         }
     }
 
-    pub(super) fn remove(&mut self, line: LineId) {
-        if self.inline.take_if(|(inline, _)| *inline == line).is_none() {
-            self.others.remove(&line);
+    pub(super) fn remove(&mut self, queue: QueueId) {
+        if self.inline.take_if(|(inline, _)| *inline == queue).is_none() {
+            self.others.remove(&queue);
         }
     }
 }

@@ -54,7 +54,7 @@ impl Server {
         session: Option<u64>,
         wait: Option<Wait>,
     ) -> Answer {
-        let (keys, session) = (keys(numbers), session.and_then(Client::tied));
+        let (keys, session) = (keys(numbers), session.and_then(Client::bound));
         let names: Vec<Key<'_>> = keys.iter().map(KeyBuf::as_key).collect();
         let (mode, form) = (self.mode, Form::Acquire);
         let ask = Ask { ttl: ttl(millis), mode, client: session, form };
@@ -201,7 +201,7 @@ fn waits_that_end_by_their_timeout() {
     }
     server.now.at = Millis(10);
     assert!(!server.engine.has_work(server.now.at));
-    assert_eq!(server.cost(|server| server.engine.hand_on_due(&mut server.memory, server.now)), [0; 4]);
+    assert_eq!(server.cost(|server| server.engine.hand_off_due(&mut server.memory, server.now)), [0; 4]);
     assert_eq!(server.engine.take_decisions().len(), 2_000);
 }
 
@@ -218,7 +218,7 @@ fn a_request_while_leases_at_other_keys_are_over() {
         server.now.at = Millis(10);
         let cost = server.cost(|server| server.renew("A", 0..1));
         assert!(server.engine.take_decisions().is_empty());
-        server.engine.hand_on_due(&mut server.memory, server.now);
+        server.engine.hand_off_due(&mut server.memory, server.now);
         assert_eq!(server.engine.take_decisions().len(), others);
         cost
     });

@@ -118,13 +118,13 @@ fn ten_thousand_holders_end_one_by_one() {
     let mut crowd = semaphore(10_000);
     assert!(matches!(crowd.ask("writer", Mode::Exclusive, Form::Acquire, true), Ok(Answer::Queued(_))));
     for _ in 0..100 {
-        crowd.now.at = crowd.engine.queue().next_due().unwrap();
+        crowd.now.at = crowd.engine.queues().next_due().unwrap();
         let now = crowd.now;
-        let (_, told) = crowd.cost(|crowd| crowd.engine.hand_on_due(&mut crowd.memory, now));
+        let (_, told) = crowd.cost(|crowd| crowd.engine.hand_off_due(&mut crowd.memory, now));
         assert_eq!(told, 1);
     }
     crowd.now.at.0 += TTL;
-    crowd.engine.hand_on_due(&mut crowd.memory, crowd.now);
+    crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
     let effects = crowd.engine.take_decisions();
     assert!(matches!(effects[..], [Decision { verdict: Verdict::Granted(_), .. }]));
     assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);
@@ -139,8 +139,8 @@ fn a_second_upgrader_is_found_in_any_crowd() {
         assert!(matches!(crowd.ask(&name(number), Mode::Exclusive, upgrade, true), Ok(Answer::Queued(_))));
     }
     let second = crowd.ask(&name(8), Mode::Exclusive, upgrade, true);
-    let Err(Fault::Deadlock(circle)) = second else { panic!("{second:?}") };
-    assert_eq!(circle.len(), 2);
+    let Err(Fault::Deadlock(cycle)) = second else { panic!("{second:?}") };
+    assert_eq!(cycle.len(), 2);
 }
 
 /// A lock with so many waiters behind it, and what a release then costs.
@@ -156,7 +156,7 @@ fn hand_off(waiters: usize) -> (usize, usize) {
     }
     let cost = crowd.cost(|crowd| assert_eq!(crowd.release("holder"), Some(0)));
     assert_eq!(crowd.engine.take_decisions().len(), 1);
-    crowd.engine.queue.audit();
+    crowd.engine.queues.audit();
     cost
 }
 
@@ -166,7 +166,7 @@ fn a_release_costs_the_same_behind_ten_waiters_or_ten_thousand() {
 }
 
 #[test]
-fn waiters_leave_from_anywhere_in_a_long_line() {
+fn waiters_leave_from_anywhere_in_a_long_queue() {
     let mut crowd = Crowd::new();
     assert!(matches!(crowd.ask("holder", Mode::Exclusive, Form::Acquire, false), Ok(Answer::Granted(_))));
     let mut ids = Vec::new();
@@ -178,10 +178,10 @@ fn waiters_leave_from_anywhere_in_a_long_line() {
     }
     for id in ids.iter().skip(1).step_by(2).rev() {
         assert!(crowd.engine.forget(*id, crowd.now.at));
-        assert!(crowd.engine.queue().get(*id).is_none());
+        assert!(crowd.engine.queues().get(*id).is_none());
     }
-    crowd.engine.queue.audit();
-    let left: Vec<_> = crowd.engine.queue().waiters(KEY).map(|(id, _)| id).collect();
+    crowd.engine.queues.audit();
+    let left: Vec<_> = crowd.engine.queues().waiters(KEY).map(|(id, _)| id).collect();
     assert_eq!(left, ids.iter().copied().step_by(2).collect::<Vec<_>>());
 }
 
@@ -211,7 +211,7 @@ fn queue_behind(keys: &[Key<'_>]) -> Duration {
     quickest
 }
 
-/// Only a search that walked over the line each time would feel how long it is: a hundred times and more.
+/// Only a search that walked over the queue each time would feel how long it is: a hundred times and more.
 #[test]
 fn to_queue_behind_thousands_costs_no_more_when_one_of_them_waits_for_several_keys() {
     let plain = queue_behind(&[KEY]);
@@ -300,8 +300,8 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
     assert_eq!(last_cost(100), last_cost(1_000));
 }
 
-/// Two owners that wait for each other, one of them at the end of so long a line: what the closing one is told.
-fn close_a_circle_through(waiters: usize) -> Result<Answer, Fault> {
+/// Two owners that wait for each other, one of them at the end of so long a queue: what the closing one is told.
+fn close_a_cycle_through(waiters: usize) -> Result<Answer, Fault> {
     let mut crowd = Crowd::new();
     let other = Key { db: Db(0), name: b"other" };
     let ask = |crowd: &mut Crowd, owner: &str, key, wait: bool| {
@@ -322,10 +322,10 @@ fn close_a_circle_through(waiters: usize) -> Result<Answer, Fault> {
 }
 
 #[test]
-fn a_deadlock_is_found_through_a_line_of_thousands() {
-    let closing = close_a_circle_through(9_000);
-    let Err(Fault::Deadlock(circle)) = closing else { panic!("{closing:?}") };
-    let names: Vec<_> = circle.iter().map(|owner| format!("{owner:?}")).collect();
+fn a_deadlock_is_found_through_a_queue_of_thousands() {
+    let closing = close_a_cycle_through(9_000);
+    let Err(Fault::Deadlock(cycle)) = closing else { panic!("{closing:?}") };
+    let names: Vec<_> = cycle.iter().map(|owner| format!("{owner:?}")).collect();
     assert_eq!(names, ["A", "B"]);
 }
 
@@ -353,5 +353,5 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
 /// Beyond its bound a search gives up, and the wait is left to its timeout.
 #[test]
 fn the_search_for_deadlocks_is_bounded() {
-    assert!(matches!(close_a_circle_through(20_001), Ok(Answer::Queued(_))));
+    assert!(matches!(close_a_cycle_through(20_001), Ok(Answer::Queued(_))));
 }

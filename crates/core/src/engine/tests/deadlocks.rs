@@ -52,8 +52,8 @@ struct History {
     memory: Memory,
     model: Model,
     waiters: BTreeMap<WaiterId, usize>,
-    /// How long the circles were that were told.
-    circles: Vec<usize>,
+    /// How long the cycles were that were told.
+    cycles: Vec<usize>,
 }
 
 impl History {
@@ -65,12 +65,12 @@ impl History {
             memory: Memory::default(),
             model,
             waiters: BTreeMap::new(),
-            circles: Vec::new(),
+            cycles: Vec::new(),
         }
     }
 
     fn is_waiting(&self, owner: u8) -> bool {
-        self.model.line.iter().any(|waiting| waiting.wish.owner == owner)
+        self.model.queue.iter().any(|waiting| waiting.wish.owner == owner)
     }
 
     /// Asks, and checks the answer against every way in which the others could get on.
@@ -94,15 +94,15 @@ impl History {
                 self.waiters.insert(*waiter, *id);
                 assert!(can_end_well(&self.model), "a deadlock that nobody was told of: {wish:?}");
             }
-            (Err(Fault::Deadlock(circle)), Said::Wrong(Why::Deadlock)) => {
+            (Err(Fault::Deadlock(cycle)), Said::Wrong(Why::Deadlock)) => {
                 let mut closed = before;
                 closed.force(wish);
                 assert!(!can_end_well(&closed), "a deadlock that is none: {wish:?}");
-                assert_eq!(circle[0].as_bytes(), name);
-                let owners: BTreeSet<&Owner> = circle.iter().collect();
-                assert_eq!(owners.len(), circle.len());
+                assert_eq!(cycle[0].as_bytes(), name);
+                let owners: BTreeSet<&Owner> = cycle.iter().collect();
+                assert_eq!(owners.len(), cycle.len());
                 assert!(owners.iter().skip(1).all(|owner| owner.as_bytes().len() == 1));
-                self.circles.push(circle.len());
+                self.cycles.push(cycle.len());
             }
             (Err(fault), Said::Wrong(_)) => assert!(!matches!(fault, Fault::Deadlock(_)), "{fault:?}"),
             _ => panic!("{wish:?}: the engine says {got:?}, the model {said:?}"),
@@ -140,7 +140,7 @@ impl History {
             }
         }
         assert!(told.is_empty(), "{told:?}");
-        self.engine.queue.audit();
+        self.engine.queues.audit();
     }
 
     /// Everyone who runs gives back what it has, until nobody waits.
@@ -152,7 +152,7 @@ impl History {
             assert!(!free.is_empty(), "everybody waits");
             self.release_all(free[usize::from(chance.below(free.len() as u8))]);
         }
-        self.circles
+        self.cycles
     }
 }
 
@@ -161,10 +161,10 @@ impl History {
 fn can_end_well(model: &Model) -> bool {
     let mut world = model.clone();
     world.serve();
-    if world.line.is_empty() {
+    if world.queue.is_empty() {
         return true;
     }
-    let waits = |owner: u8| world.line.iter().any(|waiting| waiting.wish.owner == owner);
+    let waits = |owner: u8| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
     let owners: BTreeSet<u8> = world.holders.iter().map(|holder| holder.owner).collect();
     owners.into_iter().filter(|owner| !waits(*owner)).any(|owner| {
         let mut after = world.clone();
@@ -204,7 +204,7 @@ fn live(number: u64, style: Style) -> Vec<usize> {
     let mut chance = Chance(number);
     let (owners, mut keys) = (2 + chance.below(4), 2 + chance.below(4));
     // Every third is about as many keys as owners, each begins with its own, and mostly asks for the next one's:
-    // so long circles come about.
+    // so long cycles come about.
     let ring = number.is_multiple_of(3);
     if ring {
         keys = owners;
@@ -240,9 +240,9 @@ fn live_many(style: Style, histories: u64) {
             *by_length.entry(length).or_default() += 1;
         }
     }
-    println!("{style:?}: {histories} histories, circles by length: {by_length:?}");
+    println!("{style:?}: {histories} histories, cycles by length: {by_length:?}");
     for length in 2..=5 {
-        assert!(by_length.get(&length).is_some_and(|count| *count >= 5), "too few circles of {length}");
+        assert!(by_length.get(&length).is_some_and(|count| *count >= 5), "too few cycles of {length}");
     }
 }
 
@@ -258,7 +258,7 @@ fn ten_thousand_histories_with_modes_limits_upgrades_and_several_keys() {
 
 /// Each owner holds its own key and asks for the next one's, in any order: the last to ask is told, nobody else.
 #[test]
-fn whoever_closes_a_circle_is_told_and_nobody_else() {
+fn whoever_closes_a_cycle_is_told_and_nobody_else() {
     for number in 0..1_000 {
         let mut chance = Chance(number);
         let count = 2 + chance.below(4);
@@ -277,11 +277,11 @@ fn whoever_closes_a_circle_is_told_and_nobody_else() {
         }
         let order = chance.order(count);
         for (asked, owner) in order.iter().enumerate() {
-            assert_eq!(history.circles, [], "told too early");
+            assert_eq!(history.cycles, [], "told too early");
             history.ask(&hold(*owner, (owner + 1) % count));
             assert_eq!(history.waiters.len(), (asked + 1).min(order.len() - 1));
         }
-        assert_eq!(history.circles, [usize::from(count)]);
+        assert_eq!(history.cycles, [usize::from(count)]);
         history.end(&mut chance);
     }
 }

@@ -26,7 +26,7 @@ enum Rules {
     Single,
     /// Requests for several keys, too. The alarm goes off after each step.
     Several,
-    /// The same, with three places in all lines.
+    /// The same, with three places in all queues.
     Short,
     /// Requests for one key each, and locks that move to other keys.
     Moving,

@@ -92,14 +92,14 @@ impl Server {
     fn drain(&mut self) {
         let now = self.moment();
         self.engine.expire_mailboxes(now.at);
-        self.engine.hand_on_due(&mut self.memory, now);
+        self.engine.hand_off_due(&mut self.memory, now);
 
         for decision in self.engine.take_decisions() {
             assert_eq!(self.engine.post(decision, now.at), None, "every waiter has a mailbox");
         }
 
         self.engine.mailboxes.audit();
-        self.engine.queue.audit();
+        self.engine.queues.audit();
     }
 
     fn holder(&self) -> Option<String> {
@@ -186,10 +186,10 @@ fn a_mailbox_expires_sooner_after_its_connection_has_closed() {
     assert!(server.engine.mailboxes_mut().disconnected(Client::new(7).unwrap(), server.now));
 
     server.pass(DISCONNECTED_MAX - 1);
-    assert_eq!(server.engine.queue().len(), 2);
+    assert_eq!(server.engine.queues().len(), 2);
 
     server.pass(1);
-    assert_eq!(server.engine.queue().len(), 1);
+    assert_eq!(server.engine.queues().len(), 1);
 }
 
 #[test]
@@ -504,7 +504,7 @@ proptest! {
         world.step(&Step::Pass(IDLE_MAX));
 
         let engine = &world.server.engine;
-        prop_assert!(engine.queue().is_empty());
+        prop_assert!(engine.queues().is_empty());
         prop_assert!(engine.unshown.is_empty());
         prop_assert_eq!((engine.mailboxes().count(), engine.mailboxes().outcomes()), (0, 0));
         prop_assert_eq!(engine.next_due(), None);

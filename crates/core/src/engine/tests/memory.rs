@@ -46,7 +46,7 @@ pub(super) struct Memory {
     pub(super) opens: usize,
     /// How often somebody looked at what lies at a key.
     pub(super) finds: usize,
-    /// How often somebody asked whether a key is within reach, as is done for each line that is to be looked at.
+    /// How often somebody asked whether a key is within reach, as is done for each queue that is to be looked at.
     pub(super) asks: Cell<usize>,
     /// The first letter of the keys that are beyond reach.
     pub(super) far: Option<u8>,
@@ -67,12 +67,12 @@ impl Memory {
     /// What the shell notes of a lock that has come to this key.
     pub(super) fn arrived(&self, key: Key<'_>) -> Note {
         let leases = self.lock(key).into_iter().flat_map(Lock::iter);
-        let ties = leases
+        let bindings = leases
             .filter_map(|(owner, lease)| {
-                Some((owner.clone(), lease.client.filter(|client| client.is_tied())?))
+                Some((owner.clone(), lease.client.filter(|client| client.is_bound())?))
             })
             .collect();
-        Note::Arrived { key: key.to_buf(), ties }
+        Note::Arrived { key: key.to_buf(), bindings }
     }
 
     /// What a replica does with a record.

@@ -73,7 +73,7 @@ pub(super) struct Model {
     pub(super) now: u64,
     pub(super) holders: Vec<Holder>,
     /// All waiters in the order of their places.
-    pub(super) line: Vec<Waiting>,
+    pub(super) queue: Vec<Waiting>,
     pub(super) foreign: BTreeSet<u8>,
     pub(super) told: Vec<(usize, Said)>,
     pub(super) max_waiters: usize,
@@ -96,8 +96,8 @@ impl Model {
         self.holders.iter_mut().find(|holder| holder.key == key && holder.owner == owner)
     }
 
-    pub(super) fn line_of(&self, key: u8) -> impl Iterator<Item = &Waiting> {
-        self.line.iter().filter(move |waiting| waiting.wish.keys.contains(&key))
+    pub(super) fn queue_of(&self, key: u8) -> impl Iterator<Item = &Waiting> {
+        self.queue.iter().filter(move |waiting| waiting.wish.keys.contains(&key))
     }
 
     /// Gives a grant the token that the engine chose.
@@ -122,8 +122,9 @@ impl Model {
 
     fn end_waits(&mut self, over: impl Fn(u64, u64) -> bool) {
         let now = self.now;
-        while let Some(index) = self.line.iter().position(|w| w.until.is_some_and(|until| over(until, now))) {
-            let waiting = self.line.remove(index);
+        while let Some(index) = self.queue.iter().position(|w| w.until.is_some_and(|until| over(until, now)))
+        {
+            let waiting = self.queue.remove(index);
             self.told.push((waiting.id, Said::Refused));
         }
     }
@@ -133,9 +134,9 @@ impl Model {
         loop {
             let now = self.now;
             self.holders.retain(|holder| holder.deadline > now);
-            let next = (0..self.line.len()).find_map(|index| Some((index, self.turn(index)?)));
+            let next = (0..self.queue.len()).find_map(|index| Some((index, self.judge_waiter(index)?)));
             let Some((index, decision)) = next else { return };
-            let waiting = self.line.remove(index);
+            let waiting = self.queue.remove(index);
             let said = match decision {
                 Err(said) => said,
                 Ok(judged) => {
@@ -149,9 +150,9 @@ impl Model {
         }
     }
 
-    fn turn(&self, index: usize) -> Option<Result<Judged, Said>> {
-        let Waiting { wish, upgrade, .. } = &self.line[index];
-        let is_first = |key: &u8| self.line[..index].iter().all(|ahead| !ahead.wish.keys.contains(key));
+    fn judge_waiter(&self, index: usize) -> Option<Result<Judged, Said>> {
+        let Waiting { wish, upgrade, .. } = &self.queue[index];
+        let is_first = |key: &u8| self.queue[..index].iter().all(|ahead| !ahead.wish.keys.contains(key));
         if !wish.keys.iter().any(is_first) {
             return None;
         }
@@ -196,8 +197,8 @@ impl Model {
         if matches!(wish.nests, Some(Some(hold)) if hold > 1) {
             return Ok(Judged::Ended);
         }
-        let in_line = newcomer && wish.keys.iter().any(|key| self.line_of(*key).next().is_some());
-        if in_line || wish.keys.iter().any(|key| self.blocked(*key, wish.kind)) {
+        let is_queued = newcomer && wish.keys.iter().any(|key| self.queue_of(*key).next().is_some());
+        if is_queued || wish.keys.iter().any(|key| self.blocked(*key, wish.kind)) {
             return Ok(Judged::Refuse);
         }
         Ok(Judged::Fresh)
@@ -287,8 +288,8 @@ impl Model {
         let touches = |other: &Waiting| {
             other.wish.owner == wish.owner && other.wish.keys.iter().any(|key| wish.keys.contains(key))
         };
-        if let Some(index) = self.line.iter().position(touches) {
-            let old = &mut self.line[index];
+        if let Some(index) = self.queue.iter().position(touches) {
+            let old = &mut self.queue[index];
             let set = |keys: &Vec<u8>| keys.iter().copied().collect::<BTreeSet<_>>();
             if set(&old.wish.keys) != set(&wish.keys) || old.wish.kind != wish.kind {
                 return Said::Wrong(Why::Waits);
@@ -297,20 +298,20 @@ impl Model {
             *old = Waiting { id, wish: wish.clone(), until, since: old.since, upgrade: old.upgrade };
             return Said::Queued(id);
         }
-        let places: usize = self.line.iter().map(|waiting| waiting.wish.keys.len()).sum();
+        let places: usize = self.queue.iter().map(|waiting| waiting.wish.keys.len()).sum();
         if places + wish.keys.len() > self.max_waiters {
             return Said::Wrong(Why::QueueFull);
         }
         let upgrade = self.holder(wish.keys[0], wish.owner).is_some();
         let waiting = Waiting { id, wish: wish.clone(), since: self.now, until, upgrade };
         let was_stuck = !self.stuck().is_empty();
-        let place = if upgrade { 0 } else { self.line.len() };
-        self.line.insert(place, waiting);
+        let place = if upgrade { 0 } else { self.queue.len() };
+        self.queue.insert(place, waiting);
         if was_stuck {
             return Said::Wrong(Why::Unsure);
         }
         if !self.stuck().is_empty() {
-            self.line.remove(place);
+            self.queue.remove(place);
             return Said::Wrong(Why::Deadlock);
         }
         Said::Queued(id)
@@ -326,7 +327,7 @@ impl Model {
         self.ids += 1;
         let upgrade = self.holder(wish.keys[0], wish.owner).is_some();
         let waiting = Waiting { id: self.ids, wish: wish.clone(), since: self.now, until: None, upgrade };
-        self.line.insert(if upgrade { 0 } else { self.line.len() }, waiting);
+        self.queue.insert(if upgrade { 0 } else { self.queue.len() }, waiting);
     }
 
     /// Who waits for ever, even if every owner gives back all it has as soon as it waits for nothing.
@@ -334,10 +335,10 @@ impl Model {
         let mut world = self.clone();
         loop {
             world.serve();
-            let waits = |owner| world.line.iter().any(|waiting| waiting.wish.owner == owner);
+            let waits = |owner| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
             let Some(free) = world.holders.iter().map(|holder| holder.owner).find(|owner| !waits(*owner))
             else {
-                return world.line.iter().map(|waiting| waiting.id).collect();
+                return world.queue.iter().map(|waiting| waiting.id).collect();
             };
             world.holders.retain(|holder| holder.owner != free);
         }
@@ -362,9 +363,9 @@ impl Model {
         }
         if part == Part::All
             && let Some(index) =
-                self.line.iter().position(|w| w.wish.owner == owner && w.wish.keys.contains(&key))
+                self.queue.iter().position(|w| w.wish.owner == owner && w.wish.keys.contains(&key))
         {
-            let waiting = self.line.remove(index);
+            let waiting = self.queue.remove(index);
             self.told.push((waiting.id, Said::Refused));
         }
         let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
@@ -445,8 +446,8 @@ impl Model {
 
     /// Removes a waiter; the one that it was.
     pub(super) fn leave(&mut self, nth: usize) -> Option<usize> {
-        let index = nth.checked_rem(self.line.len())?;
-        Some(self.line.remove(index).id)
+        let index = nth.checked_rem(self.queue.len())?;
+        Some(self.queue.remove(index).id)
     }
 
     pub(super) fn take_back(&mut self, keys: &[u8], owner: u8, fence: u64, upgraded: Option<u32>) {

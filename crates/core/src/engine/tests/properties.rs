@@ -17,7 +17,7 @@ fn key() -> impl Strategy<Value = u8> {
     prop_oneof![4 => Just(0_u8), 3 => Just(1_u8), 1 => 2..4_u8]
 }
 
-fn tie() -> impl Strategy<Value = Option<u8>> {
+fn binding() -> impl Strategy<Value = Option<u8>> {
     prop_oneof![4 => Just(None), 1 => (0..3_u8).prop_map(Some)]
 }
 
@@ -47,7 +47,7 @@ fn single() -> impl Strategy<Value = Wish> {
         3 => Just(Some(None)),
         1 => (1..4_u32).prop_map(|hold| Some(Some(hold))),
     ];
-    (owner(), key(), kind(), ttl(), wait(), tie(), nests).prop_map(
+    (owner(), key(), kind(), ttl(), wait(), binding(), nests).prop_map(
         |(owner, key, kind, ttl, wait, session, nests)| Wish {
             owner,
             keys: vec![key],
@@ -63,7 +63,7 @@ fn single() -> impl Strategy<Value = Wish> {
 /// Several keys are always asked for alone, as LOCK.MACQUIRE does.
 fn several() -> impl Strategy<Value = Wish> {
     let keys = prop::sample::subsequence(vec![0_u8, 1, 2], 2..=3).prop_shuffle();
-    (owner(), keys, ttl(), wait(), tie()).prop_map(|(owner, keys, ttl, wait, session)| Wish {
+    (owner(), keys, ttl(), wait(), binding()).prop_map(|(owner, keys, ttl, wait, session)| Wish {
         owner,
         keys,
         kind: Kind::Alone,
@@ -92,7 +92,7 @@ fn ordinary() -> impl Strategy<Value = Op> {
         8 => single().prop_map(Op::Ask),
         3 => several().prop_map(Op::Ask),
         6 => (owner(), key(), part()).prop_map(|(owner, key, part)| Op::Release { owner, key, part }),
-        2 => (owner(), key(), ttl(), tie()).prop_map(|(owner, key, ttl, session)| Op::Renew { owner, key, ttl, session }),
+        2 => (owner(), key(), ttl(), binding()).prop_map(|(owner, key, ttl, session)| Op::Renew { owner, key, ttl, session }),
         1 => (owner(), key()).prop_map(|(owner, key)| Op::Downgrade { owner, key }),
         1 => (owner(), key(), token()).prop_map(|(owner, key, token)| Op::Raise { owner, key, token }),
         1 => (key(), prop::option::of(owner())).prop_map(|(key, owner)| Op::Break { key, owner }),
@@ -116,7 +116,7 @@ fn disturbance() -> impl Strategy<Value = Op> {
 /// Locks that change their place.
 ///
 /// Without requests for several keys: when the lock of one who waits for it arrives at a key, it is told so as soon
-/// as it heads a line that is served, and the model does not know which lines are.
+/// as it heads a queue that is served, and the model does not know which queues are.
 fn move_about() -> impl Strategy<Value = Op> {
     prop_oneof![
         2 => (0..4_u8, 0..4_u8).prop_map(|(from, to)| Op::Rename { from, to }),

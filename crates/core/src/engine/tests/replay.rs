@@ -40,7 +40,7 @@ fn no_clock_is_read_and_nobody_but_the_named_one_goes() {
     apply(record(b"B", 2, Change::Held(lease(SHARED, 2, 100_000))));
     apply(record(b"X", 2, Change::Gone));
     apply(record(b"B", 2, Change::Gone));
-    assert!(memory.lock(key(0)).unwrap().get(b"A").is_some(), "it lapses when its own record says so");
+    assert!(memory.lock(key(0)).unwrap().get(b"A").is_some(), "it expires when its own record says so");
     memory.apply(&mut engine, key(0), &record(b"A", 2, Change::Gone));
     assert_eq!(memory.lock(key(0)), None);
     memory.apply(&mut engine, key(0), &record(b"A", 9, Change::Gone));

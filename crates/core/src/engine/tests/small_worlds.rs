@@ -145,13 +145,13 @@ fn three_owners_and_several_keys_at_once() {
 #[test]
 fn two_owners_with_connections_that_close() {
     let mut alphabet = each(2, |owner| {
-        let tied = |session| Wish { session: Some(session), ..wish(owner, &[0], Kind::Alone) };
+        let bound = |session| Wish { session: Some(session), ..wish(owner, &[0], Kind::Alone) };
         vec![
-            Op::Ask(tied(0)),
-            Op::Ask(Wish { wait: FOR_EVER, ..tied(0) }),
-            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Together(2), ..tied(1) }),
-            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Alone, nests: Some(None), ..tied(1) }),
-            Op::Ask(Wish { session: None, nests: Some(None), ..tied(0) }),
+            Op::Ask(bound(0)),
+            Op::Ask(Wish { wait: FOR_EVER, ..bound(0) }),
+            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Together(2), ..bound(1) }),
+            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Alone, nests: Some(None), ..bound(1) }),
+            Op::Ask(Wish { session: None, nests: Some(None), ..bound(0) }),
             Op::Renew { owner, key: 0, ttl: 3, session: None },
             Op::Renew { owner, key: 0, ttl: 3, session: Some(1) },
             Op::Release { owner, key: 0, part: Part::One },

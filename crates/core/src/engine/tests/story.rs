@@ -8,7 +8,7 @@
 //! A release k                 -> 0, B: #2   the answer, then what waiters are told
 //! look k                      -> B alone x1 #2 for 100
 //! stream                      -> k A released, k B granted
-//! log                         -> k A x1 lapsed after 100     what LOCK.LOG shows, newest first
+//! log                         -> k A x1 expired after 100     what LOCK.LOG shows, newest first
 //! ```
 //!
 //! The module's own tests (tests/module/stories.rs) play the stories without steps of the clock on real servers, too.
@@ -96,8 +96,8 @@ fn fault(fault: &Fault) -> String {
         Fault::Foreign => "FOREIGN".into(),
         Fault::Quarantine(left) => format!("QUARANTINE {left}"),
         Fault::Waits => "WAITS".into(),
-        Fault::Deadlock(circle) => {
-            let owners = circle.iter().map(|owner| format!("{owner:?}")).collect::<Vec<_>>();
+        Fault::Deadlock(cycle) => {
+            let owners = cycle.iter().map(|owner| format!("{owner:?}")).collect::<Vec<_>>();
             format!("DEADLOCK {}", owners.join(" "))
         }
         Fault::QueueFull => "QUEUEFULL".into(),
@@ -123,16 +123,16 @@ fn verdict(verdict: &Verdict) -> String {
 fn entry(entry: &Entry) -> String {
     let Incident { key, owner, client, trouble, .. } = &entry.incident;
     let trouble = match trouble {
-        Trouble::Lapsed { held } => format!("lapsed after {held}"),
+        Trouble::Expired { held } => format!("expired after {held}"),
         Trouble::Closed { held } => format!("closed after {held}"),
         Trouble::Late { request, by } => format!("{request:?} late by {by}"),
-        Trouble::Deadlock(circle) => {
+        Trouble::Deadlock(cycle) => {
             let one = |stuck: &Stuck| {
                 let name = |key: &KeyBuf| key.name.escape_ascii().to_string();
                 let holds = stuck.holds.as_ref().map_or("nothing".into(), name);
                 format!("{:?} holds {holds} wants {}", stuck.owner, name(&stuck.wants))
             };
-            format!("deadlock ({})", circle.iter().map(one).collect::<Vec<_>>().join("; "))
+            format!("deadlock ({})", cycle.iter().map(one).collect::<Vec<_>>().join("; "))
         }
         Trouble::Broken { means, .. } => format!("broken by {means:?}"),
         Trouble::Restored { is_evicted } => format!("restored, evicted: {is_evicted}"),
@@ -154,7 +154,7 @@ fn event(event: Event) -> &'static str {
         Event::Released => "released",
         Event::Downgraded => "downgraded",
         Event::Fenced => "fenced",
-        Event::Lapsed => "lapsed",
+        Event::Expired => "expired",
         Event::Revoked => "revoked",
         Event::Closed => "closed",
         Event::Mirrored => "mirrored",
@@ -190,9 +190,9 @@ impl Stage {
                 return Vec::new();
             }
             ["stats"] => return [format!("{:?}", self.engine.stats)].into(),
-            ["tied"] => return [self.engine.ties().to_string()].into(),
+            ["bound"] => return [self.engine.bindings().to_string()].into(),
             ["due"] => {
-                return [self.engine.queue().next_due().map_or("never".into(), |due| due.0.to_string())]
+                return [self.engine.queues().next_due().map_or("never".into(), |due| due.0.to_string())]
                     .into();
             }
             [owner, verb, at, ref words @ ..] if owner.chars().all(char::is_uppercase) => {
@@ -200,10 +200,10 @@ impl Stage {
             }
             _ => self.happen(step),
         };
-        self.engine.hand_on_due(&mut self.memory, self.now);
+        self.engine.hand_off_due(&mut self.memory, self.now);
         self.engine.report_late();
-        self.engine.queue.audit();
-        self.engine.ties.audit();
+        self.engine.queues.audit();
+        self.engine.bindings.audit();
         for Decision { waiter, verdict: told, .. } in self.engine.take_decisions() {
             let (owner, keys) = self.waiters.remove(&waiter).expect("a second answer");
             said.push(format!("{owner}: {}", verdict(&told)));
@@ -223,7 +223,7 @@ impl Stage {
             let index = words.iter().position(|other| *other == word)?;
             Some(words[index + 1])
         };
-        let session = after("session").map(|id| Client::tied(number(id)).unwrap());
+        let session = after("session").map(|id| Client::bound(number(id)).unwrap());
         let client = session.or_else(|| Client::new(number(after("by")?)));
         let hold = after("hold").map(|hold| Holds::new(number(hold) as u32).unwrap());
         match verb {
@@ -330,7 +330,7 @@ impl Stage {
                 self.engine.note(Note::Mirror(key(at)));
             }
             ["close", id] => {
-                self.engine.note(Note::Closed(Client::tied(number(id)).unwrap()));
+                self.engine.note(Note::Closed(Client::bound(number(id)).unwrap()));
             }
             ["gone", owner] => {
                 let waiter = self.waiter(owner);
@@ -339,7 +339,7 @@ impl Stage {
             }
             ["unblock", owner] => self.engine.dismiss(self.waiter(owner), Verdict::Unblocked, self.now.at),
             ["untold", owner] => {
-                let (keys, given) = self.hand_offs.remove(owner).expect("nothing was handed on to it");
+                let (keys, given) = self.hand_offs.remove(owner).expect("nothing was handed off to it");
                 let owner = Owner::new(owner.as_bytes()).unwrap();
                 self.engine.note(Note::Unheard { keys, owner, grant: given });
             }
@@ -373,14 +373,19 @@ impl Stage {
                         }
                     };
                     let left = lease.deadline.since(self.now.at);
-                    let tie = self.engine.tie(at.as_key(), owner.as_bytes(), lease).map_or("", |_| " tied");
-                    format!("{owner:?} {mode} x{} {} for {left}{tie}", lease.holds.get(), fence(lease.fence))
+                    let binding =
+                        self.engine.binding(at.as_key(), owner.as_bytes(), lease).map_or("", |_| " bound");
+                    format!(
+                        "{owner:?} {mode} x{} {} for {left}{binding}",
+                        lease.holds.get(),
+                        fence(lease.fence)
+                    )
                 };
                 lock.iter().map(one).collect::<Vec<_>>().join(" + ")
             }
         };
-        let line = self.engine.queue().waiters(at.as_key());
-        line.fold(holders, |all, (_, waiter)| format!("{all} | {:?}", waiter.owner))
+        let queue = self.engine.queues().waiters(at.as_key());
+        queue.fold(holders, |all, (_, waiter)| format!("{all} | {:?}", waiter.owner))
     }
 
     fn stream(&mut self) -> Vec<String> {

@@ -37,9 +37,9 @@ impl Server {
     /// Lets time pass, with a drain whenever the engine has asked for one.
     fn pass(&mut self, millis: u64) {
         let end = Millis(self.now.at.0 + millis);
-        while let Some(due) = self.engine.queue().next_due().filter(|due| *due <= end) {
+        while let Some(due) = self.engine.queues().next_due().filter(|due| *due <= end) {
             self.now.at = self.now.at.max(due);
-            self.engine.hand_on_due(&mut self.memory, self.now);
+            self.engine.hand_off_due(&mut self.memory, self.now);
         }
         self.now.at = end;
     }
@@ -97,8 +97,8 @@ proptest! {
             later.memory.slots.retain(|_, content| *content != Content::Foreign);
             later.pass(5);
             later.engine.take_decisions();
-            later.engine.queue.free_all(None);
-            later.engine.hand_on_due(&mut later.memory, later.now);
+            later.engine.queues.free_all(None);
+            later.engine.hand_off_due(&mut later.memory, later.now);
             prop_assert_eq!(later.engine.take_decisions(), []);
         }
     }
@@ -106,20 +106,20 @@ proptest! {
 
 /// Two teams give their workers the same names. Nobody waits for a stranger of that name.
 #[test]
-fn owners_of_two_users_make_no_circle() {
-    for (users, is_circle) in [([1, 2], false), ([1, 1], true)] {
+fn owners_of_two_users_make_no_cycle() {
+    for (users, is_cycle) in [([1, 2], false), ([1, 1], true)] {
         let mut server = Server::new();
         assert!(matches!(server.acquire(0, b"worker-2", None), Ok(Answer::Granted(_))));
         assert!(matches!(server.acquire(1, b"worker-1", None), Ok(Answer::Granted(_))));
         assert!(matches!(server.acquire(0, b"worker-1", Some(users[0])), Ok(Answer::Queued(_))));
         let second = server.acquire(1, b"worker-2", Some(users[1]));
-        assert_eq!(matches!(second, Err(Fault::Deadlock(_))), is_circle, "{second:?}");
+        assert_eq!(matches!(second, Err(Fault::Deadlock(_))), is_cycle, "{second:?}");
     }
 }
 
 /// No drain has come between the two commands.
 #[test]
-fn a_circle_through_a_lock_that_was_just_renamed_is_found() {
+fn a_cycle_through_a_lock_that_was_just_renamed_is_found() {
     let mut server = Server::new();
     for (number, owner) in [(0, b"A"), (1, b"Z"), (2, b"W")] {
         assert!(matches!(server.acquire(number, owner, None), Ok(Answer::Granted(_))));
@@ -133,7 +133,7 @@ fn a_circle_through_a_lock_that_was_just_renamed_is_found() {
 
 /// Both hold the same lock, so they are surely two different owners.
 #[test]
-fn two_upgrades_make_a_circle_whoever_the_users_are() {
+fn two_upgrades_make_a_cycle_whoever_the_users_are() {
     let mut server = Server::new();
     for owner in [b"A", b"B"] {
         let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
@@ -161,19 +161,19 @@ fn a_lock_of_somebody_unknown_is_waited_for() {
         step.release(key(0), b"B", Portion::One)
     });
     assert_eq!(left, Ok(None));
-    // Nothing tells when it is gone, so the line is looked at again and again.
+    // Nothing tells when it is gone, so the queue is looked at again and again.
     for _ in 0..3 {
-        server.now.at = server.engine.queue().next_due().unwrap();
-        server.engine.hand_on_due(&mut server.memory, server.now);
+        server.now.at = server.engine.queues().next_due().unwrap();
+        server.engine.hand_off_due(&mut server.memory, server.now);
         assert_eq!(server.engine.take_decisions(), []);
     }
     server.memory.delete(key(0));
-    server.now.at = server.engine.queue().next_due().unwrap();
-    server.engine.hand_on_due(&mut server.memory, server.now);
+    server.now.at = server.engine.queues().next_due().unwrap();
+    server.engine.hand_off_due(&mut server.memory, server.now);
     let decisions = server.engine.take_decisions();
     assert_eq!(decisions[0].waiter, waiter);
     assert!(matches!(decisions[0].verdict, Verdict::Granted(_)));
-    assert_eq!(server.engine.queue().next_due(), None);
+    assert_eq!(server.engine.queues().next_due(), None);
 }
 
 #[test]

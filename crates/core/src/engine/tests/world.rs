@@ -51,10 +51,10 @@ pub(super) struct World {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
     held: Vec<String>,
-    line: Vec<String>,
+    queue: Vec<String>,
     untold: Vec<String>,
     foreign: Vec<u8>,
-    ties: usize,
+    bindings: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,7 +90,7 @@ fn owner_name(owner: u8) -> [u8; 1] {
 }
 
 fn session(number: u8) -> Client {
-    Client::tied(u64::from(number) + 1).unwrap()
+    Client::bound(u64::from(number) + 1).unwrap()
 }
 
 pub(super) fn mode(kind: Kind) -> Mode {
@@ -132,19 +132,19 @@ impl World {
         let mut held = Vec::new();
         for number in KEYS {
             for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
-                let tie = self.engine.tie(key(number), owner.as_bytes(), lease);
+                let binding = self.engine.binding(key(number), owner.as_bytes(), lease);
                 let Lease { mode, holds, deadline, .. } = lease;
                 let left = deadline.0.checked_sub(now).filter(|left| *left > 0);
                 held.push(std::format!(
-                    "{number} {owner:?} {mode:?} {holds:?} {left:?} {tie:?} {:?}",
+                    "{number} {owner:?} {mode:?} {holds:?} {left:?} {binding:?} {:?}",
                     lease.client
                 ));
             }
         }
-        let mut line = Vec::new();
-        for waiting in &self.model.line {
+        let mut queue = Vec::new();
+        for waiting in &self.model.queue {
             let left = waiting.until.map(|until| until - now);
-            line.push(std::format!("{:?} {left:?} {}", waiting.wish, waiting.upgrade));
+            queue.push(std::format!("{:?} {left:?} {}", waiting.wish, waiting.upgrade));
         }
         let mut untold = Vec::new();
         for HandOff { keys, owner, grant, number } in &self.hand_offs {
@@ -159,10 +159,10 @@ impl World {
         }
         Shape {
             held,
-            line,
+            queue,
             untold,
             foreign: self.model.foreign.iter().copied().collect(),
-            ties: self.engine.ties(),
+            bindings: self.engine.bindings(),
         }
     }
 
@@ -195,7 +195,7 @@ impl World {
         self.memory.far = None;
         self.model.catch_up();
         let now = self.now();
-        self.engine.hand_on_due(&mut self.memory, now);
+        self.engine.hand_off_due(&mut self.memory, now);
         self.model.wind_up();
         self.compare_answers();
         self.replicate();
@@ -207,15 +207,15 @@ impl World {
         let now = self.now();
         match *op {
             Op::Ask(ref wish) => self.ask(wish),
-            Op::Renew { owner, key: at, ttl, session: tie } => {
+            Op::Renew { owner, key: at, ttl, session: binding } => {
                 let ttl_of = Ttl::new(ttl).unwrap();
-                let tie_of = tie.map(session);
+                let binding_of = binding.map(session);
                 let name = owner_name(owner);
                 let got = transact(&mut self.engine, &mut self.memory, now, |step| {
-                    step.renew(key(at), &name, ttl_of, tie_of)
+                    step.renew(key(at), &name, ttl_of, binding_of)
                 });
                 self.reveal();
-                let said = self.model.renew(at, owner, ttl, tie);
+                let said = self.model.renew(at, owner, ttl, binding);
                 assert_eq!(fenced(got), said, "renew");
             }
             Op::Release { owner, key: at, part } => {
@@ -283,7 +283,7 @@ impl World {
                 self.model.swap();
             }
             Op::Close { session: closed } => {
-                while let Some(nth) = self.model.line.iter().position(|w| w.wish.session == Some(closed)) {
+                while let Some(nth) = self.model.queue.iter().position(|w| w.wish.session == Some(closed)) {
                     self.apply(&Op::Forget { nth });
                 }
                 self.engine.note(Note::Closed(session(closed)));
@@ -359,7 +359,7 @@ impl World {
             }
             (Ok(Answer::Refused), Said::Refused) => {}
             (Ok(Answer::Queued(waiter)), Said::Wrong(Why::Deadlock)) if self.clustered => {
-                // It can't be seen from here, and is told by the drain in the same turn.
+                // It can't be seen from here, and is told by the drain in the same event-loop iteration.
                 let id = self.model.new_id();
                 self.waiters.insert(*waiter, id);
                 self.model.told.push((id, Said::Wrong(Why::Deadlock)));
@@ -372,9 +372,9 @@ impl World {
             }
             (Err(fault), Said::Wrong(expected)) => {
                 assert_eq!(why(fault), *expected);
-                if let Fault::Deadlock(circle) = fault {
+                if let Fault::Deadlock(cycle) = fault {
                     self.tally.deadlocks += 1;
-                    self.check_circle(wish, circle);
+                    self.check_cycle(wish, cycle);
                 }
             }
             _ => panic!("the engine says {got:?}, the model {said:?}"),
@@ -382,39 +382,39 @@ impl World {
     }
 
     fn take_the_engines_word(&mut self, got: &Result<Answer, Fault>) -> Said {
-        let mine = self.model.line.iter().map(|waiting| waiting.id).max().unwrap();
+        let mine = self.model.queue.iter().map(|waiting| waiting.id).max().unwrap();
         if matches!(got, Ok(Answer::Queued(_))) {
             return Said::Queued(mine);
         }
-        self.model.line.retain(|waiting| waiting.id != mine);
+        self.model.queue.retain(|waiting| waiting.id != mine);
         Said::Wrong(Why::Deadlock)
     }
 
-    /// Every arrow of a circle is true: the first waits for, or stands behind, something of the next.
-    fn check_circle(&self, wish: &Wish, circle: &[Owner]) {
-        let circle: Vec<u8> = circle.iter().map(|owner| owner.as_bytes()[0] - b'A').collect();
-        assert_eq!(circle[0], wish.owner);
-        assert!(circle.len() >= 2);
+    /// Every arrow of a cycle is true: the first waits for, or stands behind, something of the next.
+    fn check_cycle(&self, wish: &Wish, cycle: &[Owner]) {
+        let cycle: Vec<u8> = cycle.iter().map(|owner| owner.as_bytes()[0] - b'A').collect();
+        assert_eq!(cycle[0], wish.owner);
+        assert!(cycle.len() >= 2);
         let waited = |owner: u8| {
-            let queued = self.model.line.iter().filter(move |w| w.wish.owner == owner).map(|w| &w.wish);
+            let queued = self.model.queue.iter().filter(move |w| w.wish.owner == owner).map(|w| &w.wish);
             let asked = (owner == wish.owner).then_some(wish);
             queued.chain(asked).flat_map(|wish| wish.keys.iter().copied()).collect::<Vec<u8>>()
         };
-        for (index, owner) in circle.iter().enumerate() {
-            let next = circle[(index + 1) % circle.len()];
+        for (index, owner) in cycle.iter().enumerate() {
+            let next = cycle[(index + 1) % cycle.len()];
             let met = waited(*owner).into_iter().any(|key| {
                 self.model.holder(key, next).is_some()
-                    || self.model.line_of(key).any(|waiting| waiting.wish.owner == next)
+                    || self.model.queue_of(key).any(|waiting| waiting.wish.owner == next)
             });
-            assert!(met, "{owner} does not wait for {next} in {circle:?}");
-            assert!(!circle[..index].contains(owner), "{owner} is twice in {circle:?}");
+            assert!(met, "{owner} does not wait for {next} in {cycle:?}");
+            assert!(!cycle[..index].contains(owner), "{owner} is twice in {cycle:?}");
         }
     }
 
     fn raise(&mut self, owner: u8, at: u8, token: Token) {
         let now = self.now();
         let far = self.memory.far.take();
-        self.engine.hand_on_due(&mut self.memory, now);
+        self.engine.hand_off_due(&mut self.memory, now);
         self.memory.far = far;
         self.model.wind_up();
         self.reveal();
@@ -440,7 +440,7 @@ impl World {
         what(&mut self.mirror);
     }
 
-    /// Tells the model the tokens of what was handed on so far, in the same order for each waiter.
+    /// Tells the model the tokens of what was handed off so far, in the same order for each waiter.
     fn reveal(&mut self) {
         self.unmatched.extend(self.engine.take_decisions());
         for effect in core::mem::take(&mut self.unmatched) {
@@ -512,11 +512,11 @@ impl World {
             let mut held = Vec::new();
             for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
                 if lease.runs(Millis(self.model.now)) {
-                    let tie = self.engine.tie(key(number), owner.as_bytes(), lease);
-                    held.push((owner.as_bytes()[0] - b'A', Lease { client: tie, ..*lease }));
+                    let binding = self.engine.binding(key(number), owner.as_bytes(), lease);
+                    held.push((owner.as_bytes()[0] - b'A', Lease { client: binding, ..*lease }));
                 } else {
-                    let line = self.engine.queue().waiting(key(number));
-                    assert_eq!(line, 0, "a lease that has ended lies before a line");
+                    let queue = self.engine.queues().waiting(key(number));
+                    assert_eq!(queue, 0, "a lease that has ended lies before a queue");
                 }
             }
             let expected = self.model.holders.iter().filter(|holder| holder.key == number);
@@ -536,38 +536,38 @@ impl World {
             expected.sort_by_key(|(owner, _)| *owner);
             held.sort_by_key(|(owner, _)| *owner);
             assert_eq!(held, expected, "the holders of {number}");
-            let line: Vec<_> = self
+            let queue: Vec<_> = self
                 .engine
-                .queue()
+                .queues()
                 .waiters(key(number))
                 .map(|(id, w)| (self.waiters[&id], w.ask.mode, w.since, w.wait.until, w.is_upgrade()))
                 .collect();
             let expected: Vec<_> = self
                 .model
-                .line_of(number)
+                .queue_of(number)
                 .map(|w| (w.id, mode(w.wish.kind), Millis(w.since), w.until.map(Millis), w.upgrade))
                 .collect();
-            assert_eq!(line, expected, "the line of {number}");
+            assert_eq!(queue, expected, "the queue of {number}");
         }
     }
 
-    /// The converse of the rule for lines: to look at all of them once more changes nothing.
+    /// The converse of the rule for queues: to look at all of them once more changes nothing.
     #[cfg(test)]
     fn look_again(&self) {
         let (mut engine, mut memory) = (self.engine.clone(), self.memory.clone());
-        engine.queue.free_all(None);
-        engine.hand_on_due(&mut memory, self.now());
+        engine.queues.free_all(None);
+        engine.hand_off_due(&mut memory, self.now());
         assert_eq!(engine.take_decisions(), [], "somebody waits who could be answered");
         assert_eq!(memory.slots, self.memory.slots);
-        assert_eq!(engine.queue().next_due(), self.engine.queue().next_due());
+        assert_eq!(engine.queues().next_due(), self.engine.queues().next_due());
     }
 
     /// Whether every part of the engine says the same.
     #[cfg(test)]
     fn audit_parts(&self) {
         self.look_again();
-        self.engine.queue.audit();
-        self.engine.ties.audit();
+        self.engine.queues.audit();
+        self.engine.bindings.audit();
     }
 
     /// What must be so, whatever the model says.
@@ -575,9 +575,9 @@ impl World {
         #[cfg(test)]
         self.audit_parts();
         assert!(!self.engine.has_work(Millis(self.model.now)));
-        assert_eq!(self.waiters.len(), self.engine.queue().len());
+        assert_eq!(self.waiters.len(), self.engine.queues().len());
         let mut due: Vec<Millis> =
-            self.engine.queue().iter().filter_map(|(_, waiter)| waiter.wait.until).collect();
+            self.engine.queues().iter().filter_map(|(_, waiter)| waiter.wait.until).collect();
         for number in KEYS {
             let Some(lock) = self.memory.lock(key(number)) else { continue };
             let exclusive = lock.iter().filter(|(_, lease)| lease.mode == Mode::Exclusive).count();
@@ -589,7 +589,7 @@ impl World {
                     assert!(limit.allows(lock.len()), "more than a limit");
                 }
             }
-            if self.engine.queue().waiting(key(number)) > 0 {
+            if self.engine.queues().waiting(key(number)) > 0 {
                 due.push(lock.earliest());
             }
             let offset = Offset(-3);
@@ -599,10 +599,10 @@ impl World {
             let read = record::decode_lock(&moved, Offset(1_000 + offset.0)).unwrap();
             assert_eq!(read.latest(), Offset(3).to_steady(0).max(Millis(lock.latest().0 + 3)));
         }
-        assert_eq!(self.engine.queue().next_due(), due.iter().min().copied(), "the alarm");
+        assert_eq!(self.engine.queues().next_due(), due.iter().min().copied(), "the alarm");
         assert!(due.iter().all(|due| *due > Millis(self.model.now)), "something was due");
-        let ties: Vec<_> = self.model.holders.iter().filter(|holder| holder.session.is_some()).collect();
-        assert!(self.engine.ties() >= ties.len());
+        let bindings: Vec<_> = self.model.holders.iter().filter(|holder| holder.session.is_some()).collect();
+        assert!(self.engine.bindings() >= bindings.len());
     }
 }
 
@@ -658,7 +658,7 @@ fn why(fault: &Fault) -> Why {
     }
 }
 
-/// A lock as it travels: without ties.
+/// A lock as it travels: without bindings.
 fn bare_lock(lock: &Lock) -> Vec<(Owner, Lease)> {
     lock.iter().map(|(owner, lease)| (owner.clone(), Lease { client: None, ..*lease })).collect()
 }

@@ -66,7 +66,7 @@ fn an_upgrader_whose_lock_is_deleted_gets_null() {
 }
 
 #[test]
-fn b98_a_flush_serves_every_line() {
+fn b98_a_flush_serves_every_queue() {
     check(
         "A acquire k 100                -> #1
          A acquire 1:l 100              -> #2
@@ -132,7 +132,7 @@ fn a_mirror_that_was_set_wrong_is_set_right() {
          stream                     -> k A granted, k B granted, k B mirrored
          @200
          mirror k
-         stream                     -> k A lapsed, k B lapsed",
+         stream                     -> k A expired, k B expired",
     );
 }
 

@@ -3,7 +3,7 @@
 use super::check;
 
 #[test]
-fn lapses_and_what_comes_too_late() {
+fn expiries_and_what_comes_too_late() {
     check(
         "A acquire k 100 by 7   -> #1
          A acquire l 100        -> #2
@@ -15,8 +15,8 @@ fn lapses_and_what_comes_too_late() {
          A renew k 100          -> null
          A release k            -> null
          B release k            -> null
-         log                    -> k A (7) x1 Release late by 30, k A (7) x1 Renewal late by 30, k A (7) x1 lapsed after 99
-         stats                  -> Stats { grants: 2, refusals: 0, handoffs: 0, releases: 1, lapses: 1, revocations: 0, closures: 0, deadlocks: 0, late_renewals: 1, late_releases: 1, restored: 0 }",
+         log                    -> k A (7) x1 Release late by 30, k A (7) x1 Renewal late by 30, k A (7) x1 expired after 99
+         stats                  -> Stats { grants: 2, refusals: 0, handoffs: 0, releases: 1, expiries: 1, revocations: 0, closures: 0, deadlocks: 0, late_renewals: 1, late_releases: 1, restored: 0 }",
     );
 }
 
@@ -28,16 +28,16 @@ fn the_same_within_a_minute_is_one_entry() {
          A acquire k 100    -> #2
          B acquire l 100    -> #3
          @400
-         log                -> k A x1 lapsed after 99
+         log                -> k A x1 expired after 99
          @60400
          A acquire k 100    -> #4
          @60600
-         log                -> k A x2 lapsed after 99
+         log                -> k A x2 expired after 99
          log 1
          C acquire m 1      -> #5
          @60700
          C acquire m 1      -> #6
-         log                -> m C x1 lapsed after 0",
+         log                -> m C x1 expired after 0",
     );
 }
 
@@ -53,13 +53,13 @@ fn many_waits_do_not_push_the_rest_out() {
          C acquire k 100 wait 1100      -> waits
          D acquire k 100 wait 1200      -> waits
          @2000                          -> B: null, C: null, D: null
-         log                            -> k D x3 waited 1200, granted: false, l A x1 lapsed after 0",
+         log                            -> k D x3 waited 1200, granted: false, l A x1 expired after 0",
     );
 }
 
-/// More is kept than shown: many leases can lapse before the first of their owners comes back.
+/// More is kept than shown: many leases can expire before the first of their owners comes back.
 #[test]
-fn a_late_request_is_noticed_though_its_lapse_is_no_longer_shown() {
+fn a_late_request_is_noticed_though_its_expiry_is_no_longer_shown() {
     check(
         "log 1
          A acquire k 100    -> #1
@@ -67,7 +67,7 @@ fn a_late_request_is_noticed_though_its_lapse_is_no_longer_shown() {
          @200
          C acquire k 100    -> #3
          C acquire l 100    -> #4
-         log                -> l B x1 lapsed after 99
+         log                -> l B x1 expired after 99
          A renew k 100      -> null
          log                -> k A x1 Renewal late by 100",
     );
@@ -116,7 +116,7 @@ fn leases_that_somebody_ended() {
          A acquire l 100                -> #4
          @100!
          del l
-         log                            -> l A x1 lapsed after 99, k B x1 broken by Deletion, k A (7) x1 broken by Deletion, k B x1 broken by Break",
+         log                            -> l A x1 expired after 99, k B x1 broken by Deletion, k A (7) x1 broken by Deletion, k B x1 broken by Break",
     );
 }
 
@@ -144,7 +144,7 @@ fn a_connection_that_closed_under_a_holder() {
          @60
          A renew k 100                  -> null
          A release k                    -> null
-         log                            -> k A (tied to 7) x1 Release late by 20, k A (tied to 7) x1 Renewal late by 20, k A (tied to 7) x1 closed after 40",
+         log                            -> k A (bound to 7) x1 Release late by 20, k A (bound to 7) x1 Renewal late by 20, k A (bound to 7) x1 closed after 40",
     );
 }
 
@@ -153,14 +153,14 @@ fn the_connection_behind_a_lease() {
     check(
         "A acquire k 100            -> #1
          A renew k 100 by 7         -> #1
-         tied                       -> 0
+         bound                       -> 0
          A renew k 100 session 8    -> #1
          A renew k 100 by 9         -> #1
-         tied                       -> 1
+         bound                       -> 1
          close 9
-         look k                     -> A alone x1 #1 for 100 tied
+         look k                     -> A alone x1 #1 for 100 bound
          @100
          A renew k 100              -> null
-         log                        -> k A (tied to 8) x1 Renewal late by 0, k A (tied to 8) x1 lapsed after 99",
+         log                        -> k A (bound to 8) x1 Renewal late by 0, k A (bound to 8) x1 expired after 99",
     );
 }

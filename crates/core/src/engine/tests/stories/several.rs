@@ -1,4 +1,4 @@
-//! Several keys at once: all or none, one place in line.
+//! Several keys at once: all or none, one place in the queue.
 
 use super::check;
 
@@ -69,7 +69,7 @@ fn it_passes_nobody_either() {
 }
 
 #[test]
-fn when_it_leaves_those_behind_it_pass_in_all_its_lines() {
+fn when_it_leaves_those_behind_it_pass_in_all_its_queues() {
     check(
         "B acquire y 100                -> #1
          A acquire x,y,z 100 wait 50    -> waits
@@ -81,7 +81,7 @@ fn when_it_leaves_those_behind_it_pass_in_all_its_lines() {
 }
 
 #[test]
-fn a_grant_lets_go_of_chains_of_lines() {
+fn a_grant_lets_go_of_chains_of_queues() {
     check(
         "A acquire a 100                -> #1
          B acquire a,b 100 wait ever    -> waits
@@ -123,7 +123,7 @@ fn it_waits_for_the_last_of_its_keys() {
 }
 
 #[test]
-fn opposite_orders_are_one_line() {
+fn opposite_orders_are_one_queue() {
     check(
         "A acquire x,y 100              -> #1
          B acquire y,x 100 wait ever    -> waits
@@ -150,7 +150,7 @@ fn the_same_keys_in_another_order_are_the_same_request() {
 }
 
 #[test]
-fn a_circle_through_several_keys() {
+fn a_cycle_through_several_keys() {
     check(
         "A acquire a 100                -> #1
          B acquire b 100                -> #2
@@ -163,7 +163,7 @@ fn a_circle_through_several_keys() {
 }
 
 #[test]
-fn one_who_waits_for_several_holds_nothing_and_closes_no_circle() {
+fn one_who_waits_for_several_holds_nothing_and_closes_no_cycle() {
     check(
         "A acquire a 100                -> #1
          B acquire b 100                -> #2

@@ -25,7 +25,7 @@ fn b18_each_reader_has_its_own_lease() {
          look k                         -> A shared x1 #1 for 4600 | C
          @4999
          @5000                          -> C: #3
-         stream                         -> k A granted, k B granted, k B lapsed, k A lapsed, k C granted",
+         stream                         -> k A granted, k B granted, k B expired, k A expired, k C granted",
     );
 }
 
@@ -87,7 +87,7 @@ fn a_limit_of_one_stands_alone_among_the_shared() {
 }
 
 #[test]
-fn b38_a_semaphore_serves_its_line_in_order() {
+fn b38_a_semaphore_serves_its_queue_in_order() {
     check(
         "A acquire k 100 shared limit 2             -> #1
          B acquire k 100 shared limit 2             -> #2
@@ -116,7 +116,7 @@ fn b40_a_place_of_a_semaphore_comes_back_by_itself() {
 }
 
 #[test]
-fn reentry_by_a_shared_holder_passes_the_line_and_keeps_its_mode() {
+fn reentry_by_a_shared_holder_passes_the_queue_and_keeps_its_mode() {
     check(
         "A acquire k 100 shared limit 2     -> #1
          W acquire k 100 wait ever          -> waits
@@ -167,7 +167,7 @@ fn an_upgrade_beside_others_is_null_or_waits_ahead_of_all() {
 }
 
 #[test]
-fn an_upgrade_alone_passes_the_line() {
+fn an_upgrade_alone_passes_the_queue() {
     check(
         "A acquire k 100 shared     -> #1
          W acquire k 100 wait ever  -> waits

@@ -18,7 +18,7 @@ fn first_come_first_served_and_nobody_gets_in_between() {
 }
 
 #[test]
-fn b28_lapse_wakes_the_next_waiter() {
+fn b28_expiry_wakes_the_next_waiter() {
     check(
         "A acquire k 100            -> #1
          B acquire k 100 wait ever  -> waits
@@ -28,12 +28,12 @@ fn b28_lapse_wakes_the_next_waiter() {
          @100                       -> B: #2
          due                        -> 200
          look k                     -> B alone x1 #2 for 100 | C
-         stream                     -> k A granted, k A lapsed, k B granted",
+         stream                     -> k A granted, k A expired, k B granted",
     );
 }
 
 #[test]
-fn a_newcomer_before_the_alarm_does_not_pass_the_line() {
+fn a_newcomer_before_the_alarm_does_not_pass_the_queue() {
     check(
         "A acquire k 100            -> #1
          B acquire k 100 wait ever  -> waits
@@ -144,7 +144,7 @@ fn b26_nobody_is_dropped_before_its_own_wait_ends() {
 }
 
 #[test]
-fn b33_a_waiter_whose_client_is_gone_leaves_the_line() {
+fn b33_a_waiter_whose_client_is_gone_leaves_the_queue() {
     check(
         "A acquire k 100            -> #1
          B acquire k 100 wait ever  -> waits
@@ -156,7 +156,7 @@ fn b33_a_waiter_whose_client_is_gone_leaves_the_line() {
 }
 
 #[test]
-fn a_grant_that_could_not_be_told_is_handed_on() {
+fn a_grant_that_could_not_be_told_is_handed_off() {
     check(
         "A acquire k 100            -> #1
          B acquire k 100 wait ever  -> waits
@@ -208,7 +208,7 @@ fn an_upgrade_that_could_not_be_told_leaves_the_holder_as_it_was() {
 }
 
 #[test]
-fn a_grant_of_several_keys_that_could_not_be_told_is_handed_on() {
+fn a_grant_of_several_keys_that_could_not_be_told_is_handed_off() {
     check(
         "A acquire a 100                -> #1
          B acquire a,b 100 wait ever    -> waits
@@ -289,7 +289,7 @@ fn the_queue_is_bounded_and_a_takeover_needs_no_new_place() {
 }
 
 #[test]
-fn reentry_passes_the_line() {
+fn reentry_passes_the_queue() {
     check(
         "A reenter k 100            -> #1
          B acquire k 100 wait ever  -> waits
@@ -324,7 +324,7 @@ fn b83_a_server_that_decides_no_longer_lets_everyone_go() {
 }
 
 #[test]
-fn a_wait_that_would_close_a_circle_is_an_error_at_once() {
+fn a_wait_that_would_close_a_cycle_is_an_error_at_once() {
     check(
         "A acquire a 100            -> #1
          B acquire b 100            -> #2
@@ -336,7 +336,7 @@ fn a_wait_that_would_close_a_circle_is_an_error_at_once() {
 }
 
 #[test]
-fn a_circle_is_named_in_its_order() {
+fn a_cycle_is_named_in_its_order() {
     check(
         "A acquire a 100            -> #1
          B acquire b 100            -> #2
@@ -351,7 +351,7 @@ fn a_circle_is_named_in_its_order() {
 }
 
 #[test]
-fn a_circle_may_run_through_the_waiters_ahead() {
+fn a_cycle_may_run_through_the_waiters_ahead() {
     check(
         "A acquire a 100                    -> #1
          B acquire b 100 shared             -> #2
@@ -363,7 +363,7 @@ fn a_circle_may_run_through_the_waiters_ahead() {
 }
 
 #[test]
-fn an_upgrade_whose_lease_has_ended_closes_no_circle() {
+fn an_upgrade_whose_lease_has_ended_closes_no_cycle() {
     check(
         "A acquire l 100 shared     -> #1
          C acquire l 50 shared      -> #2
@@ -376,7 +376,7 @@ fn an_upgrade_whose_lease_has_ended_closes_no_circle() {
 }
 
 #[test]
-fn a_lease_that_has_ended_closes_no_circle() {
+fn a_lease_that_has_ended_closes_no_cycle() {
     check(
         "A acquire a 50             -> #1
          B acquire b 100            -> #2
@@ -415,7 +415,7 @@ fn what_is_due_beyond_reach_is_served_by_the_next_drain_that_reaches_it() {
 }
 
 #[test]
-fn a_circle_through_keys_beyond_reach_is_found_by_the_next_drain_that_reaches_them() {
+fn a_cycle_through_keys_beyond_reach_is_found_by_the_next_drain_that_reaches_them() {
     check(
         "A acquire k 100            -> #1
          B acquire l 100            -> #2
@@ -431,7 +431,7 @@ fn a_circle_through_keys_beyond_reach_is_found_by_the_next_drain_that_reaches_th
 }
 
 #[test]
-fn a_circle_beyond_reach_is_also_found_for_a_request_that_was_sent_again() {
+fn a_cycle_beyond_reach_is_also_found_for_a_request_that_was_sent_again() {
     check(
         "A acquire k 100            -> #1
          B acquire l 100            -> #2
@@ -444,7 +444,7 @@ fn a_circle_beyond_reach_is_also_found_for_a_request_that_was_sent_again() {
 }
 
 #[test]
-fn an_upgrade_may_close_a_circle_through_another_wait_of_its_owner() {
+fn an_upgrade_may_close_a_cycle_through_another_wait_of_its_owner() {
     check(
         "A acquire k 100 shared limit 2             -> #1
          B acquire k 100 shared limit 2             -> #2
@@ -484,6 +484,6 @@ fn what_is_counted() {
          break b                    -> 1
          @200
          B renew a 100              -> null
-         stats                      -> Stats { grants: 4, refusals: 2, handoffs: 1, releases: 1, lapses: 1, revocations: 1, closures: 0, deadlocks: 0, late_renewals: 1, late_releases: 0, restored: 0 }",
+         stats                      -> Stats { grants: 4, refusals: 2, handoffs: 1, releases: 1, expiries: 1, revocations: 1, closures: 0, deadlocks: 0, late_renewals: 1, late_releases: 0, restored: 0 }",
     );
 }

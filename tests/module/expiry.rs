@@ -1,6 +1,6 @@
 //! Leases that end by time, many at once, among many other keys that expire.
 //!
-//! A fence is the server's wall clock at its grant, in microseconds, so it tells when a lock was handed on, whatever
+//! A fence is the server's wall clock at its grant, in microseconds, so it tells when a lock was handed off, whatever
 //! the machine makes of connections and threads.
 
 use redislock_testkit::{Client, Server, cmd, every_server, send, until_blocked};
@@ -14,7 +14,7 @@ fn fill(server: &Server, count: usize) {
     }
 }
 
-/// A lock that lapses, and the client that waits for it.
+/// A lock that expires, and the client that waits for it.
 struct Turn {
     ttl: i64,
     /// When its lease began, as the server's clock has it, in microseconds.
@@ -24,7 +24,7 @@ struct Turn {
 
 impl Turn {
     /// The leases begin when all wait, so that they end while nothing else goes on.
-    fn line_up(server: &Server, count: usize) -> Vec<Turn> {
+    fn queue_up(server: &Server, count: usize) -> Vec<Turn> {
         let mut control = server.connect();
         let mut turns = Vec::new();
         for n in 0..count {
@@ -39,12 +39,12 @@ impl Turn {
 }
 
 every_server! {
-    /// A thousand locks lapse among many other volatile keys: none is handed on before its time, each once.
-    fn b90_a_thousand_lapses(version) {
+    /// A thousand locks expire among many other volatile keys: none is handed off before its time, each once.
+    fn b90_a_thousand_expiries(version) {
         let count = 1_000;
         let server = Server::builder(version).config("maxclients", 4_000).start();
         fill(&server, 50_000);
-        let mut turns = Turn::line_up(&server, count);
+        let mut turns = Turn::queue_up(&server, count);
         let mut control = server.connect();
         for (n, turn) in turns.iter_mut().enumerate() {
             turn.ttl = 200 + (n as i64 * 37 % 500);
@@ -59,7 +59,7 @@ every_server! {
             let fence = turn.next.read().int();
             let held = fence - turn.since;
             // A millisecond is what the server's clock rounds away.
-            assert!(held >= turn.ttl * 1_000 - 1_000, "k{n} of {} ms was handed on after {held} us", turn.ttl);
+            assert!(held >= turn.ttl * 1_000 - 1_000, "k{n} of {} ms was handed off after {held} us", turn.ttl);
             latest = latest.max(held - turn.ttl * 1_000);
         }
         println!("the latest of {count}: {latest} us after its deadline");
@@ -68,8 +68,8 @@ every_server! {
         assert_eq!(server.info("lock_panics"), "0");
     }
 
-    /// Leases of one key that end and pass on along a line, each in its time.
-    fn a_line_in_which_nobody_releases(version) {
+    /// Leases of one key that end and pass on along a queue, each in its time.
+    fn a_queue_in_which_nobody_releases(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 50).int();
