@@ -12,7 +12,7 @@ use crate::server::{clock, import, quarantine};
 use crate::step::{Step, catch_up};
 use crate::waiting::{iterations, timers};
 use crate::{majority, state};
-use redislock_core::{Engine, Fault, Millis, Now, Verdict};
+use redislock_core::{Engine, Fault, Millis, Now, Outcome};
 
 pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
     timers::fired(purpose);
@@ -43,12 +43,12 @@ pub(crate) fn overdue(ctx: Ctx<'_>) {
 
 /// The server has just taken locks away. Where it can tell, they come back before its next command: that may begin a
 /// failover, and then nothing can be written any more.
-pub(crate) fn put_back(ctx: Ctx<'_>) {
+pub(crate) fn restore_locks(ctx: Ctx<'_>) {
     if restore::has_lost()
-        && writes::ask(ctx).let_undo()
+        && writes::ask(ctx).allows_restore()
         && let Some(mut step) = Step::begin(ctx, &[])
     {
-        step.put_back();
+        step.restore_locks();
         step.end();
     }
 }
@@ -104,17 +104,17 @@ fn write(ctx: Ctx<'_>, now: Millis) {
     }
     let answer = writes::ask(ctx);
     let Some(mut step) = Step::begin(ctx, &[]) else { return };
-    if answer.let_undo() {
-        step.put_back();
+    if answer.allows_restore() {
+        step.restore_locks();
         quarantine::record(ctx);
     }
     match answer {
         Writes::Taken => step.end_leases_and_hand_off(),
         Writes::Refused | Writes::Paused => timers::hold_off(now),
         // A replica must not end a lease, though on Redis 6.2 its timers see expired keys.
-        Writes::Replica => step.engine().abdicate(&Verdict::Unblocked, now),
+        Writes::Replica => step.engine().step_down(&Outcome::Unblocked, now),
         Writes::ClusterDown => {
-            step.engine().dismiss_all(&Verdict::Fault(Fault::ClusterDown), now);
+            step.engine().dismiss_all(&Outcome::Fault(Fault::ClusterDown), now);
             timers::hold_off(now);
         }
     }

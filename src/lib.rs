@@ -13,7 +13,7 @@
 //! - `step`: transactions of the core, with the server's keys and clients
 //! - `held`: answers that wait for that
 //! - `state`: what is not in the keys themselves
-//! - `journal`: what the module writes to the server's log
+//! - `logging`: what the module writes to the server's log
 //! - `waiting`: blocked clients and timers
 //! - `keyspace`: keys, records, and locks as bytes
 //! - `reply`: replies and errors
@@ -22,11 +22,11 @@
 
 mod callbacks;
 mod commands;
+mod confirmation;
 mod drain;
 mod ffi;
-mod held;
-mod journal;
 mod keyspace;
+mod logging;
 mod majority;
 mod reply;
 mod server;
@@ -58,6 +58,6 @@ fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
     quarantine::started(ctx);
     took("the INFO section", info::register(ctx))?;
     took("the event subscriptions", events::subscribe(ctx))?;
-    journal::greet(ctx);
+    logging::log_startup(ctx);
     Ok(())
 }

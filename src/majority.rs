@@ -9,17 +9,17 @@
 //!
 //! The filter only wakes the module, since any client can send the same words. The facts come from ROLE and INFO.
 
+use crate::confirmation::fault_of;
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::replication::{self, Signal};
 use crate::ffi::{Ctx, command_filter, inner_call};
-use crate::held::fault_of;
-use crate::journal::{self, Condition};
+use crate::logging::{self, Condition};
 use crate::server::links::{self, Connection};
 use crate::server::{clock, quarantine, resync, role, settings};
 use crate::state::{self, State};
 use crate::waiting::timers;
 use redislock_core::quorum::{Ack, Link, LinkState, Refusal};
-use redislock_core::{Fault, Millis, Verdict};
+use redislock_core::{Fault, Millis, Outcome};
 
 /// How often the replicas' connections are looked at without a reason, in milliseconds.
 const SURVEY_INTERVAL: u64 = 90;
@@ -82,7 +82,7 @@ pub(crate) fn configure(ctx: Ctx<'_>) -> Result<(), String> {
 
     if previous != current {
         let failed = state.quorum.configure(current);
-        state.fail(failed, &Verdict::Fault(Fault::NoMajority), clock::now().0.at);
+        state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock::now().0.at);
     }
 
     if previous.replicas != current.replicas {
@@ -153,14 +153,14 @@ pub(crate) fn work(ctx: Ctx<'_>) {
         if let Err(refusal) = state.quorum.admit(now)
             && !state.engine.queues().is_empty()
         {
-            state.engine.dismiss_all(&Verdict::Fault(fault_of(refusal)), now);
+            state.engine.dismiss_all(&Outcome::Fault(fault_of(refusal)), now);
             timers::drain_before_sleep();
         }
     }
 
     let condition = Condition::of(&state.quorum, now);
     if let Some(previous) = WORK.borrow().logged.replace(condition) {
-        journal::condition_changed(ctx, previous, condition, state.quorum.quarantine(now));
+        logging::condition_changed(ctx, previous, condition, state.quorum.quarantine(now));
     }
 }
 
@@ -214,7 +214,7 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 
     if !round.failed.is_empty() {
         let refusal = state.quorum.admit(now).err().unwrap_or(Refusal::NoMajority);
-        state.fail(round.failed, &Verdict::Fault(fault_of(refusal)), now);
+        state.fail(round.failed, &Outcome::Fault(fault_of(refusal)), now);
     }
     if has_answers {
         // Where the server's tick has called, no drain may follow.

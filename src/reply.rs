@@ -1,7 +1,7 @@
 //! What callers are told: replies, and errors with a code and what to do.
 
 use crate::ffi::Ctx;
-use redislock_core::{Decision, Fault, Fence, Form, Grant, HOLDS_MAX, Owner, Verdict};
+use redislock_core::{AcquireKind, Completion, Fault, Fence, Grant, HOLDS_MAX, Outcome, Owner};
 use std::borrow::Cow;
 
 #[derive(Debug)]
@@ -11,7 +11,7 @@ pub(crate) enum Reply {
     Null,
     Bytes(Vec<u8>),
     /// A grant, in the form that was asked for.
-    Grant(Grant, Form),
+    Grant(Grant, AcquireKind),
     Array(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
     /// The outcome of the request will be in its mailbox.
@@ -41,8 +41,8 @@ impl Reply {
             Self::Int(value) => ctx.reply_int(value),
             Self::Null => ctx.reply_null(),
             Self::Bytes(bytes) => ctx.reply_bytes(&bytes),
-            Self::Grant(grant, Form::Acquire) => Self::int(grant.fence.get()).send(ctx),
-            Self::Grant(grant, Form::Reenter { .. }) => {
+            Self::Grant(grant, AcquireKind::Acquire) => Self::int(grant.fence.get()).send(ctx),
+            Self::Grant(grant, AcquireKind::Reenter { .. }) => {
                 ctx.reply_array(2);
                 Self::int(grant.holds.get()).send(ctx);
                 Self::int(grant.fence.get()).send(ctx);
@@ -77,11 +77,11 @@ pub(crate) const REPLACED: &str =
     "REPLACED the same owner asked again on another connection, which waits in this place";
 
 /// Answers a request that has waited.
-pub(crate) fn decision(ctx: Ctx<'_>, decision: &Decision) {
-    let answer = match &decision.verdict {
-        Verdict::Granted(grant) => Ok(Reply::Grant(*grant, decision.form)),
-        Verdict::Refused => Ok(Reply::Null),
-        other => Err(Error::of_verdict(other)),
+pub(crate) fn completion(ctx: Ctx<'_>, completion: &Completion) {
+    let answer = match &completion.outcome {
+        Outcome::Granted(grant) => Ok(Reply::Grant(*grant, completion.kind)),
+        Outcome::Refused => Ok(Reply::Null),
+        other => Err(Error::of_outcome(other)),
     };
     send(ctx, answer);
 }
@@ -102,10 +102,10 @@ impl Error {
     ));
 
     /// The error for a request that has ended without a grant or a refusal.
-    pub(crate) fn of_verdict(verdict: &Verdict) -> Self {
-        match verdict {
-            Verdict::Fault(fault) => fault.clone().into(),
-            Verdict::Replaced => Self::new(REPLACED),
+    pub(crate) fn of_outcome(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Fault(fault) => fault.clone().into(),
+            Outcome::Replaced => Self::new(REPLACED),
             _ => Self::new("UNBLOCKED this server is no longer the primary"),
         }
     }
@@ -124,7 +124,7 @@ impl From<Fault> for Error {
 /// The error message for a fault, with its code.
 pub(crate) fn explain(fault: Fault) -> String {
     match fault {
-        Fault::Held(fence) => format!(
+        Fault::AlreadyHeld(fence) => format!(
             "HELD {} this owner holds the lock already: LOCK.REENTER nests, LOCK.RENEW confirms",
             fence.get()
         ),

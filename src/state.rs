@@ -1,11 +1,11 @@
 //! The module's state: the engine of the core, and the clients that wait.
 
+use crate::confirmation::Unconfirmed;
 use crate::ffi::Ctx;
 use crate::ffi::detached;
 use crate::ffi::main_thread::MainThread;
-use crate::held::Held;
 use crate::server::{clock, role, settings};
-use crate::waiting::clients::{Answer, Clients};
+use crate::waiting::clients::{Clients, PendingReply};
 use once_cell::sync::OnceCell;
 use redislock_core::quorum::Quorum;
 use redislock_core::{Engine, Millis};
@@ -17,7 +17,7 @@ static STATE: OnceCell<MainThread<State>> = OnceCell::new();
 pub(crate) struct State {
     pub(crate) engine: Engine,
     pub(crate) clients: Clients,
-    pub(crate) quorum: Quorum<Held>,
+    pub(crate) quorum: Quorum<Unconfirmed>,
     /// How many answers have become errors because the replicas did not confirm them.
     pub(crate) unconfirmed: u64,
 }
@@ -41,14 +41,18 @@ pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
 
 impl State {
     /// Gives an answer to its mailbox or to its blocked client. A grant for a client that is gone is undone.
-    pub(crate) fn deliver(&mut self, answer: Answer, now: Millis) {
+    pub(crate) fn deliver(&mut self, answer: PendingReply, now: Millis) {
         let unposted = match answer {
-            Answer::Decision(decision) => self.engine.post(decision, now).map(Answer::Decision),
+            PendingReply::Completion(completion) => {
+                self.engine.post(completion, now).map(PendingReply::Completion)
+            }
             other => Some(other),
         };
 
-        if let Some(Answer::Decision(unheard)) = unposted.and_then(|answer| self.clients.decide(answer)) {
-            self.engine.undo_unless_shown(unheard);
+        if let Some(PendingReply::Completion(undelivered)) =
+            unposted.and_then(|answer| self.clients.decide(answer))
+        {
+            self.engine.undo_unless_shown(undelivered);
         }
     }
 }

@@ -3,20 +3,20 @@
 //! The end is explicit. First the keys are closed, then waiters are answered and timers are set. Events are published
 //! last, because a module that receives one may send LOCK commands and change keys.
 
+use crate::confirmation::{Unconfirmed, fault_of};
 use crate::ffi::{Ctx, Str};
-use crate::held::{Held, fault_of};
-use crate::journal;
-use crate::keyspace::departure::{self, Departure};
 use crate::keyspace::keys::Keys;
+use crate::keyspace::removal::{self, Removal};
 use crate::keyspace::restore;
+use crate::logging;
 use crate::reply::{Error, Reply};
 use crate::server::{clock, import, quarantine, role, settings, writes};
 use crate::state::{self, State};
-use crate::waiting::clients::{Answer, Subject};
+use crate::waiting::clients::{PendingReply, Subject};
 use crate::waiting::inbox::{self, Message};
 use crate::waiting::{mailboxes, timers};
 use redislock_core::{
-    Decision, Engine, Key, Keyspace, Means, Millis, Note, Now, Provisional, Read, WaiterId,
+    BreakCause, Completion, DeferredEvent, Engine, Key, Keyspace, Millis, Now, Provisional, Read, WaiterId,
 };
 use std::cell::RefMut;
 
@@ -94,8 +94,9 @@ impl<'a> Step<'a> {
     }
 
     /// Holds the answer to a request for a lock back, until the replicas have confirmed it.
-    pub(crate) fn hold_decision(&mut self, decision: Decision, provisional: Provisional) {
-        self.state.hold(Held { answer: Answer::Decision(decision), provisional }, self.now.at);
+    pub(crate) fn hold_completion(&mut self, completion: Completion, provisional: Provisional) {
+        self.state
+            .hold(Unconfirmed { answer: PendingReply::Completion(completion), provisional }, self.now.at);
     }
 
     /// Blocks the caller, and sends this reply when the replicas have confirmed it.
@@ -105,13 +106,13 @@ impl<'a> Step<'a> {
             return Err(Error::new("ERR the server can't block this client"));
         }
 
-        self.state.hold(Held { answer: Answer::Reply(id, Ok(reply)), provisional }, self.now.at);
+        self.state.hold(Unconfirmed { answer: PendingReply::Reply(id, Ok(reply)), provisional }, self.now.at);
         Ok(Reply::Sent)
     }
 
     /// Puts the locks back that the server has taken away. That only undoes a write of the server, so it is right even
     /// while the server takes no writes from clients.
-    pub(crate) fn put_back(&mut self) {
+    pub(crate) fn restore_locks(&mut self) {
         self.keys.record_lost();
         for key in restore::lost() {
             self.keys.open(key.as_key());
@@ -142,7 +143,7 @@ impl<'a> Step<'a> {
     pub(crate) fn end(mut self) {
         self.keys.close();
         for key in std::mem::take(&mut self.keys.replaced) {
-            self.state.engine.note(Note::Key(key));
+            self.state.engine.defer(DeferredEvent::Key(key));
         }
         self.state.settle(self.now);
         timers::set(&self.state.engine, &self.state.clients, self.now.at);
@@ -158,16 +159,16 @@ impl State {
             self.receive(message, now.at);
         }
         self.engine.report_late();
-        journal::introduce(&mut self.engine.log);
+        logging::resolve_clients(&mut self.engine.log);
 
-        for mut decision in self.engine.take_decisions() {
+        for mut completion in self.engine.take_completions() {
             if settings::REPLICAS.is_on()
                 && let Some(provisional) =
-                    self.engine.make_provisional(&mut decision, now.at, mailboxes::lease_of)
+                    self.engine.make_provisional(&mut completion, now.at, mailboxes::lease_of)
             {
-                self.hold(Held { answer: Answer::Decision(decision), provisional }, now.at);
+                self.hold(Unconfirmed { answer: PendingReply::Completion(completion), provisional }, now.at);
             } else {
-                self.deliver(Answer::Decision(decision), now.at);
+                self.deliver(PendingReply::Completion(completion), now.at);
             }
         }
 
@@ -177,16 +178,16 @@ impl State {
     /// Answers the reads whose mailboxes have outcomes, or whose time is over.
     pub(crate) fn wake_readers(&mut self) {
         for read in self.engine.mailboxes_mut().take_woken() {
-            self.clients.decide(Answer::Read(read));
+            self.clients.decide(PendingReply::Read(read));
         }
     }
 
     /// Does what a callback has learned.
     pub(crate) fn receive(&mut self, message: Message, now: Millis) {
         let gone = match message {
-            Message::Note(note) => return self.engine.note(note),
-            Message::Departed(key, lock, means) => {
-                return self.engine.departed(now, key.as_key(), &lock, means);
+            Message::DeferredEvent(event) => return self.engine.defer(event),
+            Message::Removed(key, lock, cause) => {
+                return self.engine.removed(now, key.as_key(), &lock, cause);
             }
             Message::Restored { key, lock, is_evicted } => {
                 return self.engine.restored(now, key.as_key(), &lock, is_evicted);
@@ -199,7 +200,7 @@ impl State {
                 }
                 return;
             }
-            Message::Unheard(decision) => return self.engine.undo_unless_shown(decision),
+            Message::Undelivered(completion) => return self.engine.undo_unless_shown(completion),
             Message::Gone(client) => self.clients.gone(client),
             Message::Answered(client) => self.clients.answered_otherwise(client),
         };
@@ -212,42 +213,42 @@ impl State {
 }
 
 /// A lock has left its key for good, by these means; `None` if it lives on at another key.
-pub(crate) fn conclude(departure: Option<Departure>, means: Option<Means>) {
-    let Some(departure) = departure else { return };
-    let name = departure.name().as_bytes();
-    let Some(db) = departure.db else {
+pub(crate) fn report_removal(removal: Option<Removal>, cause: Option<BreakCause>) {
+    let Some(removal) = removal else { return };
+    let name = removal.name().as_bytes();
+    let Some(db) = removal.db else {
         // Redis 6.2 does not tell the database of a lock that another value replaced.
-        return leave(Message::Note(Note::Name(name.into())));
+        return submit(Message::DeferredEvent(DeferredEvent::Name(name.into())));
     };
     let key = Key { db, name }.to_buf();
-    if let Some(means) = means.filter(|means| !departure.is_moved || *means != Means::Deletion) {
+    if let Some(cause) = cause.filter(|cause| !removal.is_moved || *cause != BreakCause::Deletion) {
         // The server also removes the locks of a slot that has moved. It can't be asked about that while it removes a key.
-        let may_have_moved = role::is_cluster() && departure.lock.latest() > clock::now().0.at;
-        let departed = Message::Departed(key.clone(), departure.lock, means);
-        if may_have_moved { inbox::post(departed) } else { leave(departed) }
+        let may_have_moved = role::is_cluster() && removal.lock.latest() > clock::now().0.at;
+        let removed = Message::Removed(key.clone(), removal.lock, cause);
+        if may_have_moved { inbox::post(removed) } else { submit(removed) }
     }
-    leave(Message::Note(Note::Key(key)));
+    submit(Message::DeferredEvent(DeferredEvent::Key(key)));
 }
 
 /// Takes in what callbacks have left behind: a lock that no event has followed, so that another value has replaced it,
 /// and what happened while a command only looked.
 pub(crate) fn catch_up() {
-    conclude(departure::unexplained(), Some(Means::Replacement));
+    report_removal(removal::unexplained(), Some(BreakCause::Replacement));
     for message in inbox::take() {
         // Nobody broke a lock that has moved with its slot.
-        if !matches!(&message, Message::Departed(key, ..) if import::is_elsewhere(key.as_key())) {
-            leave(message);
+        if !matches!(&message, Message::Removed(key, ..) if import::is_elsewhere(key.as_key())) {
+            submit(message);
         }
     }
 }
 
 /// Takes in what a callback has learned, and calls for a drain if there is something to do. While a step runs,
 /// the message waits for its end.
-pub(crate) fn leave(message: Message) {
+pub(crate) fn submit(message: Message) {
     let Some(mut state) = state::borrow() else { return inbox::post(message) };
     let now = clock::now().0.at;
     state.receive(message, now);
-    journal::introduce(&mut state.engine.log);
+    logging::resolve_clients(&mut state.engine.log);
     if state.engine.has_work(now) || state.clients.has_due() {
         timers::drain_before_sleep();
     }

@@ -10,7 +10,7 @@
 
 mod curves;
 mod meter;
-mod neighbours;
+mod other_commands;
 mod scripts;
 mod table;
 mod today;
@@ -18,7 +18,7 @@ mod today;
 fn main() {
     let word = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     let word = word.unwrap_or_default().to_lowercase();
-    for table in [curves::table(), neighbours::table(), scripts::table()] {
+    for table in [curves::table(), other_commands::table(), scripts::table()] {
         table.print(&word);
     }
 }

@@ -20,11 +20,11 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let mut engine = Engine::new(0);
     match (record.change, engine.apply(None, &record)) {
-        (Change::Held(lease), Applied::Created(mut lock)) => {
+        (Change::Set(lease), Applied::Created(mut lock)) => {
             assert_eq!(lock.get(record.owner), Some(&lease));
             assert_eq!(engine.apply(Some(&mut lock), &record), Applied::Changed, "a record that comes twice");
         }
-        (Change::Gone, Applied::Changed) => {}
+        (Change::Removed, Applied::Changed) => {}
         (change, applied) => panic!("{change:?} has made {applied:?}"),
     }
     assert!(engine.counter.last() >= record.counter);

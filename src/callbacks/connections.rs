@@ -7,19 +7,19 @@
 use crate::ffi::Ctx;
 use crate::ffi::callbacks::Blocked;
 use crate::server::clock;
-use crate::step::leave;
-use crate::waiting::clients::Answer;
+use crate::step::submit;
+use crate::waiting::clients::PendingReply;
 use crate::waiting::inbox::Message;
 use crate::waiting::{mailboxes, timers};
 use crate::{reply, state};
-use redislock_core::{Client, Note};
+use redislock_core::{Client, DeferredEvent};
 
 pub(super) fn closed(client: u64) {
     if let Some(session) = Client::bound(client) {
-        leave(Message::Note(Note::Closed(session)));
+        submit(Message::DeferredEvent(DeferredEvent::Closed(session)));
     }
     if let Some(connection) = Client::new(client) {
-        leave(Message::Disconnected(connection));
+        submit(Message::Disconnected(connection));
     }
 }
 
@@ -29,12 +29,12 @@ pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
     let Some(answer) = state.clients.take_answer(client) else { return false };
 
     match answer {
-        Answer::Decision(decision) => {
-            state.engine.show_verdict(&decision.verdict);
-            reply::decision(ctx, &decision);
+        PendingReply::Completion(completion) => {
+            state.engine.show_outcome(&completion.outcome);
+            reply::completion(ctx, &completion);
         }
-        Answer::Reply(_, reply) => reply::send(ctx, reply),
-        Answer::Read(read) => {
+        PendingReply::Reply(_, reply) => reply::send(ctx, reply),
+        PendingReply::Read(read) => {
             let now = clock::now().0.at;
             reply::send(ctx, mailboxes::answer(&mut state.engine, read, now));
 
@@ -52,8 +52,8 @@ pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
 pub(super) fn answered(client: Blocked) {
     let unwritten = state::borrow().and_then(|mut state| state.clients.take_answer(client));
 
-    if let Some(Answer::Decision(decision)) = unwritten {
-        leave(Message::Unheard(decision));
+    if let Some(PendingReply::Completion(completion)) = unwritten {
+        submit(Message::Undelivered(completion));
     }
 }
 
@@ -61,10 +61,10 @@ pub(super) fn answered(client: Blocked) {
 pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
     if !answer(ctx, client) {
         ctx.reply_null();
-        leave(Message::Answered(client));
+        submit(Message::Answered(client));
     }
 }
 
 pub(super) fn disconnected(client: Blocked) {
-    leave(Message::Gone(client));
+    submit(Message::Gone(client));
 }

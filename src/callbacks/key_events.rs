@@ -2,37 +2,37 @@
 
 use crate::ffi::key::Content;
 use crate::ffi::{Ctx, OpenKey, Str, data_type, detached, events};
-use crate::keyspace::departure::{self, Departure};
+use crate::keyspace::removal::{self, Removal};
 use crate::keyspace::{keys, restore};
 use crate::server::{clock, role};
 use crate::state;
-use crate::step::{catch_up, conclude, leave};
+use crate::step::{catch_up, report_removal, submit};
 use crate::waiting::inbox::Message;
 use crate::waiting::{iterations, timers};
 use redis_module::raw;
-use redislock_core::{Db, Key, Lease, Lock, Means, Note, Owner};
+use redislock_core::{BreakCause, Db, DeferredEvent, Key, Lease, Lock, Owner};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The database that a key has just left by MOVE.
 static MOVED_FROM: AtomicU32 = AtomicU32::new(0);
 
 pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
-    let departure = departure::explained(ctx, key);
-    if let Some(Departure { db: Some(db), lock, .. }) = &departure {
+    let removal = removal::explained(ctx, key);
+    if let Some(Removal { db: Some(db), lock, .. }) = &removal {
         restore::unwatch(Key { db: *db, name: key.as_bytes() }, lock.latest());
     }
 
     match event {
         b"expired" | b"evicted" => {
-            if let Some(departure) = departure {
-                taken(ctx, departure, event == b"evicted");
+            if let Some(removal) = removal {
+                taken(ctx, removal, event == b"evicted");
             }
             return;
         }
-        b"rename_from" | b"move_from" => conclude(departure, None),
+        b"rename_from" | b"move_from" => report_removal(removal, None),
         // RENAME or SET over a lock publishes no `del`. MIGRATE does.
-        b"del" => conclude(departure, Some(Means::Deletion)),
-        _ => conclude(departure, Some(Means::Replacement)),
+        b"del" => report_removal(removal, Some(BreakCause::Deletion)),
+        _ => report_removal(removal, Some(BreakCause::Replacement)),
     }
     look_at_event(ctx, event, key);
     // Valkey 8.1 tells of the arrival on the caller's own connection, and leaves it in the other database then
@@ -51,7 +51,7 @@ pub(super) fn unlinked(db: Option<Db>, name: Str<'_>, lock: &Lock) {
         return;
     }
     let is_alive = lock.latest() > clock::now().0.at && is_alive(db, name);
-    conclude(departure::note(db, name, lock, is_alive), Some(Means::Replacement));
+    report_removal(removal::record(db, name, lock, is_alive), Some(BreakCause::Replacement));
     // Most often an event follows. If another value replaces the lock, there is none, and the drain looks at the queue.
     if state::borrow().is_some_and(|state| !state.engine.queues().is_empty() || state.engine.bindings() > 0) {
         timers::drain_before_sleep();
@@ -60,13 +60,13 @@ pub(super) fn unlinked(db: Option<Db>, name: Str<'_>, lock: &Lock) {
 
 pub(super) fn flushed(db: Option<Db>) {
     restore::forget(db);
-    leave(Message::Note(Note::Database(db)));
+    submit(Message::DeferredEvent(DeferredEvent::Database(db)));
 }
 
 pub(super) fn swapped(one: Db, other: Db) {
     catch_up();
     restore::swap(one, other);
-    leave(Message::Swapped(one, other));
+    submit(Message::Swapped(one, other));
 }
 
 /// The server and the module read different clocks, and round. So the server may expire a lock this much before its
@@ -78,21 +78,21 @@ const SAME_END: u64 = 2;
 ///
 /// Valkey also tells of an expiry when a command sets a time in the past. That was meant, and the key was alive until
 /// then.
-fn taken(ctx: Ctx<'_>, mut departure: Departure, is_evicted: bool) {
-    let has_expired = departure.lock.latest() <= clock::now().0.at;
-    if has_expired || (departure.is_alive && !is_evicted) {
-        for _ in departure.lock.iter().filter(|_| has_expired) {
-            ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, c"lock.lapsed", departure.name());
+fn taken(ctx: Ctx<'_>, mut removal: Removal, is_evicted: bool) {
+    let has_expired = removal.lock.latest() <= clock::now().0.at;
+    if has_expired || (removal.is_alive && !is_evicted) {
+        for _ in removal.lock.iter().filter(|_| has_expired) {
+            ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, c"lock.lapsed", removal.name());
         }
         // The lease has ended here, even if a dump has just read the lock. MIGRATE did not move it.
-        departure.is_moved = false;
-        return conclude(Some(departure), Some(Means::Deletion));
+        removal.is_moved = false;
+        return report_removal(Some(removal), Some(BreakCause::Deletion));
     }
-    let db = departure.db.unwrap_or_else(|| ctx.db());
-    let (key, lock) = (Key { db, name: departure.name().as_bytes() }.to_buf(), departure.lock);
+    let db = removal.db.unwrap_or_else(|| ctx.db());
+    let (key, lock) = (Key { db, name: removal.name().as_bytes() }.to_buf(), removal.lock);
     restore::taken(key.clone(), lock.clone(), is_evicted);
     if is_evicted || lock.latest().since(clock::now().0.at) > SAME_END {
-        leave(Message::Restored { key, lock, is_evicted });
+        submit(Message::Restored { key, lock, is_evicted });
     }
     // A key can expire under a command that then blocks. Newer nodes of a cluster look for every key in the slot of
     // that command, even when they call back.
@@ -151,11 +151,11 @@ fn look_at_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     }
     let key = Key { db, name: key.as_bytes() }.to_buf();
     if let Some(bindings) = bindings {
-        leave(Message::Note(Note::Arrived { key: key.clone(), bindings }));
+        submit(Message::DeferredEvent(DeferredEvent::Arrived { key: key.clone(), bindings }));
     }
     // A payload brings its own deadline, whatever time to live was said with it. And a lock can arrive without one, when
     // it was just put back or made persistent.
     if changes_ttl || event == b"restore" || !has_ttl {
-        leave(Message::Note(Note::Mirror(key)));
+        submit(Message::DeferredEvent(DeferredEvent::Mirror(key)));
     }
 }

@@ -10,15 +10,15 @@ mod persistence;
 mod roles;
 mod slots;
 
-use crate::ffi::callbacks::{Blocked, Purpose, Remembered};
+use crate::ffi::callbacks::{AuxData, Blocked, Purpose};
 use crate::ffi::command_filter::Filtered;
 use crate::ffi::info::Field;
 use crate::ffi::{Callbacks, Ctx, Str};
-use crate::keyspace::{departure, restore};
+use crate::keyspace::{removal, restore};
 use crate::server::{quarantine, replay_rights, role};
 use crate::step::catch_up;
 use crate::waiting::{iterations, timers};
-use crate::{drain, journal, majority, state};
+use crate::{drain, logging, majority, state};
 use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock};
 use std::ffi::CStr;
@@ -33,9 +33,9 @@ impl Callbacks for Module {
 
     /// The drain comes after all that can make work for it.
     fn tick(&self, ctx: Ctx<'_>) {
-        journal::users_loaded(ctx);
+        logging::users_loaded(ctx);
         restore::end_delay();
-        departure::forget_encoded();
+        removal::forget_encoded();
         catch_up();
         if role::is_cluster() {
             slots::look_for_moved_slots();
@@ -71,7 +71,7 @@ impl Callbacks for Module {
     }
 
     fn after_event(&self, ctx: Ctx<'_>) {
-        drain::put_back(ctx);
+        drain::restore_locks(ctx);
     }
 
     fn unlinked(&self, db: Option<Db>, name: Str<'_>, lock: &Lock) {
@@ -150,11 +150,11 @@ impl Callbacks for Module {
         persistence::rewrite(lock)
     }
 
-    fn remembered(&self) -> Remembered {
-        persistence::remembered()
+    fn aux_data(&self) -> AuxData {
+        persistence::aux_data()
     }
 
-    fn load_remembered(&self, remembered: Remembered) -> Result<(), DecodeError> {
-        persistence::load_remembered(remembered)
+    fn load_aux_data(&self, aux_data: AuxData) -> Result<(), DecodeError> {
+        persistence::load_aux_data(aux_data)
     }
 }

@@ -1,16 +1,16 @@
 //! What the module does when the server writes or loads a dump or the AOF.
 
 use super::key_events::is_loading;
-use crate::ffi::callbacks::{LoadProgress, Remembered};
+use crate::ffi::callbacks::{AuxData, LoadProgress};
 use crate::ffi::{Ctx, detached, events};
-use crate::keyspace::{departure, loading, restore};
+use crate::keyspace::{loading, removal, restore};
 use crate::server::{clock, import, quarantine, resync, role, settings};
-use crate::step::leave;
+use crate::step::submit;
 use crate::waiting::inbox::Message;
 use crate::waiting::timers;
 use crate::{drain, state};
 use redislock_core::record::{DecodeError, Timing, decode_lock, encode_lock, encode_records};
-use redislock_core::{Fault, Fence, KeyBuf, Lock, Note, Verdict};
+use redislock_core::{DeferredEvent, Fault, Fence, KeyBuf, Lock, Outcome};
 
 pub(super) fn loading() {
     restore::forget(None);
@@ -19,7 +19,7 @@ pub(super) fn loading() {
 
     if let Some(mut state) = state::borrow() {
         let failed = state.quorum.loading();
-        state.fail(failed, &Verdict::Fault(Fault::NoMajority), clock::now().0.at);
+        state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock::now().0.at);
     }
 }
 
@@ -36,7 +36,7 @@ impl LoadProgress for super::Module {
 pub(super) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
     quarantine::loaded(ctx, is_aof);
     loading::finish();
-    leave(Message::Note(Note::Database(None)));
+    submit(Message::DeferredEvent(DeferredEvent::Database(None)));
     if restore::has_lost() || quarantine::unrecorded().is_some() {
         timers::drain_before_sleep();
     }
@@ -73,7 +73,7 @@ pub(super) fn too_new(key: Option<KeyBuf>) {
 }
 
 pub(super) fn save(lock: &Lock) -> Vec<u8> {
-    departure::encoded(lock);
+    removal::encoded(lock);
     encode_lock(lock, timing_of_dumps())
 }
 
@@ -81,9 +81,9 @@ pub(super) fn rewrite(lock: &Lock) -> Vec<Vec<u8>> {
     encode_records(lock, last_fence(), timing_of_dumps()).collect()
 }
 
-pub(super) fn remembered() -> Remembered {
+pub(super) fn aux_data() -> AuxData {
     let timing = timing_of_dumps();
-    Remembered {
+    AuxData {
         // With something to remember, every dump needs the module. So a replica without it never comes online, and
         // confirms nothing.
         fence: last_fence().get().max(settings::REPLICAS.is_on().into()),
@@ -92,11 +92,11 @@ pub(super) fn remembered() -> Remembered {
     }
 }
 
-pub(super) fn load_remembered(remembered: Remembered) -> Result<(), DecodeError> {
-    let fence = Fence::new(remembered.fence).ok_or(DecodeError::Invalid("fence counter"))?;
+pub(super) fn load_aux_data(aux_data: AuxData) -> Result<(), DecodeError> {
+    let fence = Fence::new(aux_data.fence).ok_or(DecodeError::Invalid("fence counter"))?;
     raise(fence);
-    quarantine::recorded(remembered.quarantine);
-    for (key, bytes) in remembered.lost {
+    quarantine::recorded(aux_data.quarantine);
+    for (key, bytes) in aux_data.lost {
         restore::taken(key, decode_lock(&bytes, clock::timing(events::is_full_sync()))?, true);
     }
     Ok(())

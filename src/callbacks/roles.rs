@@ -7,8 +7,8 @@ use crate::keyspace::restore;
 use crate::server::{links, planned_failover, quarantine, resync, role, settings};
 use crate::step::Step;
 use crate::waiting::timers;
-use crate::{journal, majority, state};
-use redislock_core::Verdict;
+use crate::{logging, majority, state};
+use redislock_core::Outcome;
 
 /// On REPLICAOF the server disconnects blocked clients before this event, while its flags still say primary. Newer
 /// Valkey in a cluster leaves them blocked. A replica also gets the event when it is pointed to another primary.
@@ -51,7 +51,7 @@ fn follows(ctx: Ctx<'_>, was_primary: bool) {
 
     if was_primary {
         let failed = step.state().quorum.demoted();
-        step.state().fail(failed, &Verdict::Unblocked, now);
+        step.state().fail(failed, &Outcome::Unblocked, now);
     }
     if step.state().quorum.needs_full_sync_from_next_primary() {
         majority::force_full_sync();
@@ -59,8 +59,8 @@ fn follows(ctx: Ctx<'_>, was_primary: bool) {
 
     // The new primary has the locks that are away here, and does not send them again.
     restore::end_delay();
-    step.put_back();
-    step.engine().abdicate(&Verdict::Unblocked, now);
+    step.restore_locks();
+    step.engine().step_down(&Outcome::Unblocked, now);
     step.end();
 }
 
@@ -74,7 +74,7 @@ pub(super) fn replica_changed(ctx: Ctx<'_>, is_online: bool) {
     }
 
     if is_online {
-        journal::replica_connected(ctx);
+        logging::replica_connected(ctx);
 
         if quarantine::is_enabled() {
             quarantine::announce();
@@ -107,7 +107,7 @@ fn refuse_chained_sync(command: Filtered<'_>) {
 
     detached::with(|ctx| {
         if links::would_sync_fully(ctx, command.word(1), command.word(2)) {
-            journal::chained_sync_refused(ctx);
+            logging::chained_sync_refused(ctx);
             command.rename(c"QUIT");
         }
     });

@@ -1,9 +1,9 @@
 //! Finds waiters whose slot has moved to another node of the cluster.
 
 use crate::state;
-use crate::step::leave;
+use crate::step::submit;
 use crate::waiting::inbox::Message;
-use redislock_core::Note;
+use redislock_core::DeferredEvent;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many keys are looked at in a tick of the server, for slots that have moved.
@@ -18,8 +18,9 @@ pub(super) fn look_for_moved_slots() {
     let Some(state) = state::borrow().filter(|state| !state.engine.queues().is_empty()) else { return };
     let from = LOOKED_AT.load(Ordering::Relaxed);
     let samples = state.engine.queues().samples().skip(from).take(KEYS_A_TICK);
-    let notes: Vec<Note> = samples.map(|key| Note::Key(key.to_buf())).collect();
+    let deferred_events: Vec<DeferredEvent> = samples.map(|key| DeferredEvent::Key(key.to_buf())).collect();
     drop(state);
-    LOOKED_AT.store(if notes.len() < KEYS_A_TICK { 0 } else { from + KEYS_A_TICK }, Ordering::Relaxed);
-    notes.into_iter().map(Message::Note).for_each(leave);
+    LOOKED_AT
+        .store(if deferred_events.len() < KEYS_A_TICK { 0 } else { from + KEYS_A_TICK }, Ordering::Relaxed);
+    deferred_events.into_iter().map(Message::DeferredEvent).for_each(submit);
 }

@@ -2,7 +2,7 @@
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;
-use redislock_core::Form;
+use redislock_core::AcquireKind;
 
 pub(super) struct Acquire;
 
@@ -19,6 +19,6 @@ impl Command for Acquire {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        take(call, &[args.key()?], args, |_| Form::Acquire)
+        take(call, &[args.key()?], args, |_| AcquireKind::Acquire)
     }
 }

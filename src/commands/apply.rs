@@ -6,7 +6,7 @@ use crate::ffi::string::decimal;
 use crate::ffi::{Ctx, OpenKey, Str};
 use crate::keyspace::{keys, restore};
 use crate::server::{clock, quarantine, resync, role};
-use crate::{drain, journal, state};
+use crate::{drain, logging, state};
 use redislock_core::quorum::Beacon;
 use redislock_core::record::{DecodeError, Record, Timing, decode_record, encode_record};
 use redislock_core::{Applied, Change, Key, Offset};
@@ -63,7 +63,7 @@ fn hear(ctx: Ctx<'_>, beacon: Beacon) -> Result<Reply, Error> {
         let mut state = state::borrow().ok_or(Error::BUSY)?;
 
         if state.quorum.heard().is_none_or(|heard| heard.settings != beacon.settings) {
-            journal::compare_settings(ctx, beacon.settings);
+            logging::compare_settings(ctx, beacon.settings);
         }
         state.quorum.hear(beacon, clock::now().0.at);
         quarantine::hear(beacon);
@@ -103,7 +103,7 @@ pub(super) fn apply(
     // Whatever the dump before this AOF had for the key, the record is newer.
     restore::take(Key { db: ctx.db(), name: name.as_bytes() });
     // There is a lock at the primary, so there must be one here.
-    if matches!(key.content(), Content::Other) && record.change != Change::Gone {
+    if matches!(key.content(), Content::Other) && record.change != Change::Removed {
         key.remove();
     }
     let lock = if let Content::Lock(lock) = key.content() { Some(lock) } else { None };
@@ -126,7 +126,7 @@ pub(super) fn apply(
 /// Writes a record into this server's own AOF, and on a node that imports a slot also to its replicas. No server does
 /// that for a module's command by itself.
 fn pass_on(ctx: Ctx<'_>, name: Str<'_>, record: &Record<'_>) {
-    if record.change == Change::Gone {
+    if record.change == Change::Removed {
         return ctx.replicate_command();
     }
 

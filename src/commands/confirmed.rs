@@ -82,17 +82,17 @@ fn check(fence: Option<Fence>, owner: &[u8], token: Fence) -> Result<Reply, Erro
     if token > fence {
         return Err(cannot_wait());
     }
-    vouch_for(owner)?;
+    check_confirmed(owner)?;
 
     Ok(Reply::fence(Some(fence)))
 }
 
 /// For a request that relies on this owner's lease, and does not wait. Refuses it if the lease on record may be one that
 /// the replicas lack, or one that has ended in a lost part of the stream.
-pub(super) fn vouch_for(owner: &[u8]) -> Result<(), Error> {
+pub(super) fn check_confirmed(owner: &[u8]) -> Result<(), Error> {
     if !settings::REPLICAS.is_on() || !role::is_primary() {
         return Ok(());
     }
 
-    state::borrow().ok_or(Error::BUSY)?.vouch_for(owner, clock::now().0.at)
+    state::borrow().ok_or(Error::BUSY)?.check_confirmed(owner, clock::now().0.at)
 }

@@ -26,7 +26,7 @@ impl Command for Downgrade {
         {
             return Ok(Reply::Null);
         }
-        confirmed::vouch_for(owner)?;
+        confirmed::check_confirmed(owner)?;
 
         let answer = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;
         Ok(Reply::fence(answer))

@@ -50,7 +50,7 @@ impl Command for Guard {
         if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Err(Error::new("NOTHELD this owner does not hold the lock, and nothing was run"));
         }
-        confirmed::vouch_for(owner)?;
+        confirmed::check_confirmed(owner)?;
 
         let as_script = !is_inner(call.argv, &MAY_BLOCK) || writes::ask(call.ctx) != Writes::Taken;
         // The transaction is over: the inner command may be one of the module's own.

@@ -75,11 +75,11 @@ pub(super) fn look(
     };
     let mut seen = Seen { mode: "free", limit: None, holders: Vec::new() };
     // What has ended is not held, whatever still lies in memory.
-    let deferred = engine.deferred();
+    let pending = engine.pending_changes();
     for (owner, lease) in lock
         .into_iter()
         .flat_map(Lock::iter)
-        .filter_map(|(owner, lease)| Some((owner, deferred.apply(lease)?)))
+        .filter_map(|(owner, lease)| Some((owner, pending.apply(lease)?)))
         .filter(|(_, lease)| lease.runs(now))
         .take(most)
     {

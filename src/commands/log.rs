@@ -4,7 +4,7 @@ use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::server::clock;
 use crate::state;
 use crate::step::catch_up;
-use redislock_core::{Client, Entry, KeyBuf, Late, Means, Millis, Stuck, Trouble};
+use redislock_core::{BreakCause, Client, CycleMember, Entry, IncidentKind, KeyBuf, Late, Millis};
 
 pub(super) struct ShowLog;
 
@@ -58,39 +58,39 @@ fn show(entry: &Entry, now: Millis) -> Vec<(&'static str, Reply)> {
 
 /// The name of an event, and what belongs to it.
 fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
-    match &entry.incident.trouble {
-        Trouble::Expired { held } => ("lapsed", vec![("held", Reply::int(*held))]),
-        Trouble::Closed { held } => ("closed", vec![("held", Reply::int(*held))]),
-        Trouble::Late { request, by } => {
+    match &entry.incident.kind {
+        IncidentKind::Expired { held } => ("lapsed", vec![("held", Reply::int(*held))]),
+        IncidentKind::Closed { held } => ("closed", vec![("held", Reply::int(*held))]),
+        IncidentKind::Late { request, by } => {
             let command = match request {
                 Late::Renewal => "renew",
                 Late::Release => "release",
             };
             ("late", vec![("command", Reply::Bytes(command.into())), ("late", Reply::int(*by))])
         }
-        Trouble::Deadlock(cycle) => {
+        IncidentKind::Deadlock(cycle) => {
             let cycle = cycle.iter().map(|stuck| show_stuck(entry, stuck)).collect();
             ("deadlock", vec![("circle", Reply::Array(cycle))])
         }
-        Trouble::Broken { means, by } => {
-            let how = match means {
-                Means::Break => "break",
-                Means::Deletion => "del",
-                Means::Replacement => "overwritten",
+        IncidentKind::Broken { cause, by } => {
+            let how = match cause {
+                BreakCause::Break => "break",
+                BreakCause::Deletion => "del",
+                BreakCause::Replacement => "overwritten",
             };
             ("broken", vec![("how", Reply::Bytes(how.into())), ("by", show_client(entry, *by))])
         }
-        Trouble::Restored { is_evicted } => {
+        IncidentKind::Restored { is_evicted } => {
             let how = if *is_evicted { "evicted" } else { "expired" };
             ("restored", vec![("how", Reply::Bytes(how.into()))])
         }
-        Trouble::Waited { waited, is_granted } => {
+        IncidentKind::Waited { waited, is_granted } => {
             ("waited", vec![("waited", Reply::int(*waited)), ("granted", Reply::int(*is_granted))])
         }
     }
 }
 
-fn show_stuck(entry: &Entry, stuck: &Stuck) -> Reply {
+fn show_stuck(entry: &Entry, stuck: &CycleMember) -> Reply {
     let name = |key: &KeyBuf| Reply::Bytes(key.name.to_vec());
     Reply::Map(vec![
         ("owner", Reply::Bytes(stuck.owner.as_bytes().into())),
@@ -101,12 +101,12 @@ fn show_stuck(entry: &Entry, stuck: &Stuck) -> Reply {
 }
 
 fn show_client(entry: &Entry, client: Option<Client>) -> Reply {
-    let Some(contact) = entry.contact(client) else { return Reply::Null };
+    let Some(client_info) = entry.client_info(client) else { return Reply::Null };
     let mut fields = vec![
-        ("id", Reply::int(contact.client.id())),
-        ("addr", Reply::Bytes(contact.address.as_bytes().into())),
+        ("id", Reply::int(client_info.client.id())),
+        ("addr", Reply::Bytes(client_info.address.as_bytes().into())),
     ];
-    fields.extend(contact.name.as_ref().map(|name| ("name", Reply::Bytes(name.to_vec()))));
-    fields.push(("user", Reply::Bytes(contact.user.to_vec())));
+    fields.extend(client_info.name.as_ref().map(|name| ("name", Reply::Bytes(name.to_vec()))));
+    fields.push(("user", Reply::Bytes(client_info.user.to_vec())));
     Reply::Map(fields)
 }

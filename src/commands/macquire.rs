@@ -2,7 +2,7 @@
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;
-use redislock_core::Form;
+use redislock_core::AcquireKind;
 
 pub(super) struct MAcquire;
 
@@ -20,6 +20,6 @@ impl Command for MAcquire {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        take(call, &args.keys()?, args, |_| Form::Acquire)
+        take(call, &args.keys()?, args, |_| AcquireKind::Acquire)
     }
 }

@@ -1,7 +1,7 @@
 //! LOCK.MRELEASE: give several locks back.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use redislock_core::Portion;
+use redislock_core::ReleaseScope;
 
 pub(super) struct MRelease;
 
@@ -20,6 +20,8 @@ impl Command for MRelease {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let (names, owner) = (args.keys()?, args.owner()?);
         args.options()?;
-        call.with_keys(&names, |locks, key| Ok(Reply::number(locks.release(key, owner, Portion::One)?)))
+        call.with_keys(&names, |locks, key| {
+            Ok(Reply::number(locks.release(key, owner, ReleaseScope::One)?))
+        })
     }
 }

@@ -4,7 +4,7 @@ use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::reply::excerpt;
 use crate::server::{clock, quarantine, role, settings};
 use crate::waiting::timers;
-use crate::{journal, state};
+use crate::{logging, state};
 
 pub(super) struct Quarantine;
 
@@ -32,7 +32,7 @@ impl Command for Quarantine {
         let has_ended = if settings::REPLICAS.is_on() { end_with_replicas()? } else { quarantine::end() };
 
         if has_ended {
-            journal::quarantine_ended(call.ctx, call.client());
+            logging::quarantine_ended(call.ctx, call.client());
 
             // The drain tells the replicas and the AOF.
             timers::drain_before_sleep();

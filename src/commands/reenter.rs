@@ -2,7 +2,7 @@
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;
-use redislock_core::Form;
+use redislock_core::AcquireKind;
 
 pub(super) struct Reenter;
 
@@ -19,6 +19,6 @@ impl Command for Reenter {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        take(call, &[args.key()?], args, |options| Form::Reenter { hold: options.hold })
+        take(call, &[args.key()?], args, |options| AcquireKind::Reenter { hold: options.hold })
     }
 }

@@ -5,7 +5,7 @@ use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::server::clock;
 use crate::step::Step;
 use redislock_core::record::Record;
-use redislock_core::{Change, Fence, Portion};
+use redislock_core::{Change, Fence, ReleaseScope};
 
 pub(super) struct Release;
 
@@ -25,19 +25,19 @@ impl Command for Release {
         let (name, owner) = (args.key()?, args.owner()?);
         if call.ctx.flags().is_replay() {
             // The primary sends a LOCK.RELEASE on only if it ended the lease. A later build may have other options.
-            let record = Record { counter: Fence::default(), owner, change: Change::Gone };
+            let record = Record { counter: Fence::default(), owner, change: Change::Removed };
             return apply::apply(call.ctx, name, &record, clock::now().1);
         }
         let options = args.options()?;
-        let portion = match options.hold {
-            Some(hold) => Portion::Nth(hold),
-            None if options.all => Portion::All,
-            None => Portion::One,
+        let scope = match options.hold {
+            Some(hold) => ReleaseScope::Nth(hold),
+            None if options.all => ReleaseScope::All,
+            None => ReleaseScope::One,
         };
         let names = [name];
         let mut step = Step::of_command(call.ctx, &names)?;
         step.keys.set_released(owner);
-        let answer = step.request(|locks| locks.release(call.key(name), owner, portion));
+        let answer = step.request(|locks| locks.release(call.key(name), owner, scope));
         step.end();
         Ok(Reply::number(answer?))
     }

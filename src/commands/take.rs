@@ -7,22 +7,22 @@ use crate::ffi::Str;
 use crate::server::settings;
 use crate::step::Step;
 use crate::waiting::mailboxes;
-use redislock_core::{Acquired, Address, Answer, Ask, Caller, Form, Millis, RequestId, Wait};
+use redislock_core::{AcquireKind, AcquireResult, Acquired, Address, Ask, Caller, Millis, RequestId, Wait};
 
 /// Reads the arguments behind the keys, and asks the core. A request that waits without a mailbox blocks the caller.
 pub(super) fn take<'a>(
     call: &Call<'a>,
     names: &[Str<'a>],
     args: &mut Args<'_>,
-    form: impl FnOnce(&Options<'_>) -> Form,
+    kind: impl FnOnce(&Options<'_>) -> AcquireKind,
 ) -> Result<Reply, Error> {
     let owner = args.owner()?;
     let ttl = args.ttl()?;
     let options = args.options()?;
 
     let client = call.session(options.session)?;
-    let ask = Ask { ttl, mode: options.mode(), client, form: form(&options) };
-    let address = options.via.map(|via| address_of(call, via, ask.form)).transpose()?;
+    let ask = Ask { ttl, mode: options.mode(), client, kind: kind(&options) };
+    let address = options.via.map(|via| address_of(call, via, ask.kind)).transpose()?;
     let caller = Caller { address, holding: &options.holding };
 
     let mut step = Step::of_command(call.ctx, names)?;
@@ -45,10 +45,10 @@ pub(super) fn take<'a>(
         let acquired = step.request(|locks| locks.acquire_provisionally(caller, &keys, owner, &ask, wait));
         acquired.map(|acquired| match acquired {
             Acquired::Plain(answer) => answer,
-            Acquired::Provisional(decision, provisional) => {
-                let waiter = decision.waiter;
-                step.hold_decision(decision, provisional);
-                Answer::Queued(waiter)
+            Acquired::Provisional(completion, provisional) => {
+                let waiter = completion.waiter;
+                step.hold_completion(completion, provisional);
+                AcquireResult::Queued(waiter)
             }
         })
     } else {
@@ -56,12 +56,12 @@ pub(super) fn take<'a>(
     };
 
     let reply = match answer {
-        Ok(Answer::Granted(grant)) => Ok(Reply::Grant(grant, ask.form)),
-        Ok(Answer::Refused) => Ok(Reply::Null),
-        Ok(Answer::Repeated) => Ok(Reply::Pending),
-        Ok(Answer::Queued(_)) if address.is_some() => Ok(Reply::Pending),
-        Ok(Answer::Queued(waiter)) if step.block(waiter) => Ok(Reply::Sent),
-        Ok(Answer::Queued(_)) => Err(Error::new("ERR the server can't block this client")),
+        Ok(AcquireResult::Granted(grant)) => Ok(Reply::Grant(grant, ask.kind)),
+        Ok(AcquireResult::Refused) => Ok(Reply::Null),
+        Ok(AcquireResult::Repeated) => Ok(Reply::Pending),
+        Ok(AcquireResult::Queued(_)) if address.is_some() => Ok(Reply::Pending),
+        Ok(AcquireResult::Queued(waiter)) if step.block(waiter) => Ok(Reply::Sent),
+        Ok(AcquireResult::Queued(_)) => Err(Error::new("ERR the server can't block this client")),
         Err(fault) => Err(fault.into()),
     };
     step.end();
@@ -69,9 +69,9 @@ pub(super) fn take<'a>(
     reply
 }
 
-fn address_of(call: &Call<'_>, via: Via<'_>, form: Form) -> Result<Address, Error> {
+fn address_of(call: &Call<'_>, via: Via<'_>, kind: AcquireKind) -> Result<Address, Error> {
     // A request with a mailbox may be sent twice, and without HOLD it would then count twice.
-    if form == (Form::Reenter { hold: None }) {
+    if kind == (AcquireKind::Reenter { hold: None }) {
         return Err(Error::new("ERR LOCK.REENTER with VIA needs HOLD"));
     }
     // The server does not tell a module the user of a script.

@@ -85,9 +85,9 @@ pub(crate) trait Callbacks: LoadProgress + Sync {
     /// Encodes a lock as records, one for each holder, for an AOF that is rewritten.
     fn rewrite(&self, lock: &Lock) -> Vec<Vec<u8>>;
     /// What a dump must have beside the keys.
-    fn remembered(&self) -> Remembered;
+    fn aux_data(&self) -> AuxData;
     /// Takes that from a dump.
-    fn load_remembered(&self, remembered: Remembered) -> Result<(), DecodeError>;
+    fn load_aux_data(&self, aux_data: AuxData) -> Result<(), DecodeError>;
 }
 
 /// Moments near the end of a load. No key counts as expired yet, so each can still be opened.
@@ -100,7 +100,7 @@ pub(crate) trait LoadProgress {
 
 /// What a dump has beside the keys.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Remembered {
+pub(crate) struct AuxData {
     /// The highest fencing token seen.
     pub(crate) fence: u64,
     /// When the last quarantine ends or has ended, in wall time; 0 for none.

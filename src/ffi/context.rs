@@ -4,7 +4,7 @@ use super::api::{is_ok, optional, required};
 use super::names::REDISLOCK_APPLY;
 use super::string::Str;
 use redis_module::raw;
-use redislock_core::{Client, Contact, Db, User};
+use redislock_core::{Client, ClientInfo, Db, User};
 use std::ffi::{CStr, CString, c_char, c_int, c_long};
 use std::hash::{DefaultHasher, Hasher};
 use std::marker::PhantomData;
@@ -109,7 +109,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Who is behind a connection; `None` when it has closed.
-    pub(crate) fn contact(self, client: Client) -> Option<Contact> {
+    pub(crate) fn client_info(self, client: Client) -> Option<ClientInfo> {
         let id = Some(client.id()).filter(|id| self.is_connected(*id))?;
         // SAFETY: a living context. The server fills in the struct of this version, and its address ends with NUL.
         unsafe {
@@ -122,7 +122,7 @@ impl<'a> Ctx<'a> {
             let name =
                 optional!(RedisModule_GetClientNameById).map(|name| self.take_text(name(self.raw, id)));
             let user = self.take_text(required!(RedisModule_GetClientUserNameById)(self.raw, id));
-            Some(Contact { client, address: format!("{address}:{}", info.port).into(), name, user })
+            Some(ClientInfo { client, address: format!("{address}:{}", info.port).into(), name, user })
         }
     }
 

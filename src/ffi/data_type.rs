@@ -2,7 +2,7 @@
 //! and an atomic.
 
 use super::api::{optional, required};
-use super::callbacks::{Remembered, callbacks};
+use super::callbacks::{AuxData, callbacks};
 use super::context::Ctx;
 use super::names::{REDISLOCK_APPLY, REDISLOCK_ENCODING, REDISLOCK_TYPE};
 use super::shield::shield;
@@ -261,7 +261,7 @@ fn save_mark(io: *mut raw::RedisModuleIO) {
 unsafe extern "C" fn aux_save(io: *mut raw::RedisModuleIO, when: c_int) {
     shield("aux_save", (), || match when {
         AFTER_KEYS => save_mark(io),
-        _ => save_remembered(io, &callbacks().remembered()),
+        _ => save_remembered(io, &callbacks().aux_data()),
     });
 }
 
@@ -275,20 +275,20 @@ unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, when: c_int) {
             }
             return;
         }
-        let remembered = callbacks().remembered();
-        if remembered != Remembered::default() {
-            save_remembered(io, &remembered);
+        let aux_data = callbacks().aux_data();
+        if aux_data != AuxData::default() {
+            save_remembered(io, &aux_data);
         }
     });
 }
 
-fn save_remembered(io: *mut raw::RedisModuleIO, remembered: &Remembered) {
+fn save_remembered(io: *mut raw::RedisModuleIO, aux_data: &AuxData) {
     // SAFETY: a living io.
     let number = |number: u64| unsafe { required!(RedisModule_SaveUnsigned)(io, number) };
-    number(remembered.fence);
-    number(remembered.quarantine);
-    number(remembered.lost.len() as u64);
-    for (key, lock) in &remembered.lost {
+    number(aux_data.fence);
+    number(aux_data.quarantine);
+    number(aux_data.lost.len() as u64);
+    for (key, lock) in &aux_data.lost {
         number(key.db.0.into());
         save_bytes(io, &key.name);
         save_bytes(io, lock);
@@ -306,7 +306,7 @@ unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, when
             callbacks().keys_read();
             return raw::REDISMODULE_OK as c_int;
         }
-        match callbacks().load_remembered(load_remembered(io, encoding)) {
+        match callbacks().load_aux_data(load_aux_data(io, encoding)) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(error) => {
                 log_io(io, &format!("redislock: what the dump remembers can't be read: {error}"));
@@ -316,20 +316,20 @@ unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, when
     })
 }
 
-fn load_remembered(io: *mut raw::RedisModuleIO, encoding: c_int) -> Remembered {
+fn load_aux_data(io: *mut raw::RedisModuleIO, encoding: c_int) -> AuxData {
     // SAFETY: a living io. From a broken one the server gives 0.
     let number = || unsafe { required!(RedisModule_LoadUnsigned)(io) };
     let fence = number();
     // SAFETY: the server's io for this load.
     if encoding == 1 && unsafe { lookahead::is_at_end(io) } == Some(true) {
-        return Remembered { fence, ..Remembered::default() };
+        return AuxData { fence, ..AuxData::default() };
     }
     let (quarantine, count) = (number(), number());
     let lost = (0..count).map_while(|_| {
         let db = Db(u32::try_from(number()).ok()?);
         Some((KeyBuf { db, name: load_bytes(io)?.into() }, load_bytes(io)?))
     });
-    Remembered { fence, quarantine, lost: lost.collect() }
+    AuxData { fence, quarantine, lost: lost.collect() }
 }
 
 fn save_bytes(io: *mut raw::RedisModuleIO, bytes: &[u8]) {

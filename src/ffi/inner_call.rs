@@ -12,7 +12,7 @@ use std::io;
 use std::ptr::{NonNull, null_mut};
 
 /// The reply to a command that the module has sent.
-pub(crate) struct Answer(NonNull<raw::RedisModuleCallReply>);
+pub(crate) struct CallReply(NonNull<raw::RedisModuleCallReply>);
 
 /// Sends a command. `None` if the server does not run it; then the last error of the system says why.
 macro_rules! call {
@@ -21,7 +21,7 @@ macro_rules! call {
         let reply = unsafe {
             required!(RedisModule_Call)($ctx.raw(), $name.as_ptr(), known($format).as_ptr(), $($arg),*)
         };
-        NonNull::new(reply).map(Answer)
+        NonNull::new(reply).map(CallReply)
     }};
 }
 
@@ -32,7 +32,7 @@ fn known(format: &CStr) -> &CStr {
     if can_run_as_caller() { format } else { &format[1..] }
 }
 
-impl Answer {
+impl CallReply {
     pub(super) fn raw(&self) -> *mut raw::RedisModuleCallReply {
         self.0.as_ptr()
     }
@@ -67,12 +67,12 @@ impl Answer {
 }
 
 /// The answer to a call that has just returned, or the server's reason to refuse it.
-fn accepted(answer: Option<Answer>) -> io::Result<Answer> {
+fn accepted(answer: Option<CallReply>) -> io::Result<CallReply> {
     let reason = io::Error::last_os_error();
     answer.filter(|answer| !answer.is_error()).ok_or(reason)
 }
 
-impl Drop for Answer {
+impl Drop for CallReply {
     fn drop(&mut self) {
         // SAFETY: a living reply, freed once.
         unsafe { required!(RedisModule_FreeCallReply)(self.0.as_ptr()) };
@@ -80,7 +80,7 @@ impl Drop for Answer {
 }
 
 /// Sends a command with up to three arguments. `None` if the server refuses it.
-pub(crate) fn send(ctx: Ctx<'_>, name: &CStr, words: &[&CStr]) -> Option<Answer> {
+pub(crate) fn send(ctx: Ctx<'_>, name: &CStr, words: &[&CStr]) -> Option<CallReply> {
     let format = [c"E", c"Ec", c"Ecc", c"Eccc"][words.len()];
     let word = |index: usize| words.get(index).map_or(std::ptr::null(), |word| word.as_ptr());
 

@@ -3,7 +3,7 @@
 use super::api::{is_ok, required};
 use super::context::Ctx;
 use super::detached;
-use super::inner_call::{self, Answer};
+use super::inner_call::{self, CallReply};
 use super::names::REDISLOCK_APPLY;
 use super::string::decimal;
 use redis_module::raw;
@@ -54,10 +54,10 @@ pub(crate) fn offsets(ctx: Ctx<'_>) -> Option<Offsets> {
 
 /// A part of a reply, which lives as long as the reply.
 #[derive(Clone, Copy)]
-struct Element<'a>(*mut raw::RedisModuleCallReply, std::marker::PhantomData<&'a Answer>);
+struct Element<'a>(*mut raw::RedisModuleCallReply, std::marker::PhantomData<&'a CallReply>);
 
 impl<'a> Element<'a> {
-    fn of(answer: &'a Answer) -> Self {
+    fn of(answer: &'a CallReply) -> Self {
         Self(answer.raw(), std::marker::PhantomData)
     }
 

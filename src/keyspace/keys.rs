@@ -174,7 +174,7 @@ impl<'a> Keys<'a> {
         };
         if let Some(lost) = restore::take(key) {
             match open.key.content() {
-                Content::Empty if !is_elsewhere => self.put_back(&mut open, lost),
+                Content::Empty if !is_elsewhere => self.restore_locks(&mut open, lost),
                 _ => self.replaced.push(key.to_buf()),
             }
         }
@@ -192,7 +192,7 @@ impl<'a> Keys<'a> {
         self.select(open.db);
         // The server needs much less work to send the command unchanged than to send a record.
         let is_named = || self.named.iter().any(|name| open.name.is(*name));
-        if change == Change::Gone && self.released == Some(owner) && is_named() {
+        if change == Change::Removed && self.released == Some(owner) && is_named() {
             return self.ctx.replicate_command();
         }
         let record = &mut *RECORD.borrow();
@@ -209,7 +209,7 @@ impl<'a> Keys<'a> {
             _ => None,
         };
         if let Some(owner) = last {
-            self.write_record(key, owner.as_bytes(), Change::Gone);
+            self.write_record(key, owner.as_bytes(), Change::Removed);
         }
     }
 
@@ -251,7 +251,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Puts a lock back that the server has taken away, here, on replicas and in the AOF.
-    fn put_back(&mut self, open: &mut Open<'a>, Lost { lock, is_evicted, .. }: Lost) {
+    fn restore_locks(&mut self, open: &mut Open<'a>, Lost { lock, is_evicted, .. }: Lost) {
         self.record_all(open.name.as_str(), &lock);
         let (end, latest) = (self.offset.to_wall(lock.last_millisecond()), lock.latest());
         open.key.put(lock);
@@ -377,7 +377,7 @@ fn hash(key: Key<'_>) -> u64 {
 /// Whether the latest deadline of the lock may be another one than before.
 fn moves_deadline(change: Change, event: Event) -> bool {
     match change {
-        Change::Gone => true,
-        Change::Held(_) => !matches!(event, Event::Released | Event::Downgraded | Event::Fenced),
+        Change::Removed => true,
+        Change::Set(_) => !matches!(event, Event::Released | Event::Downgraded | Event::Fenced),
     }
 }

@@ -1,9 +1,9 @@
 //! The server's keys: how locks lie in them, and how they travel.
 
 mod deadlines;
-pub(crate) mod departure;
 mod events;
 pub(crate) mod keys;
 pub(crate) mod loading;
+pub(crate) mod removal;
 pub(crate) mod restore;
 pub(crate) mod slots;

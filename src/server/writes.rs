@@ -19,7 +19,7 @@ pub(crate) enum Writes {
 impl Writes {
     /// Whether the module may undo what the server did by itself: replicas and the AOF hear of that even while the
     /// server refuses the writes of clients. From a replica, only its own AOF does.
-    pub(crate) fn let_undo(self) -> bool {
+    pub(crate) fn allows_restore(self) -> bool {
         self != Self::Paused
     }
 }

@@ -14,7 +14,7 @@
 use crate::ffi::Ctx;
 use crate::ffi::callbacks::Blocked;
 use crate::reply::{Error, Reply};
-use redislock_core::{Decision, Read, WaiterId};
+use redislock_core::{Completion, Read, WaiterId};
 use std::collections::BTreeMap;
 
 /// What a client is blocked on.
@@ -28,8 +28,8 @@ pub(crate) enum Subject {
 
 /// What a client is answered.
 #[derive(Debug)]
-pub(crate) enum Answer {
-    Decision(Decision),
+pub(crate) enum PendingReply {
+    Completion(Completion),
     /// The reply to a holder's request, which has waited for the replicas.
     Reply(WaiterId, Result<Reply, Error>),
     /// The outcomes that the mailbox has when the reply is written.
@@ -42,7 +42,7 @@ pub(crate) struct Clients {
     waiting: BTreeMap<Subject, Blocked>,
     subjects: BTreeMap<Blocked, Subject>,
     /// The answers, until they are written or their clients are gone.
-    decided: BTreeMap<Blocked, Answer>,
+    decided: BTreeMap<Blocked, PendingReply>,
     /// Clients to be unblocked at the end of this iteration, in the order of their answers.
     due: Vec<Blocked>,
     /// Clients that the server has answered itself, to be unblocked then, too.
@@ -66,11 +66,11 @@ impl Clients {
     }
 
     /// Keeps an answer for its client. Returns the answer if that client is gone.
-    pub(crate) fn decide(&mut self, answer: Answer) -> Option<Answer> {
+    pub(crate) fn decide(&mut self, answer: PendingReply) -> Option<PendingReply> {
         let subject = match &answer {
-            Answer::Decision(decision) => Subject::Request(decision.waiter),
-            Answer::Reply(id, _) => Subject::Request(*id),
-            Answer::Read(read) => Subject::Read(*read),
+            PendingReply::Completion(completion) => Subject::Request(completion.waiter),
+            PendingReply::Reply(id, _) => Subject::Request(*id),
+            PendingReply::Read(read) => Subject::Read(*read),
         };
         let Some(client) = self.waiting.remove(&subject) else { return Some(answer) };
 
@@ -92,7 +92,7 @@ impl Clients {
     }
 
     /// Takes out the answer that was decided for a client.
-    pub(crate) fn take_answer(&mut self, client: Blocked) -> Option<Answer> {
+    pub(crate) fn take_answer(&mut self, client: Blocked) -> Option<PendingReply> {
         self.decided.remove(&client)
     }
 

@@ -2,16 +2,16 @@
 
 use crate::ffi::callbacks::Blocked;
 use crate::ffi::main_thread::MainThread;
-use redislock_core::{Client, Db, Decision, KeyBuf, Lock, Means, Note};
+use redislock_core::{BreakCause, Client, Completion, Db, DeferredEvent, KeyBuf, Lock};
 
 static INBOX: MainThread<Vec<Message>> = MainThread::new(Vec::new());
 
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Something for the core to look at.
-    Note(Note),
+    DeferredEvent(DeferredEvent),
     /// A lock has left its key by these means, or because its leases were over.
-    Departed(KeyBuf, Lock, Means),
+    Removed(KeyBuf, Lock, BreakCause),
     /// The server took a lock away that comes back. It was evicted, or expired too early.
     Restored { key: KeyBuf, lock: Lock, is_evicted: bool },
     /// Two databases have changed places.
@@ -19,7 +19,7 @@ pub(crate) enum Message {
     /// A connection has closed, which may have read a mailbox.
     Disconnected(Client),
     /// A waiter's connection closed before this answer was written.
-    Unheard(Decision),
+    Undelivered(Completion),
     /// The connection of a blocked client has closed.
     Gone(Blocked),
     /// The server has answered a blocked client itself.

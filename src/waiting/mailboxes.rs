@@ -5,7 +5,7 @@ use crate::ffi::string::{OwnedStr, decimal};
 use crate::ffi::{OpenKey, detached};
 use crate::keyspace::restore;
 use crate::reply::{self, Error, Reply};
-use redislock_core::{Delivery, Engine, Key, Lease, MailboxId, Millis, Outcome, Read, RequestId};
+use redislock_core::{DeliveredOutcome, Delivery, Engine, Key, Lease, MailboxId, Millis, Read, RequestId};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
@@ -41,12 +41,12 @@ pub(crate) fn reply_with(mailbox: MailboxId, delivery: Delivery) -> Reply {
 }
 
 /// An error is a string here, because some client libraries raise an error that they find inside an array.
-fn describe(RequestId(request): RequestId, outcome: Outcome) -> Reply {
+fn describe(RequestId(request): RequestId, outcome: DeliveredOutcome) -> Reply {
     let text = |text: &str| Reply::Bytes(text.into());
     let mut fields = vec![Reply::int(request)];
 
     match outcome {
-        Outcome::Granted { fence, holds, lease } => {
+        DeliveredOutcome::Granted { fence, holds, lease } => {
             fields.extend([
                 text("granted"),
                 Reply::int(fence.get()),
@@ -54,9 +54,9 @@ fn describe(RequestId(request): RequestId, outcome: Outcome) -> Reply {
                 Reply::int(lease),
             ]);
         }
-        Outcome::Refused => fields.push(text("refused")),
-        Outcome::Replaced => fields.extend([text("error"), text(reply::REPLACED)]),
-        Outcome::Fault(fault) => fields.extend([text("error"), text(&reply::explain(fault))]),
+        DeliveredOutcome::Refused => fields.push(text("refused")),
+        DeliveredOutcome::Replaced => fields.extend([text("error"), text(reply::REPLACED)]),
+        DeliveredOutcome::Fault(fault) => fields.extend([text("error"), text(&reply::explain(fault))]),
     }
 
     Reply::Array(fields)

@@ -2,11 +2,11 @@
 //! and no test waits for the last one of another file.
 
 mod arguments;
-mod citizens;
 mod clocks;
 mod cluster;
 mod confirmations;
 mod contention;
+mod conventions;
 mod copies;
 mod crash;
 mod deadlocks;
@@ -20,8 +20,8 @@ mod io_threads;
 mod mailboxes;
 mod migrations;
 mod moves;
-mod neighbours;
 mod operators;
+mod other_modules;
 mod ownership;
 mod panics;
 mod persistence;

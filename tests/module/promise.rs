@@ -1,4 +1,4 @@
-//! What a server promises after a restart, to neighbours, and to other versions.
+//! What a server promises after a restart, to other clients, and to other versions.
 
 use crate::support::SOON;
 use redislock_testkit::{
@@ -174,7 +174,7 @@ every_server! {
     }
 
     /// Two teams give their workers the same names.
-    fn owners_of_two_users_are_strangers(version) {
+    fn owners_of_two_users_are_unrelated(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut login = |user: &str| {

@@ -122,8 +122,8 @@ pub(crate) fn told(command: &Command) -> String {
     let record = decode_record(&command[2], Offset::default()).expect("a record");
     let owner = record.owner.escape_ascii();
     match record.change {
-        Change::Gone => format!("{}: {owner} gone", words[1]),
-        Change::Held(lease) => {
+        Change::Removed => format!("{}: {owner} gone", words[1]),
+        Change::Set(lease) => {
             let mode = match lease.mode {
                 Mode::Exclusive => "alone".to_owned(),
                 Mode::Shared(limit) => {

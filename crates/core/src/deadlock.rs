@@ -19,7 +19,7 @@ mod shortcuts;
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use crate::lock::{Limit, Lock, Mode};
-use crate::log::Stuck;
+use crate::log::CycleMember;
 use crate::owner::Owner;
 use crate::queue::{Queues, Waiter};
 use crate::request::{User, WaiterId};
@@ -152,7 +152,7 @@ pub(crate) fn search<'a, K: Keyspace>(
     keys: &'a mut K,
     now: Millis,
     asker: Asker<'a>,
-) -> Result<bool, Vec<Stuck>> {
+) -> Result<bool, Vec<CycleMember>> {
     let mut holding = asker.holding.to_vec();
     if let Some(request) = queues.requests_of(asker.owner).find(|request| request.wait.user == asker.user) {
         holding.extend(request.holding().iter().map(Owner::as_bytes));
@@ -367,7 +367,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
     }
 
     /// The shortest way from the asker through stuck owners back to the asker.
-    fn cycle(&mut self) -> Option<Vec<Stuck>> {
+    fn cycle(&mut self) -> Option<Vec<CycleMember>> {
         let asker = 0;
         if self.nodes[asker].pending == 0 {
             return None;
@@ -387,18 +387,18 @@ impl<'a, K: Keyspace> Search<'a, K> {
         }
         let back = |link: &Link| found[link.node].filter(|_| link.node != asker);
         let way = core::iter::successors(Some(found[asker]?), back);
-        let mut cycle: Vec<Stuck> = way.map(|link| self.stuck(link, found[link.node])).collect();
+        let mut cycle: Vec<CycleMember> = way.map(|link| self.stuck(link, found[link.node])).collect();
         cycle.reverse();
         Some(cycle)
     }
 
     /// An owner of a cycle, by the link from it and the link to it.
-    fn stuck(&self, from: Link, to: Option<Link>) -> Stuck {
+    fn stuck(&self, from: Link, to: Option<Link>) -> CycleMember {
         let (owner, key) = (self.nodes[from.node].owner, self.crowds[from.queue].key);
         let request = self.queues.queue_of(key).and_then(|queue| self.queues.own(owner, queue));
         let client = request.and_then(|id| self.queues.get(id)?.ask.client);
         let holds = to.filter(|to| to.is_held).map(|to| self.crowds[to.queue].key.to_buf());
-        Stuck { owner: Owner::checked(owner), client, holds, wants: key.to_buf() }
+        CycleMember { owner: Owner::checked(owner), client, holds, wants: key.to_buf() }
     }
 
     /// The owners that a stuck owner waits for: holders that don't admit it, and stuck waiters ahead of it. Owners that

@@ -32,7 +32,7 @@ impl fmt::Debug for Key<'_> {
 /// An owned key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyBuf {
-    /// The name. It is the first field, so that keys of one name are neighbours in a map.
+    /// The name. It is the first field, so that keys of one name are adjacent in a map.
     pub name: Box<[u8]>,
     /// The database.
     pub db: Db,

@@ -2,7 +2,7 @@
 //!
 //! This crate knows no clock, no socket, no thread and no Redis, so tests can try every case in microseconds. Time is
 //! an argument ([`Now`]), the caller gives access to the keys ([`Keyspace`]), and answers to waiters are values
-//! ([`Decision`]).
+//! ([`Completion`]).
 //!
 //! - [`Lock`]: the holders of one key. The server stores it.
 //! - [`Queues`]: the waiters. They are in memory only.
@@ -40,17 +40,20 @@ pub use durations::Durations;
 #[doc(hidden)]
 pub use engine::Life;
 pub use engine::{Acquired, Provisional, Shortening};
-pub use engine::{Applied, Deferred, Delivery, Engine, Leases, Note, Outcome, Stats, Transaction};
+pub use engine::{
+    Applied, DeferredEvent, DeliveredOutcome, Delivery, Engine, Leases, PendingChanges, Stats, Transaction,
+};
 pub use fence::{Counter, Fence};
 pub use key::{Db, Key, KeyBuf};
 pub use keyspace::{Event, Found, KeyId, Keyspace};
 pub use lock::{Change, HOLDS_MAX, Holds, Lease, Limit, Lock, Mode};
-pub use log::{Contact, Entry, Incident, Late, Log, Means, Stuck, Trouble};
+pub use log::{BreakCause, ClientInfo, CycleMember, Entry, Incident, IncidentKind, Late, Log};
 pub use mailbox::{Address, MailboxId, Mailboxes, READ_MAX, Read, RequestId};
 pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queues, Waiter};
 pub use request::{
-    Answer, Ask, Caller, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId,
+    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
+    WaiterId,
 };
 pub use session::Client;
 pub use time::{Millis, Now, Offset, Ttl};

@@ -128,9 +128,9 @@ impl Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// This lease.
-    Held(Lease),
+    Set(Lease),
     /// Nothing: it is no longer a holder.
-    Gone,
+    Removed,
 }
 
 /// The holders of one key. There is at least one: a key that nobody holds has no lock.

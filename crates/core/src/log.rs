@@ -32,12 +32,12 @@ pub struct Incident {
     /// Its connection.
     pub client: Option<Client>,
     /// What happened.
-    pub trouble: Trouble,
+    pub kind: IncidentKind,
 }
 
 /// What went wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum IncidentKind {
     /// The lease ended by time, before its owner gave it back.
     Expired {
         /// For how long the owner had held it, in milliseconds.
@@ -56,11 +56,11 @@ pub enum Trouble {
         by: u64,
     },
     /// A wait would have closed this cycle, or has closed it. The first owner was refused.
-    Deadlock(Vec<Stuck>),
+    Deadlock(Vec<CycleMember>),
     /// Somebody ended the lease.
     Broken {
         /// How.
-        means: Means,
+        cause: BreakCause,
         /// The connection of that client, where it is known.
         by: Option<Client>,
     },
@@ -89,7 +89,7 @@ pub enum Late {
 
 /// How somebody ended a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Means {
+pub enum BreakCause {
     /// By LOCK.BREAK.
     Break,
     /// The key was deleted.
@@ -100,7 +100,7 @@ pub enum Means {
 
 /// An owner in a cycle of owners that wait for one another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stuck {
+pub struct CycleMember {
     /// The owner.
     pub owner: Owner,
     /// Its connection.
@@ -113,7 +113,7 @@ pub struct Stuck {
 
 /// Who is behind a connection. The connection may close, so this is noted when something happens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Contact {
+pub struct ClientInfo {
     /// The connection.
     pub client: Client,
     /// Its address and port.
@@ -136,13 +136,13 @@ pub struct Entry {
     /// The last of them.
     pub incident: Incident,
     /// Who is behind the connections that the incident names.
-    pub contacts: Vec<Contact>,
+    pub client_infos: Vec<ClientInfo>,
 }
 
 impl Entry {
     /// Who is behind this connection.
-    pub fn contact(&self, client: Option<Client>) -> Option<&Contact> {
-        self.contacts.iter().find(|contact| Some(contact.client) == client)
+    pub fn client_info(&self, client: Option<Client>) -> Option<&ClientInfo> {
+        self.client_infos.iter().find(|client_info| Some(client_info.client) == client)
     }
 }
 
@@ -150,37 +150,39 @@ impl Entry {
 type Subject = (u8, KeyBuf, Option<Owner>);
 
 impl Incident {
-    pub(crate) fn of_lease(key: Key<'_>, owner: &Owner, lease: &Lease, trouble: Trouble) -> Self {
+    pub(crate) fn of_lease(key: Key<'_>, owner: &Owner, lease: &Lease, kind: IncidentKind) -> Self {
         let (fence, client) = (Some(lease.fence), lease.client);
-        Self { key: key.to_buf(), owner: owner.clone(), fence, client, trouble }
+        Self { key: key.to_buf(), owner: owner.clone(), fence, client, kind }
     }
 
     fn subject(&self) -> Subject {
-        let kind = match self.trouble {
-            Trouble::Expired { .. } => EXPIRED,
-            Trouble::Closed { .. } => CLOSED,
-            Trouble::Late { request: Late::Renewal, .. } => 2,
-            Trouble::Late { request: Late::Release, .. } => 3,
-            Trouble::Deadlock(_) => 4,
-            Trouble::Broken { means: Means::Break, .. } => 5,
-            Trouble::Broken { means: Means::Deletion, .. } => 6,
-            Trouble::Broken { means: Means::Replacement, .. } => 7,
-            Trouble::Restored { .. } => 8,
-            Trouble::Waited { is_granted, .. } => return (9 + u8::from(is_granted), self.key.clone(), None),
+        let number = match self.kind {
+            IncidentKind::Expired { .. } => EXPIRED,
+            IncidentKind::Closed { .. } => CLOSED,
+            IncidentKind::Late { request: Late::Renewal, .. } => 2,
+            IncidentKind::Late { request: Late::Release, .. } => 3,
+            IncidentKind::Deadlock(_) => 4,
+            IncidentKind::Broken { cause: BreakCause::Break, .. } => 5,
+            IncidentKind::Broken { cause: BreakCause::Deletion, .. } => 6,
+            IncidentKind::Broken { cause: BreakCause::Replacement, .. } => 7,
+            IncidentKind::Restored { .. } => 8,
+            IncidentKind::Waited { is_granted, .. } => {
+                return (9 + u8::from(is_granted), self.key.clone(), None);
+            }
         };
-        (kind, self.key.clone(), Some(self.owner.clone()))
+        (number, self.key.clone(), Some(self.owner.clone()))
     }
 
     fn has_long_names(&self) -> bool {
-        let cycle = if let Trouble::Deadlock(cycle) = &self.trouble { &cycle[..] } else { &[] };
+        let cycle = if let IncidentKind::Deadlock(cycle) = &self.kind { &cycle[..] } else { &[] };
         cycle.iter().map(|stuck| &stuck.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
     }
 
     /// The connections that it names.
     fn clients(&self) -> impl Iterator<Item = Client> {
-        let (by, cycle) = match &self.trouble {
-            Trouble::Broken { by, .. } => (*by, &[][..]),
-            Trouble::Deadlock(cycle) => (None, &cycle[..]),
+        let (by, cycle) = match &self.kind {
+            IncidentKind::Broken { by, .. } => (*by, &[][..]),
+            IncidentKind::Deadlock(cycle) => (None, &cycle[..]),
             _ => (None, &[][..]),
         };
         self.client.into_iter().chain(by).chain(cycle.iter().filter_map(|stuck| stuck.client))
@@ -257,10 +259,10 @@ impl Log {
                 (self.ids, 1)
             }
         };
-        if matches!(incident.trouble, Trouble::Restored { .. }) {
+        if matches!(incident.kind, IncidentKind::Restored { .. }) {
             self.restored.insert(self.changes);
         }
-        let entry = Entry { id, count, at: now, incident, contacts: Vec::new() };
+        let entry = Entry { id, count, at: now, incident, client_infos: Vec::new() };
         self.entries.insert(self.changes, entry);
         self.fresh.push(self.changes);
 
@@ -278,8 +280,8 @@ impl Log {
 
     /// A lease has ended by time, at its deadline. That may be noticed later.
     pub(crate) fn add_expiry(&mut self, key: Key<'_>, owner: &Owner, lease: &Lease) {
-        let trouble = Trouble::Expired { held: lease.span() };
-        self.add(lease.deadline, Incident::of_lease(key, owner, lease, trouble));
+        let kind = IncidentKind::Expired { held: lease.span() };
+        self.add(lease.deadline, Incident::of_lease(key, owner, lease, kind));
     }
 
     fn remove(&mut self, change: u64) -> Option<Entry> {
@@ -300,10 +302,14 @@ impl Log {
     }
 
     /// Notes who is behind the connections of the new entries, and shows each entry.
-    pub fn introduce(&mut self, contact: impl Fn(Client) -> Option<Contact>, mut show: impl FnMut(&Entry)) {
+    pub fn resolve_clients(
+        &mut self,
+        client_info: impl Fn(Client) -> Option<ClientInfo>,
+        mut show: impl FnMut(&Entry),
+    ) {
         for change in core::mem::take(&mut self.fresh) {
             if let Some(entry) = self.entries.get_mut(&change) {
-                entry.contacts = entry.incident.clients().filter_map(&contact).collect();
+                entry.client_infos = entry.incident.clients().filter_map(&client_info).collect();
                 show(entry);
             }
         }
@@ -316,8 +322,8 @@ mod tests {
 
     fn expiry(log: &mut Log, name: &[u8]) {
         let (key, owner) = (Key { db: crate::key::Db(0), name }, Owner::checked(b"A"));
-        let trouble = Trouble::Expired { held: 1 };
-        log.add(Millis(0), Incident { key: key.to_buf(), owner, fence: None, client: None, trouble });
+        let kind = IncidentKind::Expired { held: 1 };
+        log.add(Millis(0), Incident { key: key.to_buf(), owner, fence: None, client: None, kind });
     }
 
     #[test]
@@ -336,9 +342,9 @@ mod tests {
         expiry(&mut log, b"k");
 
         for number in 0..2 * KEPT {
-            let trouble = Trouble::Restored { is_evicted: true };
+            let kind = IncidentKind::Restored { is_evicted: true };
             let key = key(&number.to_be_bytes());
-            log.add(Millis(0), Incident { key, owner: owner.clone(), fence: None, client: None, trouble });
+            log.add(Millis(0), Incident { key, owner: owner.clone(), fence: None, client: None, kind });
         }
 
         assert_eq!(log.iter().count(), log.max_len);

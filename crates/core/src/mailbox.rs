@@ -15,7 +15,7 @@
 //!
 //! Outcomes are numbered from 1. A cursor is the number of the last outcome that the client has processed.
 
-use crate::request::{Decision, Fault, User, WaiterId};
+use crate::request::{Completion, Fault, User, WaiterId};
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -71,9 +71,9 @@ pub struct Read {
 
 /// The end of a wait, until the client acknowledges it.
 #[derive(Clone, Debug)]
-pub(crate) struct Letter {
+pub(crate) struct PostedOutcome {
     pub(crate) request: RequestId,
-    pub(crate) decision: Decision,
+    pub(crate) completion: Completion,
 }
 
 /// What a mailbox leaves behind.
@@ -81,9 +81,9 @@ pub(crate) struct Remains {
     /// The requests that still wait.
     pub(crate) waiters: Vec<WaiterId>,
     /// The outcomes that were sent, but not acknowledged.
-    pub(crate) sent: Vec<Letter>,
+    pub(crate) sent: Vec<PostedOutcome>,
     /// The outcomes that no read has sent.
-    pub(crate) unsent: Vec<Letter>,
+    pub(crate) unsent: Vec<PostedOutcome>,
 }
 
 #[derive(Debug)]
@@ -93,7 +93,7 @@ struct Mailbox {
     /// The requests that wait, and those whose outcome is not acknowledged yet (`None`).
     requests: BTreeMap<RequestId, Option<WaiterId>>,
     /// The outcomes after the acknowledged one, oldest first.
-    letters: VecDeque<Letter>,
+    entries: VecDeque<PostedOutcome>,
     /// The highest cursor that the client has sent.
     acknowledged: u64,
     /// How many of the letters a read has sent.
@@ -119,7 +119,7 @@ pub struct Mailboxes {
     /// Blocked reads that must be answered now.
     woken: Vec<Read>,
     /// The number of unacknowledged outcomes in all mailboxes.
-    letters: usize,
+    entries: usize,
     last_id: u64,
 }
 
@@ -132,7 +132,7 @@ impl Mailboxes {
 
     /// How many outcomes are not acknowledged yet.
     pub fn outcomes(&self) -> usize {
-        self.letters
+        self.entries
     }
 
     /// When the next read times out or the next mailbox expires.
@@ -169,17 +169,17 @@ impl Mailboxes {
     }
 
     /// Puts the decision about a waiter into its mailbox. Returns the decision if the waiter has no mailbox.
-    pub(crate) fn post(&mut self, decision: Decision, now: Millis) -> Option<Decision> {
-        let Some(address) = self.addresses.remove(&decision.waiter) else {
-            return Some(decision);
+    pub(crate) fn post(&mut self, completion: Completion, now: Millis) -> Option<Completion> {
+        let Some(address) = self.addresses.remove(&completion.waiter) else {
+            return Some(completion);
         };
         let Some(mailbox) = self.all.get_mut(&address.mailbox) else {
-            return Some(decision);
+            return Some(completion);
         };
 
         mailbox.requests.insert(address.request, None);
-        mailbox.letters.push_back(Letter { request: address.request, decision });
-        self.letters += 1;
+        mailbox.entries.push_back(PostedOutcome { request: address.request, completion });
+        self.entries += 1;
 
         self.wake(address.mailbox, now);
         None
@@ -196,7 +196,7 @@ impl Mailboxes {
         let mailbox = Mailbox {
             user,
             requests: BTreeMap::new(),
-            letters: VecDeque::new(),
+            entries: VecDeque::new(),
             acknowledged: 0,
             sent: 0,
             acknowledged_ids: VecDeque::new(),
@@ -233,7 +233,7 @@ impl Mailboxes {
 
         while mailbox.acknowledged < cursor {
             mailbox.acknowledge_oldest();
-            self.letters -= 1;
+            self.entries -= 1;
         }
 
         mailbox.reads += 1;
@@ -248,7 +248,7 @@ impl Mailboxes {
     /// Lets a read that has just begun wait for an outcome, for `millis` or [`READ_MAX`]. Returns `false` if there is an
     /// outcome already. Otherwise [`take_woken`](Self::take_woken) returns the read when it must be answered.
     pub fn block(&mut self, read: Read, millis: u64) -> bool {
-        let Some(mailbox) = self.all.get_mut(&read.mailbox).filter(|mailbox| mailbox.letters.is_empty())
+        let Some(mailbox) = self.all.get_mut(&read.mailbox).filter(|mailbox| mailbox.entries.is_empty())
         else {
             return false;
         };
@@ -264,7 +264,7 @@ impl Mailboxes {
     }
 
     /// Marks the letters for the reply to a read as sent. Returns them, and the cursor that acknowledges them.
-    pub(crate) fn send(&mut self, read: Read) -> Result<(Vec<Letter>, u64), Fault> {
+    pub(crate) fn send(&mut self, read: Read) -> Result<(Vec<PostedOutcome>, u64), Fault> {
         let mailbox = self.all.get_mut(&read.mailbox).ok_or(Fault::NoMailbox)?;
 
         // The client has given this read up. A grant in its reply could not be undone any more.
@@ -272,11 +272,11 @@ impl Mailboxes {
             return Ok((Vec::new(), read.cursor));
         }
 
-        let letters: Vec<Letter> = mailbox.letters.iter().take(OUTCOMES_MAX).cloned().collect();
-        let cursor = mailbox.acknowledged + letters.len() as u64;
-        mailbox.sent = letters.len();
+        let entries: Vec<PostedOutcome> = mailbox.entries.iter().take(OUTCOMES_MAX).cloned().collect();
+        let cursor = mailbox.acknowledged + entries.len() as u64;
+        mailbox.sent = entries.len();
 
-        Ok((letters, cursor))
+        Ok((entries, cursor))
     }
 
     /// Ends the blocked read of a mailbox, if there is one.
@@ -337,14 +337,14 @@ impl Mailboxes {
         let mailbox = self.all.remove(&id)?;
         self.by_due.remove(&(mailbox.due, id));
         self.woken.extend(mailbox.blocked);
-        self.letters -= mailbox.letters.len();
+        self.entries -= mailbox.entries.len();
 
         let waiters: Vec<WaiterId> = mailbox.requests.into_values().flatten().collect();
         for waiter in &waiters {
             self.addresses.remove(waiter);
         }
 
-        let mut sent = Vec::from(mailbox.letters);
+        let mut sent = Vec::from(mailbox.entries);
         let unsent = sent.split_off(mailbox.sent);
 
         Some(Remains { waiters, sent, unsent })
@@ -377,17 +377,17 @@ impl Mailbox {
         self.acknowledged += 1;
         self.sent -= 1;
 
-        let Some(letter) = self.letters.pop_front() else { return };
-        self.requests.remove(&letter.request);
+        let Some(entry) = self.entries.pop_front() else { return };
+        self.requests.remove(&entry.request);
 
         if self.acknowledged_ids.len() == REMEMBERED_IDS {
             self.acknowledged_ids.pop_front();
         }
-        self.acknowledged_ids.push_back(letter.request);
+        self.acknowledged_ids.push_back(entry.request);
 
         // A burst of outcomes must not keep its memory for as long as the mailbox lives.
-        if self.letters.is_empty() {
-            self.letters.shrink_to(8);
+        if self.entries.is_empty() {
+            self.entries.shrink_to(8);
         }
     }
 }
@@ -401,15 +401,15 @@ impl Mailboxes {
         for (id, mailbox) in &self.all {
             assert!(self.by_due.contains(&(mailbox.due, *id)));
             assert!(mailbox.connection.is_none_or(|client| self.by_connection.contains(&(client, *id))));
-            assert!(mailbox.sent <= mailbox.letters.len());
+            assert!(mailbox.sent <= mailbox.entries.len());
             assert!(
-                mailbox.blocked.is_none() || mailbox.letters.is_empty(),
+                mailbox.blocked.is_none() || mailbox.entries.is_empty(),
                 "a read sleeps beside an outcome"
             );
 
             let waiters = mailbox.requests.values().flatten();
             assert!(waiters.clone().all(|waiter| self.addresses[waiter].mailbox == *id));
-            assert_eq!(mailbox.requests.len(), waiters.clone().count() + mailbox.letters.len());
+            assert_eq!(mailbox.requests.len(), waiters.clone().count() + mailbox.entries.len());
             waiting += waiters.count();
         }
 
@@ -417,6 +417,6 @@ impl Mailboxes {
         assert_eq!(self.by_connection.len(), connected.count());
         assert_eq!(self.by_due.len(), self.all.len());
         assert_eq!(self.addresses.len(), waiting);
-        assert_eq!(self.letters, self.all.values().map(|mailbox| mailbox.letters.len()).sum::<usize>());
+        assert_eq!(self.entries, self.all.values().map(|mailbox| mailbox.entries.len()).sum::<usize>());
     }
 }

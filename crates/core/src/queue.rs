@@ -70,7 +70,7 @@ struct Queue {
     /// The waiters, by their places.
     waiters: BTreeSet<(u64, usize)>,
     /// Those of its waiters whose owners also wait for other keys.
-    entangled: BTreeSet<usize>,
+    waiting_elsewhere: BTreeSet<usize>,
     /// The queue must be looked at. Queues that are freed later have higher numbers.
     freed: Option<u64>,
     /// When the next lease of the lock ends.
@@ -95,7 +95,7 @@ pub struct Queues {
     by_holding: BTreeSet<(Owner, usize)>,
     timeouts: BTreeSet<(Millis, usize)>,
     freed: BTreeSet<(u64, QueueId)>,
-    dues: BTreeSet<(Millis, QueueId)>,
+    by_next_check: BTreeSet<(Millis, QueueId)>,
     /// How many places all queues have together.
     places: usize,
     /// The last number of a waiter, a place or a freed queue.
@@ -222,8 +222,8 @@ impl Queues {
     }
 
     /// The waiters of this key whose owners also wait for other keys.
-    pub(crate) fn entangled(&self, key: Key<'_>) -> impl Iterator<Item = &Waiter> {
-        let indexes = self.queue_of(key).into_iter().flat_map(|queue| &self.all[queue].entangled);
+    pub(crate) fn waiting_elsewhere(&self, key: Key<'_>) -> impl Iterator<Item = &Waiter> {
+        let indexes = self.queue_of(key).into_iter().flat_map(|queue| &self.all[queue].waiting_elsewhere);
         indexes.map(|index| &self.waiters[*index])
     }
 
@@ -283,8 +283,9 @@ impl Queues {
         let place = if is_upgrade { 0 } else { number };
         let queue_ids: Vec<QueueId> = keys.iter().map(|key| self.queue_for(*key)).collect();
 
-        for (queue, index) in self.entangles(&owner, &queue_ids, self.waiters.vacant_key()) {
-            self.all[queue].entangled.insert(index);
+        for (queue, index) in self.positions_waiting_elsewhere(&owner, &queue_ids, self.waiters.vacant_key())
+        {
+            self.all[queue].waiting_elsewhere.insert(index);
         }
         self.places += queue_ids.len();
 
@@ -321,7 +322,12 @@ impl Queues {
 
     /// The positions that are entangled only because of the request with this index: its own, and that of its owner's
     /// only other request. `by_owner` is without the request.
-    fn entangles(&self, owner: &Owner, queue_ids: &[QueueId], index: usize) -> Vec<(QueueId, usize)> {
+    fn positions_waiting_elsewhere(
+        &self,
+        owner: &Owner,
+        queue_ids: &[QueueId],
+        index: usize,
+    ) -> Vec<(QueueId, usize)> {
         let others = self.by_owner.get(owner);
         if others.is_none() && queue_ids.len() == 1 {
             return Vec::new();
@@ -371,15 +377,15 @@ impl Queues {
             Some(own) if own.len() > queue_ids.len() => queue_ids.iter().for_each(|queue| own.remove(*queue)),
             _ => drop(self.by_owner.remove(&owner)),
         }
-        for (queue, index) in self.entangles(&owner, &queue_ids, index) {
-            self.all[queue].entangled.remove(&index);
+        for (queue, index) in self.positions_waiting_elsewhere(&owner, &queue_ids, index) {
+            self.all[queue].waiting_elsewhere.remove(&index);
         }
         self.places -= queue_ids.len();
-        queue_ids.into_iter().for_each(|queue| self.leave(queue, (place, index)));
+        queue_ids.into_iter().for_each(|queue| self.remove_position(queue, (place, index)));
         true
     }
 
-    fn leave(&mut self, queue: QueueId, place: (u64, usize)) {
+    fn remove_position(&mut self, queue: QueueId, place: (u64, usize)) {
         let waiters = &mut self.all[queue].waiters;
         if waiters.len() == 1 {
             return self.drop_queue(queue);
@@ -467,8 +473,8 @@ impl Queues {
     pub(crate) fn set_due(&mut self, queue: QueueId, due: Option<Millis>) {
         let old = core::mem::replace(&mut self.all[queue].due, due);
         if old != due {
-            old.map(|old| self.dues.remove(&(old, queue)));
-            self.dues.extend(due.map(|due| (due, queue)));
+            old.map(|old| self.by_next_check.remove(&(old, queue)));
+            self.by_next_check.extend(due.map(|due| (due, queue)));
         }
     }
 
@@ -491,7 +497,7 @@ impl Queues {
 
     /// The queues whose lock has a lease that is over at `now`, earliest first.
     pub(crate) fn due(&self, now: Millis) -> impl Iterator<Item = QueueId> {
-        self.dues.iter().take_while(move |(due, _)| *due <= now).map(|(_, queue)| *queue)
+        self.by_next_check.iter().take_while(move |(due, _)| *due <= now).map(|(_, queue)| *queue)
     }
 
     /// Whether a queue must be looked at before a request for its key is decided.
@@ -506,7 +512,7 @@ impl Queues {
 
     /// When the next wait ends, or the next lease that has waiters behind it.
     pub fn next_due(&self) -> Option<Millis> {
-        let due = self.dues.first().map(|(due, _)| *due);
+        let due = self.by_next_check.first().map(|(due, _)| *due);
         let timeout = self.timeouts.first().map(|(until, _)| *until);
         due.into_iter().chain(timeout).min()
     }

@@ -182,11 +182,11 @@ pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, timing: impl Into<T
 
     put_header(out, timing);
     out.extend(record.counter.get().to_le_bytes());
-    out.push(u8::from(record.change != Change::Gone));
+    out.push(u8::from(record.change != Change::Removed));
 
     match &record.change {
-        Change::Gone => put_owner(out, record.owner),
-        Change::Held(lease) => put_holder(out, record.owner, lease, timing),
+        Change::Removed => put_owner(out, record.owner),
+        Change::Set(lease) => put_holder(out, record.owner, lease, timing),
     }
 }
 
@@ -194,7 +194,7 @@ pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, timing: impl Into<T
 pub fn encode_records(lock: &Lock, counter: Fence, timing: Timing) -> impl Iterator<Item = Vec<u8>> {
     lock.iter().map(move |(owner, lease)| {
         let mut bytes = Vec::new();
-        let record = Record { counter, owner: owner.as_bytes(), change: Change::Held(*lease) };
+        let record = Record { counter, owner: owner.as_bytes(), change: Change::Set(*lease) };
         encode_record(&mut bytes, &record, timing);
         bytes
     })
@@ -211,10 +211,10 @@ pub fn decode_record(bytes: &[u8], timing: impl Into<Timing>) -> Result<Record<'
 fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, DecodeError> {
     let counter = cursor.fence("counter")?;
     let (owner, change) = match cursor.take()? {
-        [0] => (cursor.owner()?, Change::Gone),
+        [0] => (cursor.owner()?, Change::Removed),
         [1] => {
             let (owner, lease) = cursor.holder(offset)?;
-            (owner, Change::Held(lease))
+            (owner, Change::Set(lease))
         }
         _ => return Err(DecodeError::Invalid("kind of record")),
     };

@@ -19,13 +19,13 @@ pub struct Ask {
     /// The connection that asks. The lease may be bound to it.
     pub client: Option<Client>,
     /// Whether the owner may nest.
-    pub form: Form,
+    pub kind: AcquireKind,
 }
 
 /// What happens when the owner holds the lock already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    /// The request is an error, [`Fault::Held`].
+pub enum AcquireKind {
+    /// The request is an error, [`Fault::AlreadyHeld`].
     Acquire,
     /// The owner gets one more hold.
     Reenter {
@@ -58,7 +58,7 @@ pub struct User(pub u64);
 
 /// What a holder gives back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Portion {
+pub enum ReleaseScope {
     /// One hold.
     One,
     /// The hold with this number. The request can be sent twice and counts once.
@@ -76,12 +76,12 @@ pub struct WaiterId {
 
 /// The answer to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AcquireResult {
     /// The owner holds the lock.
     Granted(Grant),
     /// The owner does not hold the lock, and nothing has changed.
     Refused,
-    /// The request waits. A [`Decision`] answers it later.
+    /// The request waits. A [`Completion`] answers it later.
     Queued(WaiterId),
     /// A request with this address was queued before, and nothing has changed. The mailbox has its outcome.
     Repeated,
@@ -102,7 +102,7 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The owner holds the lock already, with this token.
-    Held(Fence),
+    AlreadyHeld(Fence),
     /// The request names a hold that does not follow the owner's hold count.
     Hold {
         /// The hold count.
@@ -150,13 +150,13 @@ pub enum Fault {
 
 /// The answer to a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct Completion {
     /// The waiter.
     pub waiter: WaiterId,
     /// The answer.
-    pub verdict: Verdict,
+    pub outcome: Outcome,
     /// The form of its request. The reply to a grant depends on it.
-    pub form: Form,
+    pub kind: AcquireKind,
     /// After a grant: the owner and the keys, in case the grant must be undone because the client is gone.
     pub granted: Option<(Owner, Vec<KeyBuf>)>,
     /// Where grants wait for the replicas: the end of the lease that they are asked to confirm.
@@ -165,7 +165,7 @@ pub struct Decision {
 
 /// How a wait ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Outcome {
     /// The owner holds the lock.
     Granted(Grant),
     /// Not granted: the wait is over, the request was withdrawn, or the lease that it would upgrade has ended.

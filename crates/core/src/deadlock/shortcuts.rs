@@ -144,7 +144,7 @@ impl<'a, K: Keyspace> Search<'a, K> {
 
     /// Whether no holder is blocked, and no waiter waits for another key. Then all waiters are granted in order.
     fn is_clear(&mut self, key: Key<'_>) -> bool {
-        if self.queues.entangled(key).next().is_some() {
+        if self.queues.waiting_elsewhere(key).next().is_some() {
             return false;
         }
 
@@ -170,9 +170,9 @@ impl<'a, K: Keyspace> Search<'a, K> {
             }
 
             let blocked_holders = holders.iter().map(|holder| holder.waiter);
-            let entangled_waiters = queues.entangled(key).map(|waiter| waiter.owner.as_bytes());
+            let waiters_elsewhere = queues.waiting_elsewhere(key).map(|waiter| waiter.owner.as_bytes());
 
-            for owner in blocked_holders.chain(entangled_waiters) {
+            for owner in blocked_holders.chain(waiters_elsewhere) {
                 self.visit(1)?;
 
                 if seen_owners.insert(owner) {

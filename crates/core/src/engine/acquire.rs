@@ -1,14 +1,14 @@
 //! Requests to hold: one key, or several at once.
 
-use super::judgement::{Judgement, Plan};
+use super::admission::{Admission, GrantKind};
 use super::transaction::Transaction;
 use crate::deadlock::{self, Asker};
 use crate::key::Key;
 use crate::keyspace::{KeyId, Keyspace};
 use crate::lock::Mode;
-use crate::log::Stuck;
+use crate::log::CycleMember;
 use crate::owner::Owner;
-use crate::request::{Answer, Ask, Caller, Fault, Verdict, Wait, WaiterId};
+use crate::request::{AcquireResult, Ask, Caller, Fault, Outcome, Wait, WaiterId};
 use alloc::vec;
 use smallvec::SmallVec;
 
@@ -26,7 +26,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         owner: &[u8],
         ask: &Ask,
         wait: Option<Wait>,
-    ) -> Result<Answer, Fault> {
+    ) -> Result<AcquireResult, Fault> {
         self.acquire_for(Caller::default(), names, owner, ask, wait)
     }
 
@@ -41,9 +41,9 @@ impl<K: Keyspace> Transaction<'_, K> {
         owner: &[u8],
         ask: &Ask,
         wait: Option<Wait>,
-    ) -> Result<Answer, Fault> {
+    ) -> Result<AcquireResult, Fault> {
         if caller.address.is_some_and(|address| self.engine.mailboxes.is_repeat(address)) {
-            return Ok(Answer::Repeated);
+            return Ok(AcquireResult::Repeated);
         }
 
         // Opening a key may hand off another one of them, so all are opened first.
@@ -54,8 +54,8 @@ impl<K: Keyspace> Transaction<'_, K> {
 
         let judged = self.judge(names, &keys, owner, ask);
         match (self.check_quarantine(ask, judged)?, wait) {
-            (Judgement::Grant(plan), _) => self.grant(&keys, owner, ask, plan).map(Answer::Granted),
-            (Judgement::Wait, Some(wait)) => {
+            (Admission::Grant(kind), _) => self.grant(&keys, owner, ask, kind).map(AcquireResult::Granted),
+            (Admission::Wait, Some(wait)) => {
                 let mailboxes = &self.engine.mailboxes;
                 if caller.address.is_some_and(|address| !mailboxes.exists(address.mailbox, address.user)) {
                     return Err(Fault::NoMailbox);
@@ -67,11 +67,11 @@ impl<K: Keyspace> Transaction<'_, K> {
                 if let Some(address) = caller.address {
                     self.engine.mailboxes.expect(waiter, address);
                 }
-                Ok(Answer::Queued(waiter))
+                Ok(AcquireResult::Queued(waiter))
             }
             _ => {
                 self.engine.stats.refusals += 1;
-                Ok(Answer::Refused)
+                Ok(AcquireResult::Refused)
             }
         }
     }
@@ -83,14 +83,14 @@ impl<K: Keyspace> Transaction<'_, K> {
         keys: &[KeyId],
         owner: &[u8],
         ask: &Ask,
-    ) -> Result<Judgement, Fault> {
-        let mut all = Judgement::Grant(Plan::Fresh);
+    ) -> Result<Admission, Fault> {
+        let mut all = Admission::Grant(GrantKind::New);
         for (name, key) in names.iter().zip(keys) {
             let mut one = self.judge_key(*key, owner, ask)?;
-            if one == Judgement::Grant(Plan::Fresh) && self.engine.queues.queue_of(*name).is_some() {
-                one = Judgement::Wait;
+            if one == Admission::Grant(GrantKind::New) && self.engine.queues.queue_of(*name).is_some() {
+                one = Admission::Wait;
             }
-            if matches!(all, Judgement::Grant(_)) {
+            if matches!(all, Admission::Grant(_)) {
                 all = one;
             }
         }
@@ -119,7 +119,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         if let Some(own) = own_request {
-            self.engine.decide(own, Verdict::Replaced);
+            self.engine.decide(own, Outcome::Replaced);
             let new = self.engine.queues.replace(own, *ask, wait);
             let has_other_task = self.engine.queues.set_holding(new, asker.holding);
 
@@ -168,8 +168,12 @@ impl<K: Keyspace> Transaction<'_, K> {
             // Two shared holders that both wait for an upgrade wait for each other, whoever their users are.
             Some(rival) => {
                 let wants = names[0].to_buf();
-                let stuck =
-                    |owner, client| Stuck { owner, client, holds: Some(wants.clone()), wants: wants.clone() };
+                let stuck = |owner, client| CycleMember {
+                    owner,
+                    client,
+                    holds: Some(wants.clone()),
+                    wants: wants.clone(),
+                };
                 Err(vec![
                     stuck(Owner::checked(owner), ask.client),
                     stuck(rival.owner.clone(), rival.ask.client),

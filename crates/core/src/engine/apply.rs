@@ -18,14 +18,14 @@ pub enum Applied {
 
 pub(super) fn apply(lock: Option<&mut Lock>, owner: &[u8], change: Change) -> Applied {
     match (lock, change) {
-        (None, Change::Held(lease)) => return Applied::Created(Lock::new(Owner::checked(owner), lease)),
-        (Some(lock), Change::Held(lease)) => lock.set(owner, lease),
-        (Some(lock), Change::Gone) => {
+        (None, Change::Set(lease)) => return Applied::Created(Lock::new(Owner::checked(owner), lease)),
+        (Some(lock), Change::Set(lease)) => lock.set(owner, lease),
+        (Some(lock), Change::Removed) => {
             if lock.get(owner).is_some() && !lock.remove(owner) {
                 return Applied::Freed;
             }
         }
-        (None, Change::Gone) => {}
+        (None, Change::Removed) => {}
     }
     Applied::Changed
 }
@@ -34,7 +34,7 @@ impl Engine {
     /// Applies a record from a primary or from the AOF. No setting is checked, no lease ends, and nobody is granted.
     pub fn apply(&mut self, lock: Option<&mut Lock>, record: &Record<'_>) -> Applied {
         self.counter.raise(record.counter);
-        if let Change::Held(lease) = record.change {
+        if let Change::Set(lease) = record.change {
             self.counter.raise(lease.fence);
         }
         apply(lock, record.owner, record.change)

@@ -5,9 +5,9 @@ use crate::fence::Fence;
 use crate::key::Key;
 use crate::keyspace::{Event, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Limit, Mode};
-use crate::log::{Incident, Late, Means, Trouble};
+use crate::log::{BreakCause, Incident, IncidentKind, Late};
 use crate::owner::Owner;
-use crate::request::{Fault, Portion, Verdict};
+use crate::request::{Fault, Outcome, ReleaseScope};
 use crate::session::Client;
 use crate::time::Ttl;
 use alloc::vec::Vec;
@@ -41,7 +41,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         };
         let lease =
             Lease { deadline: self.now.at.after(ttl), client: Client::after(old.client, client), ..old };
-        self.write(key, owner, Change::Held(lease), Event::Renewed);
+        self.write(key, owner, Change::Set(lease), Event::Renewed);
         Ok(Some(lease.fence))
     }
 
@@ -49,32 +49,39 @@ impl<K: Keyspace> Transaction<'_, K> {
     ///
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Hold`] when the named hold is neither the last one nor the one before.
-    pub fn release(&mut self, name: Key<'_>, owner: &[u8], portion: Portion) -> Result<Option<u32>, Fault> {
+    pub fn release(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        scope: ReleaseScope,
+    ) -> Result<Option<u32>, Fault> {
         let key = self.open_for(name, owner);
         let queues = &self.engine.queues;
-        if portion == Portion::All
+        if scope == ReleaseScope::All
             && let Some(own) = queues.queue_of(name).and_then(|queue| queues.own(owner, queue))
         {
-            self.engine.dismiss(own, Verdict::Refused, self.now.at);
+            self.engine.dismiss(own, Outcome::Refused, self.now.at);
         }
         let Some(lease) = self.lease_at(key, owner)? else {
             self.late(name, owner, Late::Release);
             return Ok(None);
         };
-        let left = match portion {
-            Portion::One => lease.holds.less(),
-            Portion::All => None,
-            Portion::Nth(hold) if hold == lease.holds => lease.holds.less(),
+        let left = match scope {
+            ReleaseScope::One => lease.holds.less(),
+            ReleaseScope::All => None,
+            ReleaseScope::Nth(hold) if hold == lease.holds => lease.holds.less(),
             // This hold was given back before. The command was sent again, and gets the same answer.
-            Portion::Nth(hold) if Some(hold) == lease.holds.more() => return Ok(Some(lease.holds.get())),
-            Portion::Nth(_) => return Err(Fault::Hold { has: lease.holds }),
+            ReleaseScope::Nth(hold) if Some(hold) == lease.holds.more() => {
+                return Ok(Some(lease.holds.get()));
+            }
+            ReleaseScope::Nth(_) => return Err(Fault::Hold { has: lease.holds }),
         };
-        self.give_back(key, owner, lease, left);
+        self.release_holds(key, owner, lease, left);
         Ok(Some(left.map_or(0, Holds::get)))
     }
 
-    pub(super) fn give_back(&mut self, key: KeyId, owner: &[u8], lease: Lease, left: Option<Holds>) {
-        let change = left.map_or(Change::Gone, |holds| Change::Held(Lease { holds, ..lease }));
+    pub(super) fn release_holds(&mut self, key: KeyId, owner: &[u8], lease: Lease, left: Option<Holds>) {
+        let change = left.map_or(Change::Removed, |holds| Change::Set(Lease { holds, ..lease }));
         self.write(key, owner, change, Event::Released);
     }
 
@@ -93,7 +100,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let fence = old.fence.max(token);
         self.engine.counter.raise(fence);
         if fence != old.fence {
-            self.write(key, owner, Change::Held(Lease { fence, ..old }), Event::Fenced);
+            self.write(key, owner, Change::Set(Lease { fence, ..old }), Event::Fenced);
         }
         Ok(Some(fence))
     }
@@ -115,7 +122,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             return old;
         }
         let lease = Lease { mode: Mode::Shared(limit), ..old };
-        self.write(key, owner, Change::Held(lease), Event::Downgraded);
+        self.write(key, owner, Change::Set(lease), Event::Downgraded);
         lease
     }
 
@@ -139,9 +146,9 @@ impl<K: Keyspace> Transaction<'_, K> {
         let leases: Vec<(Owner, Lease)> =
             one.into_iter().chain(all.into_iter().flatten()).filter(|(_, lease)| is_meant(lease)).collect();
         for (owner, lease) in &leases {
-            self.write(key, owner.as_bytes(), Change::Gone, Event::Revoked);
-            let trouble = Trouble::Broken { means: Means::Break, by };
-            self.engine.log.add(self.now.at, Incident::of_lease(name, owner, lease, trouble));
+            self.write(key, owner.as_bytes(), Change::Removed, Event::Revoked);
+            let kind = IncidentKind::Broken { cause: BreakCause::Break, by };
+            self.engine.log.add(self.now.at, Incident::of_lease(name, owner, lease, kind));
         }
         Ok(leases.len())
     }

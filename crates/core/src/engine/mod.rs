@@ -1,11 +1,11 @@
 //! Carries out requests, and hands locks off to waiters.
 
 mod acquire;
+mod admission;
 mod apply;
 mod deferred;
 mod holder;
-mod judgement;
-mod notes;
+mod pending;
 mod provisional;
 mod reads;
 mod report;
@@ -17,10 +17,10 @@ mod unshown;
 mod tests;
 
 pub use apply::Applied;
-pub use deferred::Deferred;
+pub use pending::PendingChanges;
 pub use provisional::{Acquired, Provisional, Shortening};
-pub use reads::{Delivery, Leases, Outcome};
-pub use state::{Engine, Note, Stats};
+pub use reads::{DeliveredOutcome, Delivery, Leases};
+pub use state::{DeferredEvent, Engine, Stats};
 #[cfg(any(test, feature = "model"))]
 pub use tests::Life;
 pub use transaction::Transaction;

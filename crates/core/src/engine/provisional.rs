@@ -5,14 +5,16 @@
 //! leases that the request has bound to its connection. A longer lease harms nobody, and stays.
 
 use super::reads::{Leases, shortest_lease};
-use super::state::{Engine, Note};
+use super::state::{DeferredEvent, Engine};
 use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::key::{Key, KeyBuf};
 use crate::keyspace::{Event, Keyspace};
 use crate::lock::{Change, Lease};
 use crate::owner::Owner;
-use crate::request::{Answer, Ask, Caller, Decision, Fault, Form, Grant, Verdict, Wait, WaiterId};
+use crate::request::{
+    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, Wait, WaiterId,
+};
 use crate::session::Client;
 use crate::time::{Millis, Ttl};
 use alloc::vec::Vec;
@@ -49,16 +51,16 @@ pub struct Shortening {
 #[derive(Debug)]
 pub enum Acquired {
     /// It tells the client of no lock, and may be sent at once.
-    Plain(Answer),
+    Plain(AcquireResult),
     /// It is a grant or `HELD`. The request counts as a waiter that has this decision.
-    Provisional(Decision, Provisional),
+    Provisional(Completion, Provisional),
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
     /// As [`acquire_for`](Self::acquire_for), on a primary that waits for its replicas.
     ///
     /// # Errors
-    /// A [`Fault`] other than [`Fault::Held`]. Nothing has changed then.
+    /// A [`Fault`] other than [`Fault::AlreadyHeld`]. Nothing has changed then.
     pub fn acquire_provisionally(
         &mut self,
         caller: Caller<'_>,
@@ -78,13 +80,13 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         // Only LOCK.REENTER can change a lease that exists, and it has one key.
-        let before = if ask.form == Form::Acquire { None } else { self.lease(names[0], owner)? };
+        let before = if ask.kind == AcquireKind::Acquire { None } else { self.lease(names[0], owner)? };
 
-        let (verdict, provisional) = match self.acquire_for(caller, names, owner, ask, wait) {
-            Ok(Answer::Granted(grant)) => {
-                (Verdict::Granted(grant), self.after_grant(names[0], owner, ask, grant, before))
+        let (outcome, provisional) = match self.acquire_for(caller, names, owner, ask, wait) {
+            Ok(AcquireResult::Granted(grant)) => {
+                (Outcome::Granted(grant), self.after_grant(names[0], owner, ask, grant, before))
             }
-            Err(held @ Fault::Held(_)) => (Verdict::Fault(held), Provisional::default()),
+            Err(held @ Fault::AlreadyHeld(_)) => (Outcome::Fault(held), Provisional::default()),
             other => return other.map(Acquired::Plain),
         };
 
@@ -93,17 +95,17 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.engine.mailboxes.expect(waiter, address);
         }
 
-        let is_granted = matches!(verdict, Verdict::Granted(_));
+        let is_granted = matches!(outcome, Outcome::Granted(_));
         let keys = || names.iter().map(|name| name.to_buf()).collect();
-        let decision = Decision {
+        let completion = Completion {
             waiter,
-            verdict,
-            form: ask.form,
+            outcome,
+            kind: ask.kind,
             granted: is_granted.then(|| (Owner::checked(owner), keys())),
             confirmed_until: Some(self.now.at.after(ask.ttl)),
         };
 
-        Ok(Acquired::Provisional(decision, provisional))
+        Ok(Acquired::Provisional(completion, provisional))
     }
 
     fn after_grant(
@@ -187,16 +189,16 @@ impl<K: Keyspace> Transaction<'_, K> {
 
         let deadline = shortening.deadline.max(Millis(self.now.at.0 + 1));
         if lease.fence == shortening.fence && deadline < lease.deadline {
-            self.write(key, owner.as_bytes(), Change::Held(Lease { deadline, ..lease }), Event::Renewed);
+            self.write(key, owner.as_bytes(), Change::Set(Lease { deadline, ..lease }), Event::Renewed);
         }
     }
 
     /// Takes back the hold of a grant that has failed, unless its owner has given it back already.
-    pub(super) fn take_back_unconfirmed(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
+    pub(super) fn undo_unconfirmed_grant(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
         let key = self.keys.open(name);
 
         if matches!(self.lease_at(key, owner), Ok(Some(lease)) if lease.holds == grant.holds) {
-            self.take_back(name, owner, grant);
+            self.undo_grant(name, owner, grant);
         }
     }
 }
@@ -210,39 +212,39 @@ impl Engine {
     /// Makes the answer to a waiter provisional. `None` if it tells of no lock, and may be sent at once.
     pub fn make_provisional(
         &self,
-        decision: &mut Decision,
+        completion: &mut Completion,
         now: Millis,
         mut leases: impl Leases,
     ) -> Option<Provisional> {
-        let grant = match decision.verdict {
-            Verdict::Granted(grant) => grant,
-            Verdict::Fault(Fault::Held(_)) => return Some(Provisional::default()),
+        let grant = match completion.outcome {
+            Outcome::Granted(grant) => grant,
+            Outcome::Fault(Fault::AlreadyHeld(_)) => return Some(Provisional::default()),
             _ => return None,
         };
 
-        let lease = shortest_lease(decision, grant, &mut leases);
-        decision.confirmed_until = Some(lease.map_or(now, |lease| lease.deadline));
+        let lease = shortest_lease(completion, grant, &mut leases);
+        completion.confirmed_until = Some(lease.map_or(now, |lease| lease.deadline));
 
         // An upgrade may have bound the shared lease that it began with.
-        let upgraded = decision.granted.as_ref().filter(|_| grant.upgraded.is_some());
+        let upgraded = completion.granted.as_ref().filter(|_| grant.upgraded.is_some());
         Some(Provisional {
             has_added_hold: self.unshown.contains(&grant.fence),
             bound: upgraded.map(|(owner, keys)| (keys[0].clone(), owner.clone())).into_iter().collect(),
             shortened: Vec::new(),
-            hand_off_ends: decision.confirmed_until,
+            hand_off_ends: completion.confirmed_until,
         })
     }
 
     /// The replicas have confirmed a request.
     pub fn confirm(&mut self, provisional: Provisional) {
         for (key, owner, shortening) in provisional.shortened {
-            self.note(Note::Shorten { key, owner, shortening });
+            self.defer(DeferredEvent::Shorten { key, owner, shortening });
         }
     }
 
-    /// The replicas have not confirmed a request. `decision` is the answer that it would have got, if it asked for a
+    /// The replicas have not confirmed a request. `completion` is the answer that it would have got, if it asked for a
     /// lock. All requests after it must have failed before: their answers may have shown its grant.
-    pub fn fail(&mut self, provisional: Provisional, decision: Option<&mut Decision>, verdict: Verdict) {
+    pub fn fail(&mut self, provisional: Provisional, completion: Option<&mut Completion>, outcome: Outcome) {
         for (key, owner) in &provisional.bound {
             self.bindings.unbind(key.as_key(), owner.as_bytes());
         }
@@ -250,14 +252,14 @@ impl Engine {
             self.take_shortening(key, owner, *shortening);
         }
 
-        let Some(decision) = decision else { return };
-        let replaced = core::mem::replace(&mut decision.verdict, verdict);
+        let Some(completion) = completion else { return };
+        let replaced = core::mem::replace(&mut completion.outcome, outcome);
 
-        if let (Verdict::Granted(grant), Some((owner, keys))) = (replaced, decision.granted.take())
+        if let (Outcome::Granted(grant), Some((owner, keys))) = (replaced, completion.granted.take())
             && provisional.has_added_hold
         {
             self.unshown.remove(&grant.fence);
-            self.note(Note::Unconfirmed { keys, owner, grant });
+            self.defer(DeferredEvent::Unconfirmed { keys, owner, grant });
         }
     }
 

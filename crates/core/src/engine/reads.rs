@@ -5,8 +5,8 @@ use super::state::Engine;
 use crate::fence::Fence;
 use crate::key::Key;
 use crate::lock::{Holds, Lease};
-use crate::mailbox::{Letter, MailboxId, Mailboxes, Read, RequestId};
-use crate::request::{Decision, Fault, Grant, User, Verdict};
+use crate::mailbox::{MailboxId, Mailboxes, PostedOutcome, Read, RequestId};
+use crate::request::{Completion, Fault, Grant, Outcome, User};
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::vec::Vec;
@@ -17,12 +17,12 @@ pub struct Delivery {
     /// The cursor that acknowledges these outcomes.
     pub cursor: u64,
     /// The outcomes, oldest first.
-    pub outcomes: Vec<(RequestId, Outcome)>,
+    pub outcomes: Vec<(RequestId, DeliveredOutcome)>,
 }
 
 /// How a request with a mailbox has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DeliveredOutcome {
     /// The owner holds the lock.
     Granted {
         /// The fencing token.
@@ -74,8 +74,8 @@ impl Engine {
     }
 
     /// Puts a decision into the mailbox of its waiter. Returns the decision if the waiter has no mailbox.
-    pub fn post(&mut self, decision: Decision, now: Millis) -> Option<Decision> {
-        self.mailboxes.post(decision, now)
+    pub fn post(&mut self, completion: Completion, now: Millis) -> Option<Completion> {
+        self.mailboxes.post(completion, now)
     }
 
     /// The reply to a read. Call this when the reply is written, so that its lease times are current.
@@ -83,8 +83,8 @@ impl Engine {
     /// # Errors
     /// [`Fault::NoMailbox`] if the mailbox has ended since the read arrived.
     pub fn deliver(&mut self, read: Read, now: Millis, leases: impl Leases) -> Result<Delivery, Fault> {
-        let (letters, cursor) = self.mailboxes.send(read)?;
-        let outcomes = self.outcomes(letters, read, now, leases);
+        let (entries, cursor) = self.mailboxes.send(read)?;
+        let outcomes = self.outcomes(entries, read, now, leases);
 
         Ok(Delivery { cursor, outcomes })
     }
@@ -107,7 +107,7 @@ impl Engine {
 
     /// Removes the requests of a mailbox from their queues, and undoes the grants that no reply has shown. All requests
     /// leave before a lock is handed off, so none of them gets it. Returns the outcomes that were sent.
-    pub(super) fn end_mailbox(&mut self, id: MailboxId, now: Millis) -> Vec<Letter> {
+    pub(super) fn end_mailbox(&mut self, id: MailboxId, now: Millis) -> Vec<PostedOutcome> {
         let Some(remains) = self.mailboxes.remove(id) else {
             return Vec::new();
         };
@@ -115,8 +115,8 @@ impl Engine {
         for waiter in remains.waiters {
             self.forget(waiter, now);
         }
-        for letter in remains.unsent {
-            self.undo_unless_shown(letter.decision);
+        for entry in remains.unsent {
+            self.undo_unless_shown(entry.completion);
         }
 
         remains.sent
@@ -124,38 +124,38 @@ impl Engine {
 
     fn outcomes(
         &mut self,
-        letters: Vec<Letter>,
+        entries: Vec<PostedOutcome>,
         read: Read,
         now: Millis,
         mut leases: impl Leases,
-    ) -> Vec<(RequestId, Outcome)> {
-        let deferred = self.deferred();
+    ) -> Vec<(RequestId, DeliveredOutcome)> {
+        let pending = self.pending_changes();
         let mut running =
-            |key: Key<'_>, owner: &[u8]| deferred.apply(&leases(key, owner)?).filter(|lease| lease.runs(now));
+            |key: Key<'_>, owner: &[u8]| pending.apply(&leases(key, owner)?).filter(|lease| lease.runs(now));
 
-        let mut outcomes = Vec::with_capacity(letters.len());
+        let mut outcomes = Vec::with_capacity(entries.len());
 
-        for Letter { request, decision } in letters {
-            let outcome = match &decision.verdict {
-                Verdict::Granted(grant) => match shortest_lease(&decision, *grant, &mut running) {
-                    Some(lease) => Outcome::Granted {
+        for PostedOutcome { request, completion } in entries {
+            let outcome = match &completion.outcome {
+                Outcome::Granted(grant) => match shortest_lease(&completion, *grant, &mut running) {
+                    Some(lease) => DeliveredOutcome::Granted {
                         fence: grant.fence,
                         holds: grant.holds,
-                        lease: confirmed_part(lease, &decision).left(read.arrived),
+                        lease: confirmed_part(lease, &completion).left(read.arrived),
                     },
-                    None => Outcome::Fault(Fault::LeaseEnded),
+                    None => DeliveredOutcome::Fault(Fault::LeaseEnded),
                 },
-                Verdict::Refused => Outcome::Refused,
-                Verdict::Replaced => Outcome::Replaced,
-                Verdict::Fault(fault) => Outcome::Fault(fault.clone()),
-                Verdict::Unblocked => Outcome::Fault(Fault::NoMailbox),
+                Outcome::Refused => DeliveredOutcome::Refused,
+                Outcome::Replaced => DeliveredOutcome::Replaced,
+                Outcome::Fault(fault) => DeliveredOutcome::Fault(fault.clone()),
+                Outcome::Unblocked => DeliveredOutcome::Fault(Fault::NoMailbox),
             };
 
-            if outcome == Outcome::Fault(Fault::LeaseEnded) {
+            if outcome == DeliveredOutcome::Fault(Fault::LeaseEnded) {
                 // Of several keys only some may be lost. The others would stay locked for nobody.
-                self.undo_unless_shown(decision);
+                self.undo_unless_shown(completion);
             } else {
-                self.show_verdict(&decision.verdict);
+                self.show_outcome(&completion.outcome);
             }
 
             outcomes.push((request, outcome));
@@ -166,8 +166,12 @@ impl Engine {
 }
 
 /// The lease of a grant that ends first; `None` if the owner has lost one of its keys since the grant.
-pub(super) fn shortest_lease(decision: &Decision, grant: Grant, leases: &mut impl Leases) -> Option<Lease> {
-    let (owner, keys) = decision.granted.as_ref()?;
+pub(super) fn shortest_lease(
+    completion: &Completion,
+    grant: Grant,
+    leases: &mut impl Leases,
+) -> Option<Lease> {
+    let (owner, keys) = completion.granted.as_ref()?;
     let mut shortest: Option<Lease> = None;
 
     for key in keys {
@@ -185,7 +189,7 @@ pub(super) fn shortest_lease(decision: &Decision, grant: Grant, leases: &mut imp
 }
 
 /// A later request of the owner may have extended the lease, and the replicas may not have that yet.
-fn confirmed_part(lease: Lease, decision: &Decision) -> Lease {
-    let deadline = decision.confirmed_until.map_or(lease.deadline, |until| until.min(lease.deadline));
+fn confirmed_part(lease: Lease, completion: &Completion) -> Lease {
+    let deadline = completion.confirmed_until.map_or(lease.deadline, |until| until.min(lease.deadline));
     Lease { deadline, ..lease }
 }

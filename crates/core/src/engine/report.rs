@@ -5,7 +5,7 @@ use super::transaction::Transaction;
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use crate::lock::Lock;
-use crate::log::{Incident, Late, Means, Stuck, Trouble};
+use crate::log::{BreakCause, CycleMember, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::Fault;
 use crate::session::Client;
@@ -14,12 +14,12 @@ use alloc::vec::Vec;
 
 impl Engine {
     /// A lock has left its key, and no transaction did it: the server expired it, or somebody ended it by these means.
-    pub fn departed(&mut self, now: Millis, key: Key<'_>, lock: &Lock, means: Means) {
+    pub fn removed(&mut self, now: Millis, key: Key<'_>, lock: &Lock, cause: BreakCause) {
         for (owner, lease) in lock.iter() {
             self.holds.add(now.min(lease.deadline).since(lease.since));
             if lease.runs(now) {
-                let trouble = Trouble::Broken { means, by: None };
-                self.log.add(now, Incident::of_lease(key, owner, lease, trouble));
+                let kind = IncidentKind::Broken { cause, by: None };
+                self.log.add(now, Incident::of_lease(key, owner, lease, kind));
             } else {
                 self.stats.expiries += 1;
                 self.log.add_expiry(key, owner, lease);
@@ -28,7 +28,7 @@ impl Engine {
     }
 
     /// Counts and logs the requests that came after the end of a lease. Call it when a transaction is over and
-    /// [`departed`](Self::departed) knows of its keys: the server may have found an expiry first.
+    /// [`removed`](Self::removed) knows of its keys: the server may have found an expiry first.
     pub fn report_late(&mut self) {
         if self.late.is_empty() {
             return;
@@ -39,8 +39,8 @@ impl Engine {
                 Late::Renewal => self.stats.late_renewals += 1,
                 Late::Release => self.stats.late_releases += 1,
             }
-            let trouble = Trouble::Late { request, by: at.since(ended.at) };
-            let incident = Incident { trouble, ..ended.incident.clone() };
+            let kind = IncidentKind::Late { request, by: at.since(ended.at) };
+            let incident = Incident { kind, ..ended.incident.clone() };
             self.log.add(at, incident);
         }
     }
@@ -49,7 +49,7 @@ impl Engine {
     pub fn restored(&mut self, now: Millis, key: Key<'_>, lock: &Lock, is_evicted: bool) {
         self.stats.restored += 1;
         if let Some((owner, lease)) = lock.iter().next() {
-            self.log.add(now, Incident::of_lease(key, owner, lease, Trouble::Restored { is_evicted }));
+            self.log.add(now, Incident::of_lease(key, owner, lease, IncidentKind::Restored { is_evicted }));
         }
     }
 }
@@ -63,13 +63,13 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Counts and logs a cycle of owners. The first one has sent the request on this connection, or waits.
-    pub(super) fn deadlock(&mut self, mut cycle: Vec<Stuck>, client: Option<Client>) -> Fault {
+    pub(super) fn deadlock(&mut self, mut cycle: Vec<CycleMember>, client: Option<Client>) -> Fault {
         self.engine.stats.deadlocks += 1;
         let owners = cycle.iter().map(|stuck| stuck.owner.clone()).collect();
         if let Some(asker) = cycle.first_mut() {
             asker.client = client;
             let (key, owner) = (asker.wants.clone(), asker.owner.clone());
-            let incident = Incident { key, owner, fence: None, client, trouble: Trouble::Deadlock(cycle) };
+            let incident = Incident { key, owner, fence: None, client, kind: IncidentKind::Deadlock(cycle) };
             self.engine.log.add(self.now.at, incident);
         }
         Fault::Deadlock(owners)

@@ -6,11 +6,11 @@ use crate::fence::{Counter, Fence};
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::Event;
 use crate::lock::{Change, Lease};
-use crate::log::{Incident, Late, Log, Trouble};
+use crate::log::{Incident, IncidentKind, Late, Log};
 use crate::mailbox::Mailboxes;
 use crate::owner::Owner;
 use crate::queue::Queues;
-use crate::request::{Decision, Grant, Verdict, WaiterId};
+use crate::request::{Completion, Grant, Outcome, WaiterId};
 use crate::session::{Bindings, Client};
 use crate::time::Millis;
 use alloc::boxed::Box;
@@ -47,10 +47,10 @@ pub struct Stats {
 impl Stats {
     pub(super) fn count(&mut self, change: Change, event: Event) {
         match (change, event) {
-            (Change::Gone, Event::Released) => self.releases += 1,
-            (Change::Gone, Event::Expired) => self.expiries += 1,
-            (Change::Gone, Event::Revoked) => self.revocations += 1,
-            (Change::Gone, Event::Closed) => self.closures += 1,
+            (Change::Removed, Event::Released) => self.releases += 1,
+            (Change::Removed, Event::Expired) => self.expiries += 1,
+            (Change::Removed, Event::Revoked) => self.revocations += 1,
+            (Change::Removed, Event::Closed) => self.closures += 1,
             _ => {}
         }
     }
@@ -58,7 +58,7 @@ impl Stats {
 
 /// An event that a transaction still has to deal with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum DeferredEvent {
     /// Another command may have changed what lies at this key.
     Key(KeyBuf),
     /// The same, in an unknown database.
@@ -78,7 +78,7 @@ pub enum Note {
     Closed(Client),
     /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has
     /// shown it.
-    Unheard {
+    Undelivered {
         /// The keys.
         keys: Vec<KeyBuf>,
         /// The owner that got them.
@@ -132,10 +132,10 @@ pub struct Engine {
     /// The holders whose latest request is a renewal that shortens the lease once the replicas have confirmed it.
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) bindings: Bindings,
-    pub(super) notes: VecDeque<Note>,
+    pub(super) deferred_events: VecDeque<DeferredEvent>,
     /// The waits that may have closed a cycle through keys that were out of reach, oldest first.
     pub(super) unsearched: VecDeque<WaiterId>,
-    pub(super) decisions: Vec<Decision>,
+    pub(super) completions: Vec<Completion>,
     /// Renewals and releases by owners that held nothing, and when they came.
     pub(super) late: Vec<(KeyBuf, Owner, Late, Millis)>,
 }
@@ -162,14 +162,14 @@ impl Engine {
     }
 
     /// Takes out the answers to waiters, in the order in which they were decided. Each waiter has one.
-    pub fn take_decisions(&mut self) -> Vec<Decision> {
-        core::mem::take(&mut self.decisions)
+    pub fn take_completions(&mut self) -> Vec<Completion> {
+        core::mem::take(&mut self.completions)
     }
 
     /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed queue, or
     /// a lease that is over and has waiters behind it.
     pub fn has_work(&self, now: Millis) -> bool {
-        !self.notes.is_empty() || !self.unsearched.is_empty() || self.queues.has_open(now)
+        !self.deferred_events.is_empty() || !self.unsearched.is_empty() || self.queues.has_open(now)
     }
 
     /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
@@ -180,13 +180,13 @@ impl Engine {
     /// Ends every wait whose time is over.
     pub(super) fn end_waits(&mut self, now: Millis) {
         while let Some(id) = self.queues.timed_out(now) {
-            self.dismiss(id, Verdict::Refused, now);
+            self.dismiss(id, Outcome::Refused, now);
         }
     }
 
     /// Ends one wait with this answer.
-    pub fn dismiss(&mut self, id: WaiterId, verdict: Verdict, now: Millis) {
-        self.decide(id, verdict);
+    pub fn dismiss(&mut self, id: WaiterId, outcome: Outcome, now: Millis) {
+        self.decide(id, outcome);
         self.forget(id, now);
     }
 
@@ -206,40 +206,46 @@ impl Engine {
             && let Some(key) = self.queues.keys(id).next()
         {
             let (key, owner, client) = (key.to_buf(), waiter.owner.clone(), waiter.ask.client);
-            let trouble = Trouble::Waited { waited, is_granted };
-            self.log.add(now, Incident { key, owner, fence: None, client, trouble });
+            let kind = IncidentKind::Waited { waited, is_granted };
+            self.log.add(now, Incident { key, owner, fence: None, client, kind });
         }
         self.queues.remove(id)
     }
 
     /// Decides the answer of a waiter that is not granted. It stays in the queue.
-    pub(super) fn decide(&mut self, id: WaiterId, verdict: Verdict) {
+    pub(super) fn decide(&mut self, id: WaiterId, outcome: Outcome) {
         if let Some(waiter) = self.queues.get(id) {
-            let form = waiter.ask.form;
-            self.decisions.push(Decision { waiter: id, verdict, form, granted: None, confirmed_until: None });
+            let kind = waiter.ask.kind;
+            self.completions.push(Completion {
+                waiter: id,
+                outcome,
+                kind,
+                granted: None,
+                confirmed_until: None,
+            });
         }
     }
 
     /// Ends every wait with this answer, and forgets mailboxes, sessions and notes, since another server decides from now
     /// on.
-    pub fn abdicate(&mut self, verdict: &Verdict, now: Millis) {
+    pub fn step_down(&mut self, outcome: &Outcome, now: Millis) {
         for mailbox in self.mailboxes.ids() {
             self.end_mailbox(mailbox, now);
         }
-        self.dismiss_all(verdict, now);
+        self.dismiss_all(outcome, now);
 
         self.unshown.clear();
         self.shortenings.clear();
-        self.notes.clear();
+        self.deferred_events.clear();
         self.unsearched.clear();
         self.bindings.clear();
     }
 
     /// Ends every wait with this answer.
-    pub fn dismiss_all(&mut self, verdict: &Verdict, now: Millis) {
+    pub fn dismiss_all(&mut self, outcome: &Outcome, now: Millis) {
         let ids: Vec<WaiterId> = self.queues.iter().map(|(id, _)| id).collect();
         for id in ids {
-            self.dismiss(id, verdict.clone(), now);
+            self.dismiss(id, outcome.clone(), now);
         }
     }
 }

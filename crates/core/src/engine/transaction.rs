@@ -7,15 +7,15 @@
 //! mode, a hold of an upgrader, or a waiter ahead; or when a lease of its lock has ended. No other change can let a
 //! waiter in.
 
+use super::admission::{Admission, GrantKind, judge};
 use super::apply::{Applied, apply};
-use super::judgement::{Judgement, Plan, judge};
 use super::state::Engine;
 use crate::fence::Fence;
 use crate::key::Key;
 use crate::keyspace::{Event, Found, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Lock, Mode};
 use crate::queue::{QueueId, Queues};
-use crate::request::{Ask, Decision, Fault, Form, Grant, Verdict, WaiterId};
+use crate::request::{AcquireKind, Ask, Completion, Fault, Grant, Outcome, WaiterId};
 use crate::session::Client;
 use crate::time::{Millis, Now};
 use alloc::vec;
@@ -39,7 +39,7 @@ impl Engine {
     pub fn begin<'t, K: Keyspace>(&'t mut self, keys: &'t mut K, now: Now) -> Transaction<'t, K> {
         self.end_earlier_waits(now.at);
         let mut transaction = Transaction { engine: self, keys, now, after: 0 };
-        transaction.work_off_notes();
+        transaction.apply_deferred_events();
         transaction.after = transaction.engine.queues.last_number();
         transaction
     }
@@ -103,7 +103,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             && let Some((owner, lease)) = lock.expired(self.now.at)
         {
             let (owner, lease) = (owner.clone(), *lease);
-            self.write(key, owner.as_bytes(), Change::Gone, Event::Expired);
+            self.write(key, owner.as_bytes(), Change::Removed, Event::Expired);
             self.engine.log.add_expiry(self.keys.name(key), &owner, &lease);
         }
         match self.keys.find(key) {
@@ -123,7 +123,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             Found::OtherType | Found::Foreign | Found::Elsewhere => return,
         };
         let old = lock.as_ref().and_then(|lock| lock.get(owner).copied());
-        if let (Change::Held(lease), Event::Granted) = (change, event) {
+        if let (Change::Set(lease), Event::Granted) = (change, event) {
             let may_stand = |lock: &Lock| {
                 lock.admits(lease.mode) || lock.only().is_some_and(|holder| holder.as_bytes() == owner)
             };
@@ -136,7 +136,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
         self.bind(key, owner, old, change);
         self.engine.stats.count(change, event);
-        if let (Change::Gone, Some(old)) = (change, old) {
+        if let (Change::Removed, Some(old)) = (change, old) {
             self.engine.holds.add(self.now.at.min(old.deadline).since(old.since));
         }
         self.keys.record(key, owner, change, event, self.engine.counter.last());
@@ -151,8 +151,8 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn bind(&mut self, key: KeyId, owner: &[u8], old: Option<Lease>, change: Change) {
         let bound = |lease: Lease| lease.client.filter(|client| client.is_bound());
         let new = match change {
-            Change::Held(lease) => bound(lease),
-            Change::Gone => None,
+            Change::Set(lease) => bound(lease),
+            Change::Removed => None,
         };
         match new {
             Some(client) => self.engine.bindings.bind(client, self.keys.name(key), owner),
@@ -163,7 +163,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     /// Whether the change of a holder may let a waiter of this queue in.
     fn makes_way(&self, queue: QueueId, owner: &[u8], old: &Lease, change: Change) -> bool {
-        let Change::Held(new) = change else { return true };
+        let Change::Set(new) = change else { return true };
         let queues = &self.engine.queues;
         let waits_for_upgrade = || {
             queues.head(queue).is_some_and(|(_, head)| head.is_upgrade() && head.owner.as_bytes() == owner)
@@ -197,10 +197,10 @@ const FOREIGN_LOOK: u64 = 5;
 /// Granting, to newcomers and to waiters.
 impl<K: Keyspace> Transaction<'_, K> {
     /// Judges a request at one key, without regard to its waiters.
-    pub(super) fn judge_key(&mut self, key: KeyId, owner: &[u8], ask: &Ask) -> Result<Judgement, Fault> {
+    pub(super) fn judge_key(&mut self, key: KeyId, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
         match self.remove_expired(key) {
             Err(Fault::Foreign) => Ok(match judge(None, owner, ask)? {
-                Judgement::Grant(_) => Judgement::Wait,
+                Admission::Grant(_) => Admission::Wait,
                 refused => refused,
             }),
             lock => judge(lock?.as_deref(), owner, ask),
@@ -215,20 +215,21 @@ impl<K: Keyspace> Transaction<'_, K> {
     pub(super) fn check_quarantine(
         &self,
         ask: &Ask,
-        judged: Result<Judgement, Fault>,
-    ) -> Result<Judgement, Fault> {
+        judged: Result<Admission, Fault>,
+    ) -> Result<Admission, Fault> {
         let time_left = self.engine.quarantine.map_or(0, |until| until.since(self.now.at));
         if time_left == 0 {
             return judged;
         }
 
-        let continues_lease = matches!(ask.form, Form::Reenter { hold: Some(hold) } if hold > Holds::ONE);
+        let continues_lease =
+            matches!(ask.kind, AcquireKind::Reenter { hold: Some(hold) } if hold > Holds::ONE);
         match judged {
-            Ok(Judgement::Grant(Plan::Nest(_))) if continues_lease => judged,
-            Ok(Judgement::Grant(_) | Judgement::Wait) | Err(Fault::Held(_)) => {
+            Ok(Admission::Grant(GrantKind::Nest(_))) if continues_lease => judged,
+            Ok(Admission::Grant(_) | Admission::Wait) | Err(Fault::AlreadyHeld(_)) => {
                 Err(Fault::Quarantine(time_left))
             }
-            Ok(Judgement::Refuse) | Err(_) => judged,
+            Ok(Admission::Refuse) | Err(_) => judged,
         }
     }
 
@@ -237,14 +238,14 @@ impl<K: Keyspace> Transaction<'_, K> {
         keys: &[KeyId],
         owner: &[u8],
         ask: &Ask,
-        plan: Plan,
+        kind: GrantKind,
     ) -> Result<Grant, Fault> {
-        let (holds, old) = match plan {
-            Plan::Fresh => (Holds::ONE, None),
-            Plan::Nest(holds) | Plan::Upgrade(holds) => (holds, self.lease_at(keys[0], owner)?),
+        let (holds, old) = match kind {
+            GrantKind::New => (Holds::ONE, None),
+            GrantKind::Nest(holds) | GrantKind::Upgrade(holds) => (holds, self.lease_at(keys[0], owner)?),
         };
-        let (mode, fence, event) = match (plan, old) {
-            (Plan::Nest(_), Some(old)) => (old.mode, old.fence, Event::Reentered),
+        let (mode, fence, event) = match (kind, old) {
+            (GrantKind::Nest(_), Some(old)) => (old.mode, old.fence, Event::Reentered),
             _ => (ask.mode, self.next_fence()?, Event::Granted),
         };
         let (deadline, since, client) = (self.now.at.after(ask.ttl), self.now.at, ask.client);
@@ -255,10 +256,10 @@ impl<K: Keyspace> Transaction<'_, K> {
             lease.client = Client::after(old.client, client);
         }
         for key in keys {
-            self.write(*key, owner, Change::Held(lease), event);
+            self.write(*key, owner, Change::Set(lease), event);
         }
-        let upgraded = match (plan, old) {
-            (Plan::Upgrade(_), Some(Lease { mode: Mode::Shared(limit), .. })) => Some(limit),
+        let upgraded = match (kind, old) {
+            (GrantKind::Upgrade(_), Some(Lease { mode: Mode::Shared(limit), .. })) => Some(limit),
             _ => None,
         };
         Ok(Grant { fence, holds, upgraded })
@@ -317,33 +318,33 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn serve(&mut self, id: WaiterId, changed: QueueId) -> bool {
         let Some(waiter) = self.engine.queues.get(id) else { return false };
         let (owner, ask) = (waiter.owner.clone(), waiter.ask);
-        let (plan, keys) = match self.judge_waiter(id, changed, owner.as_bytes()) {
+        let (kind, keys) = match self.judge_waiter(id, changed, owner.as_bytes()) {
             Ok(granted) => granted,
             Err(None) => return false,
-            Err(Some(verdict)) => {
-                self.engine.dismiss(id, verdict, self.now.at);
+            Err(Some(outcome)) => {
+                self.engine.dismiss(id, outcome, self.now.at);
                 return true;
             }
         };
         let names = self.engine.queues.keys(id).map(Key::to_buf).collect();
         // It leaves before the grant. If its queue ends with it, the grant then has no queue to keep up to date.
         assert!(self.engine.end_wait(id, self.now.at, true), "a waiter would be granted twice");
-        let verdict = match self.grant(&keys, owner.as_bytes(), &ask, plan) {
+        let outcome = match self.grant(&keys, owner.as_bytes(), &ask, kind) {
             Ok(grant) => {
                 self.engine.stats.handoffs += 1;
                 // One more hold has no token of its own, and its owner may know the lease.
-                if !matches!(plan, Plan::Nest(_)) {
+                if !matches!(kind, GrantKind::Nest(_)) {
                     self.engine.unshown.insert(grant.fence);
                 }
-                Verdict::Granted(grant)
+                Outcome::Granted(grant)
             }
-            Err(fault) => Verdict::Fault(fault),
+            Err(fault) => Outcome::Fault(fault),
         };
         let granted = Some((owner, names));
-        self.engine.decisions.push(Decision {
+        self.engine.completions.push(Completion {
             waiter: id,
-            verdict,
-            form: ask.form,
+            outcome,
+            kind: ask.kind,
             granted,
             confirmed_until: None,
         });
@@ -359,18 +360,18 @@ impl<K: Keyspace> Transaction<'_, K> {
         id: WaiterId,
         changed: QueueId,
         owner: &[u8],
-    ) -> Result<(Plan, Vec<KeyId>), Option<Verdict>> {
-        let (mut plan, key) = self.judge_at(id, changed, owner)?;
+    ) -> Result<(GrantKind, Vec<KeyId>), Option<Outcome>> {
+        let (mut kind, key) = self.judge_at(id, changed, owner)?;
         let mut keys = vec![key; self.engine.queues.keys(id).count()];
         for attempt in 0..keys.len() {
             let Some((nth, queue)) = self.engine.queues.nth_to_check(id, attempt) else { return Err(None) };
             if queue != changed {
-                (plan, keys[nth]) = self.judge_at(id, queue, owner).inspect_err(|_| {
+                (kind, keys[nth]) = self.judge_at(id, queue, owner).inspect_err(|_| {
                     self.engine.queues.stop(id, nth);
                 })?;
             }
         }
-        Ok((plan, keys))
+        Ok((kind, keys))
     }
 
     /// Judges a waiter at the key of one of its queues.
@@ -379,20 +380,20 @@ impl<K: Keyspace> Transaction<'_, K> {
         id: WaiterId,
         queue: QueueId,
         owner: &[u8],
-    ) -> Result<(Plan, KeyId), Option<Verdict>> {
+    ) -> Result<(GrantKind, KeyId), Option<Outcome>> {
         let waiter = self.engine.queues.get(id).ok_or(None)?;
         let (ask, is_upgrade) = (waiter.ask, waiter.is_upgrade());
         let key = self.keys.open(self.engine.queues.key(queue));
         if is_upgrade && matches!(self.lease_at(key, owner), Ok(None)) {
-            return Err(Some(Verdict::Refused));
+            return Err(Some(Outcome::Refused));
         }
         let is_first = |queues: &Queues| queues.head(queue).is_some_and(|(head, _)| head == id);
         let judged = self.judge_key(key, owner, &ask);
         match self.check_quarantine(&ask, judged) {
-            Err(fault) => Err(Some(Verdict::Fault(fault))),
-            Ok(Judgement::Refuse) => Err(Some(Verdict::Refused)),
+            Err(fault) => Err(Some(Outcome::Fault(fault))),
+            Ok(Admission::Refuse) => Err(Some(Outcome::Refused)),
             // A waiter is granted only when it is the first in all of its queues.
-            Ok(Judgement::Grant(plan)) if is_first(&self.engine.queues) => Ok((plan, key)),
+            Ok(Admission::Grant(kind)) if is_first(&self.engine.queues) => Ok((kind, key)),
             Ok(_) => {
                 // A foreign lock may have come without an event, and will end without one.
                 self.begin_watch(queue, key);

@@ -4,11 +4,11 @@
 //! only while it is certain that no client knows of the grant. Once any reply has had its token, the lease runs to its
 //! end, even if that reply was lost.
 
-use super::state::{Engine, Note};
+use super::state::{DeferredEvent, Engine};
 use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::keyspace::{KeyId, Keyspace};
-use crate::request::{Decision, Fault, Verdict};
+use crate::request::{Completion, Fault, Outcome};
 
 impl Engine {
     /// A reply shows the grant with this token. From now on it is never undone.
@@ -17,21 +17,22 @@ impl Engine {
     }
 
     /// A waiter gets this answer.
-    pub fn show_verdict(&mut self, verdict: &Verdict) {
-        match verdict {
-            Verdict::Granted(grant) => self.show(grant.fence),
-            Verdict::Fault(Fault::Held(fence)) => self.show(*fence),
-            Verdict::Fault(_) | Verdict::Refused | Verdict::Replaced | Verdict::Unblocked => {}
+    pub fn show_outcome(&mut self, outcome: &Outcome) {
+        match outcome {
+            Outcome::Granted(grant) => self.show(grant.fence),
+            Outcome::Fault(Fault::AlreadyHeld(fence)) => self.show(*fence),
+            Outcome::Fault(_) | Outcome::Refused | Outcome::Replaced | Outcome::Unblocked => {}
         }
     }
 
     /// Nobody will get this answer any more. If it is a grant that no reply has shown, the next transaction undoes it.
-    pub fn undo_unless_shown(&mut self, decision: Decision) {
-        let Decision { verdict: Verdict::Granted(grant), granted: Some((owner, keys)), .. } = decision else {
+    pub fn undo_unless_shown(&mut self, completion: Completion) {
+        let Completion { outcome: Outcome::Granted(grant), granted: Some((owner, keys)), .. } = completion
+        else {
             return;
         };
 
-        self.note(Note::Unheard { keys, owner, grant });
+        self.defer(DeferredEvent::Undelivered { keys, owner, grant });
     }
 }
 

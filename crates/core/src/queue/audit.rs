@@ -22,10 +22,10 @@ impl Queues {
             assert_eq!(self.queue_of(queue.key.as_key()), Some(index));
             let standing: Vec<_> = self.waiters(queue.key.as_key()).map(|(_, waiter)| waiter).collect();
             assert!(!standing.is_empty(), "a queue without waiters");
-            let entangled = standing.iter().filter(|waiter| places_of[&waiter.owner] > 1).count();
-            assert_eq!(queue.entangled.len(), entangled);
-            assert!(queue.entangled.iter().all(|index| places_of[&self.waiters[*index].owner] > 1));
-            assert!(queue.due.is_none_or(|due| self.dues.contains(&(due, index))));
+            let waiting_elsewhere = standing.iter().filter(|waiter| places_of[&waiter.owner] > 1).count();
+            assert_eq!(queue.waiting_elsewhere.len(), waiting_elsewhere);
+            assert!(queue.waiting_elsewhere.iter().all(|index| places_of[&self.waiters[*index].owner] > 1));
+            assert!(queue.due.is_none_or(|due| self.by_next_check.contains(&(due, index))));
             assert!(queue.freed.is_none_or(|number| self.freed.contains(&(number, index))));
             assert!(queue.holder.as_ref().is_none_or(|holder| self.by_holder[holder].contains(&index)));
             places += standing.len();
@@ -41,7 +41,7 @@ impl Queues {
         assert_eq!(places, self.by_owner.values().map(Positions::len).sum::<usize>());
         assert!(self.by_owner.values().all(|positions| positions.len() > 0));
         assert_eq!(self.by_key.values().map(BTreeMap::len).sum::<usize>(), self.all.len());
-        assert_eq!(self.dues.len(), queue_ids(&|queue| queue.due.is_some()));
+        assert_eq!(self.by_next_check.len(), queue_ids(&|queue| queue.due.is_some()));
         assert_eq!(self.freed.len(), queue_ids(&|queue| queue.freed.is_some()));
         assert_eq!(
             self.by_holder.values().map(BTreeSet::len).sum::<usize>(),

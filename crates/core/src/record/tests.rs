@@ -59,7 +59,7 @@ fn offset() -> impl Strategy<Value = Offset> {
 fn record_bytes() -> impl Strategy<Value = Vec<u8>> {
     (owner(), prop::option::of(lease()), 0..=Fence::MAX.get()).prop_map(|(owner, lease, counter)| {
         let mut bytes = Vec::new();
-        let change = lease.map_or(Change::Gone, Change::Held);
+        let change = lease.map_or(Change::Removed, Change::Set);
         let record = Record { counter: Fence::new(counter).unwrap(), owner: &owner, change };
         encode_record(&mut bytes, &record, Offset(0));
         bytes
@@ -95,7 +95,7 @@ fn first_number(mut number: u64) -> Vec<u8> {
 /// An owner, or a holder, as the first release wrote it.
 fn first_holder(owner: &[u8], change: Change) -> Vec<u8> {
     let mut bytes = [&first_number(owner.len() as u64), owner].concat();
-    if let Change::Held(Lease { mode, holds, fence, deadline, since, .. }) = change {
+    if let Change::Set(Lease { mode, holds, fence, deadline, since, .. }) = change {
         let mode = match mode {
             Mode::Exclusive => 0,
             Mode::Shared(limit) => u64::from(limit.get().unwrap_or(0)) + 1,
@@ -112,7 +112,7 @@ fn as_version(version: u8, today: &[u8]) -> Vec<u8> {
 
 /// A lock as each release writes it, oldest first.
 fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 4] {
-    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Held(*lease)));
+    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Set(*lease)));
     let first = [vec![1], first_number(lock.len() as u64), holders.collect()].concat();
     let today = encode_lock(lock, Offset(0));
 
@@ -120,7 +120,8 @@ fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 4] {
 }
 
 fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 4] {
-    let head = [1, record.counter.get(), u64::from(record.change != Change::Gone)].map(first_number).concat();
+    let head =
+        [1, record.counter.get(), u64::from(record.change != Change::Removed)].map(first_number).concat();
     let first = [head, first_holder(record.owner, record.change)].concat();
     let mut today = Vec::new();
     encode_record(&mut today, record, Offset(0));
@@ -165,7 +166,7 @@ proptest! {
 
     #[test]
     fn a_record_comes_back(owner in owner(), lease in prop::option::of(lease()), counter in 0..=Fence::MAX.get(), offset in offset()) {
-        let change = lease.map_or(Change::Gone, Change::Held);
+        let change = lease.map_or(Change::Removed, Change::Set);
         let record = Record { counter: Fence::new(counter).unwrap(), owner: &owner, change };
         let mut bytes = vec![1, 2, 3];
         encode_record(&mut bytes, &record, offset);
@@ -184,9 +185,9 @@ proptest! {
         prop_assert_eq!(decode_lock(&bytes, receiving), Ok(Lock::new(Owner::checked(b"A"), arrived)));
 
         let mut bytes = Vec::new();
-        let record = Record { counter: lease.fence, owner: b"A", change: Change::Held(lease) };
+        let record = Record { counter: lease.fence, owner: b"A", change: Change::Set(lease) };
         encode_record(&mut bytes, &record, sending);
-        prop_assert_eq!(decode_record(&bytes, receiving), Ok(Record { change: Change::Held(arrived), ..record }));
+        prop_assert_eq!(decode_record(&bytes, receiving), Ok(Record { change: Change::Set(arrived), ..record }));
     }
 
     /// The AOF has the same records as a replica, and an earlier release sends no time.
@@ -213,7 +214,7 @@ proptest! {
     /// The counter is 0 before the first grant, and from then on at least the time in microseconds.
     #[test]
     fn a_record_of_each_release_is_read_as_it_was_written(owner in owner(), lease in prop::option::of(lease()), counter in prop_oneof![Just(0), 1 << 50..=Fence::MAX.get()]) {
-        let change = lease.map_or(Change::Gone, Change::Held);
+        let change = lease.map_or(Change::Removed, Change::Set);
         let record = Record { counter: Fence::new(counter).unwrap(), owner: &owner, change };
         let formats = record_in_all_formats(&record);
         for bytes in &formats {
@@ -295,7 +296,7 @@ fn the_encoding_of_version_3_stays_as_it_is() {
     let holders = [holder(300, 7, 5, 1, 3, b"A"), holder(300, 7, 5, 1, u32::MAX, b"B")];
     assert_eq!(encode_lock(&lock, Offset(0)), lock_of(&holders));
     let mut bytes = Vec::new();
-    let record = Record { counter: Fence::new(2).unwrap(), owner: b"A", change: Change::Gone };
+    let record = Record { counter: Fence::new(2).unwrap(), owner: b"A", change: Change::Removed };
     encode_record(&mut bytes, &record, Offset(0));
     assert_eq!(bytes, [3, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
 }
@@ -339,7 +340,7 @@ fn what_no_build_writes_is_refused() {
 #[test]
 fn a_record_that_fits_both_layouts_is_of_the_second_release() {
     let counter = Fence::new(0x0006_6368_2009_0005).unwrap();
-    let record = Record { counter, owner: b"A", change: Change::Gone };
+    let record = Record { counter, owner: b"A", change: Change::Removed };
     let [_, second, ..] = record_in_all_formats(&record);
     assert!(read_record(in_layout(&second, Layout::Variable), Offset(0)).is_ok());
     assert_eq!(decode_record(&second, Offset(0)), Ok(record));

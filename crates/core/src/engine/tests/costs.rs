@@ -4,7 +4,7 @@ use super::memory::{Memory, transact};
 use crate::engine::{Engine, Transaction};
 use crate::key::{Db, Key, KeyBuf};
 use crate::lock::{Limit, Mode};
-use crate::request::{Answer, Ask, Form, Portion, User, Wait};
+use crate::request::{AcquireKind, AcquireResult, Ask, ReleaseScope, User, Wait};
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
 use std::format;
@@ -53,21 +53,21 @@ impl Server {
         millis: u64,
         session: Option<u64>,
         wait: Option<Wait>,
-    ) -> Answer {
+    ) -> AcquireResult {
         let (keys, session) = (keys(numbers), session.and_then(Client::bound));
         let names: Vec<Key<'_>> = keys.iter().map(KeyBuf::as_key).collect();
-        let (mode, form) = (self.mode, Form::Acquire);
-        let ask = Ask { ttl: ttl(millis), mode, client: session, form };
+        let (mode, kind) = (self.mode, AcquireKind::Acquire);
+        let ask = Ask { ttl: ttl(millis), mode, client: session, kind };
         self.transact(|step| step.acquire(&names, owner.as_bytes(), &ask, wait)).unwrap()
     }
 
     fn hold(&mut self, owner: &str, numbers: Range<usize>) {
-        assert!(matches!(self.ask(owner, numbers, 1_000, None, None), Answer::Granted(_)));
+        assert!(matches!(self.ask(owner, numbers, 1_000, None, None), AcquireResult::Granted(_)));
     }
 
     fn wait(&mut self, owner: &str, numbers: Range<usize>) {
         let wait = Some(Wait { until: None, user: User(0) });
-        assert!(matches!(self.ask(owner, numbers, 1_000, None, wait), Answer::Queued(_)));
+        assert!(matches!(self.ask(owner, numbers, 1_000, None, wait), AcquireResult::Queued(_)));
     }
 
     /// Renews one lease after the other, in one transaction.
@@ -85,7 +85,7 @@ impl Server {
         let keys = keys(numbers);
         self.transact(|step| {
             for key in &keys {
-                assert_eq!(step.release(key.as_key(), owner.as_bytes(), Portion::One), Ok(Some(0)));
+                assert_eq!(step.release(key.as_key(), owner.as_bytes(), ReleaseScope::One), Ok(Some(0)));
             }
         });
     }
@@ -151,7 +151,7 @@ fn renew_and_release_many_keys_that_somebody_waits_for() {
     is_linear(|keys| {
         let mut server = server(keys);
         let cost = server.cost(|server| server.release("A", 0..keys));
-        assert_eq!(server.engine.take_decisions().len(), 1);
+        assert_eq!(server.engine.take_completions().len(), 1);
         cost
     });
 }
@@ -197,12 +197,15 @@ fn waits_that_end_by_their_timeout() {
     for number in 0..2_000 {
         let wait = Some(Wait { until: Some(Millis(10)), user: User(0) });
         let key = number % 100;
-        assert!(matches!(server.ask(&owner(number), key..key + 1, 100, None, wait), Answer::Queued(_)));
+        assert!(matches!(
+            server.ask(&owner(number), key..key + 1, 100, None, wait),
+            AcquireResult::Queued(_)
+        ));
     }
     server.now.at = Millis(10);
     assert!(!server.engine.has_work(server.now.at));
     assert_eq!(server.cost(|server| server.engine.hand_off_due(&mut server.memory, server.now)), [0; 4]);
-    assert_eq!(server.engine.take_decisions().len(), 2_000);
+    assert_eq!(server.engine.take_completions().len(), 2_000);
 }
 
 /// A request does not pay for what is due at other keys: the alarm does that.
@@ -217,9 +220,9 @@ fn a_request_while_leases_at_other_keys_are_over() {
         }
         server.now.at = Millis(10);
         let cost = server.cost(|server| server.renew("A", 0..1));
-        assert!(server.engine.take_decisions().is_empty());
+        assert!(server.engine.take_completions().is_empty());
         server.engine.hand_off_due(&mut server.memory, server.now);
-        assert_eq!(server.engine.take_decisions().len(), others);
+        assert_eq!(server.engine.take_completions().len(), others);
         cost
     });
 }

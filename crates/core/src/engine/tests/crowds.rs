@@ -4,7 +4,7 @@ use super::memory::{Memory, transact};
 use crate::engine::Engine;
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
-use crate::request::{Answer, Ask, Decision, Fault, Form, Portion, User, Verdict, Wait};
+use crate::request::{AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait};
 use crate::time::{Millis, Now, Ttl};
 use std::format;
 use std::string::String;
@@ -26,8 +26,14 @@ impl Crowd {
         Self { engine: Engine::new(100_000), memory: Memory::default(), now }
     }
 
-    fn ask(&mut self, owner: &str, mode: Mode, form: Form, wait: bool) -> Result<Answer, Fault> {
-        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, form };
+    fn ask(
+        &mut self,
+        owner: &str,
+        mode: Mode,
+        kind: AcquireKind,
+        wait: bool,
+    ) -> Result<AcquireResult, Fault> {
+        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
             step.acquire(&[KEY], owner.as_bytes(), &ask, wait)
@@ -36,7 +42,7 @@ impl Crowd {
 
     fn release(&mut self, owner: &str) -> Option<u32> {
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.release(KEY, owner.as_bytes(), Portion::One)
+            step.release(KEY, owner.as_bytes(), ReleaseScope::One)
         })
         .unwrap()
     }
@@ -58,7 +64,10 @@ fn semaphore(holders: usize) -> Crowd {
     let mode = Mode::Shared(Limit::new(20_000).unwrap());
     for number in 0..holders {
         crowd.now.at.0 += 1;
-        assert!(matches!(crowd.ask(&name(number), mode, Form::Acquire, false), Ok(Answer::Granted(_))));
+        assert!(matches!(
+            crowd.ask(&name(number), mode, AcquireKind::Acquire, false),
+            Ok(AcquireResult::Granted(_))
+        ));
     }
     crowd
 }
@@ -75,7 +84,10 @@ fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
         let start = Instant::now();
         let steps: [&mut dyn FnMut(&mut Crowd); 5] = [
             &mut |crowd| {
-                assert!(matches!(crowd.ask("new", mode, Form::Acquire, false), Ok(Answer::Granted(_))));
+                assert!(matches!(
+                    crowd.ask("new", mode, AcquireKind::Acquire, false),
+                    Ok(AcquireResult::Granted(_))
+                ));
             },
             &mut |crowd| {
                 let ttl = Ttl::new(TTL + round).unwrap();
@@ -85,8 +97,8 @@ fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
                 assert!(renewed.unwrap().is_some());
             },
             &mut |crowd| {
-                let nested = crowd.ask(&middle, mode, Form::Reenter { hold: None }, false);
-                assert!(matches!(nested, Ok(Answer::Granted(_))));
+                let nested = crowd.ask(&middle, mode, AcquireKind::Reenter { hold: None }, false);
+                assert!(matches!(nested, Ok(AcquireResult::Granted(_))));
             },
             &mut |crowd| assert_eq!(crowd.release(&middle), Some(1)),
             &mut |crowd| assert_eq!(crowd.release("new"), Some(0)),
@@ -116,7 +128,10 @@ fn a_semaphore_of_ten_thousand_works_like_one_of_ten() {
 #[test]
 fn ten_thousand_holders_end_one_by_one() {
     let mut crowd = semaphore(10_000);
-    assert!(matches!(crowd.ask("writer", Mode::Exclusive, Form::Acquire, true), Ok(Answer::Queued(_))));
+    assert!(matches!(
+        crowd.ask("writer", Mode::Exclusive, AcquireKind::Acquire, true),
+        Ok(AcquireResult::Queued(_))
+    ));
     for _ in 0..100 {
         crowd.now.at = crowd.engine.queues().next_due().unwrap();
         let now = crowd.now;
@@ -125,18 +140,21 @@ fn ten_thousand_holders_end_one_by_one() {
     }
     crowd.now.at.0 += TTL;
     crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
-    let effects = crowd.engine.take_decisions();
-    assert!(matches!(effects[..], [Decision { verdict: Verdict::Granted(_), .. }]));
+    let effects = crowd.engine.take_completions();
+    assert!(matches!(effects[..], [Completion { outcome: Outcome::Granted(_), .. }]));
     assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);
 }
 
 #[test]
 fn a_second_upgrader_is_found_in_any_crowd() {
     let mut crowd = semaphore(20_000);
-    let upgrade = Form::Reenter { hold: None };
-    assert!(matches!(crowd.ask(&name(7), Mode::Exclusive, upgrade, true), Ok(Answer::Queued(_))));
+    let upgrade = AcquireKind::Reenter { hold: None };
+    assert!(matches!(crowd.ask(&name(7), Mode::Exclusive, upgrade, true), Ok(AcquireResult::Queued(_))));
     for number in 20_000..30_000 {
-        assert!(matches!(crowd.ask(&name(number), Mode::Exclusive, upgrade, true), Ok(Answer::Queued(_))));
+        assert!(matches!(
+            crowd.ask(&name(number), Mode::Exclusive, upgrade, true),
+            Ok(AcquireResult::Queued(_))
+        ));
     }
     let second = crowd.ask(&name(8), Mode::Exclusive, upgrade, true);
     let Err(Fault::Deadlock(cycle)) = second else { panic!("{second:?}") };
@@ -146,16 +164,19 @@ fn a_second_upgrader_is_found_in_any_crowd() {
 /// A lock with so many waiters behind it, and what a release then costs.
 fn hand_off(waiters: usize) -> (usize, usize) {
     let mut crowd = Crowd::new();
-    assert!(matches!(crowd.ask("holder", Mode::Exclusive, Form::Acquire, false), Ok(Answer::Granted(_))));
+    assert!(matches!(
+        crowd.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
+        Ok(AcquireResult::Granted(_))
+    ));
     for number in 0..waiters {
         let queued = crowd.cost(|crowd| {
-            let asked = crowd.ask(&name(number), Mode::Exclusive, Form::Acquire, true);
-            assert!(matches!(asked, Ok(Answer::Queued(_))));
+            let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
+            assert!(matches!(asked, Ok(AcquireResult::Queued(_))));
         });
         assert!(queued.0 <= 8, "to queue behind {number} looks at {queued:?}");
     }
     let cost = crowd.cost(|crowd| assert_eq!(crowd.release("holder"), Some(0)));
-    assert_eq!(crowd.engine.take_decisions().len(), 1);
+    assert_eq!(crowd.engine.take_completions().len(), 1);
     crowd.engine.queues.audit();
     cost
 }
@@ -168,10 +189,15 @@ fn a_release_costs_the_same_behind_ten_waiters_or_ten_thousand() {
 #[test]
 fn waiters_leave_from_anywhere_in_a_long_queue() {
     let mut crowd = Crowd::new();
-    assert!(matches!(crowd.ask("holder", Mode::Exclusive, Form::Acquire, false), Ok(Answer::Granted(_))));
+    assert!(matches!(
+        crowd.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
+        Ok(AcquireResult::Granted(_))
+    ));
     let mut ids = Vec::new();
     for number in 0..10_000 {
-        let Ok(Answer::Queued(id)) = crowd.ask(&name(number), Mode::Exclusive, Form::Acquire, true) else {
+        let Ok(AcquireResult::Queued(id)) =
+            crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true)
+        else {
             panic!("not queued");
         };
         ids.push(id);
@@ -189,21 +215,21 @@ fn waiters_leave_from_anywhere_in_a_long_queue() {
 fn queue_behind(keys: &[Key<'_>]) -> Duration {
     let mut crowd = Crowd::new();
     let ttl = Ttl::new(TTL).unwrap();
-    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, form: Form::Acquire };
+    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
     let held = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
         step.acquire(keys, b"holder", &ask, None)
     });
-    assert!(matches!(held, Ok(Answer::Granted(_))));
+    assert!(matches!(held, Ok(AcquireResult::Granted(_))));
     let wait = Some(Wait { until: None, user: User(0) });
     let queued = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
         step.acquire(keys, b"first", &ask, wait)
     });
-    assert!(matches!(queued, Ok(Answer::Queued(_))));
+    assert!(matches!(queued, Ok(AcquireResult::Queued(_))));
     let mut quickest = Duration::MAX;
     for number in 0..5_000 {
         let start = Instant::now();
-        let asked = crowd.ask(&name(number), Mode::Exclusive, Form::Acquire, true);
-        assert!(matches!(asked, Ok(Answer::Queued(_))));
+        let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
+        assert!(matches!(asked, Ok(AcquireResult::Queued(_))));
         if number >= 4_900 {
             quickest = quickest.min(start.elapsed());
         }
@@ -215,8 +241,11 @@ fn queue_behind(keys: &[Key<'_>]) -> Duration {
 #[test]
 fn to_queue_behind_thousands_costs_no_more_when_one_of_them_waits_for_several_keys() {
     let plain = queue_behind(&[KEY]);
-    let entangled = queue_behind(&[KEY, Key { db: Db(0), name: b"far" }]);
-    assert!(entangled < plain * 30, "{plain:?} behind one for one key, {entangled:?} behind one for two");
+    let waiting_elsewhere = queue_behind(&[KEY, Key { db: Db(0), name: b"far" }]);
+    assert!(
+        waiting_elsewhere < plain * 30,
+        "{plain:?} behind one for one key, {waiting_elsewhere:?} behind one for two"
+    );
 }
 
 /// Workers that queue for [`KEY`], whose holder waits for a third lock. There is no deadlock.
@@ -237,7 +266,7 @@ impl Workers {
     fn request(&mut self, owner: &str, names: &[&str], mode: Mode) -> usize {
         let Crowd { engine, memory, now } = &mut self.crowd;
         let keys: Vec<_> = names.iter().map(|name| Key { db: Db(0), name: name.as_bytes() }).collect();
-        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, form: Form::Acquire };
+        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
         let wait = Some(Wait { until: None, user: User(0) });
 
         let before = memory.opens + memory.asks.get();
@@ -301,23 +330,23 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
 }
 
 /// Two owners that wait for each other, one of them at the end of so long a queue: what the closing one is told.
-fn close_a_cycle_through(waiters: usize) -> Result<Answer, Fault> {
+fn close_a_cycle_through(waiters: usize) -> Result<AcquireResult, Fault> {
     let mut crowd = Crowd::new();
     let other = Key { db: Db(0), name: b"other" };
     let ask = |crowd: &mut Crowd, owner: &str, key, wait: bool| {
         let ttl = Ttl::new(TTL).unwrap();
-        let ask = Ask { ttl, mode: Mode::Exclusive, client: None, form: Form::Acquire };
+        let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
         transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
             step.acquire(&[key], owner.as_bytes(), &ask, wait)
         })
     };
-    assert!(matches!(ask(&mut crowd, "A", KEY, false), Ok(Answer::Granted(_))));
-    assert!(matches!(ask(&mut crowd, "B", other, false), Ok(Answer::Granted(_))));
+    assert!(matches!(ask(&mut crowd, "A", KEY, false), Ok(AcquireResult::Granted(_))));
+    assert!(matches!(ask(&mut crowd, "B", other, false), Ok(AcquireResult::Granted(_))));
     for number in 0..waiters {
-        assert!(matches!(ask(&mut crowd, &name(number), KEY, true), Ok(Answer::Queued(_))));
+        assert!(matches!(ask(&mut crowd, &name(number), KEY, true), Ok(AcquireResult::Queued(_))));
     }
-    assert!(matches!(ask(&mut crowd, "B", KEY, true), Ok(Answer::Queued(_))));
+    assert!(matches!(ask(&mut crowd, "B", KEY, true), Ok(AcquireResult::Queued(_))));
     ask(&mut crowd, "A", other, true)
 }
 
@@ -335,17 +364,17 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
     let mut crowd = semaphore(9_000);
     let other = Key { db: Db(0), name: b"other" };
     let ttl = Ttl::new(TTL).unwrap();
-    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, form: Form::Acquire };
+    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
     let wait = Some(Wait { until: None, user: User(0) });
     let mut take = |owner: &str, key, wait| {
         transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
             step.acquire(&[key], owner.as_bytes(), &ask, wait)
         })
     };
-    assert!(matches!(take("A", other, None), Ok(Answer::Granted(_))));
-    assert!(matches!(take(&name(7), other, wait), Ok(Answer::Queued(_))));
+    assert!(matches!(take("A", other, None), Ok(AcquireResult::Granted(_))));
+    assert!(matches!(take(&name(7), other, wait), Ok(AcquireResult::Queued(_))));
     for number in 9_000..18_000 {
-        assert!(matches!(take(&name(number), KEY, wait), Ok(Answer::Queued(_))));
+        assert!(matches!(take(&name(number), KEY, wait), Ok(AcquireResult::Queued(_))));
     }
     assert!(matches!(take("A", KEY, wait), Err(Fault::Deadlock(_))));
 }
@@ -353,5 +382,5 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
 /// Beyond its bound a search gives up, and the wait is left to its timeout.
 #[test]
 fn the_search_for_deadlocks_is_bounded() {
-    assert!(matches!(close_a_cycle_through(20_001), Ok(Answer::Queued(_))));
+    assert!(matches!(close_a_cycle_through(20_001), Ok(AcquireResult::Queued(_))));
 }

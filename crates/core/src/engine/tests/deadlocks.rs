@@ -8,7 +8,9 @@ use super::world::{depth, key, mode};
 use crate::engine::Engine;
 use crate::key::Key;
 use crate::owner::Owner;
-use crate::request::{Answer, Ask, Decision, Fault, Form, Portion, User, Verdict, Wait, WaiterId};
+use crate::request::{
+    AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+};
 use crate::time::{Millis, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
 use std::println;
@@ -81,7 +83,11 @@ impl History {
             ttl: Ttl::new(wish.ttl).unwrap(),
             mode: mode(wish.kind),
             client: None,
-            form: if wish.nests.is_some() { Form::Reenter { hold: None } } else { Form::Acquire },
+            kind: if wish.nests.is_some() {
+                AcquireKind::Reenter { hold: None }
+            } else {
+                AcquireKind::Acquire
+            },
         };
         let wait = wish.wait.map(|_| Wait { until: None, user: User(0) });
         let got =
@@ -89,8 +95,9 @@ impl History {
         let before = self.model.clone();
         let said = self.model.ask(wish);
         match (&got, &said) {
-            (Ok(Answer::Granted(_)), Said::Granted { .. }) | (Ok(Answer::Refused), Said::Refused) => {}
-            (Ok(Answer::Queued(waiter)), Said::Queued(id)) => {
+            (Ok(AcquireResult::Granted(_)), Said::Granted { .. })
+            | (Ok(AcquireResult::Refused), Said::Refused) => {}
+            (Ok(AcquireResult::Queued(waiter)), Said::Queued(id)) => {
                 self.waiters.insert(*waiter, *id);
                 assert!(can_end_well(&self.model), "a deadlock that nobody was told of: {wish:?}");
             }
@@ -116,7 +123,7 @@ impl History {
         for number in keys {
             let name = [b'A' + owner];
             let left = transact(&mut self.engine, &mut self.memory, NOW, |step| {
-                step.release(key(number), &name, Portion::All)
+                step.release(key(number), &name, ReleaseScope::All)
             })
             .unwrap();
             assert_eq!(left, Some(0));
@@ -129,14 +136,14 @@ impl History {
     fn settle(&mut self) {
         self.model.serve();
         let mut told: BTreeMap<usize, Said> = self.model.told.drain(..).collect();
-        for Decision { waiter, verdict, .. } in self.engine.take_decisions() {
+        for Completion { waiter, outcome, .. } in self.engine.take_completions() {
             let id = self.waiters.remove(&waiter).expect("a second answer");
             let said = told.remove(&id);
-            match (&verdict, &said) {
-                (Verdict::Granted(_), Some(Said::Granted { .. }))
-                | (Verdict::Refused, Some(Said::Refused))
-                | (Verdict::Replaced, Some(Said::Replaced)) => {}
-                _ => panic!("the engine told {verdict:?}, the model {said:?}"),
+            match (&outcome, &said) {
+                (Outcome::Granted(_), Some(Said::Granted { .. }))
+                | (Outcome::Refused, Some(Said::Refused))
+                | (Outcome::Replaced, Some(Said::Replaced)) => {}
+                _ => panic!("the engine told {outcome:?}, the model {said:?}"),
             }
         }
         assert!(told.is_empty(), "{told:?}");

@@ -5,13 +5,13 @@
 
 use super::memory::{Memory, transact};
 use super::world::depth;
-use crate::engine::{Delivery, Engine, Outcome};
+use crate::engine::{DeliveredOutcome, Delivery, Engine};
 use crate::key::{Db, Key};
 use crate::lock::{Holds, Lease, Mode};
 use crate::mailbox::{
     Address, DISCONNECTED_MAX, IDLE_MAX, MailboxId, OUTCOMES_MAX, READ_MAX, Read, RequestId,
 };
-use crate::request::{Answer, Ask, Caller, Fault, Form, Portion, User, Wait};
+use crate::request::{AcquireKind, AcquireResult, Ask, Caller, Fault, ReleaseScope, User, Wait};
 use crate::session::Client;
 use crate::time::{Millis, Now};
 use proptest::prelude::*;
@@ -44,9 +44,15 @@ impl Server {
         self.engine.open_mailbox(USER, None, self.now).unwrap()
     }
 
-    fn ask(&mut self, owner: &str, mode: Mode, mailbox: MailboxId, request: u64) -> Result<Answer, Fault> {
-        let form = Form::Reenter { hold: Some(Holds::ONE) };
-        let ask = Ask { ttl: Lease::length(TTL).unwrap(), mode, client: None, form };
+    fn ask(
+        &mut self,
+        owner: &str,
+        mode: Mode,
+        mailbox: MailboxId,
+        request: u64,
+    ) -> Result<AcquireResult, Fault> {
+        let kind = AcquireKind::Reenter { hold: Some(Holds::ONE) };
+        let ask = Ask { ttl: Lease::length(TTL).unwrap(), mode, client: None, kind };
         let address = Address { mailbox, request: RequestId(request), user: USER };
         let caller = Caller { address: Some(address), holding: &[] };
         let wait = Some(Wait { until: None, user: USER });
@@ -63,7 +69,7 @@ impl Server {
     fn release(&mut self, owner: &str) {
         let now = self.moment();
         transact(&mut self.engine, &mut self.memory, now, |step| {
-            step.release(KEY, owner.as_bytes(), Portion::All).unwrap();
+            step.release(KEY, owner.as_bytes(), ReleaseScope::All).unwrap();
         });
 
         self.drain();
@@ -94,8 +100,8 @@ impl Server {
         self.engine.expire_mailboxes(now.at);
         self.engine.hand_off_due(&mut self.memory, now);
 
-        for decision in self.engine.take_decisions() {
-            assert_eq!(self.engine.post(decision, now.at), None, "every waiter has a mailbox");
+        for completion in self.engine.take_completions() {
+            assert_eq!(self.engine.post(completion, now.at), None, "every waiter has a mailbox");
         }
 
         self.engine.mailboxes.audit();
@@ -114,9 +120,9 @@ fn two_waiters() -> (Server, MailboxId, MailboxId) {
     let first = server.open();
     let second = server.open();
 
-    assert!(matches!(server.ask("A", Mode::Exclusive, first, 1), Ok(Answer::Granted(_))));
-    assert!(matches!(server.ask("B", Mode::Exclusive, first, 2), Ok(Answer::Queued(_))));
-    assert!(matches!(server.ask("C", Mode::Exclusive, second, 1), Ok(Answer::Queued(_))));
+    assert!(matches!(server.ask("A", Mode::Exclusive, first, 1), Ok(AcquireResult::Granted(_))));
+    assert!(matches!(server.ask("B", Mode::Exclusive, first, 2), Ok(AcquireResult::Queued(_))));
+    assert!(matches!(server.ask("C", Mode::Exclusive, second, 1), Ok(AcquireResult::Queued(_))));
 
     (server, first, second)
 }
@@ -139,12 +145,18 @@ fn a_lease_counts_from_the_arrival_of_the_read() {
 
     assert_eq!(server.engine.mailboxes_mut().take_woken(), [read]);
     let outcomes = server.deliver(read).unwrap().outcomes;
-    assert!(matches!(outcomes[..], [(RequestId(2), Outcome::Granted { lease: 10_700, .. })]), "{outcomes:?}");
+    assert!(
+        matches!(outcomes[..], [(RequestId(2), DeliveredOutcome::Granted { lease: 10_700, .. })]),
+        "{outcomes:?}"
+    );
 
     // The next read did not get that reply, and is told what is left.
     server.pass(1_000);
     let outcomes = server.read(mailbox, 0).unwrap().outcomes;
-    assert!(matches!(outcomes[..], [(RequestId(2), Outcome::Granted { lease: 9_000, .. })]), "{outcomes:?}");
+    assert!(
+        matches!(outcomes[..], [(RequestId(2), DeliveredOutcome::Granted { lease: 9_000, .. })]),
+        "{outcomes:?}"
+    );
 }
 
 #[test]
@@ -172,7 +184,7 @@ fn a_grant_that_a_read_has_shown_outlives_its_mailbox() {
 fn a_grant_that_another_request_has_shown_outlives_its_mailbox() {
     let (mut server, _, second) = two_waiters();
     server.release("A");
-    assert!(matches!(server.ask("B", Mode::Exclusive, second, 9), Ok(Answer::Granted(_))));
+    assert!(matches!(server.ask("B", Mode::Exclusive, second, 9), Ok(AcquireResult::Granted(_))));
 
     outlive_others(&mut server, second);
     assert_eq!(server.holder().as_deref(), Some("B"));
@@ -222,14 +234,14 @@ fn outcomes_that_nobody_acknowledges_count_against_the_limit() {
 
     let cursor = server.read(mailbox, 0).unwrap().cursor;
     server.read(mailbox, cursor).unwrap();
-    assert!(matches!(server.ask("D", Mode::Exclusive, mailbox, 20), Ok(Answer::Queued(_))));
+    assert!(matches!(server.ask("D", Mode::Exclusive, mailbox, 20), Ok(AcquireResult::Queued(_))));
 }
 
 /// A message on its way. `sent` is when the client sent the request or the read.
 #[derive(Clone, Debug)]
 enum Message {
     Ask { process: usize, owner: String, mailbox: MailboxId, request: u64, sent: Millis },
-    Answer { process: usize, request: u64, answer: Result<Answer, Fault>, sent: Millis },
+    AcquireResult { process: usize, request: u64, answer: Result<AcquireResult, Fault>, sent: Millis },
     Read { process: usize, mailbox: MailboxId, cursor: u64, sent: Millis },
     Delivery { process: usize, mailbox: MailboxId, delivery: Result<Delivery, Fault>, sent: Millis },
 }
@@ -368,11 +380,13 @@ impl World {
         match message {
             Message::Ask { process, owner, mailbox, request, sent } => {
                 let answer = self.server.ask(&owner, Mode::Exclusive, mailbox, request);
-                self.network.push(Message::Answer { process, request, answer, sent });
+                self.network.push(Message::AcquireResult { process, request, answer, sent });
             }
-            Message::Answer { process, request, answer, sent } => match answer {
-                Ok(Answer::Granted(_)) => self.end_request(process, request, Some(Millis(sent.0 + TTL))),
-                Ok(Answer::Queued(_) | Answer::Repeated) | Err(Fault::NoMailbox) => {}
+            Message::AcquireResult { process, request, answer, sent } => match answer {
+                Ok(AcquireResult::Granted(_)) => {
+                    self.end_request(process, request, Some(Millis(sent.0 + TTL)))
+                }
+                Ok(AcquireResult::Queued(_) | AcquireResult::Repeated) | Err(Fault::NoMailbox) => {}
                 other => panic!("{other:?}"),
             },
             Message::Read { process, mailbox, cursor, sent } => {
@@ -398,7 +412,7 @@ impl World {
 
                 for (RequestId(request), outcome) in delivery.outcomes {
                     let deadline = match outcome {
-                        Outcome::Granted { lease, .. } => Some(Millis(sent.0 + lease)),
+                        DeliveredOutcome::Granted { lease, .. } => Some(Millis(sent.0 + lease)),
                         _ => None,
                     };
                     self.end_request(process, request, deadline);

@@ -1,6 +1,6 @@
 //! Keys in memory, with everything that was told about them.
 
-use crate::engine::{Applied, Engine, Note, Transaction};
+use crate::engine::{Applied, DeferredEvent, Engine, Transaction};
 use crate::fence::Fence;
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::{Event, Found, KeyId, Keyspace};
@@ -65,14 +65,14 @@ impl Memory {
     }
 
     /// What the shell notes of a lock that has come to this key.
-    pub(super) fn arrived(&self, key: Key<'_>) -> Note {
+    pub(super) fn arrived(&self, key: Key<'_>) -> DeferredEvent {
         let leases = self.lock(key).into_iter().flat_map(Lock::iter);
         let bindings = leases
             .filter_map(|(owner, lease)| {
                 Some((owner.clone(), lease.client.filter(|client| client.is_bound())?))
             })
             .collect();
-        Note::Arrived { key: key.to_buf(), bindings }
+        DeferredEvent::Arrived { key: key.to_buf(), bindings }
     }
 
     /// What a replica does with a record.
@@ -176,8 +176,8 @@ impl Keyspace for Memory {
         let key = self.open[key.0].clone();
         let lease = self.lock(key.as_key()).and_then(|lock| lock.get(owner)).copied();
         match change {
-            Change::Held(told) => assert_eq!(lease, Some(told), "a record of what is not so"),
-            Change::Gone => assert_eq!(lease, None, "a record of someone who is still there"),
+            Change::Set(told) => assert_eq!(lease, Some(told), "a record of what is not so"),
+            Change::Removed => assert_eq!(lease, None, "a record of someone who is still there"),
         }
         self.told.push(Told { key, owner: Owner::checked(owner), change, event, counter });
     }

@@ -31,8 +31,8 @@ mod stories;
 #[cfg(test)]
 mod story;
 #[cfg(test)]
-mod strangers;
-#[cfg(test)]
 mod tasks;
+#[cfg(test)]
+mod users_and_foreign_locks;
 
 pub use life::Life;

@@ -62,7 +62,7 @@ pub(super) enum Why {
 }
 
 enum Judged {
-    Fresh,
+    New,
     Nest { holds: u32, upgrade: bool },
     Refuse,
     Ended,
@@ -135,9 +135,9 @@ impl Model {
             let now = self.now;
             self.holders.retain(|holder| holder.deadline > now);
             let next = (0..self.queue.len()).find_map(|index| Some((index, self.judge_waiter(index)?)));
-            let Some((index, decision)) = next else { return };
+            let Some((index, completion)) = next else { return };
             let waiting = self.queue.remove(index);
-            let said = match decision {
+            let said = match completion {
                 Err(said) => said,
                 Ok(judged) => {
                     let before = self.grants;
@@ -201,7 +201,7 @@ impl Model {
         if is_queued || wish.keys.iter().any(|key| self.blocked(*key, wish.kind)) {
             return Ok(Judged::Refuse);
         }
-        Ok(Judged::Fresh)
+        Ok(Judged::New)
     }
 
     fn judge_nest(&self, holder: &Holder, kind: Kind, hold: Option<u32>) -> Result<Judged, Why> {
@@ -222,7 +222,7 @@ impl Model {
     fn carry_out(&mut self, wish: &Wish, judged: &Judged) -> Said {
         let deadline = self.now + wish.ttl;
         match judged {
-            Judged::Fresh => {
+            Judged::New => {
                 self.grants += 1;
                 for key in &wish.keys {
                     self.holders.push(Holder {
@@ -450,7 +450,7 @@ impl Model {
         Some(self.queue.remove(index).id)
     }
 
-    pub(super) fn take_back(&mut self, keys: &[u8], owner: u8, fence: u64, upgraded: Option<u32>) {
+    pub(super) fn undo_grant(&mut self, keys: &[u8], owner: u8, fence: u64, upgraded: Option<u32>) {
         for key in keys {
             let Some(holder) = self.holder_mut(*key, owner).filter(|holder| holder.fence == fence) else {
                 continue;

@@ -24,9 +24,9 @@ const SHARED: Mode = Mode::Shared(Limit::NONE);
 fn an_exclusive_holder_on_record_is_alone() {
     let (mut engine, mut memory) = (Engine::new(0), Memory::default());
     let mut apply = |record| memory.apply(&mut engine, key(0), &record);
-    apply(record(b"A", 1, Change::Held(lease(SHARED, 1, 100))));
-    apply(record(b"B", 2, Change::Held(lease(SHARED, 2, 100))));
-    apply(record(b"C", 3, Change::Held(lease(Mode::Exclusive, 3, 100))));
+    apply(record(b"A", 1, Change::Set(lease(SHARED, 1, 100))));
+    apply(record(b"B", 2, Change::Set(lease(SHARED, 2, 100))));
+    apply(record(b"C", 3, Change::Set(lease(Mode::Exclusive, 3, 100))));
     let lock = memory.lock(key(0)).unwrap();
     assert_eq!(lock.len(), 1);
     assert!(lock.is_exclusive() && lock.get(b"C").is_some());
@@ -36,14 +36,14 @@ fn an_exclusive_holder_on_record_is_alone() {
 fn no_clock_is_read_and_nobody_but_the_named_one_goes() {
     let (mut engine, mut memory) = (Engine::new(0), Memory::default());
     let mut apply = |record| memory.apply(&mut engine, key(0), &record);
-    apply(record(b"A", 1, Change::Held(lease(SHARED, 1, 1))));
-    apply(record(b"B", 2, Change::Held(lease(SHARED, 2, 100_000))));
-    apply(record(b"X", 2, Change::Gone));
-    apply(record(b"B", 2, Change::Gone));
+    apply(record(b"A", 1, Change::Set(lease(SHARED, 1, 1))));
+    apply(record(b"B", 2, Change::Set(lease(SHARED, 2, 100_000))));
+    apply(record(b"X", 2, Change::Removed));
+    apply(record(b"B", 2, Change::Removed));
     assert!(memory.lock(key(0)).unwrap().get(b"A").is_some(), "it expires when its own record says so");
-    memory.apply(&mut engine, key(0), &record(b"A", 2, Change::Gone));
+    memory.apply(&mut engine, key(0), &record(b"A", 2, Change::Removed));
     assert_eq!(memory.lock(key(0)), None);
-    memory.apply(&mut engine, key(0), &record(b"A", 9, Change::Gone));
+    memory.apply(&mut engine, key(0), &record(b"A", 9, Change::Removed));
     assert_eq!(memory.lock(key(0)), None);
     assert_eq!(engine.counter.last().get(), 9, "every record carries the counter");
     assert_eq!(memory.told, [], "what comes from elsewhere is not told again");
@@ -52,7 +52,7 @@ fn no_clock_is_read_and_nobody_but_the_named_one_goes() {
 #[test]
 fn the_counter_is_no_lower_than_the_token_of_a_holder() {
     let (mut engine, mut memory) = (Engine::new(0), Memory::default());
-    let held = record(b"A", 3, Change::Held(lease(SHARED, 8, 100)));
+    let held = record(b"A", 3, Change::Set(lease(SHARED, 8, 100)));
     memory.apply(&mut engine, key(0), &held);
     assert_eq!(engine.counter.last().get(), 8);
 }
@@ -65,12 +65,12 @@ proptest! {
         let (mut once, mut once_memory) = (Engine::new(0), Memory::default());
         let (mut twice, mut twice_memory) = (Engine::new(0), Memory::default());
         for (number, owner, counter, held) in records {
-            let change = held.map_or(Change::Gone, |(limit, deadline)| {
+            let change = held.map_or(Change::Removed, |(limit, deadline)| {
                 let mode = match limit {
                     0 => Mode::Exclusive,
                     limit => Mode::Shared(Limit::new(limit).unwrap()),
                 };
-                Change::Held(lease(mode, counter, deadline))
+                Change::Set(lease(mode, counter, deadline))
             });
             let owner = [b'A' + owner];
             let record = record(&owner, counter, change);

@@ -17,14 +17,14 @@ fn wish(owner: u8, keys: &[u8], kind: Kind) -> Wish {
 
 /// Whether waiters may be left waiting for one another, as when a lock moves to a key that its owner waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stuck {
+enum CycleMember {
     Never,
     Possible,
 }
 
 /// Tries every step in every world that can be reached, nearest first, until the steps are used up or no new world
 /// is found.
-fn search(name: &str, alphabet: &[Op], steps: usize, stuck: Stuck) {
+fn search(name: &str, alphabet: &[Op], steps: usize, stuck: CycleMember) {
     let steps = steps * depth() as usize;
     let start = World::new(100);
     let mut seen = BTreeSet::from([start.shape()]);
@@ -41,7 +41,7 @@ fn search(name: &str, alphabet: &[Op], steps: usize, stuck: Stuck) {
                 }
                 tried += 1;
                 if seen.insert(world.shape()) {
-                    if stuck == Stuck::Never {
+                    if stuck == CycleMember::Never {
                         assert_eq!(world.model.stuck(), Vec::<usize>::new());
                     }
                     next.push(world);
@@ -89,7 +89,7 @@ fn two_owners_one_key_and_every_kind_of_request() {
         ops
     });
     alphabet.extend([Op::Pass { millis: 1 }, Op::Pass { millis: 3 }, Op::Break { key: 0, owner: None }]);
-    search("two owners, one key", &alphabet, 40_000, Stuck::Never);
+    search("two owners, one key", &alphabet, 40_000, CycleMember::Never);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn three_owners_sharing_one_key() {
         ]
     });
     alphabet.push(Op::Pass { millis: 2 });
-    search("three owners, one key", &alphabet, 40_000, Stuck::Never);
+    search("three owners, one key", &alphabet, 40_000, CycleMember::Never);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn three_owners_two_keys_one_by_one() {
         }
         ops
     });
-    search("three owners, two keys", &alphabet, 40_000, Stuck::Never);
+    search("three owners, two keys", &alphabet, 40_000, CycleMember::Never);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn three_owners_and_several_keys_at_once() {
         ops
     });
     alphabet.extend([Op::Pass { millis: 3 }, Op::Forget { nth: 0 }]);
-    search("three owners, several keys at once", &alphabet, 40_000, Stuck::Never);
+    search("three owners, several keys at once", &alphabet, 40_000, CycleMember::Never);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn two_owners_with_connections_that_close() {
         Op::Untold { nth: 1 },
         Op::Pass { millis: 2 },
     ]);
-    search("two owners, two connections", &alphabet, 40_000, Stuck::Never);
+    search("two owners, two connections", &alphabet, 40_000, CycleMember::Never);
 }
 
 #[test]
@@ -188,5 +188,5 @@ fn two_owners_while_locks_move() {
         Op::Overwrite { key: 2 },
         Op::Pass { millis: 2 },
     ]);
-    search("two owners, locks that move", &alphabet, 40_000, Stuck::Possible);
+    search("two owners, locks that move", &alphabet, 40_000, CycleMember::Possible);
 }

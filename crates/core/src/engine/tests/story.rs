@@ -15,21 +15,22 @@
 //!
 //! Behind the engine's back: `del k`, `set k`, `rename k l`, `swap` (databases 0 and 1; `1:k` is in 1), `close 7` (a
 //! connection), `move k` (to another node), `count A k 9` (holds), `flush`, `mirror k`, `gone B` (a waiter's client),
-//! `unblock B`, `untold B` (its last hand-off), `abdicate`, `queue 3` (max-waiters), `wall 7` (the wall clock), `saw 9`
+//! `unblock B`, `untold B` (its last hand-off), `step_down`, `queue 3` (max-waiters), `wall 7` (the wall clock), `saw 9`
 //! (a token), `far k` (keys that begin with k are beyond reach until `near`). The wall stands at 0, so tokens count
 //! from 1.
 
 use super::expect;
 use super::memory::{Content, Memory, transact};
-use crate::engine::{Engine, Note};
+use crate::engine::{DeferredEvent, Engine};
 use crate::fence::Fence;
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::Event;
 use crate::lock::{Holds, Limit, Mode};
-use crate::log::{Entry, Incident, Means, Stuck, Trouble};
+use crate::log::{BreakCause, CycleMember, Entry, Incident, IncidentKind};
 use crate::owner::Owner;
 use crate::request::{
-    Answer, Ask, Caller, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId,
+    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
+    WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
@@ -86,7 +87,7 @@ fn grant(grant: Grant) -> String {
 
 fn fault(fault: &Fault) -> String {
     match fault {
-        Fault::Held(held) => format!("HELD {}", fence(*held)),
+        Fault::AlreadyHeld(held) => format!("HELD {}", fence(*held)),
         Fault::Hold { has } => format!("HOLD x{}", has.get()),
         Fault::NotUpgraded => "NOTUPGRADED".into(),
         Fault::HoldsFull => "HOLDSFULL".into(),
@@ -110,36 +111,36 @@ fn fault(fault: &Fault) -> String {
     }
 }
 
-fn verdict(verdict: &Verdict) -> String {
-    match verdict {
-        Verdict::Granted(given) => grant(*given),
-        Verdict::Refused => "null".into(),
-        Verdict::Fault(why) => fault(why),
-        Verdict::Replaced => "REPLACED".into(),
-        Verdict::Unblocked => "UNBLOCKED".into(),
+fn outcome(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Granted(given) => grant(*given),
+        Outcome::Refused => "null".into(),
+        Outcome::Fault(why) => fault(why),
+        Outcome::Replaced => "REPLACED".into(),
+        Outcome::Unblocked => "UNBLOCKED".into(),
     }
 }
 
 fn entry(entry: &Entry) -> String {
-    let Incident { key, owner, client, trouble, .. } = &entry.incident;
-    let trouble = match trouble {
-        Trouble::Expired { held } => format!("expired after {held}"),
-        Trouble::Closed { held } => format!("closed after {held}"),
-        Trouble::Late { request, by } => format!("{request:?} late by {by}"),
-        Trouble::Deadlock(cycle) => {
-            let one = |stuck: &Stuck| {
+    let Incident { key, owner, client, kind, .. } = &entry.incident;
+    let kind = match kind {
+        IncidentKind::Expired { held } => format!("expired after {held}"),
+        IncidentKind::Closed { held } => format!("closed after {held}"),
+        IncidentKind::Late { request, by } => format!("{request:?} late by {by}"),
+        IncidentKind::Deadlock(cycle) => {
+            let one = |stuck: &CycleMember| {
                 let name = |key: &KeyBuf| key.name.escape_ascii().to_string();
                 let holds = stuck.holds.as_ref().map_or("nothing".into(), name);
                 format!("{:?} holds {holds} wants {}", stuck.owner, name(&stuck.wants))
             };
             format!("deadlock ({})", cycle.iter().map(one).collect::<Vec<_>>().join("; "))
         }
-        Trouble::Broken { means, .. } => format!("broken by {means:?}"),
-        Trouble::Restored { is_evicted } => format!("restored, evicted: {is_evicted}"),
-        Trouble::Waited { waited, is_granted } => format!("waited {waited}, granted: {is_granted}"),
+        IncidentKind::Broken { cause, .. } => format!("broken by {cause:?}"),
+        IncidentKind::Restored { is_evicted } => format!("restored, evicted: {is_evicted}"),
+        IncidentKind::Waited { waited, is_granted } => format!("waited {waited}, granted: {is_granted}"),
     };
     let client = client.map_or(String::new(), |client| format!(" ({client:?})"));
-    format!("{} {owner:?}{client} x{} {trouble}", key.name.escape_ascii(), entry.count)
+    format!("{} {owner:?}{client} x{} {kind}", key.name.escape_ascii(), entry.count)
 }
 
 fn fenced(got: Result<Option<Fence>, Fault>) -> String {
@@ -204,10 +205,10 @@ impl Stage {
         self.engine.report_late();
         self.engine.queues.audit();
         self.engine.bindings.audit();
-        for Decision { waiter, verdict: told, .. } in self.engine.take_decisions() {
+        for Completion { waiter, outcome: told, .. } in self.engine.take_completions() {
             let (owner, keys) = self.waiters.remove(&waiter).expect("a second answer");
-            said.push(format!("{owner}: {}", verdict(&told)));
-            if let Verdict::Granted(given) = told {
+            said.push(format!("{owner}: {}", outcome(&told)));
+            if let Outcome::Granted(given) = told {
                 self.hand_offs.insert(owner, (keys, given));
             }
         }
@@ -234,7 +235,11 @@ impl Stage {
                     ttl: Ttl::new(number(words[0])).unwrap(),
                     mode: if words.contains(&"shared") { Mode::Shared(limit) } else { Mode::Exclusive },
                     client,
-                    form: if verb == "acquire" { Form::Acquire } else { Form::Reenter { hold } },
+                    kind: if verb == "acquire" {
+                        AcquireKind::Acquire
+                    } else {
+                        AcquireKind::Reenter { hold }
+                    },
                 };
                 let wait = after("wait").map(|wait| Wait {
                     until: (wait != "ever").then(|| Millis(now.at.0 + number(wait))),
@@ -248,10 +253,10 @@ impl Stage {
                 let caller = Caller { address: None, holding: &holding };
                 match transact(engine, memory, now, |step| step.acquire_for(caller, &keys, name, &ask, wait))
                 {
-                    Ok(Answer::Repeated) => "repeated".into(),
-                    Ok(Answer::Granted(given)) => grant(given),
-                    Ok(Answer::Refused) => "null".into(),
-                    Ok(Answer::Queued(waiter)) => {
+                    Ok(AcquireResult::Repeated) => "repeated".into(),
+                    Ok(AcquireResult::Granted(given)) => grant(given),
+                    Ok(AcquireResult::Refused) => "null".into(),
+                    Ok(AcquireResult::Queued(waiter)) => {
                         self.waiters.insert(waiter, (owner.into(), bufs));
                         "waits".into()
                     }
@@ -262,12 +267,12 @@ impl Stage {
                 step.renew(keys[0], name, Ttl::new(number(words[0])).unwrap(), client)
             })),
             "release" => {
-                let portion = match hold {
-                    _ if words.contains(&"all") => Portion::All,
-                    Some(hold) => Portion::Nth(hold),
-                    None => Portion::One,
+                let scope = match hold {
+                    _ if words.contains(&"all") => ReleaseScope::All,
+                    Some(hold) => ReleaseScope::Nth(hold),
+                    None => ReleaseScope::One,
                 };
-                match transact(engine, memory, now, |step| step.release(keys[0], name, portion)) {
+                match transact(engine, memory, now, |step| step.release(keys[0], name, scope)) {
                     Ok(left) => left.map_or("null".into(), |left| left.to_string()),
                     Err(why) => fault(&why),
                 }
@@ -292,23 +297,23 @@ impl Stage {
             }
             ["del", at] => {
                 if let Some(lock) = self.memory.lock(key(at).as_key()) {
-                    self.engine.departed(self.now.at, key(at).as_key(), lock, Means::Deletion);
+                    self.engine.removed(self.now.at, key(at).as_key(), lock, BreakCause::Deletion);
                 }
                 self.memory.delete(key(at).as_key());
-                self.engine.note(Note::Key(key(at)));
+                self.engine.defer(DeferredEvent::Key(key(at)));
             }
             ["set", at] => {
                 self.memory.overwrite(key(at).as_key());
-                self.engine.note(Note::Name(key(at).name));
+                self.engine.defer(DeferredEvent::Name(key(at).name));
             }
             ["rename", from, to] => {
                 self.memory.rename(key(from).as_key(), key(to).as_key());
-                self.engine.note(Note::Key(key(from)));
-                self.engine.note(self.memory.arrived(key(to).as_key()));
+                self.engine.defer(DeferredEvent::Key(key(from)));
+                self.engine.defer(self.memory.arrived(key(to).as_key()));
             }
             ["move", at] => {
                 self.memory.slots.insert(key(at), Content::Elsewhere);
-                self.engine.note(Note::Key(key(at)));
+                self.engine.defer(DeferredEvent::Key(key(at)));
             }
             ["count", owner, at, holds] => {
                 let Some(Content::Lock(lock)) = self.memory.slots.get_mut(&key(at)) else {
@@ -320,32 +325,32 @@ impl Stage {
             }
             ["flush"] => {
                 self.memory.slots.clear();
-                self.engine.note(Note::Database(None));
+                self.engine.defer(DeferredEvent::Database(None));
             }
             ["swap"] => {
                 self.memory.swap(Db(0), Db(1));
                 self.engine.swapped(Db(0), Db(1));
             }
             ["mirror", at] => {
-                self.engine.note(Note::Mirror(key(at)));
+                self.engine.defer(DeferredEvent::Mirror(key(at)));
             }
             ["close", id] => {
-                self.engine.note(Note::Closed(Client::bound(number(id)).unwrap()));
+                self.engine.defer(DeferredEvent::Closed(Client::bound(number(id)).unwrap()));
             }
             ["gone", owner] => {
                 let waiter = self.waiter(owner);
                 self.engine.forget(waiter, self.now.at);
                 self.waiters.remove(&waiter);
             }
-            ["unblock", owner] => self.engine.dismiss(self.waiter(owner), Verdict::Unblocked, self.now.at),
+            ["unblock", owner] => self.engine.dismiss(self.waiter(owner), Outcome::Unblocked, self.now.at),
             ["untold", owner] => {
                 let (keys, given) = self.hand_offs.remove(owner).expect("nothing was handed off to it");
                 let owner = Owner::new(owner.as_bytes()).unwrap();
-                self.engine.note(Note::Unheard { keys, owner, grant: given });
+                self.engine.defer(DeferredEvent::Undelivered { keys, owner, grant: given });
             }
-            ["abdicate"] => self.engine.abdicate(&Verdict::Unblocked, self.now.at),
+            ["abdicate"] => self.engine.step_down(&Outcome::Unblocked, self.now.at),
             ["queue", most] => self.engine.max_waiters = number(most) as usize,
-            ["far", letter] => self.memory.far = letter.bytes().next(),
+            ["far", entry] => self.memory.far = entry.bytes().next(),
             ["near"] => self.memory.far = None,
             ["wall", micros] => self.now.wall_micros = number(micros),
             ["saw", token] => self.engine.counter.raise(Fence::new(number(token)).unwrap()),

@@ -3,14 +3,16 @@
 use super::memory::{Content, Memory, transact};
 use super::model::{Model, Said, Why};
 use super::op::{ANY, Kind, Op, Part, Token, Wish};
-use crate::engine::{Engine, Note};
+use crate::engine::{DeferredEvent, Engine};
 use crate::fence::Fence;
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::Event;
 use crate::lock::{Change, Holds, Lease, Limit, Lock, Mode};
 use crate::owner::Owner;
 use crate::record::{self, Record};
-use crate::request::{Answer, Ask, Decision, Fault, Form, Grant, Portion, User, Verdict, Wait, WaiterId};
+use crate::request::{
+    AcquireKind, AcquireResult, Ask, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait, WaiterId,
+};
 use crate::session::Client;
 use crate::time::{Millis, Now, Offset, Ttl};
 use std::collections::BTreeMap;
@@ -39,7 +41,7 @@ pub(super) struct World {
     asked: BTreeMap<usize, (u8, Vec<u8>)>,
     hand_offs: Vec<HandOff>,
     /// What the engine told and the model has not said yet.
-    unmatched: Vec<Decision>,
+    unmatched: Vec<Completion>,
     last_grant: Fence,
     /// Whether a request reaches the keys of its own slot only, as on a node of a cluster. Each name is a slot.
     pub(super) clustered: bool,
@@ -219,13 +221,13 @@ impl World {
                 assert_eq!(fenced(got), said, "renew");
             }
             Op::Release { owner, key: at, part } => {
-                let portion = match part {
-                    Part::One => Portion::One,
-                    Part::Nth(hold) => Portion::Nth(Holds::new(hold).unwrap()),
-                    Part::All => Portion::All,
+                let scope = match part {
+                    Part::One => ReleaseScope::One,
+                    Part::Nth(hold) => ReleaseScope::Nth(Holds::new(hold).unwrap()),
+                    Part::All => ReleaseScope::All,
                 };
                 let got = transact(&mut self.engine, &mut self.memory, now, |step| {
-                    step.release(key(at), &owner_name(owner), portion)
+                    step.release(key(at), &owner_name(owner), scope)
                 });
                 let said = self.model.release(at, owner, part);
                 let got = match got {
@@ -259,21 +261,21 @@ impl World {
             }
             Op::Delete { key: at } => {
                 self.behind(|memory| memory.delete(key(at)));
-                self.engine.note(Note::Key(key_buf(at)));
+                self.engine.defer(DeferredEvent::Key(key_buf(at)));
                 self.model.delete(at);
             }
             Op::Overwrite { key: at } => {
                 self.behind(|memory| memory.overwrite(key(at)));
                 // The server knows names here, not databases.
-                self.engine.note(Note::Name(key_name(at).into()));
+                self.engine.defer(DeferredEvent::Name(key_name(at).into()));
                 self.model.overwrite(at);
             }
             Op::Rename { from, to } if from != to && self.memory.slots.contains_key(&key_buf(from)) => {
                 self.behind(|memory| {
                     memory.rename(key(from), key(to));
                 });
-                self.engine.note(Note::Key(key_buf(from)));
-                self.engine.note(self.memory.arrived(key(to)));
+                self.engine.defer(DeferredEvent::Key(key_buf(from)));
+                self.engine.defer(self.memory.arrived(key(to)));
                 self.model.rename(from, to);
             }
             Op::Rename { .. } => {}
@@ -286,7 +288,7 @@ impl World {
                 while let Some(nth) = self.model.queue.iter().position(|w| w.wish.session == Some(closed)) {
                     self.apply(&Op::Forget { nth });
                 }
-                self.engine.note(Note::Closed(session(closed)));
+                self.engine.defer(DeferredEvent::Closed(session(closed)));
                 self.model.close(closed);
             }
             Op::Forget { nth } => {
@@ -306,8 +308,8 @@ impl World {
             Op::Dismiss { nth } => {
                 if let Some(id) = self.model.leave(nth) {
                     let waiter = self.waiter(id);
-                    self.engine.dismiss(waiter, Verdict::Refused, Millis(self.model.now));
-                    self.engine.dismiss(waiter, Verdict::Refused, Millis(self.model.now));
+                    self.engine.dismiss(waiter, Outcome::Refused, Millis(self.model.now));
+                    self.engine.dismiss(waiter, Outcome::Refused, Millis(self.model.now));
                     self.model.told.push((id, Said::Refused));
                 }
             }
@@ -316,9 +318,9 @@ impl World {
                 let HandOff { keys, owner, grant, number } = self.hand_offs.remove(index);
                 let names = keys.iter().map(|key| key_buf(*key)).collect();
                 let name = Owner::new(&owner_name(owner)).unwrap();
-                self.engine.note(Note::Unheard { keys: names, owner: name, grant });
+                self.engine.defer(DeferredEvent::Undelivered { keys: names, owner: name, grant });
                 if self.model.unshown.remove(&number) {
-                    self.model.take_back(&keys, owner, grant.fence.get(), grant.upgraded.map(limit));
+                    self.model.undo_grant(&keys, owner, grant.fence.get(), grant.upgraded.map(limit));
                 }
             }
             Op::Drain | Op::Pass { .. } => {}
@@ -336,9 +338,9 @@ impl World {
             ttl: Ttl::new(wish.ttl).unwrap(),
             mode: mode(wish.kind),
             client: wish.session.map(session),
-            form: match wish.nests {
-                None => Form::Acquire,
-                Some(hold) => Form::Reenter { hold: hold.map(|hold| Holds::new(hold).unwrap()) },
+            kind: match wish.nests {
+                None => AcquireKind::Acquire,
+                Some(hold) => AcquireKind::Reenter { hold: hold.map(|hold| Holds::new(hold).unwrap()) },
             },
         };
         let now = self.now();
@@ -352,20 +354,20 @@ impl World {
             said = self.take_the_engines_word(&got);
         }
         match (&got, &said) {
-            (Ok(Answer::Granted(grant)), Said::Granted { grant: number, holds, upgraded }) => {
+            (Ok(AcquireResult::Granted(grant)), Said::Granted { grant: number, holds, upgraded }) => {
                 assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
                 self.model.reveal(*number, grant.fence.get());
                 self.tally.grants += 1;
             }
-            (Ok(Answer::Refused), Said::Refused) => {}
-            (Ok(Answer::Queued(waiter)), Said::Wrong(Why::Deadlock)) if self.clustered => {
+            (Ok(AcquireResult::Refused), Said::Refused) => {}
+            (Ok(AcquireResult::Queued(waiter)), Said::Wrong(Why::Deadlock)) if self.clustered => {
                 // It can't be seen from here, and is told by the drain in the same event-loop iteration.
                 let id = self.model.new_id();
                 self.waiters.insert(*waiter, id);
                 self.model.told.push((id, Said::Wrong(Why::Deadlock)));
                 self.tally.late_deadlocks += 1;
             }
-            (Ok(Answer::Queued(waiter)), Said::Queued(id)) => {
+            (Ok(AcquireResult::Queued(waiter)), Said::Queued(id)) => {
                 self.waiters.insert(*waiter, *id);
                 self.asked.insert(*id, (wish.owner, wish.keys.clone()));
                 self.tally.queued += 1;
@@ -381,9 +383,9 @@ impl World {
         }
     }
 
-    fn take_the_engines_word(&mut self, got: &Result<Answer, Fault>) -> Said {
+    fn take_the_engines_word(&mut self, got: &Result<AcquireResult, Fault>) -> Said {
         let mine = self.model.queue.iter().map(|waiting| waiting.id).max().unwrap();
-        if matches!(got, Ok(Answer::Queued(_))) {
+        if matches!(got, Ok(AcquireResult::Queued(_))) {
             return Said::Queued(mine);
         }
         self.model.queue.retain(|waiting| waiting.id != mine);
@@ -442,9 +444,9 @@ impl World {
 
     /// Tells the model the tokens of what was handed off so far, in the same order for each waiter.
     fn reveal(&mut self) {
-        self.unmatched.extend(self.engine.take_decisions());
+        self.unmatched.extend(self.engine.take_completions());
         for effect in core::mem::take(&mut self.unmatched) {
-            let Decision { waiter, ref verdict, .. } = effect;
+            let Completion { waiter, ref outcome, .. } = effect;
             let Some(id) = self.waiters.get(&waiter).copied() else {
                 panic!("a second answer for {waiter:?}")
             };
@@ -455,8 +457,8 @@ impl World {
             };
             self.waiters.remove(&waiter);
             let (_, said) = self.model.told.remove(index);
-            match (verdict, &said) {
-                (Verdict::Granted(grant), Said::Granted { grant: number, holds, upgraded }) => {
+            match (outcome, &said) {
+                (Outcome::Granted(grant), Said::Granted { grant: number, holds, upgraded }) => {
                     assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
                     self.model.reveal(*number, grant.fence.get());
                     let (owner, keys) = self.asked[&id].clone();
@@ -464,9 +466,9 @@ impl World {
                     self.hand_offs.drain(..self.hand_offs.len().saturating_sub(4));
                     self.tally.hand_offs += 1;
                 }
-                (Verdict::Refused, Said::Refused) | (Verdict::Replaced, Said::Replaced) => {}
-                (Verdict::Fault(fault), Said::Wrong(expected)) => assert_eq!(why(fault), *expected),
-                _ => panic!("the engine told {verdict:?}, the model {said:?}"),
+                (Outcome::Refused, Said::Refused) | (Outcome::Replaced, Said::Replaced) => {}
+                (Outcome::Fault(fault), Said::Wrong(expected)) => assert_eq!(why(fault), *expected),
+                _ => panic!("the engine told {outcome:?}, the model {said:?}"),
             }
         }
     }
@@ -482,7 +484,7 @@ impl World {
         let offset = Offset(7_000);
         let mut last = (self.last_grant, Owner::new(b"-").unwrap());
         for told in core::mem::take(&mut self.memory.told) {
-            if let (Change::Held(lease), Event::Granted) = (told.change, told.event) {
+            if let (Change::Set(lease), Event::Granted) = (told.change, told.event) {
                 let same = lease.fence == last.0 && told.owner == last.1;
                 assert!(lease.fence > last.0 || same, "a grant under {:?} after {:?}", lease.fence, last);
                 last = (lease.fence, told.owner.clone());
@@ -557,7 +559,7 @@ impl World {
         let (mut engine, mut memory) = (self.engine.clone(), self.memory.clone());
         engine.queues.free_all(None);
         engine.hand_off_due(&mut memory, self.now());
-        assert_eq!(engine.take_decisions(), [], "somebody waits who could be answered");
+        assert_eq!(engine.take_completions(), [], "somebody waits who could be answered");
         assert_eq!(memory.slots, self.memory.slots);
         assert_eq!(engine.queues().next_due(), self.engine.queues().next_due());
     }
@@ -634,7 +636,7 @@ fn fenced(got: Result<Option<Fence>, Fault>) -> Said {
 
 fn why(fault: &Fault) -> Why {
     match fault {
-        Fault::Held(fence) => Why::Held(fence.get()),
+        Fault::AlreadyHeld(fence) => Why::Held(fence.get()),
         Fault::Hold { has } => Why::Hold(has.get()),
         Fault::NotUpgraded => Why::NotUpgraded,
         Fault::WrongType => Why::WrongType,

@@ -7,12 +7,12 @@ use crate::server::replay_rights::{self, Loss};
 use crate::server::settings::{self, SETTINGS};
 use crate::server::{clock, durability};
 use redislock_core::quorum::{Cause, Quorum, Settings};
-use redislock_core::{Client, Contact, Entry, Log, Means, Millis, Stuck, Trouble};
+use redislock_core::{BreakCause, Client, ClientInfo, CycleMember, Entry, IncidentKind, Log, Millis};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Says which version was loaded, with which settings, and which settings of the server endanger locks.
-pub(crate) fn greet(ctx: Ctx<'_>) {
+pub(crate) fn log_startup(ctx: Ctx<'_>) {
     let settings: Vec<String> = SETTINGS
         .iter()
         .map(|setting| format!("{} {}", setting.name.to_string_lossy(), setting.shown()))
@@ -38,7 +38,7 @@ pub(crate) fn replica_connected(ctx: Ctx<'_>) {
 }
 
 /// Says once whether a restart would lose transactions. The server reads its users after its modules, so this is too
-/// early for [`greet`].
+/// early for [`log_startup`].
 pub(crate) fn users_loaded(ctx: Ctx<'_>) {
     static WAS_CHECKED: AtomicBool = AtomicBool::new(false);
     if WAS_CHECKED.swap(true, Ordering::Relaxed)
@@ -92,9 +92,9 @@ fn dangers(ctx: Ctx<'_>) -> Vec<String> {
 
 /// Completes the new entries of LOCK.LOG with who is behind their connections, and writes some of them to the server's
 /// log.
-pub(crate) fn introduce(log: &mut Log) {
-    let contact = |client: Client| detached::with(|ctx| ctx.contact(client));
-    log.introduce(contact, |entry| {
+pub(crate) fn resolve_clients(log: &mut Log) {
+    let client_info = |client: Client| detached::with(|ctx| ctx.client_info(client));
+    log.resolve_clients(client_info, |entry| {
         if let Some(line) = describe(entry).filter(|_| entry.count == 1) {
             detached::with(|ctx| ctx.log(c"notice", &format!("redislock: {line}")));
         }
@@ -104,12 +104,12 @@ pub(crate) fn introduce(log: &mut Log) {
 /// A line about a deadlock, or about a lock that LOCK.BREAK took away. Other ends of locks could be very many at once.
 fn describe(entry: &Entry) -> Option<String> {
     let key = excerpt(&entry.incident.key.name);
-    match &entry.incident.trouble {
-        Trouble::Deadlock(cycle) => {
+    match &entry.incident.kind {
+        IncidentKind::Deadlock(cycle) => {
             let cycle: Vec<String> = cycle.iter().map(|stuck| describe_stuck(entry, stuck)).collect();
             Some(format!("deadlock, the first one was refused: {}", cycle.join("; ")))
         }
-        Trouble::Broken { means: Means::Break, by } => {
+        IncidentKind::Broken { cause: BreakCause::Break, by } => {
             let owner = excerpt(entry.incident.owner.as_bytes());
             Some(format!(
                 "the lease of '{owner}' on '{key}' was ended by LOCK.BREAK{}",
@@ -120,7 +120,7 @@ fn describe(entry: &Entry) -> Option<String> {
     }
 }
 
-fn describe_stuck(entry: &Entry, stuck: &Stuck) -> String {
+fn describe_stuck(entry: &Entry, stuck: &CycleMember) -> String {
     let holds = stuck.holds.as_ref();
     let holds = holds.map_or(String::new(), |key| format!(" holds '{}' and", excerpt(&key.name)));
     let (owner, wants) = (excerpt(stuck.owner.as_bytes()), excerpt(&stuck.wants.name));
@@ -128,7 +128,7 @@ fn describe_stuck(entry: &Entry, stuck: &Stuck) -> String {
 }
 
 fn describe_client(entry: &Entry, client: Option<Client>) -> String {
-    entry.contact(client).map_or(String::new(), |Contact { address, user, .. }| {
+    entry.client_info(client).map_or(String::new(), |ClientInfo { address, user, .. }| {
         format!(" (user {} at {address})", excerpt(user))
     })
 }
@@ -230,8 +230,8 @@ pub(crate) fn chained_sync_refused(ctx: Ctx<'_>) {
 
 /// Says who has ended a quarantine.
 pub(crate) fn quarantine_ended(ctx: Ctx<'_>, by: Option<Client>) {
-    let who = match by.and_then(|client| ctx.contact(client)) {
-        Some(Contact { address, user, .. }) => format!("user {} at {address}", excerpt(&user)),
+    let who = match by.and_then(|client| ctx.client_info(client)) {
+        Some(ClientInfo { address, user, .. }) => format!("user {} at {address}", excerpt(&user)),
         None => "another module".to_owned(),
     };
 

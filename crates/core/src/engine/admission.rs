@@ -1,11 +1,11 @@
 //! Whether a request can be granted at one key. Newcomers and waiters are judged alike.
 
 use crate::lock::{Holds, Lease, Lock, Mode};
-use crate::request::{Ask, Fault, Form};
+use crate::request::{AcquireKind, Ask, Fault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judgement {
-    Grant(Plan),
+pub(super) enum Admission {
+    Grant(GrantKind),
     /// Not now: others hold the lock, or wait for it.
     Wait,
     /// Not later either: the request names a hold above 1, and the owner's lease has ended.
@@ -14,9 +14,9 @@ pub(super) enum Judgement {
 
 /// How a request is granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum GrantKind {
     /// The owner becomes a holder.
-    Fresh,
+    New,
     /// The holder gets this many holds.
     Nest(Holds),
     /// The shared holder gets this many holds, the exclusive mode, and a new token.
@@ -24,26 +24,26 @@ pub(super) enum Plan {
 }
 
 /// Judges a request by the holders alone. All their leases must run. Who waits for the key does not matter here.
-pub(super) fn judge(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Judgement, Fault> {
+pub(super) fn judge(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
     if let Some(lock) = lock
         && let Some(lease) = lock.get(owner)
     {
-        return match ask.form {
-            Form::Acquire => Err(Fault::Held(lease.fence)),
-            Form::Reenter { hold } => nest(lease, lock.len(), ask.mode, hold),
+        return match ask.kind {
+            AcquireKind::Acquire => Err(Fault::AlreadyHeld(lease.fence)),
+            AcquireKind::Reenter { hold } => nest(lease, lock.len(), ask.mode, hold),
         };
     }
-    if matches!(ask.form, Form::Reenter { hold: Some(hold) } if hold != Holds::ONE) {
-        return Ok(Judgement::Refuse);
+    if matches!(ask.kind, AcquireKind::Reenter { hold: Some(hold) } if hold != Holds::ONE) {
+        return Ok(Admission::Refuse);
     }
     match lock {
-        Some(lock) if !lock.admits(ask.mode) => Ok(Judgement::Wait),
-        _ => Ok(Judgement::Grant(Plan::Fresh)),
+        Some(lock) if !lock.admits(ask.mode) => Ok(Admission::Wait),
+        _ => Ok(Admission::Grant(GrantKind::New)),
     }
 }
 
 /// Judges a request of a holder: for one more hold, for the same hold again, or for an upgrade.
-fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Result<Judgement, Fault> {
+fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Result<Admission, Fault> {
     let upgrade = mode == Mode::Exclusive && lease.mode != Mode::Exclusive;
     let next = lease.holds.more();
     if let Some(hold) = hold
@@ -51,14 +51,14 @@ fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Resul
     {
         return match hold == lease.holds {
             true if upgrade => Err(Fault::NotUpgraded),
-            true => Ok(Judgement::Grant(Plan::Nest(hold))),
+            true => Ok(Admission::Grant(GrantKind::Nest(hold))),
             false => Err(Fault::Hold { has: lease.holds }),
         };
     }
     let next = next.ok_or(Fault::HoldsFull)?;
     Ok(match upgrade {
-        true if holders == 1 => Judgement::Grant(Plan::Upgrade(next)),
-        true => Judgement::Wait,
-        false => Judgement::Grant(Plan::Nest(next)),
+        true if holders == 1 => Admission::Grant(GrantKind::Upgrade(next)),
+        true => Admission::Wait,
+        false => Admission::Grant(GrantKind::Nest(next)),
     })
 }

@@ -5,7 +5,7 @@ use super::world::key;
 use crate::engine::Engine;
 use crate::key::Key;
 use crate::lock::{Limit, Mode};
-use crate::request::{Answer, Ask, Fault, Form, Portion, User, Verdict, Wait};
+use crate::request::{AcquireKind, AcquireResult, Ask, Fault, Outcome, ReleaseScope, User, Wait};
 use crate::time::{Millis, Now, Ttl};
 use proptest::prelude::*;
 use std::vec::Vec;
@@ -23,15 +23,21 @@ impl Server {
         Self { engine: Engine::new(100), memory: Memory::default(), now }
     }
 
-    fn ask(&mut self, keys: &[u8], owner: &[u8], form: Form, user: Option<u64>) -> Result<Answer, Fault> {
+    fn ask(
+        &mut self,
+        keys: &[u8],
+        owner: &[u8],
+        kind: AcquireKind,
+        user: Option<u64>,
+    ) -> Result<AcquireResult, Fault> {
         let keys: Vec<Key<'_>> = keys.iter().map(|number| key(*number)).collect();
-        let ask = Ask { ttl: Ttl::new(100).unwrap(), mode: Mode::Exclusive, client: None, form };
+        let ask = Ask { ttl: Ttl::new(100).unwrap(), mode: Mode::Exclusive, client: None, kind };
         let wait = user.map(|user| Wait { until: None, user: User(user) });
         transact(&mut self.engine, &mut self.memory, self.now, |step| step.acquire(&keys, owner, &ask, wait))
     }
 
-    fn acquire(&mut self, number: u8, owner: &[u8], user: Option<u64>) -> Result<Answer, Fault> {
-        self.ask(&[number], owner, Form::Acquire, user)
+    fn acquire(&mut self, number: u8, owner: &[u8], user: Option<u64>) -> Result<AcquireResult, Fault> {
+        self.ask(&[number], owner, AcquireKind::Acquire, user)
     }
 
     /// Lets time pass, with a drain whenever the engine has asked for one.
@@ -83,12 +89,12 @@ proptest! {
                     });
                 }
                 Step::Ask { owner, keys } => {
-                    let _ = server.ask(&keys, &[owner], Form::Acquire, Some(1));
+                    let _ = server.ask(&keys, &[owner], AcquireKind::Acquire, Some(1));
                 }
                 Step::Release { owner, key: number } => {
                     let now = server.now;
                     let _ = transact(&mut server.engine, &mut server.memory, now, |step| {
-                        step.release(key(number), &[owner], Portion::One)
+                        step.release(key(number), &[owner], ReleaseScope::One)
                     });
                 }
                 Step::Pass(millis) => server.pass(millis),
@@ -96,10 +102,10 @@ proptest! {
             let mut later = server.clone();
             later.memory.slots.retain(|_, content| *content != Content::Foreign);
             later.pass(5);
-            later.engine.take_decisions();
+            later.engine.take_completions();
             later.engine.queues.free_all(None);
             later.engine.hand_off_due(&mut later.memory, later.now);
-            prop_assert_eq!(later.engine.take_decisions(), []);
+            prop_assert_eq!(later.engine.take_completions(), []);
         }
     }
 }
@@ -109,9 +115,9 @@ proptest! {
 fn owners_of_two_users_make_no_cycle() {
     for (users, is_cycle) in [([1, 2], false), ([1, 1], true)] {
         let mut server = Server::new();
-        assert!(matches!(server.acquire(0, b"worker-2", None), Ok(Answer::Granted(_))));
-        assert!(matches!(server.acquire(1, b"worker-1", None), Ok(Answer::Granted(_))));
-        assert!(matches!(server.acquire(0, b"worker-1", Some(users[0])), Ok(Answer::Queued(_))));
+        assert!(matches!(server.acquire(0, b"worker-2", None), Ok(AcquireResult::Granted(_))));
+        assert!(matches!(server.acquire(1, b"worker-1", None), Ok(AcquireResult::Granted(_))));
+        assert!(matches!(server.acquire(0, b"worker-1", Some(users[0])), Ok(AcquireResult::Queued(_))));
         let second = server.acquire(1, b"worker-2", Some(users[1]));
         assert_eq!(matches!(second, Err(Fault::Deadlock(_))), is_cycle, "{second:?}");
     }
@@ -122,11 +128,11 @@ fn owners_of_two_users_make_no_cycle() {
 fn a_cycle_through_a_lock_that_was_just_renamed_is_found() {
     let mut server = Server::new();
     for (number, owner) in [(0, b"A"), (1, b"Z"), (2, b"W")] {
-        assert!(matches!(server.acquire(number, owner, None), Ok(Answer::Granted(_))));
+        assert!(matches!(server.acquire(number, owner, None), Ok(AcquireResult::Granted(_))));
     }
-    assert!(matches!(server.acquire(1, b"W", Some(1)), Ok(Answer::Queued(_))));
+    assert!(matches!(server.acquire(1, b"W", Some(1)), Ok(AcquireResult::Queued(_))));
     server.memory.rename(key(0), key(1));
-    server.engine.note(server.memory.arrived(key(1)));
+    server.engine.defer(server.memory.arrived(key(1)));
     let closing = server.acquire(2, b"A", Some(1));
     assert!(matches!(closing, Err(Fault::Deadlock(_))), "{closing:?}");
 }
@@ -137,15 +143,15 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
     let mut server = Server::new();
     for owner in [b"A", b"B"] {
         let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
-        let ask = Ask { ttl, mode, client: None, form: Form::Acquire };
+        let ask = Ask { ttl, mode, client: None, kind: AcquireKind::Acquire };
         let now = server.now;
         let answer = transact(&mut server.engine, &mut server.memory, now, |step| {
             step.acquire(&[key(0)], owner, &ask, None)
         });
-        assert!(matches!(answer, Ok(Answer::Granted(_))));
+        assert!(matches!(answer, Ok(AcquireResult::Granted(_))));
     }
-    let upgrade = Form::Reenter { hold: None };
-    assert!(matches!(server.ask(&[0], b"A", upgrade, Some(1)), Ok(Answer::Queued(_))));
+    let upgrade = AcquireKind::Reenter { hold: None };
+    assert!(matches!(server.ask(&[0], b"A", upgrade, Some(1)), Ok(AcquireResult::Queued(_))));
     let second = server.ask(&[0], b"B", upgrade, Some(2));
     assert!(matches!(second, Err(Fault::Deadlock(_))), "{second:?}");
 }
@@ -154,37 +160,37 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
 fn a_lock_of_somebody_unknown_is_waited_for() {
     let mut server = Server::new();
     server.memory.slots.insert(key(0).to_buf(), Content::Foreign);
-    assert_eq!(server.acquire(0, b"A", None), Ok(Answer::Refused));
-    let Ok(Answer::Queued(waiter)) = server.acquire(0, b"A", Some(1)) else { panic!("not queued") };
+    assert_eq!(server.acquire(0, b"A", None), Ok(AcquireResult::Refused));
+    let Ok(AcquireResult::Queued(waiter)) = server.acquire(0, b"A", Some(1)) else { panic!("not queued") };
     let now = server.now;
     let left = transact(&mut server.engine, &mut server.memory, now, |step| {
-        step.release(key(0), b"B", Portion::One)
+        step.release(key(0), b"B", ReleaseScope::One)
     });
     assert_eq!(left, Ok(None));
     // Nothing tells when it is gone, so the queue is looked at again and again.
     for _ in 0..3 {
         server.now.at = server.engine.queues().next_due().unwrap();
         server.engine.hand_off_due(&mut server.memory, server.now);
-        assert_eq!(server.engine.take_decisions(), []);
+        assert_eq!(server.engine.take_completions(), []);
     }
     server.memory.delete(key(0));
     server.now.at = server.engine.queues().next_due().unwrap();
     server.engine.hand_off_due(&mut server.memory, server.now);
-    let decisions = server.engine.take_decisions();
-    assert_eq!(decisions[0].waiter, waiter);
-    assert!(matches!(decisions[0].verdict, Verdict::Granted(_)));
+    let completions = server.engine.take_completions();
+    assert_eq!(completions[0].waiter, waiter);
+    assert!(matches!(completions[0].outcome, Outcome::Granted(_)));
     assert_eq!(server.engine.queues().next_due(), None);
 }
 
 #[test]
 fn in_quarantine_holders_go_on_and_nobody_comes() {
     let mut server = Server::new();
-    let reenter = Form::Reenter { hold: crate::lock::Holds::new(2) };
-    assert!(matches!(server.acquire(0, b"A", None), Ok(Answer::Granted(_))));
+    let reenter = AcquireKind::Reenter { hold: crate::lock::Holds::new(2) };
+    assert!(matches!(server.acquire(0, b"A", None), Ok(AcquireResult::Granted(_))));
     server.engine.quarantine = Some(Millis(1_050));
     assert_eq!(server.acquire(1, b"B", None), Err(Fault::Quarantine(50)));
     assert_eq!(server.acquire(0, b"B", Some(1)), Err(Fault::Quarantine(50)));
-    assert!(matches!(server.ask(&[0], b"A", reenter, None), Ok(Answer::Granted(_))));
+    assert!(matches!(server.ask(&[0], b"A", reenter, None), Ok(AcquireResult::Granted(_))));
     server.now.at = Millis(1_050);
-    assert!(matches!(server.acquire(1, b"B", None), Ok(Answer::Granted(_))));
+    assert!(matches!(server.acquire(1, b"B", None), Ok(AcquireResult::Granted(_))));
 }

@@ -9,7 +9,7 @@ use crate::ffi::string::{OwnedStr, Str};
 use redislock_core::{Db, Lock};
 use std::collections::BTreeSet;
 
-static LAST: MainThread<Option<Departure>> = MainThread::new(None);
+static LAST: MainThread<Option<Removal>> = MainThread::new(None);
 
 /// The places in memory of locks that were encoded since the server's last tick. MIGRATE encodes a lock, and deletes it
 /// then.
@@ -18,7 +18,7 @@ static ENCODED: MainThread<BTreeSet<usize>> = MainThread::new(BTreeSet::new());
 /// How many of them are noted: more than one MIGRATE moves, and less than a dump writes.
 const ENCODED_MAX: usize = 1_000;
 
-pub(crate) struct Departure {
+pub(crate) struct Removal {
     /// Known from Redis 7.0 on.
     pub(crate) db: Option<Db>,
     name: OwnedStr,
@@ -29,23 +29,23 @@ pub(crate) struct Departure {
     pub(crate) is_moved: bool,
 }
 
-impl Departure {
+impl Removal {
     pub(crate) fn name(&self) -> Str<'_> {
         self.name.as_str()
     }
 }
 
 /// A lock has left its key. Returns the one before, if nothing told why that left.
-pub(crate) fn note(db: Option<Db>, name: Str<'_>, lock: &Lock, is_alive: bool) -> Option<Departure> {
+pub(crate) fn record(db: Option<Db>, name: Str<'_>, lock: &Lock, is_alive: bool) -> Option<Removal> {
     let is_moved = ENCODED.borrow().remove(&place(lock));
-    let departure = Departure { db, name: OwnedStr::hold(name), lock: lock.clone(), is_alive, is_moved };
-    LAST.borrow().replace(departure)
+    let removal = Removal { db, name: OwnedStr::hold(name), lock: lock.clone(), is_alive, is_moved };
+    LAST.borrow().replace(removal)
 }
 
 /// The lock that an event speaks of, if it left its key last.
-pub(crate) fn explained(ctx: Ctx<'_>, name: Str<'_>) -> Option<Departure> {
-    let departure = LAST.borrow().take_if(|departure| departure.name.is(name))?;
-    Some(Departure { db: departure.db.or_else(|| Some(ctx.db())), ..departure })
+pub(crate) fn explained(ctx: Ctx<'_>, name: Str<'_>) -> Option<Removal> {
+    let removal = LAST.borrow().take_if(|removal| removal.name.is(name))?;
+    Some(Removal { db: removal.db.or_else(|| Some(ctx.db())), ..removal })
 }
 
 /// A lock is encoded for a dump.
@@ -61,7 +61,7 @@ fn place(lock: &Lock) -> usize {
 }
 
 /// The lock that left its key last, if nothing told why until now.
-pub(crate) fn unexplained() -> Option<Departure> {
+pub(crate) fn unexplained() -> Option<Removal> {
     LAST.borrow().take()
 }
 
