@@ -10,7 +10,7 @@ use crate::step::{catch_up, report_removal, submit};
 use crate::waiting::inbox::Message;
 use crate::waiting::{iterations, timers};
 use redis_module::raw;
-use redislock_core::{BreakCause, Db, DeferredEvent, Key, Lease, Lock, Owner};
+use redislock_core::{BreakCause, Db, DeferredEvent, Fault, Key, Lease, Lock, Outcome, Owner};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The database that a key has just left by MOVE.
@@ -59,6 +59,14 @@ pub(super) fn unlinked(db: Option<Db>, name: Str<'_>, lock: &Lock) {
 }
 
 pub(super) fn flushed(db: Option<Db>) {
+    if db.is_none()
+        && role::is_cluster()
+        && let Some(mut state) = state::borrow()
+    {
+        let failed = state.quorum.emptied();
+        state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock::now().0.at);
+    }
+
     restore::forget(db);
     submit(Message::DeferredEvent(DeferredEvent::Database(db)));
 }

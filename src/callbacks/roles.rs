@@ -17,13 +17,12 @@ pub(super) fn role_changed(ctx: Ctx<'_>, is_primary: bool) {
         return;
     }
 
-    let was_primary = role::is_primary();
     role::set_primary(is_primary);
 
     if is_primary {
         promoted(ctx);
     } else {
-        follows(ctx, was_primary);
+        follows(ctx);
     }
 
     majority::watch_commands();
@@ -43,16 +42,15 @@ fn promoted(ctx: Ctx<'_>) {
     quarantine::promoted(ctx, heard, planned_failover::was_planned(ctx));
 }
 
-fn follows(ctx: Ctx<'_>, was_primary: bool) {
+fn follows(ctx: Ctx<'_>) {
     quarantine::follows();
 
     let Some(mut step) = Step::begin(ctx, &[]) else { return };
     let now = step.now.at;
 
-    if was_primary {
-        let failed = step.state().quorum.demoted();
-        step.state().fail(failed, &Outcome::Unblocked, now);
-    }
+    let failed = step.state().quorum.follow();
+    step.state().fail(failed, &Outcome::Unblocked, now);
+
     if step.state().quorum.needs_full_sync_from_next_primary() {
         majority::force_full_sync();
     }

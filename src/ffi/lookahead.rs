@@ -53,13 +53,13 @@ pub(super) unsafe fn is_at_end(io: *mut raw::RedisModuleIO) -> Option<bool> {
             return None;
         }
         *AHEAD.borrow() = Some((byte, read));
-        (*io.stream).read = release_holds;
+        (*io.stream).read = read_with_saved_byte;
         Some(byte == END)
     }
 }
 
 /// Stands in for one read. The server adds the byte to its checksum now, as if nobody had read it before.
-unsafe extern "C" fn release_holds(stream: *mut Stream, buffer: *mut u8, length: usize) -> usize {
+unsafe extern "C" fn read_with_saved_byte(stream: *mut Stream, buffer: *mut u8, length: usize) -> usize {
     let Some((byte, read)) = AHEAD.borrow().take() else { return 0 };
     // SAFETY: the server's stream, and its buffer of `length` bytes. It never asks for none.
     unsafe {

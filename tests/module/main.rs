@@ -15,6 +15,7 @@ mod directives;
 mod expiry;
 mod failovers;
 mod group;
+mod group_changes;
 mod guard;
 mod io_threads;
 mod mailboxes;

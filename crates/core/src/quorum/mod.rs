@@ -12,7 +12,8 @@
 //!    only with it, grants may have been lost: the waiting replies fail, and a quarantine of `max-ttl` begins.
 //! 4. **Beacon.** A primary with a majority and no unproven replica replicates that it is *complete*. A server that is
 //!    promoted with such a [`Beacon`] needs only its majority. Any other new primary begins a quarantine when it has
-//!    one. Loading data and a change of role void the beacon.
+//!    one. A beacon counts only for the primary that sent it: another primary, a change of role and loading data
+//!    void it.
 //! 5. **A beacon carries the rest of the quarantine**, which a promoted replica continues.
 //! 6. **A replica that starts from a file needs a full sync.** It may have acknowledged more than the file has.
 //! 7. **A replica gives no other replica a full sync**, since the primary would not learn of it.
@@ -126,6 +127,7 @@ enum Rule {
     FullSyncIsNoVote,
     QuarantineAfterFullSync,
     PromotionNeedsBeacon,
+    BeaconIsOfOnePrimary,
     QuarantineIsInherited,
     FullSyncAfterStart,
     NoFullSyncFromReplica,
@@ -180,10 +182,39 @@ impl<T> Quorum<T> {
         });
     }
 
-    /// This primary has become a replica. Returns the replies that fail.
-    pub fn demoted(&mut self) -> Vec<T> {
-        self.heard = None;
-        self.stand(Standing::Replica)
+    /// This server was pointed to a primary, which may be that of another group. Returns the replies that fail.
+    pub fn follow(&mut self) -> Vec<T> {
+        if self.is_primary() {
+            self.heard = None;
+            return self.stand(Standing::Replica);
+        }
+
+        if self.obeys(Rule::BeaconIsOfOnePrimary) {
+            self.distrust_beacon();
+        }
+        Vec::new()
+    }
+
+    /// All keys of this cluster node were deleted. CLUSTER RESET does that when it turns a replica into an empty
+    /// primary, which can then be given any slot. Returns the replies that fail.
+    pub fn emptied(&mut self) -> Vec<T> {
+        match self.standing {
+            Standing::Replica => self.distrust_beacon(),
+            Standing::Alone | Standing::Candidate(None) => {
+                return self.stand(Standing::Candidate(Some(Cause::Start)));
+            }
+            // The replicas get the FLUSHALL, too, and need a new beacon.
+            Standing::Established => self.followers.is_beacon_due = true,
+            Standing::Candidate(Some(_)) => {}
+        }
+        Vec::new()
+    }
+
+    /// The last beacon no longer proves that this replica has every grant. Its settings may still lengthen a quarantine.
+    fn distrust_beacon(&mut self) {
+        if let Some(beacon) = &mut self.heard {
+            beacon.is_complete = false;
+        }
     }
 
     /// The server replaces its data, by a full sync or from a file. Returns the replies that fail.

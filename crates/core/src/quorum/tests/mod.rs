@@ -62,6 +62,16 @@ fn without_any_one_rule_a_random_history_has_two_holders() {
     }
 }
 
+#[test]
+fn a_beacon_of_another_group_must_not_count() {
+    for size in [2, 3] {
+        assert!(
+            walk(size, walks(), Some(Rule::BeaconIsOfOnePrimary)).fault.is_some(),
+            "among {size} servers"
+        );
+    }
+}
+
 /// The last rule matters only in histories that are too rare for a random walk.
 #[test]
 fn among_five_servers_a_vote_can_come_from_a_replica_that_has_forgotten() {

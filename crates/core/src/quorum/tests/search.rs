@@ -67,6 +67,7 @@ fn moves(size: usize) -> Vec<Vec<Step>> {
             let catch_up = Step::CatchUp(server);
 
             moves.push(vec![follow, Step::Receive(server, 0)]);
+            moves.push(vec![Step::Arrive { server, primary, was_primary: false }, Step::Promote(server)]);
             moves.push(vec![follow, catch_up, Step::Request(primary), catch_up]);
             moves.push(vec![Step::Restart { server, from_dump: true, primary: Some(primary) }, catch_up]);
         }
@@ -136,7 +137,8 @@ impl Dice {
             37..39 => vec![Step::Cut(server)],
             39..41 => vec![Step::Close(server)],
             41..49 => vec![Step::Promote(server)],
-            49..54 => vec![follow],
+            49..52 => vec![follow],
+            52..54 => vec![Step::Arrive { server, primary: other, was_primary: self.below(4) == 0 }],
             54..64 => vec![follow, Step::Receive(server, self.below(2))],
             64..80 => self.gather(server, size),
             80..83 => vec![Step::Save(server)],

@@ -1,11 +1,12 @@
 //! A model of servers that replicate as Redis does, each with a real [`Quorum`]. Anybody may promote, repoint, cut off
-//! or restart any of them at any time.
+//! or restart any of them at any time, or replace one with a server of another group.
 //!
 //! All grants are for the same lock and last for `max-ttl`. A server that has a grant in its stream would respect it. So
 //! there are two holders when two running grants were answered, and neither server knew of the other one's.
 
 use crate::quorum::{Ack, Beacon, Link, LinkState, Quorum, Rule, Settings};
 use crate::time::Millis;
+use std::rc::Rc;
 use std::vec::Vec;
 
 const MAX_TTL: u64 = 60_000;
@@ -34,6 +35,13 @@ pub(super) enum Step {
     Follow {
         replica: usize,
         primary: usize,
+    },
+    /// The server leaves for good. A server of another group takes its address, and is pointed to `primary`.
+    Arrive {
+        server: usize,
+        primary: usize,
+        /// Whether it was the primary of that group, or else a replica.
+        was_primary: bool,
     },
     Save(usize),
     Restart {
@@ -108,6 +116,8 @@ struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct World {
     servers: Vec<Server>,
+    /// The primary and a replica of another, healthy group.
+    other_group: Rc<[Server]>,
     grants: Vec<Grant>,
     now: u64,
     last_id: u32,
@@ -120,6 +130,7 @@ impl World {
     pub(super) fn new(size: usize, without: Option<Rule>) -> Self {
         let mut world = Self {
             servers: Vec::new(),
+            other_group: Rc::new([]),
             grants: Vec::new(),
             now: 0,
             last_id: 0,
@@ -139,6 +150,16 @@ impl World {
         for server in 0..size {
             world.play(Step::Save(server));
         }
+
+        let other_stream = Stream { id: world.new_id(), previous: None, ..world.servers[0].stream.clone() };
+        let in_other_group = |server: &Server| Server {
+            stream: other_stream.clone(),
+            dump: other_stream.clone(),
+            primary: None,
+            connections: Vec::new(),
+            ..server.clone()
+        };
+        world.other_group = world.servers[..2].iter().map(in_other_group).collect();
 
         world
     }
@@ -171,6 +192,7 @@ impl World {
             Step::Close(replica) => self.close(replica),
             Step::Promote(server) => self.promote(server),
             Step::Follow { replica, primary } => self.follow(replica, primary),
+            Step::Arrive { server, primary, was_primary } => self.arrive(server, primary, was_primary),
             Step::Save(server) => self.servers[server].dump = self.servers[server].stream.clone(),
             Step::Restart { server, from_dump, primary } => self.restart(server, from_dump, primary),
             Step::Pause(server) => {
@@ -216,6 +238,12 @@ impl World {
         self.work(server);
     }
 
+    fn arrive(&mut self, server: usize, primary: usize, was_primary: bool) {
+        self.disconnect_replicas(server);
+        self.servers[server] = self.other_group[usize::from(!was_primary)].clone();
+        self.follow(server, primary);
+    }
+
     fn promote(&mut self, index: usize) {
         if self.servers[index].primary.is_none() {
             return;
@@ -234,11 +262,11 @@ impl World {
     }
 
     fn follow(&mut self, replica: usize, primary: usize) {
-        match self.servers[replica].primary {
-            Some(current) if current == primary => return,
-            Some(_) => {}
-            None => _ = self.servers[replica].quorum.demoted(),
+        if self.servers[replica].primary == Some(primary) {
+            return;
         }
+
+        self.servers[replica].quorum.follow();
 
         if self.servers[replica].quorum.needs_full_sync_from_next_primary() {
             let id = self.new_id();
