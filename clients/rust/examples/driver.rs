@@ -29,6 +29,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     answer(&id, Ok(()));
                 });
             }
+            [id, "holders", port, key] => {
+                tokio::spawn(holders(id.to_owned(), lockers[port].clone(), key.to_owned()));
+            }
+            [id, "get", port, key] => {
+                tokio::spawn(get(id.to_owned(), lockers[port].clone(), key.to_owned()));
+            }
             [id, "acquire", port, key, ttl, wait, ref options @ ..] => {
                 let further_keys = options.iter().filter_map(|option| option.strip_prefix("also="));
                 let mut request = lockers[port]
@@ -40,6 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 for option in options {
                     request = match option.split_once('=').unwrap_or((option, "")) {
                         ("session", _) => request.session(),
+                        ("label", text) => request.label(text),
                         ("shared", _) => request.shared(),
                         ("limit", places) => request.limit(places.parse()?),
                         _ => request,
@@ -72,6 +79,28 @@ fn url(port: &str, options: &[&str]) -> String {
 /// A locker connects at its first request.
 async fn connect(id: String, request: LockRequest) {
     answer(&id, async { request.acquire().await?.release().await }.await);
+}
+
+async fn holders(id: String, locker: Locker, key: String) {
+    let holders = match locker.holders(key).await {
+        Ok(holders) => holders,
+        Err(error) => return answer(&id, Err(error)),
+    };
+    let Some(first) = holders.first() else { return println!("{id} free") };
+
+    let host = first.host.as_deref().unwrap_or("-");
+    let process = first.process.map_or("-".to_owned(), |process| process.to_string());
+    let label = if first.label.is_empty() { "-" } else { &first.label };
+    let (age, left) = (first.held.as_millis(), first.ttl.as_millis());
+    println!("{id} held {} {host} {process} {age} {left} {label}", first.fence);
+}
+
+/// Sends a GET over the connection that the locks use.
+async fn get(id: String, locker: Locker, key: String) {
+    match locker.servers_of(&key)[0].ask(&[redis::cmd("GET").arg(&key).take()]).await {
+        Ok(_) => println!("{id} ok"),
+        Err(why) => println!("{id} error {why}"),
+    }
 }
 
 async fn acquire(id: String, request: LockRequest, wait: Duration, mut orders: Orders) {

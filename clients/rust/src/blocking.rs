@@ -23,7 +23,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use crate::{Error, LockRequest, LockerBuilder, LossReason};
+use crate::{Error, HolderInfo, LockRequest, LockerBuilder, LossReason};
 
 /// A [`Locker`](crate::Locker) whose calls block. Clones are handles to the same one; when the last handle and the last
 /// guard are dropped, releases that are under way are waited for, no longer than the node timeout.
@@ -183,6 +183,14 @@ impl Locker {
     /// ```
     pub fn take_over(&self, request: &LockRequest) -> Result<Guard, Error> {
         self.guard(request.take_over())
+    }
+
+    /// As [`Locker::holders`](crate::Locker::holders).
+    ///
+    /// # Errors
+    /// As there.
+    pub fn holders(&self, key: impl AsRef<[u8]>) -> Result<Vec<HolderInfo>, Error> {
+        wait(self.shared.locker.holders(key))
     }
 
     /// Ends the waits of all threads with [`Error::Closed`], and waits for releases; as [`crate::Locker::close`].

@@ -2,21 +2,33 @@
 
 use std::time::Duration;
 
-/// A moment on this machine's clock that nobody can set. On Linux and Android it goes on counting while the machine is
-/// suspended: a laptop that slept past its lease knows at once that it holds the lock no more.
+/// A moment on this machine's clock that nobody can set. On Linux, Android and Apple's systems it goes on counting while
+/// the machine sleeps: a laptop that slept past its lease knows at once that it holds the lock no more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(Duration);
 
 impl Moment {
     pub(crate) const NEVER: Self = Self(Duration::MAX);
 
-    #[cfg(all(any(target_os = "linux", target_os = "android"), not(redislock_steady_clock)))]
+    #[cfg(all(
+        any(target_os = "linux", target_os = "android", target_vendor = "apple"),
+        not(redislock_steady_clock)
+    ))]
     pub(crate) fn now() -> Self {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        // Apple's monotonic clock counts sleep. The standard library's `Instant` uses another one there.
+        #[cfg(target_vendor = "apple")]
+        let clock = rustix::time::ClockId::Monotonic;
+        #[cfg(not(target_vendor = "apple"))]
+        let clock = rustix::time::ClockId::Boottime;
+
+        let time = rustix::time::clock_gettime(clock);
         Self(Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0)))
     }
 
-    #[cfg(not(all(any(target_os = "linux", target_os = "android"), not(redislock_steady_clock))))]
+    #[cfg(not(all(
+        any(target_os = "linux", target_os = "android", target_vendor = "apple"),
+        not(redislock_steady_clock)
+    )))]
     pub(crate) fn now() -> Self {
         use std::sync::LazyLock;
         use std::time::Instant;

@@ -75,7 +75,7 @@ impl Engine {
         let id = if terms.own { call } else { self.join(&terms).unwrap_or(call) };
         let mut queues = Vec::new();
         if terms.own {
-            terms.owner = Owner::random_at(&self.cx.origin);
+            terms.owner = Owner::random_at(&self.cx.origin, &terms.label);
             queues = self.queues_to_join_at_once(&terms);
         } else if id == call {
             self.given.extend(terms.keys.iter().map(|key| (terms.owner.clone(), key.clone(), id)));
@@ -148,9 +148,7 @@ impl Engine {
             self.disown(*id);
         }
 
-        let entry = |key: &Vec<u8>, id| (terms.owner.clone(), key.clone(), id);
-        let entries = terms.keys.iter().flat_map(|key| self.given.range(entry(key, 0)..entry(key, Id::MAX)));
-        let locks: Vec<_> = entries.map(|(_, _, id)| *id).collect();
+        let locks = self.locks_of_given_owner(terms);
         // What a lapse releases must be sent before the new request.
         locks.iter().for_each(|id| self.step(*id, Input::Time));
         // A reentrant request also waits for a first hold that is under way. Otherwise both would be hold 1.
@@ -234,8 +232,27 @@ impl Engine {
             self.locks.remove(&id);
         }
         for question in take(&mut self.cx.questions) {
+            if question.ask == Ask::Release && !question.terms.own && !question.terms.is_nested() {
+                self.note_release(id, &question.terms);
+            }
             self.links.submit(id, question, &mut self.cx);
         }
+    }
+
+    /// A release ends whatever its owner holds, so its other locks on these keys must not be reclaimed afterwards.
+    fn note_release(&mut self, sender: Id, terms: &Terms) {
+        for id in self.locks_of_given_owner(terms).into_iter().filter(|id| *id != sender) {
+            if let Some((_, lock)) = self.locks.get_mut(&id) {
+                lock.may_be_released = true;
+            }
+        }
+    }
+
+    /// The locks that this owner has on any of these keys.
+    fn locks_of_given_owner(&self, terms: &Terms) -> Vec<Id> {
+        let entry = |key: &Vec<u8>, id| (terms.owner.clone(), key.clone(), id);
+        let entries = terms.keys.iter().flat_map(|key| self.given.range(entry(key, 0)..entry(key, Id::MAX)));
+        entries.map(|(_, _, id)| *id).collect()
     }
 
     /// A connection is open. `identity` names its server, if there are several nodes and the connection carries votes.

@@ -23,8 +23,8 @@ use crate::votes::{Vote, Votes};
 /// **What it guarantees.** While [`is_lost`](Self::is_lost) says no, no other guard for the same lock does, as long as
 /// the clocks of the machines concerned run at the same rate to within one percent, and the nodes keep what they
 /// acknowledged (or stay away for the longest ttl after a restart that lost some of it). The answer comes from this
-/// machine's own clock. On Linux that clock also counts the time that the machine was suspended; elsewhere a machine
-/// that sleeps believes, after it woke up, that it holds the lock for as long as it slept, and only fences protect.
+/// machine's own clock. On Linux and macOS that clock also counts the time that the machine sleeps; elsewhere a
+/// machine that sleeps believes, after it woke up, that it holds the lock for as long as it slept, and only fences protect.
 ///
 /// **What it does not.** Between asking and acting any time may pass. Whatever must never be written by two holders
 /// has to check the [`fence`](Self::fence).

@@ -1,5 +1,7 @@
 //! Looking at locks, and taking them away.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -7,9 +9,9 @@ use redis::{Cmd, FromRedisValue, ParsingError, Value, cmd};
 
 use crate::error::Error;
 use crate::locker::Locker;
-use crate::owner::Owner;
+use crate::owner::{Owner, Parts};
 use crate::server::Server;
-use crate::votes::Vote;
+use crate::votes::{Vote, Votes};
 
 /// The state of one lock at one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +33,12 @@ pub struct LockInfo {
 pub struct HolderInfo {
     /// Its owner.
     pub owner: Vec<u8>,
+    /// The [label](crate::LockRequest::label) in its owner; empty if there is none.
+    pub label: String,
+    /// The host in its owner, if a client has generated the owner.
+    pub host: Option<String>,
+    /// The process id in its owner, if a client has generated the owner.
+    pub process: Option<u32>,
     /// How many nested holds it has.
     pub holds: u64,
     /// The fencing token of its grant.
@@ -52,6 +60,12 @@ pub struct HolderInfo {
 pub struct WaiterInfo {
     /// Its owner.
     pub owner: Vec<u8>,
+    /// The [label](crate::LockRequest::label) in its owner; empty if there is none.
+    pub label: String,
+    /// The host in its owner, if a client has generated the owner.
+    pub host: Option<String>,
+    /// The process id in its owner, if a client has generated the owner.
+    pub process: Option<u32>,
     /// `exclusive` or `shared`.
     pub mode: String,
     /// For how long it has waited.
@@ -60,6 +74,63 @@ pub struct WaiterInfo {
     pub timeout: Option<Duration>,
     /// The id of its connection, for CLIENT LIST; `None` when it is not known.
     pub client: Option<u64>,
+}
+
+impl Locker {
+    /// Who holds a lock, the oldest holder first. The list is empty if the lock is free.
+    ///
+    /// Over several nodes, it has the owners that a majority of the nodes may have on record: a node that gives no
+    /// answer counts for every owner. [`info`](Self::info) shows each node by itself.
+    ///
+    /// # Errors
+    /// [`Error::NoQuorum`] when too few nodes answer, [`Error::Rejected`] when they refuse the question.
+    ///
+    /// ```
+    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
+    /// # let locker = doc::patient(&url).build()?;
+    /// let guard = locker.lock("leader").label("10.0.0.7:8080").acquire().await?;
+    ///
+    /// let holders = locker.holders("leader").await?;
+    /// assert_eq!(holders[0].label, "10.0.0.7:8080");
+    /// assert_eq!(holders[0].process, Some(std::process::id()));
+    /// # guard.release().await?;
+    /// # Ok(()) });
+    /// ```
+    pub async fn holders(&self, key: impl AsRef<[u8]>) -> Result<Vec<HolderInfo>, Error> {
+        let mut failures = Votes::new(self.nodes().map(str::to_owned).collect());
+        let mut by_owner: BTreeMap<Vec<u8>, Vec<HolderInfo>> = BTreeMap::new();
+
+        for (node, (_, answer)) in self.info(key).await.into_iter().enumerate() {
+            match answer {
+                Ok(lock) => {
+                    for holder in lock.into_iter().flat_map(|lock| lock.holders) {
+                        by_owner.entry(holder.owner.clone()).or_default().push(holder);
+                    }
+                }
+                Err(why) => failures.set(node, why),
+            }
+        }
+
+        if failures.are_blocked_by(|vote| matches!(vote, Vote::Rejected(_))) {
+            return Err(Error::Rejected { votes: failures });
+        } else if failures.are_blocked_by(|_| true) {
+            return Err(Error::NoQuorum { votes: failures });
+        }
+
+        let needed = failures.quorum() - failures.count(|_| true);
+        let mut holders: Vec<HolderInfo> = by_owner
+            .into_values()
+            .filter(|records| records.len() >= needed)
+            .filter_map(|mut records| {
+                // The fence of the lock is the highest that a majority has on record.
+                records.sort_by_key(|record| record.fence);
+                records.into_iter().nth_back(needed - 1)
+            })
+            .collect();
+
+        holders.sort_by_key(|holder| Reverse(holder.held));
+        Ok(holders)
+    }
 }
 
 /// The nodes of a majority may differ: a minority may have missed a grant or a release. So each answers for itself,
@@ -190,8 +261,14 @@ impl FromRedisValue for LockInfo {
 
 impl FromRedisValue for HolderInfo {
     fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
+        let owner: Vec<u8> = field(&map, "owner").unwrap_or_default();
+        let parts = Parts::of(&owner);
+
         Ok(Self {
-            owner: field(&map, "owner").unwrap_or_default(),
+            label: parts.label.to_owned(),
+            host: parts.host.map(str::to_owned),
+            process: parts.process,
+            owner,
             holds: field(&map, "holds").unwrap_or(0),
             fence: field(&map, "fence").unwrap_or(0),
             ttl: Duration::from_millis(field(&map, "ttl")?),
@@ -204,8 +281,14 @@ impl FromRedisValue for HolderInfo {
 
 impl FromRedisValue for WaiterInfo {
     fn from_redis_value(map: Value) -> Result<Self, ParsingError> {
+        let owner: Vec<u8> = field(&map, "owner")?;
+        let parts = Parts::of(&owner);
+
         Ok(Self {
-            owner: field(&map, "owner")?,
+            label: parts.label.to_owned(),
+            host: parts.host.map(str::to_owned),
+            process: parts.process,
+            owner,
             mode: field(&map, "mode")?,
             waited: Duration::from_millis(field(&map, "waited")?),
             timeout: u64::try_from(field::<i64>(&map, "timeout")?).ok().map(Duration::from_millis),

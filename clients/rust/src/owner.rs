@@ -28,14 +28,15 @@ impl Owner {
     /// assert!(Owner::random().to_string().contains(&format!("/{}/", std::process::id())));
     /// ```
     pub fn random() -> Self {
-        Self::random_at(&origin(None))
+        Self::random_at(&origin(None), "")
     }
 
-    pub(crate) fn random_at(origin: &str) -> Self {
+    pub(crate) fn random_at(origin: &str, label: &str) -> Self {
         let bits: u128 = rand::random();
         let digits: [u8; 32] =
             std::array::from_fn(|at| b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16]);
-        Self([origin.as_bytes(), b"/", &digits].concat().into())
+        let separator = if label.is_empty() { "" } else { " " };
+        Self([origin.as_bytes(), b"/", &digits, separator.as_bytes(), label.as_bytes()].concat().into())
     }
 
     /// Stands in until an owner is generated.
@@ -75,6 +76,55 @@ impl Owner {
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
+
+    /// The [label](crate::LockRequest::label) of an owner that a client of this project has generated. It is empty for
+    /// every other owner.
+    ///
+    /// ```
+    /// let owner = redislock_client::Owner::new("web-7/4121/backup/3f9a0c5e81d24b77 nightly run")?;
+    /// assert_eq!((owner.label(), owner.host(), owner.process()), ("nightly run", Some("web-7"), Some(4121)));
+    /// # Ok::<(), redislock_client::Error>(())
+    /// ```
+    pub fn label(&self) -> &str {
+        Parts::of(self.as_bytes()).label
+    }
+
+    /// The host on which the owner was generated; `None` for an owner of another form.
+    pub fn host(&self) -> Option<&str> {
+        Parts::of(self.as_bytes()).host
+    }
+
+    /// The id of the process that generated the owner; `None` for an owner of another form.
+    pub fn process(&self) -> Option<u32> {
+        Parts::of(self.as_bytes()).process
+    }
+}
+
+/// What an owner of the form `host/process/program/random label` says.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Parts<'a> {
+    pub(crate) host: Option<&'a str>,
+    pub(crate) process: Option<u32>,
+    pub(crate) label: &'a str,
+}
+
+impl<'a> Parts<'a> {
+    /// All parts are empty if the owner has another form.
+    pub(crate) fn of(owner: &'a [u8]) -> Self {
+        Self::parse(owner).unwrap_or_default()
+    }
+
+    fn parse(owner: &'a [u8]) -> Option<Self> {
+        let owner = str::from_utf8(owner).ok()?;
+        let (name, label) = owner.split_once(' ').unwrap_or((owner, ""));
+
+        let [host, process, _program, random] = name.split('/').collect::<Vec<_>>()[..] else { return None };
+        if host.is_empty() || random.is_empty() || !process.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+
+        Some(Self { host: Some(host), process: Some(process.parse().ok()?), label })
+    }
 }
 
 /// As text, with what is not printable ASCII escaped.
@@ -87,5 +137,22 @@ impl fmt::Display for Owner {
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Owner({self})")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_generated_owner_has_parts() {
+        let parts = Parts::of("web-7/41/job/3f9a0c5e81d24b77 für a/b c".as_bytes());
+        assert_eq!(parts, Parts { host: Some("web-7"), process: Some(41), label: "für a/b c" });
+
+        for other in
+            [&b""[..], b"worker 7", b"a/b/c/d label", b"a/+1/c/d", b"a/1/c", b"a/1/c/d/e", b"a/1/c/\xff"]
+        {
+            assert_eq!(Parts::of(other), Parts::default(), "{}", other.escape_ascii());
+        }
     }
 }

@@ -14,6 +14,9 @@ use crate::owner::Owner;
 use crate::reporter::contained;
 use crate::terms::{Mode, Replicas, Terms, Wait};
 
+/// The longest label, in bytes.
+const MAX_LABEL: usize = 256;
+
 /// A request for a lock: how, for how long, and for whom. It does nothing until [`acquire`](Self::acquire) or one of its
 /// relatives is awaited, and can be used again.
 ///
@@ -66,6 +69,23 @@ impl LockRequest {
     /// ```
     pub fn owner(mut self, owner: &Owner) -> Self {
         (self.terms.owner, self.terms.own) = (owner.clone(), false);
+        self
+    }
+
+    /// Tells others who holds the lock, or why. The text becomes the end of the generated owner, after a space, and
+    /// [`Locker::holders`](crate::Locker::holders) shows it. It has at most 256 bytes, and can't be combined with
+    /// [`owner`](Self::owner).
+    ///
+    /// ```
+    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
+    /// # let locker = doc::patient(&url).build()?;
+    /// let guard = locker.lock("k").label("invoice run 7").acquire().await?;
+    /// assert_eq!(guard.owner().label(), "invoice run 7");
+    /// # guard.release().await?;
+    /// # Ok(()) });
+    /// ```
+    pub fn label(mut self, text: impl Into<String>) -> Self {
+        self.terms.label = text.into();
         self
     }
 
@@ -376,7 +396,8 @@ impl LockRequest {
     }
 
     fn checked(&self, wait: Wait) -> Result<Terms, Error> {
-        let (Terms { keys, mode, ttl, session, nth, .. }, nodes) = (&self.terms, &self.driver.addresses);
+        let (Terms { keys, mode, ttl, session, nth, label, .. }, nodes) =
+            (&self.terms, &self.driver.addresses);
         let wrong = if *mode == Mode::Limited(0) {
             "a limit must be at least 1"
         } else if matches!(mode, Mode::Limited(_)) && nodes.len() > 1 {
@@ -389,6 +410,10 @@ impl LockRequest {
             "several keys at once are taken exclusively and are not reentrant"
         } else if ttl.is_zero() || *ttl > Duration::from_millis(MAX_MILLIS) {
             &format!("ttl must be between 1 and {MAX_MILLIS} milliseconds, not {ttl:?}")
+        } else if label.len() > MAX_LABEL {
+            &format!("a label has at most {MAX_LABEL} bytes, not {}", label.len())
+        } else if !label.is_empty() && !self.terms.own {
+            "a label is a part of a generated owner, so it can't be combined with an owner"
         } else if nth.is_some() && self.terms.own {
             "a reentrant request needs an owner"
         } else if *session && self.terms.replicas.is_some() {

@@ -52,8 +52,9 @@ pub(crate) enum Ask {
     Queue { ttl: Duration, blocking_ttl: Duration, timeout: u64 },
     /// As `Take`, where the owner holds the lock already.
     Confirm { propose: Option<u64> },
-    /// Restart the lease, and perhaps bind it to this connection.
-    Renew { ttl: Duration, binds: bool },
+    /// Restart the lease, and perhaps bind it to this connection. With the token to `reclaim`, a node in quarantine
+    /// does that, too.
+    Renew { ttl: Duration, binds: bool, reclaim: Option<u64> },
     /// Raise the fence of what this owner holds.
     Raise { to: u64 },
     /// Make an exclusive hold a shared one.
@@ -73,6 +74,11 @@ pub(crate) enum Ask {
 }
 
 impl Ask {
+    /// A renewal without options.
+    pub(crate) fn renew(ttl: Duration) -> Self {
+        Self::Renew { ttl, binds: false, reclaim: None }
+    }
+
     /// Such a request may be sent twice, and is sent until it is answered.
     pub(crate) fn gives_back(self) -> bool {
         matches!(self, Self::Release | Self::Downgrade)
@@ -86,6 +92,8 @@ pub(crate) struct Terms {
     pub(crate) owner: Owner,
     /// Whether the owner is generated for this acquisition. Then all that it holds comes from here.
     pub(crate) own: bool,
+    /// The text at the end of a generated owner.
+    pub(crate) label: String,
     /// Whether the owner holds the lock already, in another task or process.
     pub(crate) takes_over: bool,
     pub(crate) wait: Wait,
@@ -111,6 +119,7 @@ impl Default for Terms {
             keys: Arc::default(),
             owner: Owner::nobody(),
             own: true,
+            label: String::new(),
             takes_over: false,
             wait: Wait::Try,
             renews: true,
@@ -171,7 +180,9 @@ impl Terms {
                 None => self.take(blocking_ttl).arg(("WAIT", timeout)).take(),
             },
             Ask::Confirm { .. } => self.renew(self.ttl, self.session),
-            Ask::Renew { ttl, .. } => self.renew(ttl, self.binds(ask)),
+            Ask::Renew { ttl, reclaim, .. } => {
+                self.renew(ttl, self.binds(ask)).arg(reclaim.map(|token| ("RECLAIM", token))).take()
+            }
             Ask::Raise { to } => raise(to),
             Ask::Downgrade => self.command("LOCK.DOWNGRADE", ""),
             Ask::Release => return self.release(),
@@ -382,6 +393,8 @@ mod tests {
         );
         check(&plain, Ask::Confirm { propose: Some(7) }, "LOCK.RENEW k A 1000; LOCK.FENCE k A 7");
         check(&plain, Ask::Release, "LOCK.RELEASE k A ALL");
+        let reclaim = Ask::Renew { ttl: plain.ttl, binds: false, reclaim: Some(7) };
+        check(&plain, reclaim, "LOCK.RENEW k A 1000 RECLAIM 7");
         let limited = terms(&["k"], Mode::Limited(3), true, None);
         check(
             &limited,
@@ -400,6 +413,7 @@ mod tests {
             Ask::Queue { ttl: plain.ttl * 30, blocking_ttl: plain.ttl, timeout: 7 },
             "LOCK.MACQUIRE 2 x y A 1000 WAIT 7",
         );
+        check(&several, reclaim, "LOCK.MRENEW 2 x y A 1000 RECLAIM 7");
         check(&several, Ask::Release, "LOCK.MRELEASE 2 x y A");
     }
 

@@ -36,6 +36,11 @@ impl Vote {
         }
     }
 
+    /// Whether the node has answered with an error that begins with these words.
+    pub(crate) fn says(&self, beginning: &str) -> bool {
+        matches!(self, Self::Unreachable(text) | Self::Rejected(text) if text.starts_with(beginning))
+    }
+
     /// Whether asking this node again later may have another outcome, but waiting in its line has none.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Rejected(_))

@@ -1,5 +1,7 @@
 //! One server: what a guard knows, the watchdog, and giving the lock back.
 
+#[path = "holding/holders.rs"]
+mod holders;
 #[path = "holding/reentry.rs"]
 mod reentry;
 #[path = "holding/safety.rs"]

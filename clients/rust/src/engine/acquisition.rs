@@ -29,6 +29,9 @@ use crate::votes::{Vote, Votes};
 /// The longest pause while too few nodes are in reach.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
+/// How a node says that it counts other holds of this owner than the request assumes. A failover can lose a hold.
+pub(crate) const WRONG_HOLD: &str = "ERR HOLD does not fit";
+
 /// A lock that was won.
 #[derive(Clone, Debug)]
 pub(crate) struct Won {
@@ -201,6 +204,11 @@ impl Acquisition {
         }
     }
 
+    /// The token that this node has granted in the last round.
+    pub(crate) fn token_at(&self, node: usize) -> Option<u64> {
+        self.votes.get(node)?.fence()
+    }
+
     fn deadline(&self) -> Moment {
         match self.terms.wait {
             Wait::UpTo(limit) => self.begun.after(limit),
@@ -273,7 +281,7 @@ impl Acquisition {
 
         if self.terms.own {
             // No late release fits a new owner.
-            Arc::make_mut(&mut self.terms).owner = Owner::random_at(&cx.origin);
+            Arc::make_mut(&mut self.terms).owner = Owner::random_at(&cx.origin, &self.terms.label);
             for standing in &mut self.nodes {
                 standing.at = At::Nothing;
                 standing.awaited = None;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquisition::{Acquisition, At, Standing, Step, Won};
+use super::acquisition::{Acquisition, At, Standing, Step, WRONG_HOLD, Won};
 use super::context::{Answer, Context, Id, Outcome};
 use super::lease::Lease;
 use super::report::Report;
@@ -50,6 +50,8 @@ struct Round {
     /// Who waits for the verdict; `None` once there is one.
     call: Option<Id>,
     started: Moment,
+    /// The fence of the lock when the round began.
+    fence: u64,
     awaited: Vec<Id>,
     votes: Votes,
 }
@@ -63,6 +65,8 @@ struct Place {
     /// A writer's owner may be a reader there: the node has missed an upgrade, or the release of an earlier lock. A
     /// renewal does not tell the mode, so the node has no vote until it grants the request with this serial.
     doubt: Option<Id>,
+    /// Whether the node has had the fence of the lock on record. If it renews with a lower token, it has lost an upgrade.
+    had_fence: bool,
 }
 
 #[derive(Default)]
@@ -71,6 +75,8 @@ pub(crate) struct Lock {
     pub(crate) fence: u64,
     /// Whether an acquisition found that others want the lock, too.
     pub(crate) met_others: bool,
+    /// Whether a release of this owner's last hold was sent for another request or guard.
+    pub(crate) may_be_released: bool,
     holds: u32,
     since: Moment,
     lease: Lease,
@@ -292,11 +298,21 @@ impl Lock {
     }
 
     fn granted(&mut self, won: &Won, cx: &mut Context) {
-        let Some((call, Acquisition { terms, nodes, .. })) = self.asking.take() else { return };
+        if self.places.len() == 1 && self.holds > 0 && won.fence < self.fence {
+            // The node has lost the upgrade of this lease.
+            let mut votes = cx.no_votes();
+            votes.set(0, Vote::Refused);
+            return self.lose(LossReason::Taken { votes }, cx);
+        }
+
+        let Some((call, acquisition)) = self.asking.take() else { return };
+        let Acquisition { terms, nodes, .. } = &acquisition;
+        let is_alone = nodes.len() == 1;
         let may_read = !terms.own && terms.mode == Mode::Exclusive && (self.holds == 0 || terms.upgrades);
         for (node, place) in self.places.iter_mut().enumerate() {
             let Standing { at, awaited, .. } = nodes[node];
             place.may_hold |= at != At::Nothing;
+            place.had_fence = is_alone || acquisition.token_at(node) >= Some(won.fence.max(self.fence));
             if at == At::Held {
                 place.doubt = None;
             } else if may_read {
@@ -342,7 +358,7 @@ impl Lock {
             self.stop_asking(Outcome::Again, cx);
         }
         self.lease.cut(ttl, cx.now);
-        self.begin_round(call, self.terms.clone(), Ask::Renew { ttl, binds: false }, cx);
+        self.begin_round(call, self.terms.clone(), Ask::renew(ttl), cx);
     }
 
     fn tell_those_who_wait(&mut self, cx: &mut Context) {
@@ -400,8 +416,10 @@ impl Lock {
         }
         cx.reports.push(Report::Lost(self.terms.clone(), self.fence, reason.clone()));
         self.stop_counting(cx);
+        // The keys that are left would stay locked for nothing.
+        let has_other_keys = self.terms.keys.len() > 1 && matches!(reason, LossReason::Taken { .. });
         self.lost = Some(reason);
-        if self.asking.is_some() || (!self.unclaimed.is_empty() && !self.terms.takes_over) {
+        if has_other_keys || self.asking.is_some() || (!self.unclaimed.is_empty() && !self.terms.takes_over) {
             self.stop_asking(Outcome::Again, cx);
             // The rest of the lease would stand in the way of the request that is made again.
             (0..self.places.len()).for_each(|node| _ = cx.ask(node, &self.terms, Ask::Release));
@@ -414,11 +432,12 @@ impl Lock {
         let nodes = nodes.filter(|node| self.places[*node].may_hold || !ask.gives_back());
         // SESSION goes only where it is needed: in a late renewal it would bind the lease to a broken connection.
         let ask_at = |node| match ask {
-            Ask::Renew { ttl, .. } => Ask::Renew { ttl, binds: !self.is_bound(node) },
+            Ask::Renew { ttl, .. } => Ask::Renew { ttl, binds: !self.is_bound(node), reclaim: None },
             ask => ask,
         };
         let awaited = nodes.map(|node| cx.ask(node, &terms, ask_at(node))).collect();
-        self.rounds.push(Round { ask, call: Some(call), started: cx.now, awaited, votes: cx.no_votes() });
+        let (fence, votes) = (self.fence, cx.no_votes());
+        self.rounds.push(Round { ask, call: Some(call), started: cx.now, fence, awaited, votes });
     }
 
     fn answered(&mut self, ask: Ask, answer: Answer, cx: &mut Context) {
@@ -438,15 +457,37 @@ impl Lock {
         };
         let mut round = self.rounds.swap_remove(index);
         round.awaited.retain(|serial| *serial != answer.serial);
+
+        let is_lower = answer.vote.fence().is_some_and(|token| token < round.fence);
+        if is_lower && place.had_fence && !ask.gives_back() {
+            place.doubt = Some(0);
+        }
+
+        let is_quarantined = answer.vote.says("QUARANTINE");
+        let is_reclaim = matches!(ask, Ask::Renew { reclaim: Some(_), .. });
         let vote = match answer.vote {
             // The first copy of the release has probably arrived.
             Vote::Refused if ask == Ask::Release && answer.sent > 1 => Vote::Granted(0),
+            // The node has lost a nested hold or its release. The last release ends whatever it counts.
+            vote if ask == Ask::Release && vote.says(WRONG_HOLD) => Vote::Granted(0),
             Vote::Granted(_) if !ask.gives_back() && place.doubt.is_some() => Vote::Refused,
             // Another value has replaced the lock.
-            Vote::Rejected(why) if why.starts_with("WRONGTYPE") => Vote::Refused,
+            vote if vote.says("WRONGTYPE") => Vote::Refused,
+            // The module is older than RECLAIM, so its answer to the plain renewal stands.
+            vote if is_reclaim && vote.says("ERR") => round.votes.get(answer.node).cloned().unwrap_or(vote),
             vote => vote,
         };
         round.votes.set(answer.node, vote);
+
+        if let Ask::Renew { ttl, reclaim: None, .. } = ask
+            && is_quarantined
+            && self.may_reclaim()
+        {
+            let reclaim = Ask::Renew { ttl, binds: false, reclaim: Some(self.fence) };
+            round.awaited.push(cx.ask(answer.node, &self.terms, reclaim));
+            return self.rounds.push(round);
+        }
+
         let is_decided = round.votes.are_won() || round.votes.are_blocked_by(|vote| vote.fence().is_none());
         if let Some(call) = round.call.take_if(|_| is_decided || round.awaited.is_empty()) {
             self.decide(call, ask, round.started, verdict(&round.votes), cx);
@@ -456,6 +497,15 @@ impl Lock {
         } else if !ask.gives_back() && round.votes.are_won() && self.is_held() && self.can_nest() {
             self.win_back(&round.votes, cx);
         }
+    }
+
+    /// Whether this client can be sure that its lease has not ended, which a node in quarantine can't know.
+    ///
+    /// The lease is valid by our clock, since every step checks that first. But a session can end unnoticed, and the
+    /// previous holder of a lock that was taken over may have released it.
+    fn may_reclaim(&self) -> bool {
+        let may_have_ended = self.terms.session || self.terms.takes_over || self.may_be_released;
+        self.places.len() == 1 && self.is_held() && !may_have_ended
     }
 
     fn decide(&mut self, call: Id, ask: Ask, started: Moment, verdict: Result<(), Error>, cx: &mut Context) {
@@ -493,6 +543,7 @@ impl Lock {
     fn win_back(&mut self, votes: &Votes, cx: &mut Context) {
         for node in (0..self.places.len()).filter(|node| votes.get(*node) == Some(&Vote::Refused)) {
             (self.places[node].may_hold, self.places[node].tied) = (true, None);
+            self.places[node].had_fence = false;
             if self.places[node].doubt.is_some() {
                 cx.ask(node, &self.terms, Ask::Release);
             }

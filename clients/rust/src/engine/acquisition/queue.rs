@@ -229,7 +229,7 @@ impl Acquisition {
         queued.check_at = cx.now.after((cx.limit(ttl) * 2).min(ttl / 3));
         for (node, standing) in self.nodes.iter_mut().enumerate() {
             if standing.at == At::Held {
-                standing.awaited = Some(cx.ask(node, &self.terms, Ask::Renew { ttl, binds: false }));
+                standing.awaited = Some(cx.ask(node, &self.terms, Ask::renew(ttl)));
             } else {
                 queued.pings[node].awaited = Some(cx.ask(node, &self.terms, Ask::Ping));
             }

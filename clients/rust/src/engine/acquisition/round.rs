@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Acquisition, At, Obstacle, State, Step, Won};
+use super::{Acquisition, At, Obstacle, State, Step, WRONG_HOLD, Won};
 use crate::engine::context::{Answer, Context};
 use crate::engine::lease::validity;
 use crate::error::Error;
@@ -65,6 +65,13 @@ impl Acquisition {
         let node = answer.node;
         if self.note_refused_fence(node, &answer.vote) {
             return self.count_votes(cx);
+        }
+
+        // The client counts the holds, and its last release ends all of them. So a renewal can stand for this one.
+        if answer.vote.says(WRONG_HOLD) && self.nodes.len() == 1 && self.terms.fence.is_some() {
+            self.nodes[node].at = At::Held;
+            self.ask(node, cx);
+            return None;
         }
 
         self.note(&answer);
