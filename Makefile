@@ -8,8 +8,9 @@ MAKEFLAGS += --no-print-directory
 CARGO ?= cargo
 PORT ?= 6379
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
-DEBUG_MODULE := $(TARGET)/debug/libredislock.so
-RELEASE_MODULE := $(TARGET)/release/libredislock.so
+MODULE_FILE := libredislock.$(if $(filter Darwin,$(shell uname)),dylib,so)
+DEBUG_MODULE := $(TARGET)/debug/$(MODULE_FILE)
+RELEASE_MODULE := $(TARGET)/release/$(MODULE_FILE)
 # Another server for `make run` and for tests: its path, or a name of scripts/servers.txt. For the tests of the
 # module and `make faults` also NAME+production, or `production` for the newest server of each family in that configuration.
 SERVER ?=
@@ -22,8 +23,8 @@ THREADS ?= $(shell echo $$((2 * $$(nproc))))
 # One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
 TEST ?=
 SOAK_SECONDS ?= 600
-# Where the setup puts Node.js, if the system has none or one that is too old.
-export PATH := $(CURDIR)/target/node/bin:$(PATH)
+# Where the setup puts actionlint, and Node.js if the system has none or one that is too old.
+export PATH := $(CURDIR)/target/node/bin:$(CURDIR)/target/tools/bin:$(PATH)
 # The module that tests load. `make test` takes the debug build, and `make test-all` adds the release build.
 MODULE ?= $(DEBUG_MODULE)
 # The start of a command that runs tests: it brings the servers, and names them and the module.
@@ -41,6 +42,11 @@ ROUNDS := 1
 SEED ?=
 MINUTES ?= 10
 WORLD ?=
+# For `make dist` and `make dist-test`: some of amd64-glibc, amd64-musl, arm64-glibc and arm64-musl (all).
+PLATFORMS ?=
+# For `make version-check` and `make publish`: the tag of the release, and where its images go (nowhere).
+TAG ?=
+REGISTRY ?=
 
 .PHONY: help
 help: ## show this list
@@ -61,8 +67,8 @@ test: setup servers lint debug ## for each change: lints, unit tests, the module
 	$(MAKE) --jobs 3 --output-sync clients python node LANGUAGES="--rules rust python node"
 
 .PHONY: test-all
-test-all: test ## that, and all servers, upgrades, faults, fuzzing, all languages, recipes, monitoring and packages
-	@scripts/setup.sh all
+test-all: ## that, and all servers, upgrades, faults, fuzzing, all languages, recipes, monitoring, packages and platforms
+	@scripts/setup.sh build test all
 	@scripts/test-all.sh "$(RELEASE_MODULE)"
 
 .PHONY: setup
@@ -74,7 +80,7 @@ servers: ## bring the server of `make test` to target/servers (all of them: SERV
 	@scripts/servers.sh $(SERVER)
 
 .PHONY: build
-build: ## build the module: target/release/libredislock.so
+build: ## build the module: target/release/libredislock.so (on macOS .dylib)
 	$(CARGO) build --release --package redislock
 
 .PHONY: release
@@ -93,8 +99,49 @@ uninstall: ## remove it from there
 package: release ## make a Debian package, and print its name
 	@packaging/deb.sh
 
+.PHONY: dist
+dist: ## make the files of a release in target/dist: archives for Linux, Debian packages, the clients (PLATFORMS)
+	@scripts/setup.sh build dist
+	scripts/dist.sh $(PLATFORMS)
+
+.PHONY: dist-test
+dist-test: ## try what `make dist` has made: each archive in a server of its platform, the package, the images (PLATFORMS)
+	@scripts/setup.sh build test dist dist_test
+	@$(MAKE) debug
+	$(ON_SERVERS) tests/dist/run.sh $(WORKSPACE) -- $(PLATFORMS)
+
+.PHONY: platforms
+platforms: ## compile for macOS, and try an unoptimized module for ARM in a server under qemu
+	$(ON_SERVERS) tests/dist/quick.sh
+
+.PHONY: images
+images: ## build the images of a release from target/dist, for amd64 and arm64
+	@scripts/setup.sh images
+	packaging/images.sh build
+
+.PHONY: publish
+publish: version-check ## attach target/dist to a draft release TAG on GitHub, and push the images to REGISTRY
+	gh release create "$(TAG)" --draft --verify-tag --title "$(TAG)" --notes "See CHANGELOG.md." $(TARGET)/dist/*
+	$(if $(REGISTRY),packaging/images.sh push "$(REGISTRY)")
+
+.PHONY: version
+version: ## write VERSION into every file that names the version
+	scripts/version.py "$(VERSION)"
+
+.PHONY: version-check
+version-check: ## check that all packages, the changelog and TAG name the same version
+	scripts/version.py --check $(TAG)
+
+.PHONY: lint-scripts
+lint-scripts: ## check all shell scripts
+	find . -name target -prune -o -name node_modules -prune -o -name '*.sh' -exec shellcheck --external-sources .ci/run {} +
+
+.PHONY: lint-workflows
+lint-workflows: ## check the GitHub workflows
+	actionlint .github/workflows/*.yml
+
 .PHONY: lint
-lint: ## check format, lints and pictures
+lint: lint-scripts ## check format, lints and pictures
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	scripts/pictures.py --check

@@ -11,6 +11,8 @@
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/debian.sh
+. scripts/debian.sh
 folder=$(realpath -m "${REDISLOCK_SERVERS_DIR:-target/servers}")
 
 die() {
@@ -28,12 +30,6 @@ is_there() { # NAME VERSION
     [[ $("$folder/$1/redis-server" --version 2>/dev/null) == *" v=$2 "* ]]
 }
 
-debian_mirror() {
-    [[ -f /usr/share/keyrings/debian-archive-keyring.gpg ]] || return 0
-    # shellcheck disable=SC2016 # apt expands it
-    apt-get indextargets --no-release-info --format '$(REPO_URI)' 2>/dev/null | grep '/debian/$' | sed -n 1p || true
-}
-
 can_get() { # NAME VERSION SOURCE
     is_there "$1" "$2" && return 0
     if [[ $3 == conda-forge ]]; then command -v micromamba >/dev/null; else [[ -n $(debian_mirror) ]]; fi
@@ -45,14 +41,8 @@ from_conda() { # PACKAGE VERSION
 }
 
 from_debian() { # SUITE PACKAGE...
-    # With lists of its own, apt needs no root and leaves the sources of this machine alone.
-    mkdir -p apt/lists/partial apt/parts
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg target=Packages] $(debian_mirror) $1 main" >apt/list
-    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$PWD/apt/list" -o "Dir::Etc::SourceParts=$PWD/apt/parts"
-        -o "Dir::State::Lists=$PWD/apt/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$PWD/apt"
-        -o "APT::Sandbox::User=$(id -un)" -o Acquire::Retries=3)
-    "${apt[@]}" update
-    "${apt[@]}" download "${@:2}"
+    use_debian "$1" "$(dpkg --print-architecture)"
+    debian_apt download "${@:2}"
     for package in *.deb; do dpkg-deb --extract "$package" files; done
     rm -r apt ./*.deb
     # Debian's *-check-rdb is the server itself, which looks at the name that it was started by.

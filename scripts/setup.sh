@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, or for `all`
-# other tests. It asks for root and for the network only where something is missing.
+# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, for `all`
+# other tests, for `make dist`, for `dist_test`, or to build `images`. It asks for root and for the network
+# only where something is missing. On macOS it knows the first two, and must run in the bash 3.2 of that system.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -9,7 +10,9 @@ die() {
     exit 1
 }
 
-PATH=$PWD/target/node/bin:$PATH
+PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PATH
+
+ACTIONLINT=1.7.12
 
 has() { command -v "$1" >/dev/null; }
 
@@ -30,18 +33,54 @@ for_server() {
 for_test() {
     has redis-cli && has redis-benchmark || echo redis-tools
     has ps || echo procps
+    has shellcheck || echo shellcheck
+    for_python_and_node
+}
+
+for_python_and_node() {
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     # Debian's npm brings hundreds of packages.
     has npm || has micromamba || echo npm
+}
+
+for_packages() {
+    ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
+    has javac || echo default-jdk-headless
+    has mvn || echo maven
+}
+
+for_dist() {
+    for_python_and_node
+    for_packages
+    has x86_64-linux-gnu-strip || echo binutils-x86-64-linux-gnu
+    has aarch64-linux-gnu-strip || echo binutils-aarch64-linux-gnu
+}
+
+# The tests of other processors, of the images and of the Kubernetes manifests.
+for_platforms() {
+    has qemu-aarch64 && has qemu-x86_64 || echo qemu-user
+    has buildah || echo buildah
+    has busybox || echo busybox
+    compgen -G '/usr/lib*/libnss_wrapper.so' >/dev/null || compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null ||
+        echo libnss-wrapper
+}
+
+for_dist_test() {
+    for_platforms
+    has mmdebstrap || echo mmdebstrap
+}
+
+for_images() {
+    has buildah || echo buildah
+    has qemu-aarch64-static || echo qemu-user-static
 }
 
 for_all() {
     has git || echo git
     has c++ || echo g++
     has valgrind || echo valgrind
-    ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
-    has javac || echo default-jdk-headless
-    has mvn || echo maven
+    for_packages
+    for_platforms
     has php && php -r 'exit((int) !extension_loaded("redis"));' || echo php-cli php-redis
     [[ -f /usr/share/php/Predis/autoload.php ]] || echo php-predis
     [[ -f /usr/share/php/Illuminate/Cache/autoload.php ]] || echo php-illuminate-cache
@@ -83,12 +122,46 @@ get_node() {
     fi
 }
 
+get_actionlint() {
+    has actionlint && return
+    echo "setup: getting actionlint"
+    if has micromamba; then
+        micromamba create --quiet --yes --prefix "$PWD/target/tools" --override-channels --channel conda-forge \
+            "actionlint=$ACTIONLINT"
+    else
+        GOBIN=$PWD/target/tools/bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$ACTIONLINT"
+    fi
+}
+
+# Apple's command line tools have the compiler, make and libclang.
+set_up_macos() { # PURPOSE
+    case $1 in
+    build) xcode-select --print-path &>/dev/null || die "the compiler is missing: run 'xcode-select --install'" ;;
+    server)
+        [[ -n $(for_server) ]] || return 0
+        has brew || die "there is no server: install Homebrew, or add SERVER=/path/to/redis-server"
+        echo "setup: installing redis"
+        brew install redis
+        ;;
+    *) die "on macOS only 'make build' and 'make run' work: the tests, the tool and the packages need Linux" ;;
+    esac
+}
+
 check_rust
+if [[ $(uname) == Darwin ]]; then
+    for purpose; do set_up_macos "$purpose"; done
+    exit
+fi
+
 read -ra missing < <(for purpose; do "for_$purpose"; done | xargs)
 [[ ${#missing[@]} == 0 ]] || install "${missing[@]}"
 for purpose; do
     case $purpose in
     test) get_linters && get_node ;;
-    all) has go || die "Go is missing: clients/go/redislock/go.mod names the version" ;;
+    dist) get_node ;;
+    all)
+        has go || die "Go is missing: clients/go/redislock/go.mod names the version"
+        get_actionlint
+        ;;
     esac
 done

@@ -1,8 +1,19 @@
 #!/usr/bin/env bash
-# test-all.sh MODULE: what `make test-all` adds to `make test`, with the release build of the module.
+# test-all.sh MODULE: `make test`, and then what `make test-all` adds to it, with the release build of the module.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 module=$1
+
+# `make test` often leaves a processor idle. The optimized builds use that time, at the lowest priority. They are stopped
+# when it ends, and the steps that need them finish them.
+set -m
+nice -n 19 make release </dev/null &>/dev/null &
+head_start=$!
+set +m
+trap 'kill -- "-$head_start" 2>/dev/null || true' EXIT
+make lint-workflows test
+kill -- "-$head_start" 2>/dev/null || true
+trap - EXIT
 
 first=$(scripts/servers.sh)
 main=$(scripts/servers.sh all | tr , ' ')
@@ -34,7 +45,8 @@ rust() {
 
 languages() {
     run java go recipes monitoring SERVER="${main:-$first}"
-    run clients-planted containers
+    run clients-planted
+    run containers SERVER="${production//+production/}"
     run python-versions
     # The oldest libraries of the Node.js package need only one server.
     local libraries=all

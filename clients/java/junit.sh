@@ -5,6 +5,7 @@ cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 
 # The tests cause trouble on purpose. Those that expect a log line add a handler of their own.
+# shellcheck disable=SC2016 # the $ is part of a class's name
 exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$2" \
     -Dserver="${REDISLOCK_SERVERS_DIR:-$root/target/servers}/$1/redis-server" \
     -Dmodule="${REDISLOCK_MODULE:-$root/target/release/libredislock.so}" \
