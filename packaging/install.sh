@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # install.sh install|uninstall: puts what was built below DESTDIR and PREFIX, or removes it from there.
+# BUILT is another folder with the module and the tool. If they are for another processor, RUNNABLE_TOOL prints the manual.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release
+built=${BUILT:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/release}
+tool=${RUNNABLE_TOOL:-$built/redislock}
 prefix=${PREFIX:-/usr/local}
 
 # Each file arrives under another name and is then renamed. A server that has the old module loaded keeps it, and dies
@@ -21,10 +23,10 @@ uninstall() { # uninstall MODE PLACE ...
 
 case ${1:-} in
 install)
-    [ -x "$built/redislock" ] && [ -f "$built/libredislock.so" ] || {
+    if [ ! -x "$built/redislock" ] || [ ! -f "$built/libredislock.so" ]; then
         echo "install: nothing is built yet: run 'make release' first" >&2
         exit 1
-    }
+    fi
     ;;
 uninstall) ;;
 *)
@@ -39,10 +41,10 @@ zsh=share/zsh/site-functions
 # Redis 7.0 and later load a module only if it is executable.
 $1 755 lib/redis/modules/libredislock.so cat "$built/libredislock.so"
 $1 755 bin/redislock cat "$built/redislock"
-$1 644 share/man/man1/redislock.1 "$built/redislock" man
-$1 644 share/bash-completion/completions/redislock "$built/redislock" completions bash
-$1 644 "$zsh/_redislock" "$built/redislock" completions zsh
-$1 644 share/fish/vendor_completions.d/redislock.fish "$built/redislock" completions fish
+$1 644 share/man/man1/redislock.1 "$tool" man
+$1 644 share/bash-completion/completions/redislock "$tool" completions bash
+$1 644 "$zsh/_redislock" "$tool" completions zsh
+$1 644 share/fish/vendor_completions.d/redislock.fish "$tool" completions fish
 $1 644 share/redislock/redis.conf sed "s|/usr/lib/|$prefix/lib/|" packaging/redis.conf
 for file in redislock.lua alerts.yml dashboard.json; do
     $1 644 "share/redislock/$file" cat "monitoring/$file"
