@@ -219,13 +219,13 @@ pub(crate) enum Command {
     },
     /// Watch the locks of the servers: who waits, who holds, and what went wrong
     ///
-    /// Shows the longest lines, the holders by time held, how long waits and holds took, and the last entries of
+    /// Shows the longest queues, the holders by time held, how long waits and holds took, and the last entries of
     /// LOCK.LOG, and goes on until `q` is pressed. Without a terminal it writes one view as text.
     Top(Top),
     /// Find what endangers locks: settings, versions, clocks, rights, replicas
     ///
     /// Looks at each server behind the nodes, also at replicas and at all members of a cluster. Writes what is wrong, why
-    /// it matters, and the commands that mend it, and nothing if all is well. The commands need the password in
+    /// it matters, and the commands that fix it, and nothing if all is well. The commands need the password in
     /// REDISCLI_AUTH. It changes nothing itself. The user needs the rights for INFO, TIME, CONFIG GET, ACL LIST and
     /// COMMAND INFO, and in a cluster for CLUSTER INFO, NODES and SLOTS; what the server does not answer is said on
     /// standard error. The exit status is 1 if something is wrong, and 69 if a server is out of reach.

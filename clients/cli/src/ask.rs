@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::client::redis::{self, Cmd, FromRedisValue, ParsingError, Value, cmd};
 use crate::client::{HolderInfo, Server, Vote};
 
-/// More keys than any server has lines.
+/// More keys than any server has queues.
 pub(crate) const ALL: usize = 1_000_000;
 
 /// What a server answered to one command, or why it refused it, in its own words.
@@ -66,20 +66,20 @@ impl FromRedisValue for Fields {
 
 /// A key that somebody waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
+pub(crate) struct Queue {
     pub(crate) key: Vec<u8>,
     pub(crate) db: i64,
     pub(crate) waiters: u64,
-    /// By the first in line.
+    /// How long the first waiter has waited.
     pub(crate) waited: Duration,
     /// No more than ten.
     pub(crate) holders: Vec<HolderInfo>,
 }
 
-impl FromRedisValue for Line {
+impl FromRedisValue for Queue {
     fn from_redis_value(reply: Value) -> Result<Self, ParsingError> {
         let fields = Fields::from_redis_value(reply)?;
-        let missing = || ParsingError::from("a line without key, db, waiters, waited or holders");
+        let missing = || ParsingError::from("a queue without key, db, waiters, waited or holders");
         Ok(Self {
             key: fields.get("key").ok_or_else(missing)?,
             db: fields.get("db").ok_or_else(missing)?,
@@ -244,18 +244,18 @@ mod tests {
     }
 
     #[test]
-    fn lines_read_alike_in_both_protocols() {
+    fn queues_read_alike_in_both_protocols() {
         let flat =
             b"*10\r\n+key\r\n$1\r\nk\r\n+db\r\n:0\r\n+waiters\r\n:2\r\n+waited\r\n:50\r\n+holders\r\n*0\r\n";
         let map =
             b"%5\r\n+key\r\n$1\r\nk\r\n+db\r\n:0\r\n+waiters\r\n:2\r\n+waited\r\n:50\r\n+holders\r\n*0\r\n";
-        let read = |wire: &[u8]| read::<Line>(&redis::parse_redis_value(wire).unwrap());
-        let line = read(flat).unwrap();
+        let read = |wire: &[u8]| read::<Queue>(&redis::parse_redis_value(wire).unwrap());
+        let queue = read(flat).unwrap();
         assert_eq!(
-            (line.key.as_slice(), line.waiters, line.waited),
+            (queue.key.as_slice(), queue.waiters, queue.waited),
             (&b"k"[..], 2, Duration::from_millis(50))
         );
-        assert_eq!(read(map), Ok(line));
+        assert_eq!(read(map), Ok(queue));
         assert_eq!(read(b"-NOPERM no rights\r\n"), Err("NOPERM no rights".to_owned()));
     }
 }

@@ -49,8 +49,8 @@ impl Client {
         if asked.shared {
             request = request.shared();
         }
-        if let Some(places) = asked.limit {
-            request = request.limit(places);
+        if let Some(permits) = asked.limit {
+            request = request.limit(permits);
         }
         if exec.is_some_and(|exec| exec.session) {
             request = request.session();
@@ -162,7 +162,7 @@ impl Lock {
     }
 
     /// Stops the renewals, and leaves the lock held.
-    pub(crate) fn hand_over(self) -> Result<(), Failure> {
+    pub(crate) fn detach(self) -> Result<(), Failure> {
         self.guard.hand_over().map(drop).map_err(Failure::from)
     }
 

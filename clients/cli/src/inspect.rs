@@ -125,7 +125,7 @@ fn holder_text(holder: &HolderInfo, peers: &Answer<Peers>) -> String {
     if holder.owner.is_empty() {
         return format!("  held by {}, {} left", name(&holder.owner), time(holder.ttl));
     }
-    let session = if holder.session { ", tied to its connection" } else { "" };
+    let session = if holder.session { ", bound to its connection" } else { "" };
     format!(
         "  held by {} with fence {} ({} holds) for {}, {} left{session}, client {}",
         text(&holder.owner),

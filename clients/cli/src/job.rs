@@ -1,4 +1,4 @@
-//! The command that runs under the lock, as `redislock exec` sees it: at the other end of a line to its supervisor.
+//! The command that runs under the lock, as `redislock exec` sees it: at the other end of a socket to its supervisor.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -19,7 +19,7 @@ use crate::supervisor::{NAME, Orders};
 
 pub(crate) struct Job {
     supervisor: Child,
-    line: UnixStream,
+    socket: UnixStream,
 }
 
 impl Job {
@@ -39,7 +39,7 @@ impl Job {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let orders = Orders {
-            line: theirs.as_raw_fd(),
+            socket: theirs.as_raw_fd(),
             run_until,
             grace: exec.grace,
             // The connection dies with redislock, and then the lock is free.
@@ -58,7 +58,7 @@ impl Job {
         };
         // SAFETY: both are plain system calls, which may be made between fork and exec.
         unsafe { starter.pre_exec(prepare) };
-        Ok(Self { supervisor: starter.spawn()?, line: UnixStream::from_std(ours)? })
+        Ok(Self { supervisor: starter.spawn()?, socket: UnixStream::from_std(ours)? })
     }
 
     pub(crate) fn supervisor(&self) -> Pid {
@@ -75,7 +75,7 @@ impl Job {
     /// Lets the command run until then.
     pub(crate) fn allow(&self, until: RunUntil) {
         // It fails when the supervisor has gone, which `news` tells.
-        let _ = self.line.try_write(&until.to_bytes());
+        let _ = self.socket.try_write(&until.to_bytes());
     }
 
     pub(crate) fn pass_on(&self, signal: Signal) {
@@ -85,9 +85,9 @@ impl Job {
     /// What happens to the command; `None` when nothing more can happen.
     pub(crate) async fn news(&self) -> Option<News> {
         loop {
-            self.line.readable().await.ok()?;
+            self.socket.readable().await.ok()?;
             let mut bytes = [0; News::SIZE];
-            match self.line.try_read(&mut bytes) {
+            match self.socket.try_read(&mut bytes) {
                 Ok(News::SIZE) => return News::from_bytes(bytes),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 _ => return None,

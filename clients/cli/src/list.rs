@@ -1,6 +1,6 @@
 //! The keys that are locked or waited for.
 
-use crate::ask::{self, ALL, Answer, Line, Walk, refusal};
+use crate::ask::{self, ALL, Answer, Queue, Walk, refusal};
 use crate::client::redis::{Value, cmd};
 use crate::client::{Client, PerNode, Server, Vote};
 use crate::glob;
@@ -46,11 +46,11 @@ pub(crate) async fn keys_at(server: &Server, pattern: &str, as_json: bool) -> Re
             break;
         }
     }
-    let lines: Answer<Vec<Line>> = ask::one(server, ask::busy(ALL)).await?;
-    match lines {
-        Ok(lines) => {
-            let lines = lines.into_iter().filter(|line| server.db().is_none_or(|db| db == line.db));
-            keys.extend(lines.map(|line| line.key).filter(|key| glob::fits(pattern.as_bytes(), key)));
+    let queues: Answer<Vec<Queue>> = ask::one(server, ask::busy(ALL)).await?;
+    match queues {
+        Ok(queues) => {
+            let queues = queues.into_iter().filter(|queue| server.db().is_none_or(|db| db == queue.db));
+            keys.extend(queues.map(|queue| queue.key).filter(|key| glob::fits(pattern.as_bytes(), key)));
         }
         Err(mut why) => {
             if why.starts_with("ERR unknown command") && has_module(server).await? {

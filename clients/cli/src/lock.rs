@@ -12,7 +12,7 @@ use crate::name::Name;
 pub(crate) struct Lock {
     /// `None` when nobody holds or waits.
     pub(crate) info: Answer<Option<LockInfo>>,
-    /// The first in line.
+    /// The first waiters of the queue.
     pub(crate) waiters: Answer<Vec<WaiterInfo>>,
     pub(crate) peers: Answer<Peers>,
 }

@@ -3,11 +3,11 @@
 mod args;
 mod ask;
 mod client;
+mod detached;
 mod doctor;
 mod exec;
 mod exit;
 mod glob;
-mod hand_over;
 mod inspect;
 mod job;
 mod launch;
@@ -68,10 +68,10 @@ fn run(args: &Args) -> Result<End, Failure> {
             wait::with_lock(args, &exec.request, signals, hold).await
         }),
         Command::Acquire(request) => with_signals(async |signals| {
-            wait::with_lock(args, request, signals, async |lock| hand_over::leave_held(lock, args.json)).await
+            wait::with_lock(args, request, signals, async |lock| detached::leave_held(lock, args.json)).await
         }),
         Command::Release { keys, more_keys, owner } => {
-            block_on(hand_over::release(args, &[&keys[..], more_keys].concat(), owner))
+            block_on(detached::release(args, &[&keys[..], more_keys].concat(), owner))
         }
         Command::Top(top) => with_signals(async |signals| top::run(args, top, signals).await),
         Command::Completions { shell } => output::write(&manual::completions(*shell)).map(|()| End::Code(0)),

@@ -40,7 +40,7 @@ const EXEC: [(&str, &str); 7] = [
         "Ctrl-Z stops the command together with redislock. Nothing renews the lock meanwhile. If the job goes on \
          within a quarter of the ttl, it still has the lock. Otherwise the command is ended before others get the \
          lock. Give a longer `--ttl` to stop for longer. A job that is stopped while it waits for the lock leaves the \
-         line, and begins to wait anew when it goes on.",
+         queue, and begins to wait anew when it goes on.",
     ),
     (
         "Signals",

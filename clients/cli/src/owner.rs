@@ -78,8 +78,8 @@ async fn claims_at(server: &Server, pattern: &str, owner: &[u8], as_json: bool) 
 }
 
 async fn waits(server: &Server, key: &[u8], owner: &[u8]) -> Result<bool, Vote> {
-    let line: Answer<Vec<WaiterInfo>> = ask::one(server, ask::waiters(key, ALL)).await?;
-    Ok(line.map_err(refusal)?.iter().any(|waiter| waiter.owner == owner))
+    let queue: Answer<Vec<WaiterInfo>> = ask::one(server, ask::waiters(key, ALL)).await?;
+    Ok(queue.map_err(refusal)?.iter().any(|waiter| waiter.owner == owner))
 }
 
 /// What became of an owner's claims at one node.
@@ -87,11 +87,11 @@ async fn waits(server: &Server, key: &[u8], owner: &[u8]) -> Result<bool, Vote> 
 pub(crate) struct Taken {
     /// Locks that it held, and holds no longer.
     pub(crate) revoked: u64,
-    /// Lines that it stood in, and has left.
+    /// The queues that it has left.
     pub(crate) withdrawn: u64,
 }
 
-/// Takes everything away from an owner: its locks are broken, and its requests leave their lines. Asks first, unless
+/// Takes everything away from an owner: its locks are broken, and its requests leave their queues. Asks first, unless
 /// the answer is known to be yes.
 pub(crate) async fn take_all(
     client: &Client,

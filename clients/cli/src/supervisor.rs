@@ -30,7 +30,7 @@ pub(crate) const NAME: &str = "lock-supervisor";
 /// What `redislock exec` wants, as arguments of this process.
 pub(crate) struct Orders {
     /// The descriptor over which both talk.
-    pub(crate) line: RawFd,
+    pub(crate) socket: RawFd,
     pub(crate) run_until: RunUntil,
     pub(crate) grace: Duration,
     /// As `grace`, when redislock has died.
@@ -42,7 +42,7 @@ impl Orders {
     pub(crate) fn to_arguments(&self) -> Vec<OsString> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
         let run_until = self.run_until.0.as_nanos().to_string();
-        let numbers = [self.line.to_string(), run_until, millis(self.grace), millis(self.last_grace)];
+        let numbers = [self.socket.to_string(), run_until, millis(self.grace), millis(self.last_grace)];
         let start = numbers.into_iter().map(OsString::from);
         start.chain(self.command.iter().cloned()).collect()
     }
@@ -51,7 +51,7 @@ impl Orders {
         let mut arguments = arguments.skip(1);
         let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
         Some(Self {
-            line: number()?.try_into().ok()?,
+            socket: number()?.try_into().ok()?,
             run_until: RunUntil(Duration::from_nanos(number()?)),
             grace: Duration::from_millis(number()?),
             last_grace: Duration::from_millis(number()?),
@@ -69,11 +69,11 @@ pub(crate) fn main() -> Option<ExitCode> {
         return Some(ExitCode::from(SOFTWARE));
     };
     // SAFETY: `redislock exec` opened this descriptor for this process, and nothing else here uses its number.
-    let mut line = unsafe { UnixStream::from(OwnedFd::from_raw_fd(orders.line)) };
-    match Supervisor::start(&line, &orders) {
+    let mut socket = unsafe { UnixStream::from(OwnedFd::from_raw_fd(orders.socket)) };
+    match Supervisor::start(&socket, &orders) {
         Ok(supervisor) => supervisor.run(),
         Err(error) => {
-            let _ = line.write_all(&News::NotStarted(error.raw_os_error().unwrap_or(0)).to_bytes());
+            let _ = socket.write_all(&News::NotStarted(error.raw_os_error().unwrap_or(0)).to_bytes());
         }
     }
     Some(ExitCode::SUCCESS)
@@ -82,7 +82,7 @@ pub(crate) fn main() -> Option<ExitCode> {
 struct Supervisor {
     redislock: Pid,
     /// `None` once redislock has died.
-    line: Option<UnixStream>,
+    socket: Option<UnixStream>,
     signals: SignalFd,
     alarm: TimerFd,
     alarm_at: Duration,
@@ -106,8 +106,8 @@ enum Progress {
 }
 
 impl Supervisor {
-    fn start(line: &UnixStream, orders: &Orders) -> io::Result<Self> {
-        fcntl(line, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
+    fn start(socket: &UnixStream, orders: &Orders) -> io::Result<Self> {
+        fcntl(socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
         set_name(c"lock-supervisor")?;
         // What loses its parent becomes a child of this process, so that nothing gets away.
         set_child_subreaper(true)?;
@@ -117,7 +117,7 @@ impl Supervisor {
         let command = launch(&orders.command, getpgid(Some(redislock))?)?;
         let mut supervisor = Self {
             redislock,
-            line: Some(line.try_clone()?),
+            socket: Some(socket.try_clone()?),
             signals,
             alarm,
             alarm_at: Duration::MAX,
@@ -135,7 +135,7 @@ impl Supervisor {
     fn run(mut self) {
         while self.progress != Progress::Over {
             self.wait();
-            if self.line.as_ref().is_some_and(is_readable) {
+            if self.socket.as_ref().is_some_and(is_readable) {
                 self.listen();
             }
             while let Some(received) = signals::read(&self.signals) {
@@ -164,7 +164,7 @@ impl Supervisor {
             PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.alarm.as_fd(), PollFlags::POLLIN),
         ];
-        all.extend(self.line.as_ref().map(|line| PollFd::new(line.as_fd(), PollFlags::POLLIN)));
+        all.extend(self.socket.as_ref().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)));
         let _ = poll(&mut all, PollTimeout::NONE);
     }
 
@@ -172,7 +172,7 @@ impl Supervisor {
     /// before the lock ends by itself.
     fn listen(&mut self) {
         let mut words = [0; 64 * RunUntil::SIZE];
-        let length = self.line.as_mut().and_then(|line| line.read(&mut words).ok()).unwrap_or(0);
+        let length = self.socket.as_mut().and_then(|socket| socket.read(&mut words).ok()).unwrap_or(0);
         let last = words[..length].chunks_exact(RunUntil::SIZE).next_back();
         match last.and_then(|word| word.try_into().ok()) {
             Some(word) if RunUntil::from_bytes(word) == RunUntil::LET_GO => self.let_go(),
@@ -181,7 +181,7 @@ impl Supervisor {
                 self.heed();
             }
             None => {
-                self.line = None;
+                self.socket = None;
                 if self.progress == Progress::Held {
                     self.end(self.run_until.min(now().saturating_add(self.last_grace)));
                 }
@@ -260,7 +260,7 @@ impl Supervisor {
     /// redislock stops and goes on with the command: a shell takes its terminal back only when its own child stops, and
     /// nothing renews the lock of a command that stands still.
     fn take_along(&self, signal: Signal) {
-        if self.line.is_some() {
+        if self.socket.is_some() {
             let _ = kill(self.redislock, signal);
         }
     }
@@ -285,12 +285,13 @@ impl Supervisor {
     }
 
     fn tell(&mut self, news: News) {
-        if let Some(line) = &mut self.line {
-            let _ = line.write_all(&news.to_bytes());
+        if let Some(socket) = &mut self.socket {
+            let _ = socket.write_all(&news.to_bytes());
         }
     }
 }
 
-fn is_readable(line: &UnixStream) -> bool {
-    poll(&mut [PollFd::new(line.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
+fn is_readable(socket: &UnixStream) -> bool {
+    poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
+        .is_ok_and(|ready| ready > 0)
 }

@@ -38,7 +38,7 @@ pub(crate) async fn with_lock(
         if let Some(end) = outcome? {
             return Ok(end);
         }
-        // A stopped process can't use a lock. So its request has left the line, and waits anew when the process goes on.
+        // A stopped process can't use a lock. So its request has left the queue, and waits anew when the process goes on.
         let _ = raise(Signal::SIGSTOP);
     }
 }

@@ -36,7 +36,7 @@ impl Diagnosis {
     }
 
     /// Runs the commands as they are written, with this typed in.
-    fn mend(&self, input: &str) {
+    fn fix(&self, input: &str) {
         for command in self.findings.iter().flat_map(|finding| finding["commands"].as_array().unwrap()) {
             let command = command.as_str().unwrap();
             let mut shell = Command::new("sh");
@@ -107,7 +107,7 @@ every_server! {
             }
             let found = doctor(&[&url], &[]);
             assert_eq!((found.status, found.rules()), (1, vec![*rule]), "{commands:?}");
-            found.mend("");
+            found.fix("");
             if *rule == "quarantine" {
                 // It took the place of the append-only file.
                 admin.cmd(&["CONFIG", "SET", "appendonly", "yes"]).ok();
@@ -131,7 +131,7 @@ every_server! {
         let found = doctor(&[&server.url()], &[]);
         assert_eq!(found.rules() == ["replay"], loses_a_transaction(), "{:?}", found.findings);
 
-        found.mend("");
+        found.fix("");
         is_well(&[&server.url()]);
         assert!(!loses_a_transaction());
     }
@@ -147,7 +147,7 @@ every_server! {
         let found = doctor(&[&server.url()], &[]);
         assert_eq!(found.rules(), ["saving"]);
         std::fs::remove_dir(&obstacle).unwrap();
-        found.mend("");
+        found.fix("");
         wait_until("the save has worked", || server.info("rdb_last_bgsave_status") == "ok");
         is_well(&[&server.url()]);
     }
@@ -159,13 +159,13 @@ every_server! {
         follow(&replica, &primary);
         let found = doctor(&[&primary.url()], &[]);
         assert_eq!(found.rules(), ["replicas"]);
-        found.mend("");
+        found.fix("");
         is_well(&[&primary.url()]);
         cmd!(replica.connect(), "CONFIG", "SET", "timeout", 60).ok();
         let found = doctor(&[&primary.url()], &[]);
         assert_eq!(found.rules(), ["timeout"]);
         assert_eq!(found.findings[0]["node"], replica.url().trim_end_matches('/'));
-        found.mend("");
+        found.fix("");
         is_well(&[&primary.url()]);
         assert_eq!(doctor(&[&replica.url()], &[]).rules(), ["role"]);
         primary.kill9();
@@ -186,7 +186,7 @@ fn an_open_door_is_closed_with_the_password_that_is_typed_in() {
         good(Version::first()).config("bind", "127.0.0.1 -192.0.2.1").config("protected-mode", "no").start();
     let found = doctor(&[&server.url()], &[]);
     assert_eq!(found.rules(), ["password"]);
-    found.mend("a long password\n");
+    found.fix("a long password\n");
     assert_eq!(doctor(&[&server.url()], &[]).status, 69, "it asks for the password now");
     is_well(&[&format!("redis://:a%20long%20password@127.0.0.1:{}", server.port())]);
 }
@@ -203,7 +203,7 @@ fn all_members_of_a_cluster_are_looked_at() {
     assert_eq!(found.rules(), ["timeout"; 3]);
     let output = redislock(&[]).args(["--node", &url, "doctor"]).output().unwrap();
     assert_eq!(text(&output.stdout).matches("The server closes").count(), 1, "it is explained once");
-    found.mend("");
+    found.fix("");
     is_well(&[&url]);
     assert_eq!(doctor(&[&cluster.node(0).url()], &[]).rules(), ["member"]);
 }
@@ -280,7 +280,7 @@ fn the_primary_is_found_through_sentinels() {
     let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
     let found = doctor(&[&url], &[]);
     assert_eq!(found.rules(), ["replicas", "timeout"]);
-    found.mend("");
+    found.fix("");
     is_well(&[&url]);
 }
 

@@ -237,7 +237,7 @@ fn ctrl_c_frees_the_lock_and_spares_a_daemon_that_the_command_has_started() {
 }
 
 #[test]
-fn a_job_that_is_stopped_while_it_waits_leaves_the_line_and_comes_back() {
+fn a_job_that_is_stopped_while_it_waits_leaves_the_queue_and_comes_back() {
     let (dir, server) = (tempdir().unwrap(), server());
     let waiting = |count: &str| wait_until("so many wait", || server.info("lock_waiters") == count);
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
@@ -339,7 +339,7 @@ fn a_command_whose_lock_is_not_renewed_is_told_while_it_still_has_the_lock() {
 }
 
 #[test]
-fn killing_redislock_ends_all_that_the_command_started_and_the_lock_lapses() {
+fn killing_redislock_ends_all_that_the_command_started_and_the_lock_expires() {
     let mut job = Job::start(&["--ttl", "2s"], FAMILY);
     let family = job.family();
     signal(job.program.id(), "KILL");

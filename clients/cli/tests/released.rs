@@ -45,7 +45,7 @@ fn readme_of_9dd6133_shows_locks_and_takes_them_away() {
     let _waiter = busy(&server);
     for (call, shown) in [
         ("redislock man", ".TH REDISLOCK 1"),
-        ("redislock top --once", "HELD WAITING GRANT/s REFUSE/s HANDOFF/s RELEASE/s LAPSE/s"),
+        ("redislock top --once", "HELD WAITING GRANT/s REFUSE/s HANDOFF/s RELEASE/s EXPIRE/s"),
         ("redislock top --once --json", r#""key":"orders:42""#),
         ("redislock info orders:42", "exclusive, 1 waiting\n  held by OWNER with fence "),
         ("redislock waiters orders:42", "B (exclusive) for "),

@@ -20,7 +20,7 @@ fn waits_for(server: &Server, requests: &str) {
     wait_until("they wait", || server.info("lock_waiters") == requests);
 }
 
-/// `web-7` holds `orders:42`, and two wait for it; one of them is first in line for `free`, which nobody holds.
+/// `web-7` holds `orders:42`, and two wait for it; one of them is first in the queue for `free`, which nobody holds.
 fn crowd(server: &Server) -> Vec<Client> {
     let mut clients: Vec<_> = (0..3).map(|_| server.connect()).collect();
     cmd!(clients[0], "CLIENT", "SETNAME", "deploy").ok();
@@ -33,7 +33,7 @@ fn crowd(server: &Server) -> Vec<Client> {
 }
 
 #[test]
-fn one_view_shows_lines_holders_their_clients_and_what_went_wrong() {
+fn one_view_shows_queues_holders_their_clients_and_what_went_wrong() {
     let server = server();
     let _crowd = crowd(&server);
     assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "gone", "web-1", 60_000).int() > 0);
@@ -41,7 +41,7 @@ fn one_view_shows_lines_holders_their_clients_and_what_went_wrong() {
     // The output is no terminal, so the view is text and ends.
     let view = run(&[&server], &["top", "--interval", "100ms"]);
     let line = |words: &[&str]| view.lines().any(|line| words.iter().all(|word| line.contains(word)));
-    assert!(line(&["2", "orders:42", "web-7"]), "a line, and who holds the lock: {view}");
+    assert!(line(&["2", "orders:42", "web-7"]), "a queue, and who holds the lock: {view}");
     assert!(line(&["1", "free", "nobody"]), "{view}");
     assert!(line(&["orders:42", "web-7", "127.0.0.1:", "deploy"]), "a holder, and its client: {view}");
     assert!(line(&["broken", "gone", "taken away from web-1"]), "{view}");

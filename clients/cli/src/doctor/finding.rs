@@ -1,4 +1,4 @@
-//! Something that endangers locks, and what mends it.
+//! Something that endangers locks, and what fixes it.
 
 use super::facts::Facts;
 
@@ -11,7 +11,7 @@ pub(super) struct Finding {
     pub(super) problem: String,
     /// Why it matters, and what to do where no command does it.
     pub(super) why: String,
-    /// Lines for a shell that mend it.
+    /// Lines for a shell that fix it.
     pub(super) commands: Vec<String>,
 }
 

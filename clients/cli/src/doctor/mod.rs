@@ -1,4 +1,4 @@
-//! `redislock doctor`: what endangers the locks of a deployment, and what mends it.
+//! `redislock doctor`: what endangers the locks of a deployment, and what fixes it.
 //!
 //! `survey` asks the servers, and the rules of `server`, `access`, `replay` and `deployment` judge what they said. A new
 //! rule is a function there.

@@ -84,7 +84,7 @@ fn nothing_is_found_where_all_is_well() {
 }
 
 #[test]
-fn each_fault_of_a_server_is_found_with_what_mends_it() {
+fn each_fault_of_a_server_is_found_with_its_fix() {
     let cases = [
         ("-module:lock", "module", ""),
         ("role:slave, master_link_status:up", "role", ""),
@@ -118,9 +118,9 @@ fn each_fault_of_a_server_is_found_with_what_mends_it() {
         let found = examine(&[with(fault)], 1, &USE);
         let [finding] = &found[..] else { panic!("{fault}: {found:?}") };
         assert_eq!((finding.rule, finding.server.as_str()), (rule, "redis://a:6379"));
-        let mends =
+        let fix =
             finding.commands.first().map_or("", |command| command.strip_prefix("redis-cli -h a ").unwrap());
-        assert_eq!(mends, command, "{fault}");
+        assert_eq!(fix, command, "{fault}");
         if command.starts_with("CONFIG") {
             assert_eq!(finding.commands.last().unwrap(), "redis-cli -h a CONFIG REWRITE", "{fault}");
         }

@@ -18,7 +18,7 @@ const CHOSEN: Style = Style::new().add_modifier(Modifier::BOLD).add_modifier(Mod
 const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
 const WARNING: Style = Style::new().fg(Color::Red);
 
-/// From this width on, lines and holders stand side by side.
+/// From this width on, queues and holders stand side by side.
 const WIDE: u16 = 160;
 
 pub(crate) fn draw(frame: &mut Frame, view: &View, screen: &Screen) {

@@ -48,13 +48,13 @@ impl Entry {
         let time = |name| self.0.time(name).map(short_time).unwrap_or_default();
         let word = |name| self.0.get::<String>(name).unwrap_or_default();
         match word("event").as_str() {
-            "lapsed" => format!("{owner} lapsed after {}", time("held")),
+            "lapsed" => format!("{owner} expired after {}", time("held")),
             "closed" => format!("{owner} lost its connection after {}", time("held")),
             "late" => {
                 let did = if word("command") == "renew" { "renewed" } else { "released" };
                 format!("{owner} {did} {} too late", time("late"))
             }
-            "deadlock" => self.circle().join("; "),
+            "deadlock" => self.cycle().join("; "),
             "broken" => {
                 let by = self.0.get("by").map(|by| format!(" by {}", Peer::of(&by))).unwrap_or_default();
                 format!("taken away from {owner}{by} ({})", word("how"))
@@ -77,7 +77,7 @@ impl Entry {
     }
 
     /// Each owner of a deadlock: the first is the one who was refused.
-    fn circle(&self) -> Vec<String> {
+    fn cycle(&self) -> Vec<String> {
         let owners: Vec<Fields> = self.0.get("circle").unwrap_or_default();
         let part = |owner: &Fields| {
             let holds: Vec<Vec<u8>> = owner.get("holds").unwrap_or_default();
@@ -102,9 +102,9 @@ impl Entry {
                 }
                 ("circle", _) => {
                     let owners: Vec<Fields> = self.0.get("circle").unwrap_or_default();
-                    for (owner, sentence) in owners.iter().zip(self.circle()) {
+                    for (owner, sentence) in owners.iter().zip(self.cycle()) {
                         let client = owner.get("client").map(|peer| format!(", at {}", who(&peer)));
-                        details.push(("circle".to_owned(), sentence + &client.unwrap_or_default()));
+                        details.push(("cycle".to_owned(), sentence + &client.unwrap_or_default()));
                     }
                 }
                 (_, value) => details.push((name.clone(), plain(value))),

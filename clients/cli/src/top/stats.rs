@@ -13,7 +13,7 @@ pub(crate) const RATES: [(&str, &str); 5] = [
     ("REFUSE/s", "lock_refusals"),
     ("HANDOFF/s", "lock_handoffs"),
     ("RELEASE/s", "lock_releases"),
-    ("LAPSE/s", "lock_lapses"),
+    ("EXPIRE/s", "lock_lapses"),
 ];
 
 impl Stats {

@@ -1,4 +1,4 @@
-//! The tables of a view: the nodes, the longest lines, the longest holders, what went wrong, and one lock.
+//! The tables of a view: the nodes, the longest queues, the longest holders, what went wrong, and one lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,8 +40,8 @@ impl Subject {
 /// An order of rows, by its column, and what it compares.
 type Orders<T> = &'static [(usize, fn(&T, &T) -> std::cmp::Ordering)];
 
-/// One key in the lines of several nodes.
-struct Queue {
+/// One key in the queues of several nodes.
+struct MergedQueue {
     name: Name,
     nodes: Vec<usize>,
     waiters: u64,
@@ -50,7 +50,7 @@ struct Queue {
     held: Duration,
 }
 
-const QUEUES: Orders<Queue> = &[
+const QUEUES: Orders<MergedQueue> = &[
     (0, |a, b| b.waiters.cmp(&a.waiters)),
     (1, |a, b| b.waited.cmp(&a.waited)),
     (2, |a, b| a.name.key.cmp(&b.name.key)),
@@ -128,8 +128,8 @@ fn nothing(view: &View, meaning: &'static str) -> &'static str {
 }
 
 /// An address without its scheme.
-pub(crate) fn place(name: &str) -> &str {
-    name.split_once("://").map_or(name, |(_, place)| place)
+pub(crate) fn address(name: &str) -> &str {
+    name.split_once("://").map_or(name, |(_, address)| address)
 }
 
 fn key(name: &Name) -> String {
@@ -143,7 +143,7 @@ pub(crate) fn nodes(view: &View) -> Table<Subject> {
     let mut table = Table::new(&titles.collect::<Vec<_>>());
     for (index, node) in view.nodes.iter().enumerate() {
         let number = if view.nodes.len() > 1 { format!("{} ", index + 1) } else { String::new() };
-        let mut cells = vec![format!("{number}{}", place(&node.name))];
+        let mut cells = vec![format!("{number}{}", address(&node.name))];
         match node.seen.as_ref().map(|seen| (seen, &seen.stats)) {
             Ok((seen, Ok(stats))) => {
                 let now = ["lock_held", "lock_waiters"].map(|name| stats.number(name));
@@ -162,13 +162,13 @@ pub(crate) fn nodes(view: &View) -> Table<Subject> {
     table
 }
 
-/// The longest lines.
+/// The longest queues.
 pub(crate) fn queues(view: &View, order: usize) -> Table<Subject> {
-    let mut queues: BTreeMap<Name, Queue> = BTreeMap::new();
+    let mut queues: BTreeMap<Name, MergedQueue> = BTreeMap::new();
     for (index, _, seen) in seen(view) {
-        for line in seen.lines.iter().flatten() {
-            let name = Name { db: line.db, key: line.key.clone() };
-            let queue = queues.entry(name.clone()).or_insert_with(|| Queue {
+        for at_node in seen.queues.iter().flatten() {
+            let name = Name { db: at_node.db, key: at_node.key.clone() };
+            let queue = queues.entry(name.clone()).or_insert_with(|| MergedQueue {
                 name,
                 nodes: Vec::new(),
                 waiters: 0,
@@ -177,9 +177,9 @@ pub(crate) fn queues(view: &View, order: usize) -> Table<Subject> {
                 held: Duration::ZERO,
             });
             queue.nodes.push(index);
-            queue.waiters = queue.waiters.max(line.waiters);
-            queue.waited = queue.waited.max(line.waited);
-            for holder in &line.holders {
+            queue.waiters = queue.waiters.max(at_node.waiters);
+            queue.waited = queue.waited.max(at_node.waited);
+            for holder in &at_node.holders {
                 queue.held = queue.held.max(holder.held);
                 if !queue.owners.contains(&holder.owner) {
                     queue.owners.push(holder.owner.clone());
@@ -204,7 +204,7 @@ pub(crate) fn queues(view: &View, order: usize) -> Table<Subject> {
         let cells = numbered(view.nodes.len(), &queue.nodes, cells);
         table.push(Subject::Lock(queue.name, Vec::new()), cells);
     }
-    table.notes = refusals(view, |seen| &seen.lines);
+    table.notes = refusals(view, |seen| &seen.queues);
     table.empty = nothing(view, "nobody waits");
     table
 }
@@ -317,7 +317,7 @@ fn bar(count: u64, all: u64) -> String {
     }
 }
 
-/// How the open lock stands at each node, in a line.
+/// How the open lock stands at each node, in a at_node.
 pub(crate) fn state(lock: &OpenLock) -> String {
     let state = |seen: &Lock| match &seen.info {
         Err(_) => "unknown".to_owned(),

@@ -64,7 +64,7 @@ fn seen() -> Seen {
         holds: stats.histogram("lock_holds"),
         period: Some(Duration::from_secs(60)),
         stats: Ok(stats),
-        lines: Ok(vec![
+        queues: Ok(vec![
             reply(&format!("{{ key orders:42 db 0 waiters 12 waited 2559 holders [ {holder} ] }}")),
             reply("{ key free db 0 waiters 1 waited 99000 holders [ ] }"),
         ]),
@@ -86,7 +86,7 @@ fn three() -> View {
     let refusal =
         |command: &str| format!("NOPERM this user has no permissions to run the '{command}' command");
     let refusing = Seen {
-        lines: Err(refusal("lock.busy")),
+        queues: Err(refusal("lock.busy")),
         log: Err(refusal("lock.log")),
         peers: Ok(Peers::new()),
         ..seen()
@@ -113,8 +113,8 @@ fn press(screen: &mut Screen, view: &View, code: KeyCode) -> Action {
 #[test]
 fn all_is_there_at_80_by_24() {
     let expected = "\
-NODE          HELD WAITING GRANT/s REFUSE/s HANDOFF/s RELEASE/s LAPSE/s
-10.0.0.1:6379    4      13     812        3       790       811       -
+NODE          HELD WAITING GRANT/s REFUSE/s HANDOFF/s RELEASE/s EXPIRE/s
+10.0.0.1:6379    4      13     812        3       790       811        -
 last 1m00s ≤1ms ≤10ms ≤100ms   ≤1s  ≤10s ≤100s ≤1000s longer  mean count
 waits         · 25% ▂      ·     · 75% ▆     ·      ·      ·  1.4s     4
 holds         ·     ·  60% ▅ 20% ▂ 20% ▂     ·      ·      · 366ms     5
@@ -133,7 +133,7 @@ HELD▾  LEFT KEY       OWNER                  CLIENT
   AGO EVENT       KEY          WHAT WENT WRONG
  2.3s deadlock    a            B holds b and wants a; A holds a and wants b
  2.4s broken      deleted      taken away from D (del)
-1m01s lapsed x250 short (db 3) C lapsed after 100ms
+1m01s lapsed x250 short (db 3) C expired after 100ms
 1m02s melted      k            owner C, fence 16, degrees 90
 
 q quit  Tab next table  ↑↓ choose  Enter open  s sort";
@@ -241,7 +241,7 @@ fn a_lock_is_opened_and_taken_away_after_a_question() {
 fn the_chosen_row_stays_with_its_lock() {
     let (mut view, mut screen) = (view(), Screen::default());
     press(&mut screen, &view, KeyCode::Down);
-    view.nodes[0].seen.as_mut().unwrap().lines.as_mut().unwrap()[1].waiters = 100;
+    view.nodes[0].seen.as_mut().unwrap().queues.as_mut().unwrap()[1].waiters = 100;
     let Action::Open(Some(name)) = press(&mut screen, &view, KeyCode::Enter) else { panic!("a lock opens") };
     assert_eq!(name.key, b"free", "which is the first row now");
 }
@@ -266,7 +266,7 @@ fn an_entry_of_the_log_tells_all_that_is_known() {
     assert_eq!(press(&mut screen, &view, KeyCode::Enter), Action::Open(None));
     let page = drawn(&view, &screen, 80, 24);
     assert!(page.contains("client  10.0.0.8:4711 (client 15, user app)\n"), "{page}");
-    assert!(page.contains("circle  A holds a and wants b\n"), "{page}");
+    assert!(page.contains(" cycle  A holds a and wants b\n"), "{page}");
     let Action::Open(Some(name)) = press(&mut screen, &view, KeyCode::Enter) else {
         panic!("its lock opens")
     };

@@ -6,7 +6,7 @@ use super::stats::{Histogram, RATES};
 use super::table::Table;
 use super::tables::{self, Subject};
 use super::view::{Held, Seen, View};
-use crate::ask::{Answer, Fields, Line, Peers, read};
+use crate::ask::{Answer, Fields, Peers, Queue, read};
 use crate::client::redis::Value;
 use crate::inspect::holder_json;
 use crate::words::{millis, text};
@@ -43,7 +43,7 @@ fn table(table: &Table<Subject>) -> String {
 pub(crate) fn as_json(seen: &Seen) -> Json {
     let refused = [
         ("info", seen.stats.as_ref().err()),
-        ("busy", seen.lines.as_ref().err()),
+        ("busy", seen.queues.as_ref().err()),
         ("holders", seen.holders.as_ref().err()),
         ("log", seen.log.as_ref().err()),
         ("clients", seen.peers.as_ref().err()),
@@ -57,7 +57,7 @@ pub(crate) fn as_json(seen: &Seen) -> Json {
         "per_second": rates.collect::<serde_json::Map<_, _>>(),
         "waits": histogram(&seen.waits),
         "holds": histogram(&seen.holds),
-        "busy": seen.lines.iter().flatten().map(|line| busy(line, &seen.peers)).collect::<Vec<_>>(),
+        "busy": seen.queues.iter().flatten().map(|queue| busy(queue, &seen.peers)).collect::<Vec<_>>(),
         "holders": seen.holders.iter().flatten().map(|held| held_json(held, &seen.peers)).collect::<Vec<_>>(),
         "log": seen.log.iter().flatten().map(|entry| fields(&entry.0.0)).collect::<Vec<_>>(),
         "refused": refused.collect::<serde_json::Map<_, _>>(),
@@ -70,13 +70,13 @@ fn histogram(histogram: &Histogram) -> Json {
     json!({ "count": histogram.count, "mean_ms": histogram.mean().map(millis), "buckets": buckets.collect::<Vec<_>>() })
 }
 
-fn busy(line: &Line, peers: &Answer<Peers>) -> Json {
+fn busy(queue: &Queue, peers: &Answer<Peers>) -> Json {
     json!({
-        "key": text(&line.key),
-        "db": line.db,
-        "waiters": line.waiters,
-        "waited_ms": millis(line.waited),
-        "holders": line.holders.iter().map(|one| holder_json(one, peers)).collect::<Vec<_>>(),
+        "key": text(&queue.key),
+        "db": queue.db,
+        "waiters": queue.waiters,
+        "waited_ms": millis(queue.waited),
+        "holders": queue.holders.iter().map(|one| holder_json(one, peers)).collect::<Vec<_>>(),
     })
 }
 

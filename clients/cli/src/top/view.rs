@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::log::Entry;
 use super::stats::{Histogram, Stats};
-use crate::ask::{Answer, Line, Peers};
+use crate::ask::{Answer, Peers, Queue};
 use crate::client::{HolderInfo, PerNode};
 use crate::lock::Lock;
 
@@ -34,7 +34,7 @@ pub(crate) struct Seen {
     pub(crate) holds: Histogram,
     /// The time that both are of; `None` since the module was loaded.
     pub(crate) period: Option<Duration>,
-    pub(crate) lines: Answer<Vec<Line>>,
+    pub(crate) queues: Answer<Vec<Queue>>,
     /// Those that have held longest, of all that were found so far.
     pub(crate) holders: Answer<Vec<Held>>,
     /// How many locks were found so far; `None` when all keys have been looked at.

@@ -8,13 +8,13 @@ use futures_util::future::join_all;
 
 use super::stats::{RATES, Stats};
 use super::view::{Held, Name, Node, OpenLock, Seen};
-use crate::ask::{self, Answer, Line, Walk, read};
+use crate::ask::{self, Answer, Queue, Walk, read};
 use crate::client::redis::{Value, cmd};
 use crate::client::{Client, LockInfo, Server, Vote};
 use crate::lock;
 use crate::words::text;
 
-/// The longest lines, the longest holders and the waiters of one lock: more than any terminal shows.
+/// The longest queues, the longest holders and the waiters of one lock: more than any terminal shows.
 const MOST: usize = 100;
 
 /// A server has no more entries in its log, unless it was told to keep more.
@@ -86,12 +86,12 @@ impl Past {
             cmd("LOCK.LOG").arg("COUNT").arg(ENTRIES).take(),
         ];
         let replies = server.ask(&questions).await?;
-        let [stats, lines, log] = &replies[..] else { return Err(Vote::Rejected("too few answers".into())) };
+        let [stats, queues, log] = &replies[..] else { return Err(Vote::Rejected("too few answers".into())) };
         let stats: Answer<Stats> = read::<String>(stats).map(|info| Stats::parse(&info));
         if stats.as_ref().is_ok_and(Stats::is_empty) {
             return Err(Vote::Rejected("the module redislock is not loaded".into()));
         }
-        let lines: Answer<Vec<Line>> = read(lines);
+        let queues: Answer<Vec<Queue>> = read(queues);
         let holders = self.holders(server, stride).await?;
         let connections = holders.iter().flatten().filter_map(|held| held.holder.client);
         let peers = ask::peers(server, connections).await?;
@@ -108,7 +108,7 @@ impl Past {
             period: oldest.as_ref().map(|(at, _)| now - *at),
             stats,
             rates,
-            lines,
+            queues,
             holders,
             found: (!self.is_complete).then_some(self.found),
             log: read(log),

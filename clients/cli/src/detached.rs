@@ -17,7 +17,7 @@ use crate::words::text;
 pub(crate) fn leave_held(lock: Lock, as_json: bool) -> Result<End, Failure> {
     let grant = json!({ "keys": lock.keys(), "owner": lock.owner(), "fence": lock.fence() });
     write(&format!("{}\n", if as_json { grant.to_string() } else { lock.owner() }))?;
-    lock.hand_over()?;
+    lock.detach()?;
     Ok(End::Code(0))
 }
 
