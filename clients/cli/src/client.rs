@@ -55,8 +55,8 @@ impl Client {
         if exec.is_some_and(|exec| exec.session) {
             request = request.session();
         }
-        // The library ends a lock after a day unless it is told otherwise.
-        request = request.max_hold(exec.and_then(|exec| exec.max_hold).unwrap_or(Duration::MAX));
+        // The library ends a lock after a day unless it is told otherwise. `--max-hold` ends the command, not the lock.
+        request = request.max_hold(Duration::MAX);
 
         let guard = match asked.wait() {
             Wait::Forever => request.acquire().await,

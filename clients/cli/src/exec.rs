@@ -37,10 +37,12 @@ pub(crate) async fn hold(lock: Lock, exec: &Exec, signals: &Signals, as_json: bo
     let earlier: Vec<_> = tree::descendants().iter().map(|process| process.pid).collect();
     let continues = Signals::new(&Signal::SIGCONT.into())
         .map_err(|error| Failure::system("signals cannot be read", error))?;
-    let job = Job::start(exec, &environment(&lock, exec), run_until(&lock, exec)).map_err(|error| {
-        Failure::system("the command cannot be started, for which /proc is needed", error)
-    })?;
-    let course = follow(&lock, &job, exec, signals, &continues, as_json).await?;
+    let limit = exec.max_hold.map_or(Duration::MAX, |longest| granted_at.saturating_add(longest));
+    let job =
+        Job::start(exec, &environment(&lock, exec), run_until(&lock, exec, limit)).map_err(|error| {
+            Failure::system("the command cannot be started, for which /proc is needed", error)
+        })?;
+    let course = follow(&lock, &job, exec, limit, signals, &continues, as_json).await?;
     if !job.conclude().is_ok_and(|status| status.success()) {
         // What it looked after must not go on alone.
         tree::wipe_out();
@@ -76,22 +78,22 @@ struct Course {
     lost: Option<String>,
 }
 
-/// Follows the command until it has ended, and with it all that holds the lock.
+/// Follows the command until it has ended, and with it all that holds the lock. `limit` is the end of `--max-hold`.
 async fn follow(
     lock: &Lock,
     job: &Job,
     exec: &Exec,
+    limit: Duration,
     signals: &Signals,
     continues: &Signals,
     as_json: bool,
 ) -> Result<Course, Failure> {
     let mut course = Course::default();
     let mut explain_at = None;
-    let began = now();
     loop {
         if course.lost.is_none() {
             let is_done = course.ended.is_some() && !exec.wait_for_all;
-            job.allow(if is_done { RunUntil::LET_GO } else { run_until(lock, exec) });
+            job.allow(if is_done { RunUntil::LET_GO } else { run_until(lock, exec, limit) });
         }
         tokio::select! {
             biased;
@@ -108,7 +110,7 @@ async fn follow(
                     }
                 }
                 Some(News::TimeOver) => {
-                    course.lost.get_or_insert_with(|| why_over(exec, began));
+                    course.lost.get_or_insert_with(|| why_over(limit).to_owned());
                 }
                 None => return Ok(course),
             },
@@ -148,18 +150,17 @@ fn notice(exec: &Exec) -> Duration {
     exec.grace.min(exec.request.ttl / WORDS_PER_TTL)
 }
 
-/// Until when the command may run without a further renewal.
-fn run_until(lock: &Lock, exec: &Exec) -> RunUntil {
+/// Until when the command may run without a further renewal. `limit` needs no notice, since renewals go on after it.
+fn run_until(lock: &Lock, exec: &Exec, limit: Duration) -> RunUntil {
     // First the time, then what is left: the other way round it would be too long.
     let now = now();
-    RunUntil(now.saturating_add(lock.validity().saturating_sub(notice(exec))))
+    let covered_until = now.saturating_add(lock.validity().saturating_sub(notice(exec)));
+
+    RunUntil(covered_until.min(limit))
 }
 
-fn why_over(exec: &Exec, began: Duration) -> String {
-    let soon = now().saturating_sub(began) + notice(exec) * 2;
-    let is_longest = exec.max_hold.is_some_and(|longest| soon > longest);
-    let reason = if is_longest { "the maximum hold was reached" } else { "it could not be renewed in time" };
-    reason.to_owned()
+fn why_over(limit: Duration) -> &'static str {
+    if now() >= limit { "the maximum hold was reached" } else { "it could not be renewed in time" }
 }
 
 /// Names the processes that the command left running, if there are any.

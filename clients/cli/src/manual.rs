@@ -19,15 +19,17 @@ const EXEC: [(&str, &str); 7] = [
         "redislock renews the lock three times in each ttl, and releases it when the command has ended. Processes that \
          the command left running, such as daemons, run on without the lock. redislock names them in one line, unless \
          `--close` is given. With `--wait-for-all` it holds the lock until they have ended, too, and it ends them when \
-         the lock is lost. There is no limit on the time unless `--max-hold` sets one. With `--hold-at-least`, a command \
+         the lock is lost. There is no limit on the time unless `--max-hold` sets one: the command gets SIGTERM at that \
+         limit and SIGKILL after the grace, and the lock is held until it has ended. With `--hold-at-least`, a command \
          that ends early leaves the lock held until that time is over.",
     ),
     (
         "When the lock is lost",
         "The command and everything that descends from it get SIGTERM, and SIGKILL after the grace. This happens when \
-         the lock could not be renewed, at the end of `--max-hold`, and when `redislock break` took the lock away. In \
-         the first two cases SIGTERM comes so early that everything has ended before others get the lock, unless the \
-         grace is longer than a sixth of the ttl.",
+         the lock could not be renewed, and when `redislock break` took the lock away. In the first case SIGTERM comes \
+         so early that everything has ended before others get the lock, unless the grace is longer than a sixth of the \
+         ttl. A quarantine of the server is no loss: redislock reclaims its lease, except with `--session` or several \
+         nodes.",
     ),
     (
         "When redislock is killed",

@@ -2,7 +2,7 @@
 
 mod support;
 
-use redislock_testkit::cmd;
+use redislock_testkit::{cmd, now_ms};
 use serde_json::Value;
 use support::*;
 
@@ -24,6 +24,38 @@ fn only_max_hold_limits_how_long_a_command_runs() {
 
     assert!(hours_allowed(&["--ttl", "100h"]) > 90.0);
     assert!(hours_allowed(&["--ttl", "100h", "--max-hold", "2h"]) < 2.1);
+}
+
+#[test]
+fn the_grace_is_not_taken_from_max_hold() {
+    let server = server();
+    let options = ["--ttl", "1h", "--max-hold", "5m", "--grace", "5m"];
+
+    let output = exec(&[&server], &options, "sleep 0.2; echo ran").output().unwrap();
+
+    assert_eq!((code(&output), text(&output.stdout).as_str()), (0, "ran\n"), "{output:?}");
+}
+
+#[test]
+fn the_lock_is_renewed_through_the_grace_after_max_hold() {
+    let server = server();
+    let dir = tempfile::tempdir().unwrap();
+    let script = "trap 'echo 1 >signalled' TERM; until [ -e end ]; do sleep 0.05; done";
+    let options = ["--ttl", "6s", "--max-hold", "2s", "--grace", "1h", "--json"];
+    let job = exec(&[&server], &options, script).current_dir(&dir).spawn().unwrap();
+
+    number_in(dir.path(), "signalled");
+    let lease_end = || cmd!(server.connect(), "PTTL", "k").int() + now_ms().cast_signed();
+    let at_the_signal = lease_end();
+    wait_until("the lock is renewed", || lease_end() > at_the_signal + 1500);
+    assert!(is_locked(&server, "k"));
+
+    std::fs::write(dir.path().join("end"), "").unwrap();
+    let output = job.wait_with_output().unwrap();
+
+    assert_eq!(code(&output), 76, "{output:?}");
+    assert!(text(&output.stderr).contains("the maximum hold was reached"), "{output:?}");
+    assert_eq!(server.info("lock_releases"), "1");
 }
 
 #[test]
