@@ -224,15 +224,22 @@ pub(crate) enum Command {
     Top(Top),
     /// Find what endangers locks: settings, versions, clocks, rights, replicas
     ///
-    /// Looks at each server behind the nodes, also at replicas and at all members of a cluster. Writes what is wrong, why
+    /// Looks at each server behind the nodes, also at replicas, Sentinels and all members of a cluster. Writes what is wrong, why
     /// it matters, and the commands that fix it, and nothing if all is well. The commands need the password in
     /// REDISCLI_AUTH. It changes nothing itself. The user needs the rights for INFO, TIME, CONFIG GET, ACL LIST and
     /// COMMAND INFO, and in a cluster for CLUSTER INFO, NODES and SLOTS; what the server does not answer is said on
-    /// standard error. The exit status is 1 if something is wrong, and 69 if a server is out of reach.
+    /// standard error. The exit status is 1 if something is wrong or could not be checked, and 69 if a primary is out of
+    /// reach.
     Doctor {
-        /// The ttl that your programs use, against which the time for an answer is judged
+        /// The ttl that your programs use, against which max-ttl and the time for an answer are judged
         #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = duration)]
         ttl: Duration,
+        /// Fail only if locks do not work now, for health checks
+        ///
+        /// Takes and releases a lock named `redislock:doctor:N` on each primary. If the user may not, INFO decides. With
+        /// several nodes, a majority is enough.
+        #[arg(long)]
+        probe: bool,
     },
     /// Write a completion script to standard output
     Completions {
@@ -292,7 +299,9 @@ pub(crate) struct Exec {
     #[arg(long)]
     pub(crate) session: bool,
 
-    /// The longest that the lock is held; then the command is ended as after a loss [default: no limit]
+    /// The longest that the command may run [default: no limit]
+    ///
+    /// Then it gets SIGTERM, and SIGKILL after the grace. The lock is held until it has ended, and the exit status is 76.
     #[arg(short, long, value_name = "TIME", value_parser = duration)]
     pub(crate) max_hold: Option<Duration>,
 
@@ -304,7 +313,7 @@ pub(crate) struct Exec {
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "session")]
     pub(crate) hold_at_least: Option<Duration>,
 
-    /// How long the command has between SIGTERM and SIGKILL when the lock is lost
+    /// How long the command has between SIGTERM and SIGKILL when the lock is lost, or after `--max-hold`
     #[arg(short, long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub(crate) grace: Duration,
 

@@ -27,7 +27,7 @@ const SIGNALLED: u8 = 128;
 
 /// What each status means, for the help and the manual.
 pub(crate) const STATUSES: [(u8, &str); 8] = [
-    (FOUND, "`doctor` has found something that endangers locks"),
+    (FOUND, "`doctor` has found something that endangers locks, or could not check everything"),
     (USAGE, "the command line, the configuration or the request is wrong"),
     (UNAVAILABLE, "no server, or no majority of several, answered in time or could grant locks"),
     (SOFTWARE, "the operating system refused something that redislock needs"),

@@ -76,7 +76,7 @@ fn run(args: &Args) -> Result<End, Failure> {
         Command::Top(top) => with_signals(async |signals| top::run(args, top, signals).await),
         Command::Completions { shell } => output::write(&manual::completions(*shell)).map(|()| End::Code(0)),
         Command::Man => output::write(&manual::page()).map(|()| End::Code(0)),
-        Command::Doctor { ttl } => block_on(doctor::run(args, *ttl)),
+        Command::Doctor { ttl, probe } => block_on(doctor::run(args, *ttl, *probe)),
         _ => block_on(inspect::run(args)),
     }
 }

@@ -23,6 +23,14 @@ fn good(version: Version) -> Builder {
     settings.fold(server, |server, (name, value)| server.config(name, value))
 }
 
+/// Starts a server whose first quarantine has ended. Without `quarantine yes`, only the setting `replicas` would satisfy
+/// the doctor where there are replicas.
+fn with_quarantine(settings: Builder) -> Server {
+    let server = settings.module_args(["quarantine", "yes", "max-ttl", "60000"]).start();
+    cmd!(server.connect(), "LOCK.QUARANTINE", "END");
+    server
+}
+
 struct Diagnosis {
     status: i32,
     findings: Vec<Value>,
@@ -65,6 +73,30 @@ fn doctor(urls: &[&str], options: &[&str]) -> Diagnosis {
 fn is_well(urls: &[&str]) {
     let Diagnosis { status, findings, remarks } = doctor(urls, &[]);
     assert_eq!((status, findings, remarks.as_str()), (0, vec![], ""));
+}
+
+/// The doctor and the probe both name this reason why no lock can be had.
+#[track_caller]
+fn is_out_of_order(url: &str, rule: &str) {
+    let found = doctor(&[url], &[]);
+    assert!(found.status == 1 && found.rules().contains(&rule), "{:?} {}", found.findings, found.remarks);
+
+    let probed = doctor(&[url], &["--probe"]);
+    assert_eq!((probed.status, probed.rules()), (1, vec![rule]), "{}", probed.remarks);
+}
+
+#[track_caller]
+fn passes_the_probe(urls: &[&str]) {
+    let Diagnosis { status, findings, remarks } = doctor(urls, &["--probe"]);
+    assert_eq!((status, findings, remarks.as_str()), (0, vec![], ""));
+}
+
+/// The URL of a new user with these rights.
+fn user_with(server: &Server, name: &str, rights: &str) -> String {
+    let rule = format!("ACL SETUSER {name} on >pw ~* -@all {rights}");
+    server.connect().cmd(&rule.split(' ').collect::<Vec<_>>()).ok();
+
+    format!("redis://{name}:pw@127.0.0.1:{}", server.port())
 }
 
 /// The rule that finds a fault, and the commands that make it.
@@ -153,10 +185,9 @@ every_server! {
     }
 
     fn replicas_are_looked_at_without_being_named(version) {
-        // Without a quarantine, only the setting `replicas` would satisfy the doctor.
-        let start = || good(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).start();
-        let (primary, replica) = (start(), start());
+        let [primary, replica, other] = [(); 3].map(|()| with_quarantine(good(version)));
         follow(&replica, &primary);
+        follow(&other, &primary);
         let found = doctor(&[&primary.url()], &[]);
         assert_eq!(found.rules(), ["replicas"]);
         found.fix("");
@@ -171,6 +202,61 @@ every_server! {
         primary.kill9();
         wait_until("the link is down", || replica.info("master_link_status") == "down");
         assert_eq!(doctor(&[&replica.url()], &[]).rules(), ["role", "link"]);
+    }
+
+    fn each_reason_to_refuse_all_locks_is_found(version) {
+        let server = good(version).start();
+        let url = server.url();
+        let observer = user_with(&server, "observer", "+info +time +config +acl +command +cluster");
+        let application = user_with(&server, "application", "+lock.acquire +lock.release");
+
+        for (rule, setting, bad, good) in
+            [("memory", "maxmemory", "1", "200mb"), ("min-replicas", "min-replicas-to-write", "1", "0")]
+        {
+            cmd!(server.connect(), "CONFIG", "SET", setting, bad).ok();
+            is_out_of_order(&url, rule);
+            is_out_of_order(&observer, rule);
+            assert_eq!(doctor(&[&application], &["--probe"]).rules(), ["refused"]);
+
+            cmd!(server.connect(), "CONFIG", "SET", setting, good).ok();
+            is_well(&[&observer]);
+            passes_the_probe(&[&observer]);
+            passes_the_probe(&[&application]);
+        }
+
+        let knows_nothing = user_with(&server, "nobody", "+ping");
+        assert_eq!(doctor(&[&knows_nothing], &["--probe"]).status, 1);
+    }
+
+    fn a_quarantine_and_a_short_max_ttl_are_found(version) {
+        let server = good(version).module_args(["quarantine", "yes", "max-ttl", "600000"]).start();
+        let url = server.url();
+        is_out_of_order(&url, "in-quarantine");
+
+        cmd!(server.connect(), "LOCK.QUARANTINE", "END");
+        is_well(&[&url]);
+        passes_the_probe(&[&url]);
+
+        assert_eq!(doctor(&[&url], &["--ttl", "11m"]).rules(), ["max-ttl"]);
+        assert_eq!(doctor(&[&url], &["--ttl", "11m", "--probe"]).rules(), ["max-ttl"]);
+    }
+
+    fn a_missing_module_is_found_without_info(version) {
+        let server = good(version).without_module().start();
+        is_out_of_order(&user_with(&server, "application", "+@all -info"), "module");
+    }
+
+    fn a_sentinel_is_not_told_to_load_the_module(version) {
+        let primary = good(version).start();
+        let sentinel = Server::builder(version).sentinel_of(&primary).start();
+        let url = format!("redis://{}", sentinel.addr());
+
+        let found = doctor(&[&url], &[]);
+        let advice = format!("--node redis-sentinel://{}/NAME", sentinel.addr());
+        assert!(found.findings[0]["why"].as_str().unwrap().ends_with(&advice), "{:?}", found.findings);
+
+        is_out_of_order(&url, "sentinel");
+        is_out_of_order(&user_with(&sentinel, "application", "+ping"), "sentinel");
     }
 
     fn a_server_without_the_module_gets_no_other_advice(version) {
@@ -272,10 +358,12 @@ fn an_old_module_is_named_and_its_locks_are_listed() {
 
 #[test]
 fn the_primary_is_found_through_sentinels() {
-    let good = || good(Version::first()).module_args(["quarantine", "yes", "max-ttl", "60000"]);
-    let (primary, replica) = (good().config("timeout", 60).start(), good().start());
-    follow(&replica, &primary);
-    wait_in_sync(&primary, &replica);
+    let primary = with_quarantine(good(Version::first()).config("timeout", 60));
+    let replicas = [(); 2].map(|()| with_quarantine(good(Version::first())));
+    for replica in &replicas {
+        follow(replica, &primary);
+        wait_in_sync(&primary, replica);
+    }
     let sentinel = sentinel(&primary);
     let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
     let found = doctor(&[&url], &[]);
@@ -315,11 +403,111 @@ fn what_may_not_be_asked_is_said() {
     cmd!(server.connect(), "ACL", "SETUSER", "poor", "on", ">pw", "~*", "-@all", "+ping", "+lock.acquire")
         .ok();
     let found = doctor(&[&server.url()], &[]);
-    assert_eq!((found.status, found.findings.len()), (0, 0));
+    assert_eq!((found.status, found.findings.len()), (1, 0));
     assert_eq!(found.remarks.matches("CONFIG GET is not answered").count(), 1, "{}", found.remarks);
     let found = doctor(&[&format!("redis://poor:pw@127.0.0.1:{}", server.port())], &[]);
-    assert_eq!((found.status, found.findings.len()), (0, 0), "{}", found.remarks);
+    assert_eq!((found.status, found.findings.len()), (1, 0), "{}", found.remarks);
     for question in ["TIME", "INFO", "ACL LIST", "COMMAND INFO", "CONFIG GET"] {
         assert!(found.remarks.contains(&format!("{question} is not answered")), "{}", found.remarks);
     }
+}
+
+#[test]
+fn only_the_probe_takes_a_lock_and_it_ignores_dangers() {
+    let server = good(Version::first()).config("timeout", 300).start();
+    let counts = || ["lock_grants", "lock_refusals", "lock_held"].map(|field| server.info(field));
+
+    assert_eq!(doctor(&[&server.url()], &[]).rules(), ["timeout"]);
+    assert_eq!(counts(), ["0", "0", "0"]);
+
+    passes_the_probe(&[&server.url()]);
+    assert_eq!(counts(), ["1", "0", "0"]);
+}
+
+#[test]
+fn paused_writes_are_found() {
+    let server = good(Version::first()).start();
+    cmd!(server.connect(), "CLIENT", "PAUSE", 600_000, "WRITE").ok();
+    assert_eq!(doctor(&[&server.url()], &["--probe"]).rules(), ["refused"]);
+
+    cmd!(server.connect(), "CLIENT", "UNPAUSE").ok();
+    passes_the_probe(&[&server.url()]);
+}
+
+#[test]
+fn a_majority_of_nodes_passes_the_probe() {
+    let servers = servers(3);
+    let urls: Vec<_> = servers.iter().map(Server::url).collect();
+    let urls: Vec<_> = urls.iter().map(String::as_str).collect();
+
+    servers[0].kill9();
+    passes_the_probe(&urls);
+
+    cmd!(servers[1].connect(), "CONFIG", "SET", "maxmemory", 1).ok();
+    let found = doctor(&urls, &["--probe"]);
+    assert_eq!((found.status, found.rules()), (69, vec!["memory"]));
+}
+
+#[test]
+fn a_cluster_that_lacks_slots_is_found() {
+    let member = good(Version::first()).cluster().start();
+    let url = format!("redis-cluster://127.0.0.1:{}", member.port());
+    let add_slots = |slots: std::ops::Range<u16>| {
+        let words =
+            ["CLUSTER".to_owned(), "ADDSLOTS".to_owned()].into_iter().chain(slots.map(|it| it.to_string()));
+        member.connect().cmd(&words.collect::<Vec<_>>()).ok();
+    };
+
+    is_out_of_order(&url, "cluster");
+
+    add_slots(0..16_000);
+    is_out_of_order(&url, "cluster");
+
+    cmd!(member.connect(), "CONFIG", "SET", "cluster-require-full-coverage", "no").ok();
+    add_slots(16_000..16_383);
+    wait_until("the state is ok", || cmd!(member.connect(), "CLUSTER", "INFO").text().contains("state:ok"));
+    is_out_of_order(&url, "cluster");
+
+    add_slots(16_383..16_384);
+    is_well(&[&url]);
+    passes_the_probe(&[&url]);
+}
+
+#[test]
+fn sentinels_without_a_quorum_are_found() {
+    let primary = good(Version::first()).start();
+    let sentinel = sentinel(&primary);
+    let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
+    is_well(&[&url]);
+
+    let dead = server();
+    dead.kill9();
+    let with_a_dead_one = format!("redis-sentinel://{},{}/primary", dead.addr(), sentinel.addr());
+    let found = doctor(&[&with_a_dead_one], &[]);
+    assert!(
+        found.status == 1 && found.remarks.contains("this Sentinel can't be reached"),
+        "{}",
+        found.remarks
+    );
+
+    cmd!(sentinel.connect(), "SENTINEL", "SET", "primary", "quorum", 2).ok();
+    assert_eq!(doctor(&[&url], &[]).rules(), ["sentinel-quorum"]);
+    passes_the_probe(&[&with_a_dead_one]);
+}
+
+#[test]
+fn a_replica_that_refuses_the_login_is_not_well() {
+    let primary = with_quarantine(good(Version::first()).config("min-replicas-to-write", 1));
+    let replica = with_quarantine(good(Version::first()));
+    follow(&replica, &primary);
+    let url = user_with(&primary, "operator", "+@all");
+
+    let found = doctor(&[&url], &[]);
+    assert_eq!((found.status, found.rules()), (1, vec![]));
+    assert!(found.remarks.contains(&replica.port().to_string()), "{}", found.remarks);
+    assert!(found.remarks.contains("refuses the login"), "{}", found.remarks);
+    passes_the_probe(&[&url]);
+
+    user_with(&replica, "operator", "+@all");
+    is_well(&[&url]);
 }

@@ -56,12 +56,21 @@ fn is_exposed(server: &Facts) -> bool {
 }
 
 fn open_door(server: &Facts) -> Finding {
+    let problem = "the user default has no password";
+
+    // A password on one server of a group would lock the others out.
+    if !server.is_alone() {
+        let why = "Whoever reaches the server can end all locks. Give the password to your programs, to all servers of \
+                   the group as masterauth, and to the Sentinels as auth-pass. Only then set requirepass.";
+        return server.finding("password", problem, why, Vec::new());
+    }
+
     let why = "Whoever reaches the server can end all locks. Give your programs the password first: the command asks for \
                it, and from then on new connections need it.";
     let set = server.send(&["CONFIG", "SET", "requirepass"]);
     let keep = server.keep().map(|line| format!(" && {line}")).unwrap_or_default();
     let command = format!("read -r REDISCLI_AUTH && {set} \"$REDISCLI_AUTH\" && export REDISCLI_AUTH{keep}");
-    server.finding("password", "the user default has no password", why, vec![command])
+    server.finding("password", problem, why, vec![command])
 }
 
 pub(super) struct User<'a> {

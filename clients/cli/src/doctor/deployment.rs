@@ -1,5 +1,7 @@
 //! What may be wrong between the servers of a deployment.
 
+use std::time::Duration;
+
 use super::facts::Facts;
 use super::failover;
 use super::finding::Finding;
@@ -18,6 +20,7 @@ pub(super) fn examine(servers: &[Facts], nodes: usize) -> Vec<Finding> {
         .chain(clocks(servers))
         .chain(foreign(servers))
         .chain(servers.iter().filter_map(|server| weaker_quarantine(server, servers)))
+        .chain(servers.iter().filter_map(|server| early_long_leases(server, servers)))
         .collect()
 }
 
@@ -112,15 +115,40 @@ fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
 
     let problem = if replica.setting("lock.quarantine")? != "yes" {
         "quarantine is no here, and yes on the primary"
-    } else if replica.number("lock.max-ttl")? < primary.number("lock.max-ttl")? {
-        "max-ttl is shorter here than on the primary"
+    } else if replica.quarantine_length()? < primary.quarantine_length()? {
+        match replica.quarantine_time().or(primary.quarantine_time()) {
+            Some(_) => "the quarantine is shorter here than on the primary",
+            None => "max-ttl is shorter here than on the primary",
+        }
     } else {
         return None;
     };
 
     let why = "If this replica is promoted, it grants locks again that the old primary's clients may still hold. Give its \
-               module the settings quarantine and max-ttl of the primary.";
+               module the settings quarantine, quarantine-time and max-ttl of the primary.";
     Some(replica.finding("settings", problem, why, Vec::new()))
+}
+
+/// Version 0.3.0 does not know `quarantine-time`. If it is promoted, its quarantine lasts for its primary's `max-ttl`.
+fn early_long_leases(server: &Facts, servers: &[Facts]) -> Option<Finding> {
+    let quarantine_time = server.quarantine_time()?;
+    let max_ttl = server.number("lock.max-ttl").filter(|max_ttl| *max_ttl > quarantine_time)?;
+
+    let may_follow = |other: &Facts| {
+        let is_replicated = !server.is_alone() && !other.is_alone();
+        is_replicated && (other.is_replica() || other.info("master_replid") == server.info("master_replid"))
+    };
+    let is_old = |other: &Facts| other.module().is_some() && !failover::has_quarantine_time(other);
+    let old = servers.iter().find(|other| is_old(other) && may_follow(other))?;
+
+    let why = format!(
+        "If that server is promoted, its quarantine lasts for this max-ttl, which is {}. Upgrade it now, or keep max-ttl \
+         as short as the quarantine should be until no server has an older module.",
+        humantime::format_duration(Duration::from_millis(max_ttl))
+    );
+    let problem = format!("max-ttl is above quarantine-time, and {} has a module before 0.4.0", old.name);
+
+    Some(server.finding("mixed-versions", problem, why, Vec::new()))
 }
 
 /// While old clients are replaced, each server decides by its own setting.

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use super::trial::Trial;
+
 /// Major, minor and patch.
 pub(super) type Version = [u32; 3];
 
@@ -14,6 +16,10 @@ pub(super) struct Facts {
     pub(super) options: Vec<String>,
     /// Whether a `--node` names it, and not just another server.
     pub(super) is_node: bool,
+    /// Whether Sentinels or a cluster send clients to it.
+    pub(super) is_named_as_primary: bool,
+    /// The position of the `--node` that leads to it.
+    pub(super) node: usize,
     /// The fields of INFO; a module is the field `module:` and its name.
     pub(super) info: HashMap<String, String>,
     /// What CONFIG GET knows.
@@ -27,6 +33,7 @@ pub(super) struct Facts {
     pub(super) clock: Option<Clock>,
     /// The usual time from a request to its answer.
     pub(super) round_trip: Duration,
+    pub(super) trial: Trial,
 }
 
 /// A server's wall clock beside that of this machine, in milliseconds.
@@ -105,6 +112,25 @@ impl Facts {
         } else {
             ""
         }
+    }
+
+    /// The setting `quarantine-time`, where it is set.
+    pub(super) fn quarantine_time(&self) -> Option<u64> {
+        self.number("lock.quarantine-time").filter(|time| *time > 0)
+    }
+
+    /// How long a quarantine lasts, in milliseconds.
+    pub(super) fn quarantine_length(&self) -> Option<u64> {
+        self.quarantine_time().or_else(|| self.number("lock.max-ttl"))
+    }
+
+    pub(super) fn is_sentinel(&self) -> bool {
+        self.info("redis_mode") == "sentinel" || self.info("server_mode") == "sentinel"
+    }
+
+    /// Whether it has neither a primary nor replicas.
+    pub(super) fn is_alone(&self) -> bool {
+        !self.is_replica() && self.count("connected_slaves") == 0
     }
 
     pub(super) fn is_replica(&self) -> bool {

@@ -1,12 +1,7 @@
 //! What may be wrong with the setting `replicas`, or without it. `docs/failover.md` says what is right.
 
-use std::time::Duration;
-
 use super::facts::Facts;
 use super::finding::Finding;
-
-/// The `max-ttl` that is recommended with the setting, in milliseconds.
-const SHORT_MAX_TTL: &str = "60000";
 
 /// The most replicas that the setting allows.
 fn most_replicas(server: &Facts) -> u64 {
@@ -21,7 +16,7 @@ pub(super) fn examine(server: &Facts) -> Vec<Finding> {
         let with_setting = [
             count(server, replicas),
             majority(server),
-            quarantine(server),
+            min_replicas(server, replicas),
             chain(server),
             migration(server, replicas),
         ];
@@ -34,6 +29,11 @@ pub(super) fn examine(server: &Facts) -> Vec<Finding> {
 /// The setting `replicas`, where it is on.
 pub(super) fn configured(server: &Facts) -> Option<u64> {
     server.number("lock.replicas").filter(|replicas| *replicas > 0)
+}
+
+/// Whether the module is 0.4.0 or later.
+pub(super) fn has_quarantine_time(server: &Facts) -> bool {
+    server.setting("lock.quarantine-time").is_some()
 }
 
 /// A quarantine together with `min-replicas-to-write` is a weaker way, which somebody has chosen.
@@ -52,16 +52,23 @@ fn recommendation(server: &Facts) -> Option<Finding> {
         false => String::new(),
     };
 
-    // The setting itself is no command to paste: it must be set on every server, and limits every lease.
+    // With a single replica, min-replicas-to-write would stop all writes after a failover.
+    let can_bound = connected > 1 && server.number("min-replicas-to-write") == Some(0);
+    let (meanwhile, commands) = match can_bound {
+        true => (
+            " Until then, min-replicas-to-write 1 bounds the time for which a primary that is cut off goes on granting.",
+            server.set(&[("min-replicas-to-write", "1")]),
+        ),
+        false => ("", Vec::new()),
+    };
+
+    // The setting itself is no command to paste: it must be set on every server, and begins a quarantine.
+    let quarantine = if has_quarantine_time(server) { "quarantine-time 30000" } else { "max-ttl 60000" };
     let why = format!(
         "A failover can lose the last grants, and the new primary grants these locks again. Give the module `replicas \
-         {} max-ttl {SHORT_MAX_TTL}` on the primary and its replicas: see docs/failover.md.{first_step} Until then, \
-         min-replicas-to-write 1 bounds the time for which a primary that is cut off goes on granting.",
+         {} {quarantine}` on the primary and its replicas: see docs/failover.md.{first_step}{meanwhile}",
         connected.min(most)
     );
-
-    let needs_none = server.number("min-replicas-to-write") == Some(0);
-    let commands = if needs_none { server.set(&[("min-replicas-to-write", "1")]) } else { Vec::new() };
 
     Some(server.finding("replicas", "there are replicas, but grants do not wait for them", why, commands))
 }
@@ -75,7 +82,7 @@ fn differing_settings(server: &Facts) -> Option<Finding> {
     (server.count("lock_settings_differ") > 0 || hears_nothing).then(|| {
         let why = "A failover is safe only if all servers of a group have the same settings. This replica's log has those \
                    of its primary, if that one has `replicas`.";
-        server.finding("settings", "replicas or max-ttl differs from the primary's", why, Vec::new())
+        server.finding("settings", "replicas, quarantine-time or max-ttl differs from the primary's", why, Vec::new())
     })
 }
 
@@ -96,7 +103,7 @@ fn count(server: &Facts, replicas: u64) -> Option<Finding> {
         }
         false => {
             "Grants need a majority of all configured servers, also after a failover. Start the missing replicas. \
-                  One without the module, or behind another replica, does not count."
+                  One behind another replica does not count."
         }
     };
 
@@ -111,17 +118,16 @@ fn majority(server: &Facts) -> Option<Finding> {
     })
 }
 
-fn quarantine(server: &Facts) -> Option<Finding> {
-    let left = server.count("lock_quarantine");
+/// A promoted replica has one replica fewer than its primary had, until the old primary returns.
+fn min_replicas(server: &Facts, replicas: u64) -> Option<Finding> {
+    let needed = server.number("min-replicas-to-write").filter(|needed| *needed >= replicas)?;
 
-    (left > 0 && !server.is_replica()).then(|| {
-        let time = humantime::format_duration(Duration::from_secs(left.div_ceil(1000)));
-        let problem = format!("a quarantine ({}) runs for another {time}", server.info("lock_quarantine_cause"));
+    let problem = format!("min-replicas-to-write is {needed}, and replicas is {replicas}");
+    let why = "After a failover the new primary would refuse all grants and renewals until the old one is back. Locks do \
+               not need min-replicas-to-write: the module counts the replicas itself.";
+    let commands = server.set(&[("min-replicas-to-write", &(replicas - 1).to_string())]);
 
-        let why = "The server may have lost grants, and grants nothing until they are over. If nobody can hold such a lock, \
-                   as on a new installation, send LOCK.QUARANTINE END.";
-        server.finding("in-quarantine", problem, why, Vec::new())
-    })
+    Some(server.finding("min-replicas-after-failover", problem, why, commands))
 }
 
 fn chain(server: &Facts) -> Option<Finding> {
@@ -131,15 +137,25 @@ fn chain(server: &Facts) -> Option<Finding> {
     })
 }
 
-/// A cluster moves a replica to a primary without any, if its own primary keeps as many as the barrier says.
+/// A cluster moves a replica to a primary without any, and a shard that loses its last slot to the slot's new primary. The
+/// barrier prevents only the first, and is all that the first releases of Redis 6.2 have.
 fn migration(server: &Facts, replicas: u64) -> Option<Finding> {
-    let barrier = server.number("cluster-migration-barrier")?;
-    let is_allowed = server.setting("cluster-allow-replica-migration") != Some("no");
+    if server.info("cluster_enabled") != "1" {
+        return None;
+    }
 
-    (server.info("cluster_enabled") == "1" && is_allowed && barrier < replicas).then(|| {
-        let why = "The cluster may give this shard's replica to another shard. After the next failover this one would have \
-                   no majority.";
-        let commands = server.set(&[("cluster-migration-barrier", "99")]);
-        server.finding("migration", format!("cluster-migration-barrier is {barrier}"), why, commands)
-    })
+    let (problem, setting) = match server.setting("cluster-allow-replica-migration") {
+        Some("no") => return None,
+        Some(_) => {
+            ("cluster-allow-replica-migration is yes".to_owned(), ("cluster-allow-replica-migration", "no"))
+        }
+        None => {
+            let barrier = server.number("cluster-migration-barrier").filter(|barrier| *barrier < replicas)?;
+            (format!("cluster-migration-barrier is {barrier}"), ("cluster-migration-barrier", "99"))
+        }
+    };
+
+    let why = "The cluster may move this server to another shard, for example when its own loses the last slot. A shard \
+               with too many replicas refuses all grants and renewals, and one with too few does so after a failover.";
+    Some(server.finding("migration", problem, why, server.set(&[setting])))
 }

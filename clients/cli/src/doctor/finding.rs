@@ -15,6 +15,30 @@ pub(super) struct Finding {
     pub(super) commands: Vec<String>,
 }
 
+impl Finding {
+    /// Whether a primary with this finding grants no lock now. The other findings are dangers.
+    pub(super) fn stops_locks(&self) -> bool {
+        const OUTAGES: [&str; 14] = [
+            "module",
+            "sentinel",
+            "twice",
+            "role",
+            "demoted",
+            "loading",
+            "cluster",
+            "memory",
+            "saving",
+            "min-replicas",
+            "majority",
+            "in-quarantine",
+            "max-ttl",
+            "refused",
+        ];
+
+        OUTAGES.contains(&self.rule)
+    }
+}
+
 impl Facts {
     pub(super) fn finding(
         &self,

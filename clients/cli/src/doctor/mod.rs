@@ -1,20 +1,23 @@
 //! `redislock doctor`: what endangers the locks of a deployment, and what fixes it.
 //!
-//! `survey` asks the servers, and the rules of `server`, `access`, `replay` and `deployment` judge what they said. A new
-//! rule is a function there.
+//! `survey` asks the servers, and the rules of `outage`, `server`, `failover`, `access`, `replay` and `deployment` judge
+//! what they said. A new rule is a function there. Read `survey` first.
 
 mod access;
 mod deployment;
 mod facts;
 mod failover;
 mod finding;
+mod outage;
 mod places;
 mod replay;
 mod report;
+mod sentinels;
 mod server;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use std::time::Duration;
 
@@ -23,38 +26,78 @@ use crate::client::Client;
 use crate::exit::{End, FOUND, Failure, UNAVAILABLE};
 use facts::Facts;
 use finding::Finding;
+use survey::Survey;
+use trial::Trial;
 
 /// How programs use the locks.
 struct Use {
     ttl: Duration,
     node_timeout: Duration,
+    /// Whether the only question is if locks work now.
+    is_probe: bool,
 }
 
-pub(crate) async fn run(args: &Args, ttl: Duration) -> Result<End, Failure> {
+pub(crate) async fn run(args: &Args, ttl: Duration, is_probe: bool) -> Result<End, Failure> {
     let nodes = Client::new(args)?.endpoints();
     let node_count = nodes.len();
+    let usage = Use { ttl, node_timeout: args.node_timeout.unwrap_or(EXEC_NODE_TIMEOUT), is_probe };
 
-    let mut survey = survey::look(nodes, args.node_timeout()).await;
+    let mut survey = survey::look(nodes, args.node_timeout(), &usage).await;
     for server in &mut survey.servers {
         server.options.extend(args.login.tls_options());
     }
 
-    let usage = Use { ttl, node_timeout: args.node_timeout.unwrap_or(EXEC_NODE_TIMEOUT) };
-    let findings = examine(&survey.servers, node_count, &usage);
+    let mut findings = examine(&survey.servers, node_count, &usage);
+    findings.append(&mut survey.of_sentinels);
+
+    if is_probe {
+        findings.retain(Finding::stops_locks);
+
+        if working_nodes(&survey, &findings, node_count) > node_count / 2 {
+            return Ok(End::Code(0));
+        }
+    }
+
     report::show(args.json, &survey, &findings)?;
-    Ok(End::Code(match (survey.silent.is_empty(), findings.is_empty()) {
+
+    let is_well = !is_probe && findings.is_empty() && survey.untold.is_empty();
+    Ok(End::Code(match (survey.silent.is_empty(), is_well) {
         (false, _) => UNAVAILABLE,
         (true, false) => FOUND,
         (true, true) => 0,
     }))
 }
 
+/// How many nodes grant locks now. A server that may be asked neither for INFO nor for a lock does not count.
+fn working_nodes(survey: &Survey, outages: &[Finding], node_count: usize) -> usize {
+    let is_working = |server: &Facts| {
+        let is_checked = server.trial == Trial::Accepted || !server.info("role").is_empty();
+        is_checked && !outages.iter().any(|outage| outage.server == server.name)
+    };
+
+    let is_node_working = |node: &usize| {
+        let mut servers = survey.servers.iter().filter(|server| server.node == *node);
+        !survey.silent.iter().any(|silent| silent.node == *node) && servers.all(is_working)
+    };
+
+    (0..node_count).filter(is_node_working).count()
+}
+
 fn examine(servers: &[Facts], nodes: usize, usage: &Use) -> Vec<Finding> {
-    let missing = servers.iter().filter_map(server::module);
     // A server without the module may be there for something else, and be set up well for that.
-    let with_module = servers.iter().filter(|server| server::module(server).is_none());
-    let of_each = with_module.flat_map(|server| {
-        [server::examine(server, usage), access::examine(server), replay::examine(server)]
-    });
-    missing.chain(deployment::examine(servers, nodes)).chain(of_each.flatten()).collect()
+    let mut findings: Vec<Finding> = servers.iter().filter_map(server::module).collect();
+    findings.extend(deployment::examine(servers, nodes));
+
+    for server in servers.iter().filter(|server| server::module(server).is_none()) {
+        let mut own = server::examine(server, usage);
+        own.extend(outage::examine(server, usage));
+
+        if !own.iter().any(Finding::stops_locks) {
+            own.extend(outage::refusal(server));
+        }
+
+        findings.extend([own, access::examine(server), replay::examine(server)].concat());
+    }
+
+    findings
 }

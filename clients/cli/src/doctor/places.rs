@@ -21,6 +21,10 @@ pub(super) struct Place {
 }
 
 impl Place {
+    pub(super) fn new(info: ConnectionInfo) -> Self {
+        Self { info, is_node: false, is_spare: false }
+    }
+
     /// Its address without a login, as everywhere in this program.
     pub(super) fn name(&self) -> String {
         match self.info.addr() {
@@ -54,7 +58,7 @@ impl Place {
         Client::open(self.info.clone())?.get_multiplexed_async_connection_with_config(&limits).await
     }
 
-    async fn ask(&self, limit: Duration, command: Cmd) -> RedisResult<Value> {
+    pub(super) async fn ask(&self, limit: Duration, command: Cmd) -> RedisResult<Value> {
         self.connect(limit).await?.send_packed_command(&command).await?.extract_error()
     }
 
@@ -102,14 +106,13 @@ pub(super) fn in_url(host: &str) -> String {
 
 /// The servers that a `--node` means: itself, the primary that Sentinels name, or all members of a cluster.
 pub(super) async fn servers(endpoint: Endpoint, limit: Duration) -> RedisResult<Vec<Place>> {
-    let place = |info| Place { info, is_node: false, is_spare: false };
     let mut outcome = Ok(Vec::new());
 
     match endpoint {
-        Endpoint::Server(info) => return Ok(vec![Place { is_node: true, ..place(info) }]),
+        Endpoint::Server(info) => return Ok(vec![Place { is_node: true, ..Place::new(info) }]),
         Endpoint::Sentinels { sentinels, service, primary: login } => {
             for sentinel in sentinels {
-                outcome = primary(&place(sentinel), &service, &place(login.clone()), limit).await;
+                outcome = primary(&Place::new(sentinel), &service, &Place::new(login.clone()), limit).await;
                 if outcome.is_ok() {
                     break;
                 }
@@ -117,7 +120,7 @@ pub(super) async fn servers(endpoint: Endpoint, limit: Duration) -> RedisResult<
         }
         Endpoint::Cluster(seeds) => {
             for seed in seeds {
-                outcome = members(&place(seed), limit).await;
+                outcome = members(&Place::new(seed), limit).await;
                 if outcome.is_ok() {
                     break;
                 }
@@ -157,5 +160,11 @@ async fn members(member: &Place, limit: Duration) -> RedisResult<Vec<Place>> {
             members.push(place);
         }
     }
+
+    // A cluster without slots names nobody.
+    if members.is_empty() {
+        members.push(member.clone());
+    }
+
     Ok(members)
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 use textwrap::Options;
 
 use super::finding::Finding;
-use super::survey::Survey;
+use super::survey::{Silent, Survey};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::output::{note, report, write};
 
@@ -20,8 +20,8 @@ pub(super) fn show(as_json: bool, survey: &Survey, findings: &[Finding]) -> Resu
             note(&format!("redislock: {node}: {what}"));
         }
     }
-    for (node, why) in &survey.silent {
-        report(as_json, &Failure::new(UNAVAILABLE, format!("{node}: {why}")));
+    for Silent { name, why, .. } in &survey.silent {
+        report(as_json, &Failure::new(UNAVAILABLE, format!("{name}: {why}")));
     }
     Ok(())
 }

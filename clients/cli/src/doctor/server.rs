@@ -7,6 +7,8 @@ use super::facts::Facts;
 use super::failover;
 use super::finding::Finding;
 use super::places::in_url;
+use super::trial::Trial;
+use crate::words::millis;
 
 /// A dead machine is noticed after about twice this time, in seconds.
 const LONGEST_KEEPALIVE: u64 = 60;
@@ -29,27 +31,44 @@ pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
         clients(server),
         round_trip(server, usage),
     ];
-    let of_module = [quarantine(server), waiters(server), panics(server)];
+    let of_module = [quarantine(server, usage), waiters(server), panics(server)];
     let others = of_server.into_iter().chain(of_module).flatten();
 
     failover::examine(server).into_iter().chain(others).collect()
 }
 
-/// INFO tells nothing where the user may not ask: then nothing is known to be missing.
+/// Where the user may not run INFO, only the reply to a request shows that the module is missing.
 pub(super) fn module(server: &Facts) -> Option<Finding> {
-    let is_missing = !server.info.is_empty() && server.module().is_none();
+    if server.is_sentinel() {
+        return Some(sentinel(server));
+    }
+
+    let has_info = !server.info("run_id").is_empty();
+    let is_missing = if has_info { server.module().is_none() } else { server.trial == Trial::UnknownCommand };
+
     is_missing.then(|| {
         let file = match server.info("config_file") {
             "" => "its configuration file",
             file => file,
         };
+
         let why = format!(
-            "It has no LOCK commands, and a replica without the module can't read what its primary sends.{} Add \
-             `loadmodule /path/to/libredislock.so` to {file}, and restart the server.",
-server.danger_to_slots()
+            "It has no LOCK commands. A replica without the module keeps no lock, and its primary may still count it \
+             for a majority.{} Add `loadmodule /path/to/libredislock.so` to {file}, and restart the server.",
+            server.danger_to_slots()
         );
         server.finding("module", "the redislock module is not loaded", why, Vec::new())
     })
+}
+
+fn sentinel(server: &Facts) -> Finding {
+    let (scheme, address) = server.name.split_once("://").unwrap_or_default();
+    let why = format!(
+        "A Sentinel keeps no locks, and needs no module. Name it as a Sentinel, with the name that `SENTINEL MASTERS` \
+         shows: --node {scheme}-sentinel://{address}/NAME"
+    );
+
+    server.finding("sentinel", "a node is a Sentinel", why, Vec::new())
 }
 
 /// A replica grants no locks, so a client that is given its address gets only errors.
@@ -89,11 +108,11 @@ fn link(server: &Facts) -> Option<Finding> {
     })
 }
 
-/// For a module that lacks the setting `replicas`.
+/// For a module that lacks the setting `replicas`. With a single replica, the advice would stop all writes after a failover.
 fn replicas(server: &Facts) -> Option<Finding> {
     let needs_none =
         server.number("min-replicas-to-write") == Some(0) && server.setting("lock.replicas").is_none();
-    (!server.is_replica() && server.count("connected_slaves") > 0 && needs_none).then(|| {
+    (!server.is_replica() && server.count("connected_slaves") > 1 && needs_none).then(|| {
         let why = "A primary that is cut off from its replicas goes on granting locks, and so does the replica that takes \
                    its place. With 1 it stops after min-replicas-max-lag seconds.";
         let commands = server.set(&[("min-replicas-to-write", "1")]);
@@ -136,7 +155,7 @@ fn persistence(server: &Facts) -> Option<Finding> {
     };
     let why = "After a crash the server has forgotten the last grants, and grants these locks again. The setting \
                `quarantine yes` of the module is the other way, without the cost of a write for each grant. After \
-               each start it grants no lock for max-ttl, a day by default, so lower that, too.";
+               each start it grants no lock for quarantine-time, a day by default, so set that first.";
     Some(server.finding("persistence", problem, why, server.set(settings)))
 }
 
@@ -244,20 +263,27 @@ fn waiters(server: &Facts) -> Option<Finding> {
     })
 }
 
-/// The quarantine lasts for max-ttl, by default a day. A server with `appendfsync always` has no quarantine after a start, but
-/// it has one after a promotion.
-fn quarantine(server: &Facts) -> Option<Finding> {
+/// Without `quarantine-time` the quarantine lasts for max-ttl, by default a day. A server with `appendfsync always` has no
+/// quarantine after a start, but it has one after a promotion.
+fn quarantine(server: &Facts, usage: &Use) -> Option<Finding> {
     let keeps_all = server.info("aof_enabled") == "1"
         && server.setting("appendfsync") == Some("always")
         && !skips_syncs(server)
         && !may_reply_before_sync(server);
-    let is_alone = !server.is_replica() && server.count("connected_slaves") == 0;
-    let longest = server.number("lock.max-ttl").filter(|longest| *longest > LONGEST_QUARANTINE)?;
-    (has_quarantine(server) && !(keeps_all && is_alone)).then(|| {
-        let time = humantime::format_duration(Duration::from_millis(longest));
-        let why = "For so long after a start or a promotion nobody gets a new lock. Set max-ttl to the longest ttl that your \
-                   programs ask for; an hour is still long.";
-        let commands = server.set_module("max-ttl", &LONGEST_QUARANTINE.to_string());
+
+    // Less than the ttl would refuse the programs' requests, or leave their leases unprotected.
+    let advised = LONGEST_QUARANTINE.max(millis(usage.ttl));
+    let length = server.quarantine_length().filter(|length| *length > advised)?;
+
+    (has_quarantine(server) && !(keeps_all && server.is_alone())).then(|| {
+        let time = humantime::format_duration(Duration::from_millis(length));
+        let setting = if server.quarantine_time().is_some() { "quarantine-time" } else { "max-ttl" };
+
+        let why = format!(
+            "For so long after a start or a promotion nobody gets a new lock. Set {setting} to the longest ttl that your \
+             programs ask for; an hour is still long. docs/failover.md says how quarantine-time allows longer leases."
+        );
+        let commands = server.set_module(setting, &advised.to_string());
         server.finding("quarantine", format!("the quarantine lasts {time}"), why, commands)
     })
 }

@@ -5,11 +5,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::access::{ADMINISTERS, FOR_OPERATORS, MOVES, TAKES};
 use super::facts::{Clock, Facts};
+use super::finding::Finding;
 use super::places::{Place, servers};
+use super::trial::{self, Trial};
+use super::{Use, sentinels};
+use crate::ask::Fields;
 use crate::client::Endpoint;
 use crate::client::redis::aio::MultiplexedConnection;
 use crate::client::redis::{
-    Cmd, FromRedisValue, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
+    Cmd, ErrorKind, FromRedisValue, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
     from_redis_value_ref,
 };
 
@@ -39,44 +43,91 @@ const SETTINGS: [&str; 16] = [
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) servers: Vec<Facts>,
-    /// What is out of reach, and why.
-    pub(super) silent: Vec<(String, String)>,
+    pub(super) of_sentinels: Vec<Finding>,
+    pub(super) silent: Vec<Silent>,
     /// What a server did not tell, and why.
     pub(super) untold: Vec<(String, String)>,
 }
 
-/// Looks at the servers behind these addresses, at their replicas, and at members of their clusters that have no slots.
-pub(super) async fn look(nodes: Vec<(String, Endpoint)>, limit: Duration) -> Survey {
+/// A server that should grant locks, and is out of reach.
+pub(super) struct Silent {
+    /// The position of the `--node` that leads to it.
+    pub(super) node: usize,
+    pub(super) name: String,
+    pub(super) why: String,
+}
+
+/// Looks at the servers behind these addresses, at their replicas and Sentinels, and at members of their clusters that
+/// have no slots. A probe looks only at the servers that grant locks.
+pub(super) async fn look(nodes: Vec<(String, Endpoint)>, limit: Duration, usage: &Use) -> Survey {
     let mut survey = Survey::default();
     let mut places = VecDeque::new();
-    for (name, endpoint) in nodes {
+
+    for (node, (name, endpoint)) in nodes.into_iter().enumerate() {
+        if !usage.is_probe {
+            survey.ask_sentinels(&endpoint, limit).await;
+        }
+
         match servers(endpoint, limit).await {
-            Ok(found) => places.extend(found),
-            Err(error) => survey.silent.push((name, words(&error))),
+            Ok(found) => places.extend(found.into_iter().map(|place| (node, place))),
+            Err(error) => survey.silent.push(Silent { node, name, why: words(&error) }),
         }
     }
-    let mut names: HashSet<_> = places.iter().map(Place::name).collect();
-    while let Some(place) = places.pop_front() {
-        match ask(&place, limit).await {
+
+    let mut names: HashSet<_> = places.iter().map(|(_, place)| place.name()).collect();
+
+    while let Some((node, place)) = places.pop_front() {
+        if usage.is_probe && place.is_spare {
+            continue;
+        }
+
+        match ask(&place, limit, usage).await {
             Ok((facts, untold)) => {
                 let id = facts.info("run_id");
                 let is_known =
                     !id.is_empty() && survey.servers.iter().any(|known| known.info("run_id") == id);
+
                 if place.is_node || !is_known {
                     let others = place.replicas(&facts).into_iter().chain(place.without_slots(&facts));
-                    places.extend(others.filter(|other| names.insert(other.name())));
+                    places
+                        .extend(others.filter(|other| names.insert(other.name())).map(|other| (node, other)));
                     survey.untold.extend(untold.into_iter().map(|what| (place.name(), what)));
-                    survey.servers.push(facts);
+                    survey.servers.push(Facts { node, ..facts });
                 }
             }
-            Err(error) if place.is_spare => {
-                let what = format!("this server can't be reached from here: {}", words(&error));
-                survey.untold.push((place.name(), what));
-            }
-            Err(error) => survey.silent.push((place.name(), words(&error))),
+            Err(error) if place.is_spare => survey.not_checked(place.name(), "server", &error),
+            Err(error) => survey.silent.push(Silent { node, name: place.name(), why: words(&error) }),
         }
     }
+
     survey
+}
+
+impl Survey {
+    async fn ask_sentinels(&mut self, endpoint: &Endpoint, limit: Duration) {
+        let Endpoint::Sentinels { sentinels, service, .. } = endpoint else { return };
+        let places: Vec<Place> = sentinels.iter().cloned().map(Place::new).collect();
+
+        for (name, answer) in sentinels::examine(&places, service, limit).await {
+            match answer {
+                Ok(finding) => self.of_sentinels.extend(finding),
+                Err(error) => self.not_checked(name, "Sentinel", &error),
+            }
+        }
+    }
+
+    fn not_checked(&mut self, name: String, kind: &str, error: &RedisError) {
+        let is_login = error.kind() == ErrorKind::AuthenticationFailed
+            || matches!(error.code(), Some("NOAUTH" | "WRONGPASS"));
+
+        let obstacle = match error.code() {
+            _ if is_login => "refuses the login, as it would refuse that of your programs after a failover",
+            Some(_) => "gives an error",
+            None => "can't be reached from here",
+        };
+
+        self.untold.push((name, format!("this {kind} {obstacle}, and is not checked: {}", words(error))));
+    }
 }
 
 /// Some of the redis crate's messages have several lines.
@@ -84,7 +135,7 @@ fn words(error: &RedisError) -> String {
     error.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)> {
+async fn ask(place: &Place, limit: Duration, usage: &Use) -> RedisResult<(Facts, Vec<String>)> {
     let mut connection = place.connect(limit).await?;
     let mut untold = Vec::new();
     let (clock, round_trip) = time(&mut connection, &mut untold).await?;
@@ -107,8 +158,16 @@ async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)
     let categories = categories.collect();
     let settings =
         answers.flat_map(|answer| told::<HashMap<String, String>>("CONFIG GET", Some(answer), &mut untold));
-    let info = Facts::read_info(&format!("{info}{cluster}"));
+    let mut info = Facts::read_info(&format!("{info}{cluster}"));
     let settings = settings.chain(Facts::settings_of_module(&info)).collect();
+
+    // Every user may send HELLO, which tells a Sentinel from a server.
+    if !info.contains_key("run_id") {
+        let hello = send(&mut connection, &[cmd("HELLO")]).await?.pop();
+        let mode = hello.and_then(|hello| from_redis_value::<Fields>(hello).ok()?.get("mode"));
+        info.extend(mode.map(|mode| ("redis_mode".to_owned(), mode)));
+    }
+
     let members = match info.get("cluster_enabled").map(String::as_str) {
         Some("1") => {
             let answer = send(&mut connection, &[cmd("CLUSTER").arg("NODES").take()]).await?.pop();
@@ -116,10 +175,13 @@ async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)
         }
         _ => String::new(),
     };
-    let facts = Facts {
+
+    let mut facts = Facts {
         name: place.name(),
         options: place.options(),
         is_node: place.is_node,
+        is_named_as_primary: !place.is_node && !place.is_spare,
+        node: 0,
         settings,
         info,
         users,
@@ -127,7 +189,16 @@ async fn ask(place: &Place, limit: Duration) -> RedisResult<(Facts, Vec<String>)
         categories,
         clock,
         round_trip,
+        trial: Trial::Unknown,
     };
+
+    if facts.is_sentinel() {
+        // It has none of the commands that were asked for, and needs none.
+        untold.clear();
+    } else if !place.is_spare {
+        facts.trial = trial::run(&mut connection, &facts, usage).await;
+    }
+
     Ok((facts, untold))
 }
 

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::facts::{Clock, Facts};
+use super::trial::Trial;
 use super::{Use, examine};
 
-const USE: Use = Use { ttl: Duration::from_secs(30), node_timeout: Duration::from_millis(500) };
+const USE: Use =
+    Use { ttl: Duration::from_secs(30), node_timeout: Duration::from_millis(500), is_probe: false };
 
 /// A server as `redis.conf.example` has it.
 fn good(name: &str) -> Facts {
@@ -78,6 +80,11 @@ fn nothing_is_found_where_all_is_well() {
         "io-threads 4",
         "io-threads 1, redis_version:8.8.0",
         "cluster_enabled:1, cluster_size:1",
+        "cluster_state:ok, cluster_slots_assigned:16384",
+        "used_memory:1200, mem_not_counted_for_evict:300",
+        "min-replicas-to-write 1, min_slaves_good_slaves:1",
+        "lock.max-ttl 30000",
+        "aof_enabled:0, lock.quarantine yes, lock.quarantine-time 30000",
     ] {
         assert_eq!(examine(&[with(fine)], 1, &USE), [], "{fine}");
     }
@@ -89,7 +96,7 @@ fn each_fault_of_a_server_is_found_with_its_fix() {
         ("-module:lock", "module", ""),
         ("role:slave, master_link_status:up", "role", ""),
         ("cluster_enabled:1, cluster_size:3", "member", ""),
-        ("connected_slaves:1", "replicas", "CONFIG SET min-replicas-to-write 1"),
+        ("connected_slaves:2", "replicas", "CONFIG SET min-replicas-to-write 1"),
         ("maxmemory_policy:volatile-ttl", "eviction", "CONFIG SET maxmemory-policy noeviction"),
         ("aof_enabled:0", "persistence", "CONFIG SET appendfsync always"),
         ("appendfsync everysec", "persistence", "CONFIG SET appendfsync always"),
@@ -113,6 +120,21 @@ fn each_fault_of_a_server_is_found_with_its_fix() {
             "CONFIG SET lock.max-ttl 3600000",
         ),
         ("lock_panics:1", "panics", ""),
+        (
+            "aof_enabled:0, lock.quarantine yes, lock.quarantine-time 7200000",
+            "quarantine",
+            "CONFIG SET lock.quarantine-time 3600000",
+        ),
+        ("redis_mode:sentinel, -module:lock", "sentinel", ""),
+        ("server_mode:sentinel, -module:lock", "sentinel", ""),
+        ("loading:1", "loading", ""),
+        ("cluster_state:fail, cluster_slots_assigned:16384", "cluster", ""),
+        ("cluster_state:ok, cluster_slots_assigned:16000", "cluster", ""),
+        ("cluster_state:ok, cluster_slots_assigned:16384, cluster_slots_fail:1", "cluster", ""),
+        ("used_memory:1001", "memory", ""),
+        ("min-replicas-to-write 2, min_slaves_good_slaves:1", "min-replicas", ""),
+        ("lock.quarantine yes, lock_quarantine:1", "in-quarantine", ""),
+        ("lock.max-ttl 29999", "max-ttl", ""),
     ];
     for (fault, rule, command) in cases {
         let found = examine(&[with(fault)], 1, &USE);
@@ -199,6 +221,10 @@ fn what_breaks_the_setting_replicas_is_found() {
     assert_eq!(found(primary, "lock_quarantine:1500, lock_quarantine_cause:start"), ["in-quarantine"]);
     assert_eq!(found(primary, "lock.max-ttl 86400000"), ["quarantine"]);
     assert_eq!(found(primary, "cluster-migration-barrier 1"), ["migration"]);
+    assert_eq!(found(primary, "cluster-allow-replica-migration yes"), ["migration"]);
+    assert_eq!(found(&replica, "min-replicas-to-write 2"), ["min-replicas-after-failover"]);
+    assert!(found(primary, "min-replicas-to-write 1").is_empty());
+    assert!(found(primary, "lock.max-ttl 86400000, lock.quarantine-time 30000").is_empty());
     assert_eq!(found(&replica, "connected_slaves:1"), ["chain"]);
     assert_eq!(found(&replica, "lock_settings_differ:1"), ["settings"]);
     assert_eq!(found(&replica, "-lock_settings_differ"), ["settings"]);
@@ -215,7 +241,8 @@ fn a_replica_with_a_weaker_quarantine_than_its_primary_is_found() {
     };
 
     assert_eq!(found("lock.quarantine no"), ["quarantine is no here, and yes on the primary"]);
-    assert_eq!(found("lock.max-ttl 1000"), ["max-ttl is shorter here than on the primary"]);
+    assert_eq!(found("lock.quarantine-time 1000"), ["the quarantine is shorter here than on the primary"]);
+    assert_eq!(found("lock.max-ttl 30000"), ["max-ttl is shorter here than on the primary"]);
     assert!(found("lock.max-ttl 90000").is_empty());
     assert!(found("lock.quarantine no, master_replid:3c4d").is_empty());
 }
@@ -235,4 +262,49 @@ fn the_setting_replicas_is_recommended_where_there_are_replicas() {
 
     assert!(finding.why.contains("`replicas 2 max-ttl 60000`"), "{finding:?}");
     assert!(rules(&[with("lock.replicas 0")]).is_empty());
+}
+
+#[test]
+fn the_advice_for_a_single_replica_stops_no_writes() {
+    let found = examine(&[with("lock.replicas 0, lock.quarantine-time 0, connected_slaves:1")], 1, &USE);
+    let [finding] = &found[..] else { panic!("{found:?}") };
+
+    assert!(finding.why.contains("`replicas 1 quarantine-time 30000`"), "{finding:?}");
+    assert!(!finding.why.contains("min-replicas") && finding.commands.is_empty(), "{finding:?}");
+}
+
+#[test]
+fn no_max_ttl_is_advised_that_refuses_the_ttl() {
+    let two_hours = Use { ttl: Duration::from_secs(7200), ..USE };
+    let found = examine(&[with("aof_enabled:0, lock.quarantine yes")], 1, &two_hours);
+
+    assert_eq!(found[0].commands[0], "redis-cli -h a CONFIG SET lock.max-ttl 7200000");
+}
+
+#[test]
+fn max_ttl_may_exceed_the_quarantine_only_when_no_old_module_is_left() {
+    let group = "master_replid:1f2e, lock.replicas 1, lock.max-ttl 60000";
+    let found = |at_primary: &str, at_replica: &str| {
+        let primary = with(&format!("{group}, connected_slaves:1, lock_replicas_online:1, {at_primary}"));
+        let replica = with(&format!("{group}, role:slave, master_link_status:up, {at_replica}"));
+
+        let findings = examine(&[primary, Facts { is_node: false, ..replica }], 1, &USE);
+        findings.into_iter().map(|finding| finding.rule).collect::<Vec<_>>()
+    };
+
+    let (old, new) = ("lock_settings_differ:0", "lock_settings_differ:0, lock.quarantine-time 30000");
+
+    assert_eq!(found(new, old), ["mixed-versions"]);
+    assert_eq!(found(old, new), ["mixed-versions"]);
+    assert!(found(new, new).is_empty());
+    assert!(found("lock.quarantine-time 60000", old).is_empty());
+    assert!(found("lock.quarantine-time 0", old).is_empty());
+}
+
+#[test]
+fn a_refusal_is_shown_where_no_rule_explains_it() {
+    let refusing = |fault| Facts { trial: Trial::Refused("OOM".into()), ..with(fault) };
+
+    assert_eq!(rules(&[refusing("timeout 300")]), ["timeout", "refused"]);
+    assert_eq!(rules(&[refusing("used_memory:1001")]), ["memory"]);
 }

@@ -1,0 +1,115 @@
+//! Why a server grants no lock now, or would grant none as a primary.
+
+use std::time::Duration;
+
+use super::Use;
+use super::facts::Facts;
+use super::finding::Finding;
+use super::trial::Trial;
+
+const SLOTS: u64 = 16_384;
+
+pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
+    let findings = [
+        loading(server),
+        demoted(server),
+        cluster(server),
+        memory(server),
+        too_few_replicas(server),
+        quarantine(server),
+        max_ttl(server, usage),
+    ];
+
+    findings.into_iter().flatten().collect()
+}
+
+/// The server's own reply to a request. It is worth showing where no rule has found the reason.
+pub(super) fn refusal(server: &Facts) -> Option<Finding> {
+    let Trial::Refused(error) = &server.trial else { return None };
+    let why = "No lock is granted while this lasts. Without a reply, writes may be paused (CLIENT PAUSE, a failover), or \
+               the server is overloaded.";
+
+    Some(server.finding("refused", format!("a request for a lock gets: {error}"), why, Vec::new()))
+}
+
+fn loading(server: &Facts) -> Option<Finding> {
+    (server.info("loading") == "1").then(|| {
+        let why = "It answers LOADING to every request until it has finished.";
+        server.finding("loading", "the server is loading its data", why, Vec::new())
+    })
+}
+
+fn demoted(server: &Facts) -> Option<Finding> {
+    (server.is_named_as_primary && server.is_replica()).then(|| {
+        let why = "Clients are sent to it, and get READONLY. During a failover this lasts for a few seconds. Otherwise \
+                   somebody has changed its role by hand.";
+        server.finding("demoted", "the Sentinels or the cluster take this replica for a primary", why, Vec::new())
+    })
+}
+
+/// With `cluster-require-full-coverage no`, the state is `ok` although some keys have no server.
+fn cluster(server: &Facts) -> Option<Finding> {
+    let state = server.info("cluster_state");
+    let served = server.count("cluster_slots_assigned").saturating_sub(server.count("cluster_slots_fail"));
+
+    let problem = match state {
+        "" => return None,
+        "ok" if served == SLOTS => return None,
+        "ok" => format!("only {served} of {SLOTS} slots have a primary that works"),
+        _ => format!("cluster_state is {state}"),
+    };
+
+    let why = "Requests get CLUSTERDOWN, and their holders lose their locks within one ttl. Start the members that are \
+               down, or assign the missing slots. `redis-cli --cluster check` names them.";
+    Some(server.finding("cluster", problem, why, Vec::new()))
+}
+
+/// Under the other policies, a server at its limit usually makes room.
+fn memory(server: &Facts) -> Option<Finding> {
+    let limit = server.count("maxmemory");
+    let used = server.count("used_memory").saturating_sub(server.count("mem_not_counted_for_evict"));
+
+    (limit > 0 && used > limit && server.info("maxmemory_policy") == "noeviction").then(|| {
+        let why = "As a primary it answers OOM to requests for locks. Delete data, or raise maxmemory if the machine has \
+                   the memory.";
+        server.finding("memory", format!("the memory is full: maxmemory is {limit} bytes"), why, Vec::new())
+    })
+}
+
+/// INFO has the number of good replicas only while `min-replicas-to-write` is in force.
+fn too_few_replicas(server: &Facts) -> Option<Finding> {
+    let good: u64 = server.info("min_slaves_good_slaves").parse().ok()?;
+    let needed = server.number("min-replicas-to-write").unwrap_or(1);
+
+    (!server.is_replica() && good < needed).then(|| {
+        let problem = format!("min-replicas-to-write is not met: the number of replicas in sync is {good}");
+        let why = "The server answers NOREPLICAS to every write, so nobody can take, renew or release a lock. Start the \
+                   missing replicas. Lower the setting only if you are sure that no replica was promoted meanwhile.";
+        server.finding("min-replicas", problem, why, Vec::new())
+    })
+}
+
+fn quarantine(server: &Facts) -> Option<Finding> {
+    let left = server.count("lock_quarantine");
+
+    (left > 0 && !server.is_replica()).then(|| {
+        let time = humantime::format_duration(Duration::from_secs(left.div_ceil(1000)));
+        let problem = format!("a quarantine ({}) runs for another {time}", server.info("lock_quarantine_cause"));
+
+        let why = "The server may have lost grants, and grants nothing until they are over. If nobody can hold such a lock, \
+                   as on a new installation, send LOCK.QUARANTINE END.";
+        server.finding("in-quarantine", problem, why, Vec::new())
+    })
+}
+
+/// There is no command to paste, since a higher `max-ttl` can lengthen the quarantine.
+fn max_ttl(server: &Facts, usage: &Use) -> Option<Finding> {
+    let longest = Duration::from_millis(server.number("lock.max-ttl")?);
+
+    (longest < usage.ttl).then(|| {
+        let [longest, ttl] = [longest, usage.ttl].map(humantime::format_duration);
+        let why = "Requests with that ttl get an error. If your programs use a shorter one, name it with --ttl. Otherwise \
+                   raise max-ttl on all servers. A quarantine lasts as long, unless quarantine-time is set.";
+        server.finding("max-ttl", format!("max-ttl is {longest}, and the ttl is {ttl}"), why, Vec::new())
+    })
+}

@@ -1,0 +1,101 @@
+//! Sends a server a request for a lock. That finds every reason for a refusal, also one that no rule knows.
+
+use std::ops::RangeInclusive;
+
+use crate::client::redis::aio::MultiplexedConnection;
+use crate::client::redis::{Value, cmd};
+use crate::client::{Owner, redis};
+
+use super::Use;
+use super::facts::Facts;
+
+const SLOTS: u16 = 16_384;
+
+/// What became of the request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Trial {
+    /// None was sent, or the reply says nothing about the server: the user may not lock, or the key is elsewhere.
+    #[default]
+    Unknown,
+    Accepted,
+    UnknownCommand,
+    /// With the error.
+    Refused(String),
+}
+
+/// A probe takes a lock and releases it. Otherwise nothing may change, so the request renews a lock that nobody has: the
+/// server checks it like any other write, and replies Null.
+pub(super) async fn run(connection: &mut MultiplexedConnection, server: &Facts, usage: &Use) -> Trial {
+    let key = key_at(server);
+    let owner = Owner::random().to_string();
+    let ttl = crate::words::millis(usage.ttl).max(1);
+
+    let command = if usage.is_probe { "LOCK.ACQUIRE" } else { "LOCK.RENEW" };
+    let reply = connection.send_packed_command(cmd(command).arg(&key).arg(&owner).arg(ttl)).await;
+
+    if let Ok(Value::Int(_)) = reply {
+        // If this fails, the lock expires. It is in nobody's way meanwhile.
+        let _ = connection.send_packed_command(cmd("LOCK.RELEASE").arg(&key).arg(&owner)).await;
+    }
+
+    match reply {
+        Ok(Value::ServerError(error)) => judge(&error),
+        Ok(_) => Trial::Accepted,
+        Err(error) => Trial::Refused(format!("no reply: {error}")),
+    }
+}
+
+fn judge(error: &redis::ServerError) -> Trial {
+    let details = error.details().unwrap_or_default();
+
+    match error.code() {
+        "NOPERM" | "MOVED" | "ASK" => Trial::Unknown,
+        "ERR" if details.starts_with("unknown command") => Trial::UnknownCommand,
+        code => Trial::Refused(format!("{code} {details}")),
+    }
+}
+
+/// A key that this server decides on.
+fn key_at(server: &Facts) -> String {
+    let slots = first_slots(&server.members).unwrap_or(0..=SLOTS);
+    let mut keys = (0..u32::MAX).map(|number| format!("redislock:doctor:{number}"));
+
+    keys.find(|key| slots.contains(&slot_of(key))).unwrap_or_default()
+}
+
+/// The first range of slots that CLUSTER NODES shows for the server itself.
+fn first_slots(members: &str) -> Option<RangeInclusive<u16>> {
+    let own = members.lines().find(|line| line.contains("myself,"))?;
+    let range = own.split_whitespace().nth(8)?;
+    let (first, last) = range.split_once('-').unwrap_or((range, range));
+
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+/// CRC-16/XMODEM, as a cluster computes it for a key without a hash tag.
+fn slot_of(key: &str) -> u16 {
+    let mut crc = 0u16;
+
+    for byte in key.bytes() {
+        crc ^= u16::from(byte) << 8;
+        for _ in 0..8 {
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+        }
+    }
+
+    crc % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_is_in_a_slot_of_the_server() {
+        let members = "a 10.0.0.1:1@2 master - 0 0 1 connected 0-76\nb 10.0.0.2:1@2 myself,master - 0 0 2 connected 77 90-99";
+        let server = Facts { members: members.into(), ..Facts::default() };
+
+        assert_eq!(slot_of("foo"), 12_182);
+        assert_eq!(slot_of(&key_at(&server)), 77);
+    }
+}
