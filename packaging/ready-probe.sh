@@ -1,0 +1,61 @@
+#!/bin/sh
+# A readiness probe for a server that keeps locks. A rolling restart may stop the next server when this one is ready:
+#
+# - the module is loaded, and so is the data;
+# - a replica follows its primary, and with the setting `replicas` it could take over without a quarantine;
+# - a primary with that setting has a majority. It is ready in a quarantine, too, since holders must reach it;
+# - in a cluster, the state of the cluster is ok.
+#
+# A new primary is not ready before its replicas run, so a StatefulSet needs `podManagementPolicy: Parallel`, and its
+# Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/failover.md has the procedures.
+#
+# Exit status: 0 if the server is ready. Otherwise 1, and it prints why.
+#
+#   REDISLOCK_HOST, REDISLOCK_PORT   this server (127.0.0.1, 6379)
+#   REDISLOCK_USER, REDISCLI_AUTH    the login (none). It needs INFO, and in a cluster CLUSTER INFO
+#   REDISLOCK_CLI                    the client program (redis-cli, or else valkey-cli)
+#   REDISLOCK_CLI_OPTIONS            its options, such as "--tls --cacert /tls/ca.crt" (none)
+#
+# It needs only sh and the client program.
+set -uf
+
+cli=${REDISLOCK_CLI:-$(command -v redis-cli || echo valkey-cli)}
+CR=$(printf '\r')
+
+not_ready() {
+    printf 'not ready: %s\n' "$*"
+    exit 1
+}
+
+# here COMMAND...: sends a command to this server.
+here() {
+    # shellcheck disable=SC2086 # the options are several words
+    "$cli" ${REDISLOCK_CLI_OPTIONS:-} ${REDISLOCK_USER:+--user "$REDISLOCK_USER"} \
+        -h "${REDISLOCK_HOST:-127.0.0.1}" -p "${REDISLOCK_PORT:-6379}" "$@" 2>&1
+}
+
+# has FIELD:VALUE: whether a line of the last reply begins with this.
+has() {
+    case $reply in *"$CR"?"$1"*) return 0 ;; esac
+    return 1
+}
+
+reply=$(here INFO everything)
+
+has role: || not_ready "the server does not answer INFO: $reply"
+has module:name=lock, || not_ready "the redislock module is not loaded"
+has loading:0 || not_ready "the server is loading its data"
+
+if has role:slave; then
+    has master_link_status:up || not_ready "this replica does not follow its primary"
+    ! has lock_failover_ready:0 || not_ready "this replica could not take over without a quarantine"
+else
+    ! has lock_majority:0 || not_ready "no majority of the replicas confirms grants"
+fi
+
+if has cluster_enabled:1; then
+    case $(here CLUSTER INFO) in
+    *cluster_state:ok*) ;;
+    *) not_ready "the state of the cluster is not ok" ;;
+    esac
+fi

@@ -1,0 +1,399 @@
+#!/bin/sh
+# Run this before you stop a server that keeps locks: as a preStop hook, as ExecStop, or by hand. It waits until the group
+# can spare the server. If the server is a primary, it then makes a replica the primary, under Sentinel or in a cluster.
+# It does not stop the server. docs/failover.md has the procedures.
+#
+# Exit status: 0 if the server can stop now, 1 if that may cost a pause or a quarantine. It usually takes a few seconds.
+# Allow it 60 s (terminationGracePeriodSeconds, TimeoutStopSec).
+#
+#   REDISLOCK_HOST, REDISLOCK_PORT   this server (127.0.0.1, 6379)
+#   REDISLOCK_USER, REDISCLI_AUTH    the login, which must work on all servers of the group (none)
+#   REDISLOCK_CLI                    the client program (redis-cli, or else valkey-cli)
+#   REDISLOCK_CLI_OPTIONS            its options for every connection, such as "--tls --cacert /tls/ca.crt" (none)
+#   REDISLOCK_SENTINELS              the Sentinels, as "host:port host:port", where the port may be left out (26379).
+#                                    A cluster needs none. The hook finds the name of the group by itself
+#   REDISLOCK_SENTINEL_USER, REDISLOCK_SENTINEL_AUTH   the login of the Sentinels (none)
+#   REDISLOCK_WAIT                   for how many seconds it waits for missing replicas before it goes on (20)
+#
+# It needs only sh and the client program. Where `timeout` exists, it also gives up on a Sentinel or server that hangs.
+set -uf
+
+host=${REDISLOCK_HOST:-127.0.0.1}
+port=${REDISLOCK_PORT:-6379}
+cli=${REDISLOCK_CLI:-$(command -v redis-cli || echo valkey-cli)}
+sentinels=${REDISLOCK_SENTINELS:-}
+wait_seconds=${REDISLOCK_WAIT:-20}
+
+# A default lease has at least 20 s left. The pause is shorter, so it costs no lease even if the hook is killed.
+PAUSE_MILLISECONDS=15000
+CATCH_UP_SECONDS=3
+SWITCH_SECONDS=8
+SETTLE_SECONDS=15
+NO_PINGS=3600
+CR=$(printf '\r')
+
+time_limit=
+if command -v timeout >/dev/null; then
+    time_limit="timeout 3"
+fi
+
+# --- Talking to servers ---------------------------------------------------------------------------------------------
+
+say() {
+    printf 'stop-hook: %s\n' "$*" >&2
+}
+
+fail() {
+    say "$@"
+    exit 1
+}
+
+# here COMMAND...: sends a command to this server.
+here() {
+    # shellcheck disable=SC2086 # the options are several words
+    "$cli" ${REDISLOCK_CLI_OPTIONS:-} ${REDISLOCK_USER:+--user "$REDISLOCK_USER"} -h "$host" -p "$port" "$@"
+}
+
+# at HOST:PORT COMMAND...: sends a command to another server.
+at() (
+    other_port=${1##*:}
+    other_host=${1%:*}
+    shift
+
+    # An IPv6 address may stand in brackets.
+    other_host=${other_host#\[}
+    other_host=${other_host%\]}
+
+    # shellcheck disable=SC2086 # the options are several words
+    $time_limit "$cli" ${REDISLOCK_CLI_OPTIONS:-} ${REDISLOCK_USER:+--user "$REDISLOCK_USER"} \
+        -h "$other_host" -p "$other_port" "$@" 2>/dev/null
+)
+
+# at_sentinel HOST:PORT COMMAND...: sends a command with the login of the Sentinels.
+at_sentinel() (
+    address=$1
+    shift
+
+    REDISLOCK_USER=${REDISLOCK_SENTINEL_USER:-}
+    unset REDISCLI_AUTH VALKEYCLI_AUTH
+    if [ -n "${REDISLOCK_SENTINEL_AUTH:-}" ]; then
+        export REDISCLI_AUTH="$REDISLOCK_SENTINEL_AUTH"
+    fi
+
+    at "$address" "$@"
+)
+
+# field NAME: prints one field of the INFO on standard input.
+field() {
+    while IFS= read -r line; do
+        line=${line%"$CR"}
+        case $line in "$1":*) printf '%s\n' "${line#*:}" ;; esac
+    done
+}
+
+# values NAME: prints the values of one name in the list of names and values on standard input.
+values() {
+    while IFS= read -r name && IFS= read -r value; do
+        [ "$name" != "$1" ] || printf '%s\n' "$value"
+    done
+}
+
+# count PATTERN: prints how many lines of standard input match the pattern.
+count() {
+    matches=0
+    while IFS= read -r line; do
+        # shellcheck disable=SC2254 # it is a pattern
+        case $line in $1) matches=$((matches + 1)) ;; esac
+    done
+
+    printf '%s\n' "$matches"
+}
+
+# Prints "HOST:PORT OFFSET" for each replica that is online. Tools that read the replication stream have the port 0.
+replicas() {
+    here INFO replication | while IFS=",=$CR" read -r name ip _ replica_port _ state _ offset _; do
+        case $name in slave[0-9]*:ip) ;; *) continue ;; esac
+
+        if [ "$state" = online ] && [ "$replica_port" != 0 ]; then
+            printf '%s:%s %s\n' "$ip" "$replica_port" "$offset"
+        fi
+    done
+}
+
+is_replica() {
+    [ "$(here INFO replication | field role)" = slave ]
+}
+
+# Prints HOST:PORT of this replica's primary.
+primary() {
+    here ROLE | { read -r _ && read -r ip && read -r primary_port && printf '%s:%s\n' "$ip" "$primary_port"; }
+}
+
+now() {
+    here TIME | { read -r seconds && printf '%s\n' "$seconds"; }
+}
+
+# wait_for SECONDS CONDITION...: fails if the condition does not hold in time, or if this server is gone.
+wait_for() {
+    start=$(now)
+    deadline=$((${start:-0} + $1))
+    shift
+
+    until "$@"; do
+        [ "$(now)" -le "$deadline" ] 2>/dev/null || return 1
+
+        # The client program waits after the reply. POSIX has no sleep for less than a second.
+        here -r 1 -i 0.1 PING >/dev/null
+    done
+}
+
+# --- The group ------------------------------------------------------------------------------------------------------
+
+# Whether the primary has all its replicas, and each of them could take over without a quarantine.
+is_group_complete() {
+    [ "$expected_replicas" -gt 0 ] || return 0
+
+    if is_replica; then
+        info=$(at "$(primary)" INFO lock)
+    else
+        info=$(here INFO lock)
+    fi
+
+    [ "$(printf '%s\n' "$info" | field lock_replicas_online)" = "$expected_replicas" ] &&
+        [ "$(printf '%s\n' "$info" | field lock_failover_ready)" = 1 ]
+}
+
+# A replica without a link confirms nothing, so the group does not miss it.
+can_be_spared() {
+    [ "$(here INFO replication | field master_link_status)" = down ] || is_group_complete
+}
+
+have_replicas_caught_up() {
+    written=$(here INFO replication | field master_repl_offset)
+
+    replicas | while read -r _ offset; do
+        [ "$offset" -ge "$written" ] || exit 1
+    done
+}
+
+# --- Sentinel -------------------------------------------------------------------------------------------------------
+
+# Sets `sentinel` and `group` to the first Sentinel that takes this server for a primary, and to its name for the group.
+find_sentinel() {
+    for sentinel in $sentinels; do
+        case $sentinel in *:*) ;; *) sentinel=$sentinel:26379 ;; esac
+
+        group=$(at_sentinel "$sentinel" SENTINEL MASTERS | while IFS= read -r name && IFS= read -r value; do
+            [ "$name" != name ] || candidate=$value
+            [ "$name:$value" != "runid:$run_id" ] || printf '%s\n' "$candidate"
+        done)
+        [ -z "$group" ] || return 0
+    done
+
+    return 1
+}
+
+# A Sentinel does nothing in TILT mode or during another failover. And it neither promotes nor repoints a replica that
+# it takes for down, as it does shortly after a restart.
+is_sentinel_ready() {
+    find_sentinel || return 1
+    [ "$(at_sentinel "$sentinel" INFO sentinel | field sentinel_tilt)" != 1 ] || return 1
+    [ "$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)" = master ] || return 1
+
+    healthy=$(at_sentinel "$sentinel" SENTINEL REPLICAS "$group" | values flags | count slave)
+    [ "$healthy" -ge "$(replicas | count '*')" ]
+}
+
+primary_by_sentinel() {
+    at_sentinel "$sentinel" SENTINEL GET-MASTER-ADDR-BY-NAME "$group" |
+        { read -r ip && read -r primary_port && printf '%s:%s\n' "$ip" "$primary_port"; }
+}
+
+# Whether the Sentinel has promoted a replica, which is then `new_primary`, or has given up.
+has_failover_ended() {
+    # In this order, a failover that ends between the two questions is not taken for one that has failed.
+    flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
+    named=$(primary_by_sentinel)
+    [ -n "$flags" ] && [ -n "$named" ] || return 1
+
+    if [ "$named" != "$old_primary" ]; then
+        new_primary=$named
+        return 0
+    fi
+
+    case $flags in *failover_in_progress*) return 1 ;; esac
+}
+
+have_sentinels_switched() {
+    ! find_sentinel
+}
+
+# Stops the replication stream, so that every replica can have all of it. Even a PING that the promoted replica lacks
+# would give the others a full sync, and the group a quarantine.
+pause() {
+    ping_period=$(here CONFIG GET repl-ping-replica-period | values repl-ping-replica-period)
+    [ -n "$ping_period" ] || fail "this user may not run CONFIG GET"
+
+    # A hook that was killed has left its own value. 10 is the server's default.
+    [ "$ping_period" != "$NO_PINGS" ] || ping_period=10
+
+    trap resume EXIT
+    trap 'exit 1' HUP INT TERM
+
+    reply=$(here CONFIG SET repl-ping-replica-period "$NO_PINGS")
+    [ "$reply" = OK ] || fail "CONFIG SET has failed: $reply"
+
+    reply=$(here CLIENT PAUSE "$PAUSE_MILLISECONDS" WRITE)
+    [ "$reply" = OK ] || fail "CLIENT PAUSE has failed: $reply"
+}
+
+resume() {
+    here CLIENT UNPAUSE >/dev/null
+    here CONFIG SET repl-ping-replica-period "$ping_period" >/dev/null
+
+    # Sentinel may have written the long period into the file. This also stores the new role, if the file is writable.
+    here CONFIG REWRITE >/dev/null
+    trap - EXIT
+}
+
+switch_by_sentinel() {
+    [ -n "$sentinels" ] || fail "this is a primary with replicas, and REDISLOCK_SENTINELS is not set"
+    find_sentinel || fail "no Sentinel answers that takes this server for a primary: $sentinels"
+
+    old_primary=$(primary_by_sentinel)
+    [ -n "$old_primary" ] || fail "the Sentinel $sentinel does not name the primary of $group"
+
+    pause
+    wait_for "$CATCH_UP_SECONDS" have_replicas_caught_up || say "a replica lags behind"
+
+    new_primary=
+    reply=$(at_sentinel "$sentinel" SENTINEL FAILOVER "$group")
+    wait_for "$SWITCH_SECONDS" has_failover_ended
+    [ -n "$new_primary" ] || fail "the Sentinel $sentinel has promoted no replica. Its reply was: $reply"
+
+    # Sentinel would do this only ten seconds later, and the pause must not end while this server can write.
+    reply=$(here REPLICAOF "${new_primary%:*}" "${new_primary##*:}")
+    case $reply in OK*) ;; *) fail "REPLICAOF has failed: $reply" ;; esac
+    resume
+
+    # Clients ask the Sentinels for the primary when they connect again.
+    here CLIENT KILL TYPE normal >/dev/null
+}
+
+# --- Cluster --------------------------------------------------------------------------------------------------------
+
+has_slots() {
+    here CLUSTER NODES | {
+        while read -r _ _ flags _ _ _ _ _ slots; do
+            case $flags in *myself*) [ -z "$slots" ] || exit 0 ;; esac
+        done
+        exit 1
+    }
+}
+
+# Shortly after another switch, a primary may not know yet whom a replica follows. It would refuse its vote, and no second
+# election is possible for twice the node timeout.
+is_cluster_ready() {
+    own_id=$(here CLUSTER MYID)
+    online=$(replicas | count '*')
+
+    here CLUSTER NODES | while read -r _ address flags _ _ _ _ _ slots; do
+        if [ "$flags" != master ] || [ -z "$slots" ]; then
+            continue
+        fi
+
+        known=$(at "${address%@*}" CLUSTER REPLICAS "$own_id" | count '* slave *')
+        [ "$known" -ge "$online" ] || exit 1
+    done
+}
+
+switch_in_cluster() {
+    for replica in $(replicas | while read -r address _; do printf '%s\n' "$address"; done); do
+        reply=$(at "$replica" CLUSTER FAILOVER)
+
+        if [ "$reply" = OK ] && wait_for "$SWITCH_SECONDS" is_replica; then
+            return
+        fi
+        say "$replica has not taken over. Its reply was: $reply"
+    done
+
+    is_replica || fail "no replica has taken over"
+}
+
+# Redis 6.2 can leave another replica behind the old primary, where it confirms nothing.
+repoint_replicas() {
+    replicas | while read -r address _; do
+        at "$address" CLUSTER REPLICATE "$(at "$(primary)" CLUSTER MYID)" >/dev/null
+    done
+}
+
+# --- The hook -------------------------------------------------------------------------------------------------------
+
+is_ready_to_switch() {
+    can_be_spared || return 1
+
+    if is_replica; then
+        return 0
+    elif [ "$is_cluster" = 1 ]; then
+        is_cluster_ready
+    elif [ -n "$sentinels" ]; then
+        is_sentinel_ready
+    fi
+}
+
+has_settled() {
+    [ "$(here INFO replication | field master_link_status)" = up ] || return 1
+
+    if [ "$is_cluster" = 1 ]; then
+        repoint_replicas
+        is_group_complete
+    else
+        is_group_complete && have_sentinels_switched
+    fi
+}
+
+case $wait_seconds in *[!0-9]* | 0?*) fail "REDISLOCK_WAIT must be a number of seconds: $wait_seconds" ;; esac
+
+reply=$(here INFO server 2>&1)
+run_id=$(printf '%s\n' "$reply" | field run_id)
+[ -n "$run_id" ] || fail "$host:$port does not answer INFO: $reply"
+
+is_cluster=$(here INFO cluster | field cluster_enabled)
+settings=,$(here INFO lock | field lock_settings)
+expected_replicas=0
+case $settings in *,replicas=*)
+    expected_replicas=${settings#*,replicas=}
+    expected_replicas=${expected_replicas%%,*}
+    ;;
+esac
+
+if [ "$is_cluster" = 1 ] && ! is_replica && ! has_slots; then
+    say "this primary has no slots, and can stop"
+    exit 0
+fi
+
+wait_for "$wait_seconds" is_ready_to_switch
+was_ready=$?
+
+if is_replica; then
+    [ "$was_ready" = 0 ] || fail "another replica is missing or in a full sync, so the primary may need this one"
+    say "this replica can stop"
+    exit 0
+fi
+
+if [ -z "$(replicas)" ]; then
+    [ "$expected_replicas" = 0 ] || fail "no replica is online that could take over"
+    say "this primary has no replicas, so there is nothing to switch"
+    exit 0
+fi
+
+[ "$was_ready" = 0 ] || say "a replica, a Sentinel or another shard is not ready, so the switch may cost a quarantine"
+
+if [ "$is_cluster" = 1 ]; then
+    switch_in_cluster
+else
+    switch_by_sentinel
+fi
+
+wait_for "$SETTLE_SECONDS" has_settled || fail "$(primary) has taken over, but not all replicas and Sentinels follow it"
+say "$(primary) has taken over, and this server can stop"

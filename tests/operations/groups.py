@@ -1,0 +1,244 @@
+"""The two deployments of docs/failover.md, built from the page's own configuration blocks."""
+
+import asyncio
+import binascii
+import itertools
+import re
+from abc import ABC, abstractmethod
+from contextlib import suppress
+
+from nodes import (
+    NO_ANSWER,
+    OPERATOR,
+    OPERATOR_PASSWORD,
+    PASSWORD,
+    ROOT,
+    SENTINEL_PASSWORD,
+    TOOL,
+    Node,
+    Site,
+    fields,
+    run,
+    succeeds,
+    until,
+)
+from server import MODULE, TARGET
+
+PAGE = (ROOT / "docs/failover.md").read_text()
+NEW_MODULE = f"{MODULE} replicas 2 quarantine-time 30000"
+OLD_MODULE = f"{TARGET / 'variants/ba12e22'} replicas 2 max-ttl 60000"
+"""Version 0.3.0 with the settings that its manual gave. `make variants` builds it."""
+UPGRADED_MODULE = f"{MODULE} replicas 2 max-ttl 60000"
+SLOTS = 16_384
+
+
+def block(title: str) -> str:
+    """The configuration block of the page that begins with this comment."""
+    found = re.search(f"```text\n# {title}\n(.*?)```", PAGE, re.DOTALL)
+    assert found, f"docs/failover.md has no block '{title}'"
+    return found[1]
+
+
+def operator(where: str) -> str:
+    """The line for a user with the rights that the page names for the scripts."""
+    found = re.search(f"^\\| {where} \\| `(.*)` \\|$", PAGE, re.MULTILINE)
+    assert found, f"docs/failover.md names no rights for {where}"
+    return f"user {OPERATOR} on >{OPERATOR_PASSWORD} {found[1]}\n"
+
+
+def slot_of(key: str) -> int:
+    tag = key.removeprefix("{").partition("}")[0]
+    return binascii.crc_hqx(tag.encode(), 0) % SLOTS
+
+
+def key_in(slot: int, name: str) -> str:
+    """A key with this name in this slot."""
+    tag = next(number for number in itertools.count() if slot_of(str(number)) == slot)
+    return f"{{{tag}}}{name}"
+
+
+class Deployment(ABC):
+    """Servers with the setting `replicas`."""
+
+    slots: tuple[int, ...]
+    """One slot of each shard, in which the load takes its locks."""
+
+    def __init__(self, site: Site, module: str = NEW_MODULE) -> None:
+        self.site = site
+        self.module = module
+        self.servers: list[Node] = []
+
+    @abstractmethod
+    async def configure(self, server: Node) -> None:
+        """Writes the configuration file with which this server joins now."""
+
+    @abstractmethod
+    async def primary_of(self, key: str) -> Node:
+        """Asks where the key is, as a client does."""
+
+    @abstractmethod
+    def url(self) -> str:
+        """The address for the command-line tool."""
+
+    def common_configuration(self) -> str:
+        text = block("redis.conf of every server")
+        advised = "/usr/lib/redis/modules/libredislock.so replicas 2 quarantine-time 30000"
+        assert advised in text
+
+        return text.replace(advised, self.module).replace("bind *\n", "")
+
+    def at(self, port: object) -> Node:
+        return next(node for node in self.site.nodes if str(node.port) == str(port))
+
+    def tool(self) -> list[str]:
+        """The command-line tool with the options for this deployment. It needs the password in REDISCLI_AUTH."""
+        certificates = ["--cacert", str(self.site.authority)] if self.site.tls else []
+        return [str(TOOL), "--node", self.url(), "--node-timeout", "5s", *certificates]
+
+    async def add_server(self) -> Node:
+        server = Node(self.site)
+        await self.configure(server)
+        await server.start()
+
+        self.servers.append(server)
+        return server
+
+    async def primaries(self) -> list[Node]:
+        return [server for server in self.servers if await server.is_primary()]
+
+    async def replicas(self) -> list[Node]:
+        return [server for server in self.servers if not await server.is_primary()]
+
+    async def end_first_quarantine(self, servers: list[Node]) -> None:
+        """The last step of the setup, for these new servers."""
+        for server in servers:
+            await server.becomes_ready()
+
+        for server in servers:
+            if await server.is_primary():
+                await server.ask("LOCK.QUARANTINE", "END")
+
+        for server in servers:
+            await server.shows(lock_quarantine=0)
+
+    async def satisfies_the_doctor(self) -> None:
+        """Sentinels and members of a cluster take a moment to learn of each other, so this asks more than once."""
+        said = ""
+
+        async def is_silent() -> bool:
+            nonlocal said
+            outcome = await run(*self.tool(), "doctor", REDISCLI_AUTH=PASSWORD)
+            said = outcome.output
+            return outcome.status == 0 and not said
+
+        try:
+            await until("the doctor is silent", is_silent, pause=1)
+        except AssertionError as failure:
+            raise AssertionError(said) from failure
+
+
+class SentinelGroup(Deployment):
+    """A primary, two replicas and three Sentinels."""
+
+    slots = (0,)
+
+    def __init__(self, site: Site, module: str = NEW_MODULE) -> None:
+        super().__init__(site, module)
+        self.sentinels: list[Node] = []
+
+    async def start(self) -> None:
+        for _ in range(3):
+            await self.add_server()
+        await self.end_first_quarantine(self.servers)
+
+        # A busy test machine must not look like a failed server.
+        text = block("sentinel.conf").replace("10.0.0.1 6379", f"127.0.0.1 {self.servers[0].port}")
+        text = text.replace("locks 5000", "locks 30000") + operator("Sentinels")
+
+        for _ in range(3):
+            sentinel = Node(self.site, is_sentinel=True)
+            sentinel.configure(text)
+            await sentinel.start()
+            self.sentinels.append(sentinel)
+
+        await until("the Sentinels know each other", self._sentinels_know_each_other)
+
+    async def _sentinels_know_each_other(self) -> bool:
+        states = [fields(await sentinel.ask("SENTINEL", "MASTER", "locks")) for sentinel in self.sentinels]
+        return all(state["num-other-sentinels"] == "2" for state in states)
+
+    async def configure(self, server: Node) -> None:
+        text = self.common_configuration() + operator("servers under Sentinel")
+
+        if self.servers:
+            primary = await self.primary_of("") if self.sentinels else self.servers[0]
+            text += block("redis.conf of each replica").replace("10.0.0.1 6379", f"127.0.0.1 {primary.port}")
+
+        server.configure(text)
+
+    async def primary_of(self, key: str) -> Node:
+        _, port = await self.sentinels[0].ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks")
+        return self.at(port)
+
+    def url(self) -> str:
+        scheme = "rediss" if self.site.tls else "redis"
+        addresses = ",".join(sentinel.address for sentinel in self.sentinels)
+        return f"{scheme}-sentinel://{addresses}/locks?sentinel_password={SENTINEL_PASSWORD}"
+
+
+class Cluster(Deployment):
+    """Two shards, each with a primary and two replicas."""
+
+    slots = (0, SLOTS - 1)
+
+    async def start(self) -> None:
+        # `redis-cli --cluster create` would want a third shard, which adds only time.
+        first = await self.add_server()
+        second = await self.add_server()
+        await first.ask("CLUSTER", "ADDSLOTS", *range(SLOTS // 2))
+        await second.ask("CLUSTER", "ADDSLOTS", *range(SLOTS // 2, SLOTS))
+        await first.ask("CLUSTER", "SET-CONFIG-EPOCH", 1)
+        await second.ask("CLUSTER", "SET-CONFIG-EPOCH", 2)
+
+        primaries = {await self.add_server(): primary for primary in (first, first, second, second)}
+        for one, other in itertools.combinations(self.servers, 2):
+            await one.ask("CLUSTER", "MEET", "127.0.0.1", other.port)
+        await self.agrees()
+
+        for replica, primary in primaries.items():
+            await replica.ask("CLUSTER", "REPLICATE", await primary.ask("CLUSTER", "MYID"))
+        await self.end_first_quarantine(self.servers)
+        await self.agrees()
+
+    async def agrees(self) -> None:
+        """Waits until all members have the same view of the cluster."""
+
+        async def view(server: Node) -> frozenset[tuple[str, ...]]:
+            members = [line.split() for line in (await server.ask("CLUSTER", "NODES")).splitlines()]
+            return frozenset((node_id, primary, *rest[4:]) for node_id, _, _, primary, *rest in members)
+
+        async def have_one_view() -> bool:
+            views = set(await asyncio.gather(*map(view, self.servers)))
+            return len(views) == 1 and len(views.pop()) == len(self.servers)
+
+        await until("all members agree", have_one_view)
+
+    async def configure(self, server: Node) -> None:
+        text = self.common_configuration() + block("redis.conf of every member")
+        server.configure(text + operator("members of a cluster"))
+
+    async def primary_of(self, key: str) -> Node:
+        for server in self.servers:
+            with suppress(*NO_ANSWER):
+                for first, last, (_, port, *_), *_ in await server.ask("CLUSTER", "SLOTS"):
+                    if first <= slot_of(key) <= last:
+                        return self.at(port)
+
+        raise OSError(f"no member knows where {key} is")
+
+    def url(self) -> str:
+        return "redis-cluster://" + ",".join(server.address for server in self.servers)
+
+    async def manage(self, *words: object) -> None:
+        """Runs `redis-cli --cluster`."""
+        await succeeds(self.site.cli, "--cluster", *words, REDISCLI_AUTH=PASSWORD)

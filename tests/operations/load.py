@@ -1,0 +1,179 @@
+"""The users of a deployment during a procedure: long holders, and a stream of short locks on each shard."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from subprocess import PIPE
+from typing import Any
+
+from groups import Deployment, key_in
+from nodes import BOUND, PASSWORD, fields, until
+from server import ServerError
+
+TTL = 30_000
+HOLDERS_PER_SHARD = 3
+TRANSIENT = ("NOREPLICAS", "READONLY", "UNBLOCKED", "MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN")
+
+
+class LongHolder:
+    """`redislock exec` with its default lease, and a command that runs until its input ends."""
+
+    def __init__(self, deployment: Deployment, key: str, process: asyncio.subprocess.Process) -> None:
+        self._deployment = deployment
+        self._key = key
+        self._process = process
+
+    @classmethod
+    async def start(cls, deployment: Deployment, key: str) -> "LongHolder":
+        command = [*deployment.tool(), "exec", "--key", key, "--wait", f"{BOUND}s", "sh", "-c", "echo held; exec cat"]
+        environment = os.environ | {"REDISCLI_AUTH": PASSWORD}
+        process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
+
+        holder = cls(deployment, key, process)
+        deployment.site.cleanup.push_async_callback(holder._kill)
+
+        assert process.stdout
+        assert await process.stdout.readline() == b"held\n", await process.communicate()
+        return holder
+
+    async def _kill(self) -> None:
+        with suppress(ProcessLookupError):
+            self._process.kill()
+        await self._process.communicate(b"")
+
+    async def _time_left(self) -> int:
+        primary = await self._deployment.primary_of(self._key)
+        lock = await primary.ask("LOCK.INFO", self._key)
+        assert lock, f"{self._key} is not held any more"
+
+        return int(fields(fields(lock)["holders"][0])["ttl"])
+
+    async def renews(self) -> None:
+        """Waits for the next renewal."""
+        least = TTL
+
+        async def has_renewed() -> bool:
+            nonlocal least
+            assert self._process.returncode is None, await self._process.communicate()
+
+            left = await self._time_left()
+            least = min(least, left)
+            return left > least + 1000
+
+        await until(f"{self._key} is renewed", has_renewed, pause=0.5)
+
+    async def finishes(self) -> None:
+        """The tool exits with 0 only if it has held the lock all the time."""
+        assert self._process.stdin
+        self._process.stdin.close()
+
+        _, errors = await self._process.communicate()
+        assert self._process.returncode == 0, f"{self._key}: {errors.decode()}"
+
+
+class ShortLocks:
+    """Takes, renews and releases one key again and again, with plain commands."""
+
+    def __init__(self, deployment: Deployment, key: str) -> None:
+        self._deployment = deployment
+        self._key = key
+        self.completed = 0
+        self.quarantine_errors = 0
+        self.faults: list[str] = []
+
+    async def _send(self, command: str, *arguments: object) -> Any:
+        """Repeats a command until it gets a reply that is no transient error."""
+        redirected_to = None
+
+        while True:
+            try:
+                server = redirected_to or await self._deployment.primary_of(self._key)
+                return await server.ask(command, self._key, *arguments, is_asking=bool(redirected_to))
+            except (OSError, EOFError):
+                redirected_to = None
+            except ServerError as error:
+                code = str(error).split()[0]
+                if code not in (*TRANSIENT, "ASK"):
+                    raise
+                redirected_to = self._deployment.at(str(error).rpartition(":")[2]) if code == "ASK" else None
+
+            await asyncio.sleep(0.05)
+
+    async def run(self) -> None:
+        last_token = 0
+
+        while True:
+            await asyncio.sleep(0.1)
+
+            try:
+                # LOCK.REENTER with HOLD can be repeated after a lost reply.
+                grant = await self._send("LOCK.REENTER", "short", TTL, "HOLD", 1)
+                renewed = await self._send("LOCK.RENEW", "short", TTL)
+                await self._send("LOCK.RELEASE", "short", "ALL")
+            except ServerError as error:
+                if str(error).startswith("QUARANTINE"):
+                    self.quarantine_errors += 1
+                else:
+                    self.faults.append(str(error))
+                continue
+
+            _, token = grant or (0, 0)
+            if token <= last_token or renewed != token:
+                self.faults.append(f"after the token {last_token}: granted {token}, renewed {renewed}")
+
+            last_token = max(token, last_token)
+            self.completed += 1
+
+    async def go_on(self) -> None:
+        """Waits for a whole further lock."""
+        before = self.completed
+
+        async def has_completed_one() -> bool:
+            return self.completed > before + 1
+
+        await until(f"{self._key} is granted", has_completed_one)
+
+
+class Load:
+    """All users of one deployment."""
+
+    def __init__(self, holders: list[LongHolder], streams: list[ShortLocks]) -> None:
+        self.holders = holders
+        self.streams = streams
+
+    async def holders_renew(self) -> None:
+        await asyncio.gather(*(holder.renews() for holder in self.holders))
+
+    async def short_locks_go_on(self) -> None:
+        await asyncio.gather(*(stream.go_on() for stream in self.streams))
+
+
+@asynccontextmanager
+async def under_load(deployment: Deployment, *, allows_quarantine: bool = False) -> AsyncIterator[Load]:
+    """Fails if a holder loses its lock within the block. Unless that is allowed, it also fails after a quarantine."""
+    keys = [key_in(slot, f"long{number}") for slot in deployment.slots for number in range(HOLDERS_PER_SHARD)]
+    holders = [await LongHolder.start(deployment, key) for key in keys]
+    streams = [ShortLocks(deployment, key_in(slot, "short")) for slot in deployment.slots]
+    load = Load(holders, streams)
+    tasks = [asyncio.create_task(stream.run()) for stream in streams]
+
+    try:
+        await load.short_locks_go_on()
+        yield load
+
+        await load.holders_renew()
+        if not allows_quarantine:
+            assert not any(stream.quarantine_errors for stream in streams), "there was a quarantine"
+            await load.short_locks_go_on()
+            assert [stream.faults for stream in streams] == [[]] * len(streams), [it.faults for it in streams]
+
+        await asyncio.gather(*(holder.finishes() for holder in holders))
+    finally:
+        for task in tasks:
+            task.cancel()
+
+        # A stream that has crashed says why.
+        for task in tasks:
+            with suppress(asyncio.CancelledError):
+                await task

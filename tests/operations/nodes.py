@@ -1,0 +1,257 @@
+"""Servers that start from a configuration file, and the programs that an operator runs against them."""
+
+import asyncio
+import os
+import re
+import shutil
+import signal
+import ssl
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from subprocess import DEVNULL, PIPE, STDOUT
+from typing import Any
+
+from server import SERVERS, ServerError, _reserve_port, encode, read
+
+ROOT = Path(__file__).resolve().parents[2]
+TOOL = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "debug/redislock"
+PASSWORD = "a-long-password"
+SENTINEL_PASSWORD = "a-sentinel-password"
+OPERATOR = "operator"
+OPERATOR_PASSWORD = "an-operators-password"
+BOUND = 90
+"""How long a test waits for what must happen soon, in seconds."""
+NO_ANSWER = (OSError, EOFError, ServerError)
+CERTIFICATES = {"cert": "server.crt", "key": "server.key", "ca-cert": "ca.crt"}
+
+
+async def until(what: str, condition: Callable[[], Awaitable[object]], pause: float = 0.2) -> None:
+    """Waits until the condition holds. A server that is down or gives an error does not fulfil it."""
+    deadline = time.monotonic() + BOUND
+
+    while True:
+        with suppress(*NO_ANSWER):
+            if await condition():
+                return
+
+        assert time.monotonic() < deadline, f"not within {BOUND} s: {what}"
+        await asyncio.sleep(pause)
+
+
+def fields(reply: list[Any]) -> dict[str, Any]:
+    """A flat list of names and values as a map."""
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+@dataclass
+class Outcome:
+    """How a program has ended."""
+
+    status: int
+    output: str
+
+
+async def run(*words: object, **environment: str) -> Outcome:
+    """Runs a program to its end."""
+    arguments = [str(word) for word in words]
+    process = await asyncio.create_subprocess_exec(
+        *arguments, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, env=os.environ | environment
+    )
+
+    try:
+        output, _ = await process.communicate()
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+
+    return Outcome(await process.wait(), output.decode(errors="replace"))
+
+
+async def succeeds(*words: object, **environment: str) -> None:
+    outcome = await run(*words, **environment)
+    assert outcome.status == 0, f"{words}: {outcome}"
+
+
+class Site:
+    """What the servers of one test share: a folder, the server's programs, and certificates."""
+
+    def __init__(self, server: str, folder: Path, cleanup: AsyncExitStack) -> None:
+        self.server = server
+        self.folder = folder
+        self.cleanup = cleanup
+        self.nodes: list[Node] = []
+        self.tls: ssl.SSLContext | None = None
+        self.authority = folder / "ca.crt"
+
+        program = (SERVERS / server / "redis-server").resolve()
+        own_cli = program.with_name(program.name.replace("-server", "-cli"))
+        self.cli = own_cli if own_cli != program and own_cli.exists() else Path(shutil.which("redis-cli") or "")
+
+        # The scripts get a PATH with nothing but the client program.
+        self.path = folder / "bin"
+        self.path.mkdir()
+        (self.path / self.cli.name).symlink_to(self.cli)
+
+    async def use_tls(self) -> None:
+        """Makes all servers that start later accept only TLS."""
+        new = ("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1")
+        authority_key = self.folder / "ca.key"
+        await succeeds(
+            *new,
+            *("-subj", "/CN=authority", "-keyout", authority_key, "-out", self.authority),
+            *("-addext", "keyUsage=keyCertSign"),
+        )
+        await succeeds(
+            *new,
+            *("-subj", "/CN=server", "-keyout", self.folder / "server.key", "-out", self.folder / "server.crt"),
+            *("-CA", self.authority, "-CAkey", authority_key),
+            *("-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"),
+        )
+
+        self.tls = ssl.create_default_context(cafile=self.authority)
+
+    def logs(self) -> str:
+        """The end of each server's log, for the report of a failure."""
+        files = {node.port: node.folder / "log" for node in self.nodes}
+        tails = {port: file.read_text().splitlines()[-25:] for port, file in files.items() if file.exists()}
+
+        return "\n".join(f"    {port}: {line}" for port, lines in tails.items() for line in lines)
+
+
+class Node:
+    """A server or a Sentinel. It keeps its port and its folder when it restarts."""
+
+    def __init__(self, site: Site, *, is_sentinel: bool = False) -> None:
+        self.site = site
+        self.is_sentinel = is_sentinel
+        self.port = site.cleanup.enter_context(_reserve_port())
+        self.address = f"127.0.0.1:{self.port}"
+        self.folder = site.folder / str(self.port)
+        self.file = self.folder / "server.conf"
+        self._process: asyncio.subprocess.Process | None = None
+
+        self.folder.mkdir()
+        site.nodes.append(self)
+        site.cleanup.push_async_callback(self._kill)
+
+    def configure(self, text: str) -> None:
+        """Writes the configuration file anew."""
+        lines = [text, "bind 127.0.0.1", "logfile log", f"port {self.port}"]
+
+        if self.site.tls:
+            lines += ["port 0", f"tls-port {self.port}", "tls-replication yes", "tls-auth-clients no"]
+            lines += [f"tls-{kind}-file {self.site.folder}/{name}" for kind, name in CERTIFICATES.items()]
+        if not self.is_sentinel:
+            lines.append("repl-diskless-sync-delay 0")
+
+        self.file.write_text("\n".join(lines) + "\n")
+
+    def edit(self, pattern: str, replacement: str) -> None:
+        """Changes the configuration file."""
+        text, count = re.subn(pattern, replacement, self.file.read_text())
+        assert count, f"{self.file} lacks {pattern}"
+        self.file.write_text(text)
+
+    async def start(self) -> None:
+        # After a stall of 2 s, a Sentinel does nothing for 30 s. That of Redis 6.2 can't be told to tolerate more.
+        is_old_sentinel = self.is_sentinel and self.site.server == "redis-6.2"
+        program = SERVERS / ("default" if is_old_sentinel else self.site.server) / "redis-server"
+        options = ["--sentinel"] if self.is_sentinel else []
+
+        self._process = await asyncio.create_subprocess_exec(
+            program, self.file, *options, cwd=self.folder, start_new_session=True
+        )
+        await until(f"{self.address} starts", lambda: self.ask("PING"), pause=0.05)
+
+        if self.is_sentinel:
+            with suppress(ServerError):
+                await self.ask("SENTINEL", "DEBUG", "tilt-trigger", 60_000)
+
+    async def stop(self) -> None:
+        """Stops it as systemd and Kubernetes do."""
+        process = self._process
+        assert process
+
+        # A server that is writing its first append-only file ignores the signal.
+        async def has_stopped() -> bool:
+            with suppress(ProcessLookupError):
+                process.terminate()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(process.wait(), 2)
+            return process.returncode is not None
+
+        await until(f"{self.address} stops", has_stopped)
+
+    async def _kill(self) -> None:
+        if self._process and self._process.returncode is None:
+            # The group includes a child that saves, which would write into the folder while that is removed.
+            os.killpg(self._process.pid, signal.SIGKILL)
+            await self._process.wait()
+
+    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Opens a connection, and logs in."""
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.port, ssl=self.site.tls)
+        writer.write(encode("AUTH", SENTINEL_PASSWORD if self.is_sentinel else PASSWORD))
+
+        try:
+            await read(reader)
+        except BaseException:
+            writer.close()
+            raise
+
+        return reader, writer
+
+    async def ask(self, *command: object, is_asking: bool = False) -> Any:
+        """Sends one command on a connection of its own; after ASKING, if a cluster has redirected it here."""
+        reader, writer = await self.connect()
+
+        with closing(writer):
+            if is_asking:
+                writer.write(encode("ASKING"))
+                await read(reader)
+
+            writer.write(encode(*command))
+            return await read(reader)
+
+    async def info(self) -> dict[str, str]:
+        lines: list[str] = (await self.ask("INFO", "everything")).splitlines()
+        return dict(line.split(":", 1) for line in lines if ":" in line)
+
+    async def shows(self, **expected: object) -> None:
+        """Waits until these fields of INFO have these values."""
+
+        async def matches() -> bool:
+            info = await self.info()
+            return all(info.get(name) == str(value) for name, value in expected.items())
+
+        await until(f"{self.address} shows {expected}", matches)
+
+    async def is_primary(self) -> bool:
+        role: str = (await self.ask("ROLE"))[0]
+        return role == "master"
+
+    async def script(self, name: str, **environment: str) -> Outcome:
+        """Runs a script of packaging/ for this server."""
+        sentinels = [node.address for node in self.site.nodes if node.is_sentinel]
+        usual = {
+            "PATH": str(self.site.path),
+            "REDISLOCK_PORT": str(self.port),
+            "REDISLOCK_USER": OPERATOR,
+            "REDISCLI_AUTH": OPERATOR_PASSWORD,
+            "REDISLOCK_CLI_OPTIONS": f"--tls --cacert {self.site.authority}" if self.site.tls else "",
+            "REDISLOCK_SENTINELS": " ".join(sentinels),
+            "REDISLOCK_SENTINEL_USER": OPERATOR,
+            "REDISLOCK_SENTINEL_AUTH": OPERATOR_PASSWORD,
+            "REDISLOCK_WAIT": str(BOUND),
+        }
+
+        return await run(ROOT / "packaging" / name, **usual | environment)
+
+    async def becomes_ready(self) -> None:
+        async def is_ready() -> bool:
+            return (await self.script("ready-probe.sh")).status == 0
+
+        await until(f"{self.address} is ready", is_ready)

@@ -1,0 +1,332 @@
+"""The procedures of docs/failover.md, and what the two scripts do where a switch is not possible."""
+
+import asyncio
+import shutil
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+
+from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
+from load import under_load
+from nodes import PASSWORD, Node, Site, fields, succeeds, until
+from server import encode, read
+
+Procedure = Callable[[Site], Awaitable[None]]
+PROCEDURES: list[Procedure] = []
+
+
+def procedure(test: Procedure) -> Procedure:
+    PROCEDURES.append(test)
+    return test
+
+
+async def restart_in_order(deployment: Deployment, order: list[Node], *, rewrites_files: bool) -> None:
+    """A rolling restart. A StatefulSet writes the configuration file anew for each start."""
+    for server in order:
+        hook = await server.script("stop-hook.sh")
+        assert hook.status == 0, hook
+        assert not await server.is_primary()
+        await has_the_usual_ping_period(server)
+
+        await server.stop()
+        if rewrites_files:
+            await deployment.configure(server)
+        await server.start()
+        await server.becomes_ready()
+
+
+async def has_the_usual_ping_period(server: Node) -> None:
+    assert await server.ask("CONFIG", "GET", "repl-ping-replica-period") == ["repl-ping-replica-period", "10"]
+    assert "-period 3600" not in server.file.read_text()
+
+
+async def restart_replicas_first(deployment: Deployment) -> None:
+    await deployment.satisfies_the_doctor()
+
+    async with under_load(deployment):
+        order = await deployment.replicas() + await deployment.primaries()
+        await restart_in_order(deployment, order, rewrites_files=False)
+
+    await deployment.satisfies_the_doctor()
+
+
+async def upgrade_primaries_first(deployment: Deployment) -> None:
+    """A StatefulSet ignores roles. Its worst order always takes a primary next, if one is left."""
+    deployment.module = UPGRADED_MODULE
+    remaining = list(deployment.servers)
+
+    async with under_load(deployment):
+        while remaining:
+            primaries = [server for server in remaining if await server.is_primary()]
+            server = (primaries or remaining)[0]
+            remaining.remove(server)
+            await restart_in_order(deployment, [server], rewrites_files=True)
+
+    await deployment.satisfies_the_doctor()
+
+
+@procedure
+async def sentinel_rolling_restart_over_tls(site: Site) -> None:
+    await site.use_tls()
+    group = SentinelGroup(site)
+    await group.start()
+    await restart_replicas_first(group)
+
+
+@procedure
+async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
+    group = SentinelGroup(site, OLD_MODULE)
+    await group.start()
+    await upgrade_primaries_first(group)
+
+
+@procedure
+async def cluster_rolling_restart(site: Site) -> None:
+    cluster = Cluster(site)
+    await cluster.start()
+    await restart_replicas_first(cluster)
+
+
+@procedure
+async def cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
+    cluster = Cluster(site, OLD_MODULE)
+    await cluster.start()
+    await upgrade_primaries_first(cluster)
+
+
+@procedure
+async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    old = group.servers[0]
+
+    async with under_load(group, allows_quarantine=True) as load:
+        # The old primary confirms grants until Sentinel repoints the other replica. That may take only a moment, so
+        # the replica that is promoted lacks a grant for sure only if the other one does not hear of the switch.
+        promoted, other = group.servers[1:]
+        await other.ask("CONFIG", "SET", "replica-priority", 0)
+        await other.ask("ACL", "SETUSER", "default", "-slaveof", "-replicaof")
+        await until("Sentinel begins a failover", lambda: fails_over_to(group.sentinels[0], promoted))
+
+        await promoted.shows(role="master")
+        await old.ask("LOCK.ACQUIRE", "lost", "owner", 1000)
+        await other.ask("ACL", "SETUSER", "default", "+@all")
+        await other.ask("REPLICAOF", "127.0.0.1", promoted.port)
+
+        await promoted.shows(lock_quarantine_cause="full_sync")
+        await load.holders_renew()
+
+    assert int((await promoted.info())["lock_reclaims"]) > 0
+
+
+async def fails_over_to(sentinel: Node, replica: Node) -> bool:
+    """Sends SENTINEL FAILOVER, as soon as the Sentinel would choose this replica."""
+    replicas = map(fields, await sentinel.ask("SENTINEL", "REPLICAS", "locks"))
+    candidates = [int(known["port"]) for known in replicas if known["slave-priority"] != "0"]
+
+    return candidates == [replica.port] and bool(await sentinel.ask("SENTINEL", "FAILOVER", "locks"))
+
+
+async def set_replicas(group: SentinelGroup, count: int) -> None:
+    """Changes the setting, which begins a quarantine."""
+    group.module = group.module.replace(f"replicas {5 - count}", f"replicas {count}")
+    (primary,) = await group.primaries()
+
+    for server in [*await group.replicas(), primary]:
+        if group.site.server != "redis-6.2":
+            await server.ask("CONFIG", "SET", "lock.replicas", count)
+            await server.ask("CONFIG", "REWRITE")
+            continue
+
+        await server.stop()
+        server.edit(r"replicas \d", f"replicas {count}")
+        await server.start()
+        if server is not primary:
+            await server.shows(master_link_status="up")
+
+    await primary.shows(lock_majority=1, lock_quarantine_cause="start")
+
+
+@procedure
+async def more_and_fewer_replicas(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary = group.servers[0]
+
+    async with under_load(group, allows_quarantine=True) as load:
+        await set_replicas(group, 3)
+        third = await group.add_server()
+        await third.becomes_ready()
+        await load.holders_renew()
+
+        await primary.ask("LOCK.QUARANTINE", "END")
+        await load.short_locks_go_on()
+
+        await third.stop()
+        group.servers.remove(third)
+        for sentinel in group.sentinels:
+            await sentinel.ask("SENTINEL", "RESET", "locks")
+        await set_replicas(group, 2)
+
+    await primary.ask("LOCK.QUARANTINE", "END")
+    await group.satisfies_the_doctor()
+
+
+@procedure
+async def adding_and_removing_a_shard(site: Site) -> None:
+    cluster = Cluster(site)
+    await cluster.start()
+    member = cluster.servers[0]
+    member_id = await member.ask("CLUSTER", "MYID")
+
+    async def move_one_slot(source_id: str, target_id: str) -> None:
+        """The source gives away its lowest slot. That is 0, in which the load has locks."""
+        ends = ("--cluster-from", source_id, "--cluster-to", target_id)
+        await cluster.manage("reshard", member.address, *ends, "--cluster-slots", 1, "--cluster-yes")
+        await cluster.agrees()
+
+    async with under_load(cluster) as load:
+        primary = await cluster.add_server()
+        primary_id = await primary.ask("CLUSTER", "MYID")
+        await cluster.manage("add-node", primary.address, member.address)
+        await cluster.agrees()
+
+        shard = [primary]
+        for _ in range(2):
+            shard.append(await cluster.add_server())
+            as_replica = ("--cluster-slave", "--cluster-master-id", primary_id)
+            await cluster.manage("add-node", shard[-1].address, primary.address, *as_replica)
+            await cluster.agrees()
+        await cluster.end_first_quarantine(shard)
+
+        await move_one_slot(member_id, primary_id)
+        assert int((await primary.info())["lock_held"]) > 0
+        await load.short_locks_go_on()
+
+        await move_one_slot(primary_id, member_id)
+        assert await primary.is_primary(), "the empty shard follows the receiver"
+        await load.short_locks_go_on()
+
+        for server in reversed(shard):
+            await cluster.manage("del-node", member.address, await server.ask("CLUSTER", "MYID"))
+            await server.stop()
+            cluster.servers.remove(server)
+
+    await cluster.satisfies_the_doctor()
+
+
+@procedure
+async def tools_that_attach_as_a_replica(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary, replica, _ = group.servers
+
+    async with under_load(group):
+        for server in (replica, primary):
+            dump = site.folder / f"{server.port}.rdb"
+            await succeeds(site.cli, "-p", server.port, "--rdb", dump, REDISCLI_AUTH=PASSWORD)
+            assert b"long0" in dump.read_bytes()
+
+    async def attach_with_a_port(server: Node) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader, writer = await server.connect()
+        writer.write(encode("REPLCONF", "listening-port", Node(site).port))
+        await read(reader)
+
+        writer.write(encode("PSYNC", "?", -1))
+        return reader, writer
+
+    reader, writer = await attach_with_a_port(replica)
+    with closing(writer):
+        assert b"FULLRESYNC" not in await reader.read()
+
+    _, writer = await attach_with_a_port(primary)
+    with closing(writer):
+        await primary.shows(lock_replicas_online=3, lock_majority=0)
+    await primary.shows(lock_replicas_online=2, lock_majority=1)
+
+
+async def stays_an_unpaused_primary(server: Node) -> None:
+    """Checks what a failed hook leaves behind. A paused write would be a blocked client."""
+    reader, writer = await server.connect()
+    with closing(writer):
+        writer.write(encode("CLIENT", "SETNAME", "writer"))
+        await read(reader)
+        writer.write(encode("SET", "written", 1))
+
+        async def has_arrived() -> bool:
+            clients = (await server.ask("CLIENT", "LIST")).splitlines()
+            return any("name=writer " in client and "cmd=set " in client for client in clients)
+
+        await until("the write has arrived", has_arrived)
+        assert await server.ask("GET", "written") == "1", "writes are still paused"
+
+    await server.ask("DEL", "written")
+    await has_the_usual_ping_period(server)
+
+
+@procedure
+async def a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary = group.servers[0]
+
+    for environment, complaint in [
+        ({"REDISCLI_AUTH": "wrong"}, "does not answer INFO"),
+        ({"REDISLOCK_SENTINELS": ""}, "REDISLOCK_SENTINELS is not set"),
+        ({"REDISLOCK_SENTINEL_AUTH": "wrong", "REDISLOCK_WAIT": "0"}, "no Sentinel answers"),
+        ({"REDISLOCK_WAIT": "1m"}, "must be a number"),
+    ]:
+        hook = await primary.script("stop-hook.sh", **environment)
+        assert (hook.status, complaint in hook.output) == (1, True), hook
+        await stays_an_unpaused_primary(primary)
+
+    # The Sentinel accepts the failover, and its order to the replica fails. Meanwhile the file is rewritten.
+    await group.sentinels[0].ask("SENTINEL", "SET", "locks", "rename-command", "SLAVEOF", "UNKNOWN")
+    await group.sentinels[0].ask("SENTINEL", "SET", "locks", "rename-command", "REPLICAOF", "UNKNOWN")
+
+    async def stores_the_long_period() -> bool:
+        await primary.ask("CONFIG", "REWRITE")
+        return "-period 3600" in primary.file.read_text()
+
+    hook, _ = await asyncio.gather(primary.script("stop-hook.sh"), until("the pause begins", stores_the_long_period))
+    assert (hook.status, "has promoted no replica" in hook.output) == (1, True), hook
+    await stays_an_unpaused_primary(primary)
+
+
+@procedure
+async def the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary, first, second = group.servers
+
+    async def is_not_ready(server: Node, reason: str, **environment: str) -> None:
+        probe = await server.script("ready-probe.sh", **environment)
+        assert (probe.status, reason in probe.output) == (1, True), probe
+
+    # Where `timeout` exists, the hook uses it.
+    (site.path / "timeout").symlink_to(shutil.which("timeout") or "")
+    assert (await second.script("stop-hook.sh")).status == 0
+
+    await first.stop()
+    await is_not_ready(first, "does not answer")
+    await primary.shows(lock_replicas_online=1)
+    hook = await second.script("stop-hook.sh", REDISLOCK_WAIT="1")
+    assert (hook.status, "another replica is missing" in hook.output) == (1, True), hook
+
+    await second.stop()
+    await primary.shows(lock_replicas_online=0)
+    await is_not_ready(primary, "no majority")
+
+    first.edit("masterauth .*", "masterauth wrong")
+    await first.start()
+    await is_not_ready(first, "does not follow its primary")
+    assert (await first.script("stop-hook.sh")).status == 0
+
+    second.edit(r"replicas 2", "replicas 3")
+    await second.start()
+    await second.shows(master_link_status="up")
+    await is_not_ready(second, "could not take over")
+
+    plain = Node(site)
+    plain.configure(f"requirepass {PASSWORD}")
+    await plain.start()
+    await is_not_ready(plain, "module is not loaded", REDISLOCK_USER="", REDISCLI_AUTH=PASSWORD)
