@@ -288,6 +288,12 @@ pub(crate) struct Request {
     /// name to locks that one job takes one after the other: then the server sees a deadlock.
     #[arg(long)]
     pub(crate) owner: Option<String>,
+
+    /// A text that tells others who holds the lock or why, at most 256 bytes
+    ///
+    /// It becomes the end of the generated owner. `redislock info` and `top` show it.
+    #[arg(long, value_name = "TEXT", conflicts_with = "owner")]
+    pub(crate) label: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,5 +1,7 @@
 //! The client library, as the rest of this program sees it. Nothing else here calls it, but to read nodes and logins.
 
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,6 +47,9 @@ impl Client {
         let mut request = self.locker.lock_all(&asked.keys).ttl(asked.ttl);
         if let Some(owner) = &asked.owner {
             request = request.owner(&Owner::new(owner)?);
+        }
+        if let Some(label) = &asked.label {
+            request = request.label(label);
         }
         if asked.shared {
             request = request.shared();
@@ -143,8 +148,14 @@ impl Lock {
         &self.keys
     }
 
+    /// The owner with escapes, as `release` and `break` accept it.
     pub(crate) fn owner(&self) -> String {
         self.guard.owner().to_string()
+    }
+
+    /// The owner as the server has it, and as another request must name it.
+    pub(crate) fn exact_owner(&self) -> OsString {
+        OsStr::from_bytes(self.guard.owner().as_bytes()).to_owned()
     }
 
     pub(crate) fn fence(&self) -> u64 {

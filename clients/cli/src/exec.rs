@@ -195,7 +195,7 @@ fn lost(reason: &str) -> Failure {
 fn environment<'a>(lock: &Lock, exec: &Exec) -> Vec<(&'a str, OsString)> {
     vec![
         ("REDISLOCK_KEY", exec.request.keys.join(" ").into()),
-        ("REDISLOCK_OWNER", lock.owner().into()),
+        ("REDISLOCK_OWNER", lock.exact_owner()),
         ("REDISLOCK_FENCE", lock.fence().to_string().into()),
     ]
 }

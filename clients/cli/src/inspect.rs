@@ -12,7 +12,7 @@ use crate::list;
 use crate::lock::{self, Lock};
 use crate::output::{report, write};
 use crate::owner::{self, Taken};
-use crate::words::{millis, name, text, time};
+use crate::words::{label, millis, name, text, time};
 
 pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
     let client = Client::new(args)?;
@@ -126,8 +126,13 @@ fn holder_text(holder: &HolderInfo, peers: &Answer<Peers>) -> String {
         return format!("  held by {}, {} left", name(&holder.owner), time(holder.ttl));
     }
     let session = if holder.session { ", bound to its connection" } else { "" };
+    let label = match holder.label.as_str() {
+        "" => String::new(),
+        given => format!("\n    label: {}", label(given)),
+    };
+
     format!(
-        "  held by {} with fence {} ({} holds) for {}, {} left{session}, client {}",
+        "  held by {} with fence {} ({} holds) for {}, {} left{session}, client {}{label}",
         text(&holder.owner),
         holder.fence,
         holder.holds,
@@ -159,6 +164,9 @@ fn info_json((info, peers): &(Option<LockInfo>, Answer<Peers>)) -> Value {
 pub(crate) fn holder_json(holder: &HolderInfo, peers: &Answer<Peers>) -> Value {
     json!({
         "owner": text(&holder.owner),
+        "label": label(&holder.label),
+        "host": holder.host.as_deref().map(label),
+        "process": holder.process,
         "holds": holder.holds,
         "fence": holder.fence,
         "ttl_ms": millis(holder.ttl),
@@ -172,6 +180,7 @@ fn waiters_json((waiters, peers): &(Vec<WaiterInfo>, Answer<Peers>)) -> Value {
     let waiter = |waiter: &WaiterInfo| {
         json!({
             "owner": text(&waiter.owner),
+            "label": label(&waiter.label),
             "mode": waiter.mode,
             "waited_ms": millis(waiter.waited),
             "timeout_ms": waiter.timeout.map(millis),

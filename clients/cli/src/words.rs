@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::client::Owner;
+
 /// Any bytes, so that they can be read and cannot change the terminal.
 pub(crate) fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
@@ -13,6 +15,33 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 /// An owner; the module does not know that of a lock of other clients.
 pub(crate) fn name(owner: &[u8]) -> String {
     if owner.is_empty() { "somebody unknown".to_owned() } else { text(owner) }
+}
+
+/// A label as its author wrote it. Only what could change the terminal, or is invisible, becomes an escape.
+pub(crate) fn label(label: &str) -> String {
+    const PLAIN: [char; 3] = ['\\', '\'', '"'];
+    let mut shown = String::new();
+
+    for part in label.split_inclusive(PLAIN) {
+        let text = part.trim_end_matches(PLAIN);
+        shown.extend(text.escape_debug());
+        shown.push_str(&part[text.len()..]);
+    }
+
+    shown
+}
+
+/// An owner and its label, for two columns of a table.
+pub(crate) fn name_and_label(owner: &[u8]) -> [String; 2] {
+    let labelled = Owner::new(owner).ok().filter(|owner| !owner.label().is_empty());
+
+    match labelled {
+        Some(labelled) => {
+            let name_length = owner.len() - labelled.label().len() - " ".len();
+            [text(&owner[..name_length]), label(labelled.label())]
+        }
+        None => [name(owner), String::new()],
+    }
 }
 
 pub(crate) fn time(duration: Duration) -> String {
@@ -39,6 +68,14 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_label_is_shown_as_written_but_for_control_characters() {
+        let plain = r#"Zoë's "夜间" run in C:\new"#;
+        assert_eq!(label(plain), plain);
+
+        assert_eq!(label("a\x1b[2J\r\n'\u{9b}\u{202e}"), r"a\u{1b}[2J\r\n'\u{9b}\u{202e}");
+    }
 
     #[test]
     fn short_times_are_short() {

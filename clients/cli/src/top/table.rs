@@ -47,6 +47,18 @@ impl<T> Table<T> {
         self.rows.push(Row { cells: cells.into_iter().collect(), subject });
     }
 
+    /// Removes the column with this title, if no row has anything in it.
+    pub(crate) fn remove_if_empty(&mut self, title: &str) {
+        let Some(index) = self.columns.iter().position(|column| column.title == title) else { return };
+
+        if self.rows.iter().all(|row| row.cells[index].is_empty()) {
+            self.columns.remove(index);
+            for row in &mut self.rows {
+                row.cells.remove(index);
+            }
+        }
+    }
+
     /// The titles and all rows as lines of this width. Where not all fits, text is cut in its middle, the longest
     /// first.
     pub(crate) fn lines(&self, width: usize) -> (String, Vec<String>) {

@@ -11,7 +11,7 @@ use super::watch::Grant;
 use crate::ask::{Answer, whose};
 use crate::client::HolderInfo;
 use crate::lock::Lock;
-use crate::words::{name, short_time, text};
+use crate::words::{name, name_and_label, short_time, text};
 
 /// What a row stands for, and what opens when it is chosen.
 #[derive(Clone, Debug, PartialEq)]
@@ -231,19 +231,16 @@ pub(crate) fn holds(view: &View, order: usize) -> Table<Subject> {
     let mut holds: Vec<_> = holds.into_values().collect();
     let (column, compare) = HOLDS[order];
     holds.sort_by(compare);
-    let titles = [">HELD", ">LEFT", "KEY", "OWNER", "=CLIENT"];
+    let titles = [">HELD", ">LEFT", "KEY", "OWNER", "LABEL", "=CLIENT"];
     let mut table = titled(&titles, Some(column), view.nodes.len());
     for hold in holds {
-        let cells = vec![
-            short_time(hold.held),
-            short_time(hold.left),
-            key(&hold.name),
-            text(&hold.owner),
-            hold.client,
-        ];
+        let [owner, label] = name_and_label(&hold.owner);
+        let cells =
+            vec![short_time(hold.held), short_time(hold.left), key(&hold.name), owner, label, hold.client];
         let cells = numbered(view.nodes.len(), &hold.nodes, cells);
         table.push(Subject::Lock(hold.name, hold.owner), cells);
     }
+    table.remove_if_empty("LABEL");
     table.notes = refusals(view, |seen| &seen.holders);
     table.empty = nothing(view, "nobody holds a lock");
     table.notes.extend(refusals(view, |seen| &seen.peers));
@@ -340,7 +337,7 @@ pub(crate) fn state(lock: &OpenLock) -> String {
 
 /// The holders of the open lock.
 pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
-    let mut table = titled(&[">HELD", ">LEFT", "OWNER", "=CLIENT"], None, lock.nodes.len());
+    let mut table = titled(&[">HELD", ">LEFT", "OWNER", "LABEL", "=CLIENT"], None, lock.nodes.len());
     for (node, seen) in looked_at(lock) {
         for holder in grants(seen) {
             let fences = looked_at(lock).filter_map(|(node, seen)| {
@@ -349,10 +346,12 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
             });
             let grant =
                 Grant { name: lock.name.clone(), owner: holder.owner.clone(), fences: fences.collect() };
+            let [owner, label] = name_and_label(&holder.owner);
             let cells = vec![
                 short_time(holder.held),
                 short_time(holder.ttl),
-                name(&holder.owner),
+                owner,
+                label,
                 whose(holder.client, &seen.peers),
             ];
             let is_foreign = holder.owner.is_empty();
@@ -360,6 +359,7 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
             table.push(subject, numbered(lock.nodes.len(), &[node], cells));
         }
     }
+    table.remove_if_empty("LABEL");
     table.notes = refused(lock, |seen| seen.info.as_ref().err());
     table.notes.extend(refused(lock, |seen| seen.peers.as_ref().err()));
     let silent = lock
@@ -374,20 +374,23 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
 
 /// Who waits for the open lock.
 pub(crate) fn waiters(lock: &OpenLock) -> Table<Subject> {
-    let titles = [">WAITED", ">TIMEOUT", "OWNER", "MODE", "=CLIENT"];
+    let titles = [">WAITED", ">TIMEOUT", "OWNER", "LABEL", "MODE", "=CLIENT"];
     let mut table = titled(&titles, None, lock.nodes.len());
     for (node, seen) in looked_at(lock) {
         for waiter in seen.waiters.iter().flatten() {
+            let [owner, label] = name_and_label(&waiter.owner);
             let cells = vec![
                 short_time(waiter.waited),
                 waiter.timeout.map_or("none".to_owned(), short_time),
-                text(&waiter.owner),
+                owner,
+                label,
                 waiter.mode.clone(),
                 whose(waiter.client, &seen.peers),
             ];
             table.push(Subject::Nothing, numbered(lock.nodes.len(), &[node], cells));
         }
     }
+    table.remove_if_empty("LABEL");
     table.notes = refused(lock, |seen| seen.waiters.as_ref().err());
     table.empty = "nobody waits";
     table
