@@ -120,16 +120,21 @@ class Front:
         until(lambda: self.sleep(0.01) or condition())
 
     def close(self) -> None:
-        for client in self._clients:
-            self.do(client.aclose() if self.is_async else client.close())
-        if self._loop is not None:
-            # As asyncio.run() does at its end.
-            tasks = asyncio.all_tasks(self._loop)
+        if self._loop is None:
+            for client in self._clients:
+                client.close()
+            return
+
+        # As asyncio.run() does at its end. This comes first, since a task could make a closed client connect again.
+        while tasks := asyncio.all_tasks(self._loop):
             for task in tasks:
                 task.cancel()
-            self._loop.run_until_complete(asyncio.wait(tasks)) if tasks else None
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
-            self._loop.close()
+            self._loop.run_until_complete(asyncio.wait(tasks))
+        self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+
+        for client in self._clients:
+            self.do(client.aclose())
+        self._loop.close()
 
 
 CLIENTS = {
@@ -142,6 +147,11 @@ CLIENTS = {
 # For tests that take their time: one client that blocks, and one that doesn't, from either library.
 one_of_each = pytest.mark.parametrize(
     "front", [redis.Redis, valkey.asyncio.Valkey], ids=["redis", "valkey-asyncio"], indirect=True
+)
+
+# The package's own clients.
+own_clients = pytest.mark.parametrize(
+    "front", [redislock.Redis, redislock.asyncio.Redis], ids=["redislock", "redislock-asyncio"], indirect=True
 )
 
 

@@ -20,6 +20,10 @@ class Proxy:
         self.lose_reply_to: bytes | None = None
         # New links are silent from their beginning.
         self.silent = False
+        # For a word, Lua expressions that the server answers in place of the next requests with that word.
+        self.answers: dict[bytes, list[str]] = {}
+        # So many new links are closed at once.
+        self.rejections = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
     def __enter__(self) -> "Proxy":
@@ -35,6 +39,11 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
+                if self.rejections:
+                    self.rejections -= 1
+                    client.close()
+                    continue
+
                 try:
                     _Link(self, client, socket.create_connection(("127.0.0.1", self.target)))
                 except OSError:
@@ -44,6 +53,10 @@ class Proxy:
         """Cuts all links. New ones are served."""
         while self.links:
             self.links.pop().cut()
+
+    def count(self, word: bytes) -> int:
+        """How often the clients have sent a word on the present links."""
+        return sum(link.requests.count(word) for link in self.links)
 
     def silence(self) -> None:
         """Swallows all that the present links carry from now on, and leaves them open."""
@@ -74,7 +87,7 @@ class _Link:
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
                 if look(data) and not self.silent:
-                    target.sendall(data)
+                    target.sendall(data if target is self._client else self._replaced(data))
                     if target is self._client:
                         self.replies += data
         # Silence swallows the end of a link, too.
@@ -89,6 +102,13 @@ class _Link:
             self._doomed = True
         self.requests += data
         return True
+
+    def _replaced(self, request: bytes) -> bytes:
+        for word, answers in self._proxy.answers.items():
+            if answers and word in request:
+                script = f"return {answers.pop(0)}".encode()
+                return b"*3\r\n$4\r\nEVAL\r\n$%d\r\n%b\r\n$1\r\n0\r\n" % (len(script), script)
+        return request
 
     def _reply(self, data: bytes) -> bool:
         if self._doomed:

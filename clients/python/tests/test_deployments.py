@@ -40,6 +40,23 @@ def move_slot(nodes, key):
         node.admin.execute_command("CLUSTER SETSLOT", slot, "NODE", target)
 
 
+def follow(replica, primary):
+    primary.admin.config_set("repl-diskless-sync-delay", 0)
+    replica.admin.execute_command("CLUSTER REPLICATE", primary.admin.execute_command("CLUSTER MYID"))
+
+    # The client learns of a replica only after the replica has got something.
+    primary.admin.config_set("repl-ping-replica-period", 1)
+    until(lambda: replica.admin.execute_command("CLUSTER MYID") in str(primary.admin.execute_command("CLUSTER SLOTS")))
+
+
+def take_over(replica, primary):
+    """Kills the primary when the replica has the lock, and promotes the replica."""
+    until(lambda: replica.admin.dbsize() == 1)
+    primary.process.kill()
+    primary.process.wait()
+    replica.admin.execute_command("CLUSTER FAILOVER", "TAKEOVER")
+
+
 both_clients = pytest.mark.parametrize(
     "front", [redis.cluster.RedisCluster, redis.asyncio.cluster.RedisCluster], ids=["redis", "asyncio"], indirect=True
 )
@@ -68,6 +85,33 @@ def test_a_cluster(front, cluster):
 
 
 @both_clients
+def test_a_burst_on_a_new_cluster_client_is_not_interrupted(front, cluster, caplog):
+    client = front.client(cluster[0].port, host="127.0.0.1")
+    locks = [redislock.Lock(client, f"burst:{number}", timeout=600, blocking=False) for number in range(50)]
+
+    assert all(front.result(burst) for burst in [front.start(lock.acquire) for lock in locks])
+    front.until(lambda: not front.is_async or cluster[0].calls("lock.next"))
+    assert "burst:" not in caplog.text
+
+
+@both_clients
+def test_a_guarded_command_finds_the_replica_that_has_taken_over(front, cluster):
+    first, second = cluster
+    if not first.guards:
+        pytest.skip("this server has no LOCK.GUARD")
+
+    follow(second, first)
+    lock = front.enter(redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42", timeout=600))
+    take_over(second, first)
+
+    # The connection to the dead node is known to be closed, so nothing is written to it.
+    if front.is_async:
+        front.do(lock.redis.get_node_from_key("orders:42").disconnect())
+    assert front.do(lock.guarded("INCR", "{orders:42}:count")) == 1
+    front.leave(lock)
+
+
+@both_clients
 def test_a_cluster_without_the_module(front):
     with Server(VERSIONS[0], "--cluster-enabled", "yes", module=False) as node:
         node.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
@@ -88,17 +132,11 @@ def test_a_server_without_the_module(front):
 def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster):
     """The program sends no commands meanwhile, from which its client could learn."""
     first, second = cluster
-    first.admin.config_set("repl-diskless-sync-delay", 0)
-    second.admin.execute_command("CLUSTER REPLICATE", first.admin.execute_command("CLUSTER MYID"))
-    # The client learns of a replica only after the replica has got something.
-    first.admin.config_set("repl-ping-replica-period", 1)
-    until(lambda: second.admin.execute_command("CLUSTER MYID") in str(first.admin.execute_command("CLUSTER SLOTS")))
+    follow(second, first)
     lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42", ttl=15)
     front.do(lock.acquire())
-    until(lambda: second.admin.dbsize() == 1)
-    first.process.kill()
-    first.process.wait()
-    second.admin.execute_command("CLUSTER FAILOVER", "TAKEOVER")
+    take_over(second, first)
+
     granted_until = lock.local.lease.until
     front.until(lambda: lock.local.lease.until > granted_until)
     assert not lock.lost

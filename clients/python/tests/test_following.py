@@ -1,5 +1,7 @@
 """Locks go where the program's client goes: its hooks, database, login, pool and primary."""
 
+import asyncio
+import threading
 import uuid
 from functools import partial
 
@@ -149,6 +151,47 @@ def test_private_connections_ask_sentinel_for_the_primary(front, one_server):
         assert not one_server.guards or front.do(lock.guarded("INCR", "count")) == 1
         front.do(lock.release())
         assert set(addresses) == {("127.0.0.1", one_server.port)}
+
+
+@one_of_each
+def test_a_late_answer_of_sentinel_ends_no_session(front, proxy):
+    with Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {proxy.port} 1\n") as sentinel:
+        client = client_of_sentinel(front, sentinel)
+        manager = client.connection_pool.sentinel_manager
+        discover = manager.discover_master
+        is_open, has_answered = threading.Event(), threading.Event()
+
+        def former_primary():
+            has_answered.set()
+            return ("127.0.0.1", sentinel.port)
+
+        def hang(_):
+            manager.discover_master = discover
+            is_open.wait()
+            return former_primary()
+
+        async def hang_in_a_task(_):
+            manager.discover_master = discover
+            while not is_open.is_set():
+                await asyncio.sleep(0.01)
+            return former_primary()
+
+        # The first question is the package's. It is answered only when the session is on the present primary.
+        front.do(client.ping())
+        manager.discover_master = hang_in_a_task if front.is_async else hang
+        front.enter(redislock.Lock(client, "first", timeout=600))
+        front.until(lambda: manager.discover_master is discover)
+
+        lock = front.enter(redislock.Lock(client, "leader", timeout=600, session=True))
+        is_open.set()
+        front.until(has_answered.is_set)
+
+        # The session looks at Sentinel's answers before each PING.
+        session = next(link for link in proxy.links if b"SESSION" in link.requests)
+        pings = session.requests.count(b"PING")
+        front.until(lambda: lock.lost or session.requests.count(b"PING") >= pings + 2)
+        assert not lock.lost
+        front.leave(lock)
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ import threading
 from contextlib import suppress
 
 import pytest
+import redis.asyncio
 from conftest import one_of_each
 from servers import VERSIONS, Server, until
 
@@ -165,6 +166,9 @@ def test_a_reply_that_a_failed_pipeline_left_behind_is_no_grant(front, one_serve
 
 
 def test_a_closed_connection_hides_no_loss_from_the_release(front, proxy, one_server):
+    if front.kind is redis.asyncio.Redis and redis.__version__ == "5.0.2":
+        pytest.skip("this pool hands out closed connections, so the release may have been sent twice")
+
     lock = front.enter(front.lock(proxy.port, timeout=600))
     proxy.cut()
     one_server.admin.execute_command("LOCK.BREAK", "orders:42")

@@ -79,6 +79,21 @@ def test_a_failing_renewal_and_a_wait_on_a_replica_are_logged(front, caplog):
         front.leave(lock)
 
 
+@one_of_each
+def test_a_lease_that_is_left_to_expire_is_not_logged(front, one_server, caplog):
+    told = []
+    expiring = front.enter(front.lock(one_server.port, "left", timeout=1, on_lost=lambda: told.append(1)))
+    front.until(lambda: told)
+    assert expiring.lost
+
+    # Warnings come in order, so this one is the last.
+    broken = front.enter(front.lock(one_server.port, "broken-off", timeout=600))
+    one_server.admin.execute_command("LOCK.BREAK", "broken-off")
+    assert not front.do(broken.owned())
+    front.until(lambda: "'broken-off' is lost" in caplog.text)
+    assert "'left'" not in caplog.text
+
+
 def test_only_a_renewed_lock_that_is_dropped_while_held_is_logged(front, one_server, caplog):
     front.leave(front.enter(front.lock(one_server.port, "released")))
     assert front.do(front.lock(one_server.port, "expiring", timeout=60).acquire())

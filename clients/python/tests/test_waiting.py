@@ -7,12 +7,12 @@ from functools import partial
 
 import pytest
 import redis
-import redis.asyncio
-from conftest import one_of_each
+from conftest import one_of_each, own_clients
 from servers import VERSIONS, Server, until
 
 import redislock
 import redislock.asyncio
+from redislock import _link
 
 
 def test_a_wait_takes_no_connection_from_the_clients_pool(one_server):
@@ -63,7 +63,9 @@ def test_a_circle_of_waiters_is_an_error_of_the_lock(one_server):
     thread.join()
 
 
-def test_only_a_wait_with_a_limit_outlasts_an_error_that_passes(front):
+def test_only_a_wait_with_a_limit_outlasts_an_error_that_passes(front, monkeypatch):
+    # A wait without limit gives up after so many seconds.
+    monkeypatch.setattr(_link.Link, "patience", lambda _: 0.2)
     with Server(VERSIONS[0], "--maxmemory", "1") as server:
         lock = front.lock(server.port, timeout=60)
         for limit in (None, 0.1):
@@ -197,6 +199,7 @@ def test_a_request_that_was_never_sent_is_not_cleaned_up(front, one_server):
 
 @pytest.mark.parametrize("token", [None, "job-7"])
 @pytest.mark.parametrize("has_mailbox", [True, False])
+@own_clients
 def test_closing_the_client_ends_its_waits(front, one_server, token, has_mailbox):
     user = uuid.uuid4().hex
     right = "+lock.next" if has_mailbox else "-lock.next"
@@ -214,12 +217,12 @@ def test_closing_the_client_ends_its_waits(front, one_server, token, has_mailbox
     front.until(lambda: user not in [connection["user"] for connection in one_server.admin.client_list()])
     front.until(lambda: one_server.waiters("orders:42") == 0)
 
-    # The client is as it was, and can be used again.
-    front.until(lambda: not {"close", "aclose"} & set(vars(client)))
+    # The client can be used again.
     one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
     assert front.do(lock.acquire(blocking=False))
 
 
+@own_clients
 def test_closing_a_client_that_was_given_its_pool_ends_no_wait(front, one_server):
     one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
     owner_of_the_pool = front.client(one_server.port)
@@ -233,9 +236,24 @@ def test_closing_a_client_that_was_given_its_pool_ends_no_wait(front, one_server
     assert front.result(waiter)
 
 
+def test_closing_a_plain_client_ends_no_wait_of_others(front, one_server):
+    """One task's `async with client:` closes the client that all tasks share, and redis-py connects again."""
+    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    client = front.client(one_server.port)
+    waiter = front.start(redislock.Lock(client, "orders:42", timeout=600).acquire)
+    # The library fails any command that is in flight while its pool closes.
+    front.until(lambda: one_server.waiters("orders:42") and not client.connection_pool._in_use_connections)
+    assert not {"close", "aclose"} & set(vars(client))
+
+    front.do(client.aclose() if front.is_async else client.close())
+    one_server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
+
+    assert front.result(waiter)
+
+
 def test_closing_the_client_waits_for_a_crowd_of_releases(proxy, one_server):
     async def close_during_releases():
-        client = redis.asyncio.Redis(port=proxy.port)
+        client = redislock.asyncio.Redis(port=proxy.port)
         locks = [redislock.Lock(client, f"orders:{number}", timeout=600) for number in range(30)]
         for lock in locks:
             assert await lock.acquire()
@@ -270,7 +288,7 @@ def test_closing_the_client_ends_a_wait_whose_first_request_is_in_flight(one_ser
     assert one_server.waiters("orders:42") == 0
 
 
-@one_of_each
+@own_clients
 def test_closing_the_client_finishes_its_releases(front, proxy, one_server):
     client = front.client(proxy.port, retry=None, socket_timeout=0.5)
     lock = redislock.Lock(client, "orders:42", timeout=600, blocking_timeout=60)

@@ -7,7 +7,8 @@
 """
 
 from . import asyncio as asyncio
+from ._holders import Holder
 from ._report import Event, set_metrics_hook
 from ._sync import Lock, Redis
 
-__all__ = ["Event", "Lock", "Redis", "set_metrics_hook"]
+__all__ = ["Event", "Holder", "Lock", "Redis", "set_metrics_hook"]

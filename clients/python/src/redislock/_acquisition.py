@@ -1,6 +1,7 @@
 """How a lock is acquired.
 
-1. Ask through the program's client. A free lock is granted, and that is all.
+1. Ask through the program's client. A free lock is granted, and that is all. When requests pile up, they name the
+   server's mailbox: with the setting `replicas` they then share one confirmation, and block no connection.
 2. Otherwise ask again with the server's mailbox, and sleep until its reader brings the outcome.
 3. If the grant is for a shorter lease than the program wants, or for an unknown one, renew it.
 
@@ -9,22 +10,21 @@ or is cancelled withdraws whatever the server may still have of it.
 """
 
 import math
-import random
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._blocks import owners_in_blocks
-from ._clock import STALL, now
-from ._closing import was_closed_since
+from ._clock import STALL, jitter, now
+from ._keeper import Keeper
 from ._lease import Lease
-from ._library import CommandName, code_of, is_hooked
-from ._link import Server, confirms
-from ._mailbox import AskAgain, Grant, Waiter, join_mailbox
+from ._library import CommandName, code_of, interruption_behind
+from ._mailbox import AskAgain, Grant, Waiter, has_open_mailbox, join_mailbox
 from ._origin import new_owner
-from ._runtime import Connection, Signal
+from ._replies import fence_of_grant
+from ._runtime import Connection
+from ._server import Server
 from ._session import bind
-from ._shortcut import Shortcut
 
 # The longest lease that a waiter asks for, in milliseconds, so that a waiter that dies blocks no key for hours.
 WAITING_TTL = 30_000
@@ -45,6 +45,15 @@ class Deadlock(Exception):
     """The wait would have closed a cycle through the caller's `with` blocks. The text names the cycle."""
 
 
+class Terms(NamedTuple):
+    """What a lock asks for, beside its keys and its lease."""
+
+    # The options of a shared lock.
+    mode: tuple[object, ...]
+    session: bool
+    label: str | None
+
+
 class Acquisition:
     """One call of `acquire`.
 
@@ -58,47 +67,54 @@ class Acquisition:
     # Whether a grant has arrived that is not confirmed yet.
     _has_grant = False
     _late_grants = 0
+    # How often a mailbox or a session has ended under this acquisition.
+    _restarts = 0
     _is_retry = False
     _has_failed_to_bind = False
     _names_blocks = False
-    # Whether closing the client would stop this acquisition, and whether it has.
-    _is_stoppable = False
+    # Whether closing the client has stopped this acquisition.
     _is_stopped = False
     # The latest waiter, and the one before it if that has lost its mailbox.
     _waiter: Waiter | None = None
     _displaced: Waiter | None = None
     # The connection of a wait without a mailbox.
     _blocked: Connection | None = None
-    # What wakes the acquisition, and its thread or task. Only an acquisition that waits has them.
-    _signal: Signal
-    _task: object
+    # The ttl of the latest request, in milliseconds.
+    _asked_ttl = 0
 
-    def __init__(self, lease: Lease, mode: tuple[object, ...], session: bool, deadline: float):
+    def __init__(self, lease: Lease, keeper: Keeper, terms: Terms, deadline: float):
         self._lease = lease
         self._link = lease.link
-        self._mode = mode
-        self._session = session
+        self._keeper = keeper
+        self._terms = terms
         self._deadline = deadline
-        self._began = now()
+        # The start of the call, or the last moment at which the server was known to keep the caller waiting.
+        self._waited_until = now()
+        self._is_try = deadline <= self._waited_until
+
+        self._calls = self._link.server().calls
+        self._signal = keeper.signal()
+        self._task = self._link.task()
+
         # These leases are short until a renewal has confirmed them.
-        self._first_ttl = min(lease.ttl, SHORT_TTL) if session or lease.chosen else lease.ttl
+        self._first_ttl = min(lease.ttl, SHORT_TTL) if terms.session or lease.chosen else lease.ttl
 
     async def run(self, pause: float, keep: Callable[[Lease], None]) -> bool:
         """Acquires the lock before the deadline and calls `keep`, or leaves nothing behind in the server."""
         is_kept = False
         try:
+            self._calls.add(self._link.client, self)
             if await self._acquire(pause):
                 keep(self._lease)
                 is_kept = True
             return is_kept
         finally:
             try:
-                self._pass_turn()
+                self._admit_next()
                 if not is_kept and self._open_requests:
                     await self._withdraw()
             finally:
-                if self._is_stoppable:
-                    self._link.keeper.closing.remove(self._link.client, self)
+                self._calls.remove(self._link.client, self)
 
     async def _acquire(self, pause: float) -> bool:
         """False only if the server's last word was that somebody else has the lock."""
@@ -109,12 +125,16 @@ class Acquisition:
                     return True
                 if grant is None and now() >= self._deadline:
                     return False
+                if grant is None:
+                    self._waited_until = now()
             except Exception as error:
+                if isinstance(error, AskAgain):
+                    self._restarts += 1
                 if self._is_stopped or not self._should_ask_again(error):
                     raise
                 self._link.server().warn("The wait for %r was interrupted, and goes on: %s", self._link.name, error)
 
-            await self._pause(min(pause, PAUSE) * random.uniform(0.5, 1))
+            await self._pause(jitter(min(pause, PAUSE)))
             pause = max(2.0 * pause, 0.001)
             self._is_retry = True
 
@@ -122,40 +142,55 @@ class Acquisition:
         # The next request through the client shows whether the trouble lasts. After the deadline it doesn't wait.
         if isinstance(error, AskAgain):
             return True
-        if now() >= self._deadline or not self._link.is_transient(error):
+        if not self._link.is_transient(error):
             return False
-        # A wait without limit raises the client's errors, as in redis-py, or nobody would ever see them.
-        return self._deadline < math.inf or code_of(error) == "QUARANTINE"
+
+        # A quarantine outlasts the few seconds of a try, but it does end.
+        if code_of(error) == "QUARANTINE":
+            self._waited_until = now()
+            return now() < self._deadline
+        # A token that the program chose can't tell its own unheard grant from a refusal.
+        if self._is_try and self._lease.chosen and self._open_requests and not self._has_grant:
+            return False
+        return now() < self._end_of_retries()
+
+    def _end_of_retries(self) -> float:
+        """A wait with a limit repeats transient errors until then. A try does so for a few seconds.
+
+        So does a wait without limit, or nobody would ever see the errors.
+        """
+        if not self._is_try and self._deadline < math.inf:
+            return self._deadline
+        return self._waited_until + self._link.patience()
 
     async def _get_grant(self) -> Grant | None:
         """Asks, and waits if need be. None is a refusal."""
         server = self._link.server()
+        if server.gate.is_full() and not self._is_retry:
+            # A burst needs the mailbox of the key's node.
+            server = await self._link.find_server()
         if server.sentinel_due < math.inf:
             await self._link.follow_sentinel(server, SENTINEL_PATIENCE)
 
         try:
-            if not self._may_queue_at_once(server):
-                grant = await self._request(server, self._first_ttl)
-                if isinstance(grant, Grant):
+            queues_at_once = self._may_queue_at_once(server)
+            if not queues_at_once:
+                grant = await self._try(server)
+                if grant is not None or now() >= self._deadline:
                     return grant
-                if now() >= self._deadline:
-                    return None
-            return await self._wait()
+            return await self._wait(was_refused=not queues_at_once)
         except self._link.errors.ResponseError as error:
             return self._interpret(error)
 
     def _may_queue_at_once(self, server: Server) -> bool:
         """With an open mailbox, one request does for a free lock and for a held one."""
-        mailbox = server.mailbox
-        if mailbox is None or mailbox.name is None:
-            return False
-        return self._lease.ttl <= WAITING_TTL and now() < self._deadline
+        return has_open_mailbox(server) and self._lease.ttl <= WAITING_TTL and now() < self._deadline
 
     def _interpret(self, error: Exception) -> Grant | None:
         """Raises the error, unless it stands for a grant or a refusal."""
         code = code_of(error)
         if code == "HELD":
-            self._pass_turn()
+            self._admit_next()
             if self._lease.chosen and not self._has_grant:
                 return None
             self._open_requests += 1
@@ -175,40 +210,83 @@ class Acquisition:
         if len(keys) > 1:
             return [CommandName("LOCK.MACQUIRE"), len(keys), *keys, owner, ttl]
         if self._lease.chosen:
-            return [CommandName("LOCK.ACQUIRE"), keys[0], owner, ttl, *self._mode]
+            return [CommandName("LOCK.ACQUIRE"), keys[0], owner, ttl, *self._terms.mode]
         # With HOLD 1, a request that is sent twice counts once.
-        return [CommandName("LOCK.REENTER"), keys[0], owner, ttl, *self._mode, b"HOLD", b"1"]
+        return [CommandName("LOCK.REENTER"), keys[0], owner, ttl, *self._terms.mode, b"HOLD", b"1"]
 
     def _wait_option(self) -> list[object]:
         seconds = self._deadline - now()
         # 0 means without limit, so a short wait is never rounded down to it.
         return ["WAIT", 0 if seconds > _ENDLESS else max(1, math.ceil(seconds * 1000))]
 
-    async def _request(self, server: Server, ttl: int, waiter: Waiter | None = None) -> Grant | Waiter | None:
+    async def _try(self, server: Server) -> Grant | None:
+        """Asks without queueing."""
+        waiter = join_mailbox(self._link, self._signal) if self._should_try_via_mailbox(server) else None
+        if waiter is None:
+            grant = await self._request(server, self._first_ttl)
+            return grant if isinstance(grant, Grant) else None
+
+        try:
+            reply = await self._request(server, self._first_ttl, waiter)
+            return await self._outcome(waiter, now()) if isinstance(reply, Waiter) else reply
+        except self._link.errors.ResponseError as error:
+            self._raise_if_mailbox_is_unknown(waiter, error)
+            raise
+        finally:
+            waiter.mailbox.leave(waiter)
+            waiter.admit_next()
+
+    def _should_try_via_mailbox(self, server: Server) -> bool:
+        # A token that the program chose needs a renewal after the grant, which shares no confirmation.
+        if self._lease.chosen:
+            return False
+        # Mailboxes may keep failing. A request without one gets an answer, or shows the client's error.
+        if self._restarts >= 2:
+            return False
+        return has_open_mailbox(server) or (server.gate.is_full() and self._link.source_or_none() is not None)
+
+    async def _request(
+        self, server: Server, ttl: int, waiter: Waiter | None = None, queues: bool = False
+    ) -> Grant | Waiter | None:
         """Sends one request through the client. Returns the waiter if the outcome will be in its mailbox."""
         permit = await server.gate.enter(urgent=False, deadline=self._deadline)
         answered = False
         try:
             self._raise_if_stopped()
             command = self._command(ttl)
-            if waiter is not None:
-                command += [*self._wait_option(), "VIA", waiter.mailbox.name, waiter.number]
-                if owners := owners_in_blocks(self._link):
-                    command += ["HOLDING", len(owners), *owners]
-                    self._names_blocks = True
+            if queues:
+                command += self._wait_option() + self._holding_option()
+
+            # A try does not wait for its mailbox to open.
+            if waiter is not None and (queues or (waiter.mailbox.name is not None and not waiter.is_decided)):
+                command += ["VIA", waiter.mailbox.name, waiter.number]
+            else:
+                waiter = None
 
             began = now()
+            self._asked_ttl = ttl
             reply = await self._send(command)
             answered = True
         finally:
             server.gate.leave(permit, answered)
 
+        if waiter is not None and reply in _PENDING:
+            return waiter
         if reply is None:
             self._open_requests -= 1
             return None
-        if reply in _PENDING:
-            return waiter
-        return Grant(_fence_of(reply), began, ttl)
+
+        try:
+            return Grant(fence_of_grant(self._link, str(command[0]), reply), began, ttl)
+        except self._link.errors.InvalidResponse as error:
+            if await self._link.drop_leftovers(reply) and not self._is_retry and not self._lease.chosen:
+                raise AskAgain(str(error)) from None
+            raise
+
+    def _holding_option(self) -> list[object]:
+        owners = owners_in_blocks(self._link)
+        self._names_blocks |= bool(owners)
+        return ["HOLDING", len(owners), *owners] if owners else []
 
     async def _send(self, command: list[Any]) -> Any:
         """Runs a request, and keeps track of what may have reached the server."""
@@ -221,38 +299,19 @@ class Acquisition:
         try:
             if is_bounded:
                 return await link.within(max(0.0, self._deadline - now()) + STALL, link.execute(*command))
-            return await self._execute(command)
+            return await link.execute(*command)
         except BaseException as error:
-            if isinstance(error, link.errors.ResponseError) or self._was_never_sent(name, error, is_bounded):
-                self._open_requests -= 1
-            else:
+            # A thread that the caller has stopped waiting for may still send the request.
+            is_abandoned = is_bounded and not isinstance(error, link.errors.ConnectionError | link.errors.ResponseError)
+            if is_abandoned or link.may_have_run(name, error):
                 self._note_lost_reply()
+            else:
+                self._open_requests -= 1
             raise
         finally:
             if name.sent > 1:
                 self._open_requests += 1
                 self._note_lost_reply()
-
-    async def _execute(self, command: list[Any]) -> Any:
-        link = self._link
-        if shortcut := await Shortcut.find(link):
-            try:
-                return await shortcut.call(command, limit=None)
-            except link.trouble:
-                if not shortcut.client_would_resend():
-                    raise
-            except link.errors.ResponseError as error:
-                if not link.is_transient(error) or not shortcut.client_would_resend():
-                    raise link.explained(error) from None
-                # Nothing has changed. The client may follow a redirection.
-                command[0].sent = 0
-        return await link.execute(*command)
-
-    def _was_never_sent(self, name: CommandName, error: BaseException, is_bounded: bool) -> bool:
-        if name.sent or (is_bounded and not isinstance(error, self._link.errors.ConnectionError)):
-            return False
-        # A hook may have replaced the name that counts.
-        return not is_hooked(self._link.client) or "connecting to" in str(error)
 
     def _note_lost_reply(self) -> None:
         # A repeated release could end the next lease of an owner that the program chose.
@@ -261,54 +320,73 @@ class Acquisition:
 
     # Waiting.
 
-    async def _wait(self) -> Grant | None:
+    async def _wait(self, was_refused: bool) -> Grant | None:
         """Waits in the server's queue."""
-        self._become_stoppable()
+        self._raise_if_stopped()
         waiter = join_mailbox(self._link, self._signal)
         if waiter is None:
             return await self._wait_blocking()
 
         self._waiter = waiter
         try:
-            return await self._wait_in_mailbox(waiter)
+            return await self._wait_in_mailbox(waiter, was_refused)
         except self._link.errors.ResponseError as error:
-            if code_of(error) == "NOMAILBOX" or "unknown option" in str(error):
-                # The client has reached another server than the reader. In a cluster that only means a moved slot.
-                if self._link.pool is not None:
-                    waiter.mailbox.end(error)
-                raise AskAgain(str(error)) from None
+            self._raise_if_mailbox_is_unknown(waiter, error)
             if code_of(error) == "QUEUEFULL" or (self._link.is_transient(error) and waiter.outcome is error):
                 raise AskAgain(str(error)) from None
             raise
         finally:
             waiter.mailbox.leave(waiter)
             if isinstance(waiter.outcome, AskAgain):
-                # A waiter that never got to queue again keeps its earlier turn.
+                # A waiter that never got to queue again keeps its earlier position.
                 if self._displaced is None:
                     self._displaced = waiter
                 else:
-                    waiter.pass_turn()
+                    waiter.admit_next()
 
-    async def _wait_in_mailbox(self, waiter: Waiter) -> Grant | None:
+    def _raise_if_mailbox_is_unknown(self, waiter: Waiter, error: Exception) -> None:
+        if code_of(error) == "NOMAILBOX" or "unknown option" in str(error):
+            # The client has reached another server than the reader. In a cluster that only means a moved slot.
+            if self._link.pool is not None:
+                waiter.mailbox.end(error)
+            raise AskAgain(str(error)) from None
+
+    async def _wait_in_mailbox(self, waiter: Waiter, was_refused: bool) -> Grant | None:
         mailbox = waiter.mailbox
         if not await self._sleep_until(lambda: mailbox.name is not None or waiter.is_decided, self._deadline):
             # The time is over before the mailbox is open, so the refusal of the first request stands.
-            return None
+            if was_refused:
+                return None
+            raise AskAgain("the mailbox was closed")
         if waiter.is_decided and now() < mailbox.server.no_mailbox_at + STALL:
-            waiter.pass_turn()
+            waiter.admit_next()
             return await self._wait_blocking()
 
-        if not waiter.is_decided:
-            reply = await self._request(mailbox.server, min(self._first_ttl, WAITING_TTL), waiter)
-            if not isinstance(reply, Waiter):
-                return reply
-            self._pass_turn()
+        if waiter.is_decided:
+            # The mailbox has ended before the request was sent.
+            raise waiter.outcome if isinstance(waiter.outcome, Exception) else AskAgain("the mailbox was closed")
 
-        if not await self._sleep_until(lambda: waiter.is_decided, max(self._deadline, now()) + STALL):
+        reply = await self._request(mailbox.server, min(self._first_ttl, WAITING_TTL), waiter, queues=True)
+        if not isinstance(reply, Waiter):
+            return reply
+
+        self._note_queued()
+        try:
+            return await self._outcome(waiter, max(self._deadline, now()))
+        finally:
+            self._waited_until = now()
+
+    def _note_queued(self) -> None:
+        self._lease.has_queued = True
+        self._admit_next()
+
+    async def _outcome(self, waiter: Waiter, due: float) -> Grant | None:
+        """Sleeps until the mailbox has the outcome of a request, which the server decides by `due`."""
+        if not await self._sleep_until(lambda: waiter.is_decided, due + STALL):
             raise self._link.errors.TimeoutError("The server has not answered at the end of the wait")
 
         outcome = waiter.outcome
-        if not isinstance(outcome, Grant | AskAgain):
+        if outcome is None or isinstance(outcome, self._link.errors.ResponseError):
             self._open_requests -= 1
         if isinstance(outcome, Exception):
             if "the lease ended before" in str(outcome):
@@ -319,6 +397,7 @@ class Acquisition:
     async def _wait_blocking(self) -> Grant | None:
         """The fallback without a mailbox: a blocking request on a connection of its own."""
         link = self._link
+        command = self._command(min(self._first_ttl, SHORT_TTL))
         database = await link.database()
         try:
             self._blocked = connection = await link.connect(database)
@@ -327,39 +406,40 @@ class Acquisition:
 
         try:
             self._raise_if_stopped()
-            self._pass_turn()
+            self._note_queued()
             limit = None if self._deadline > _ENDLESS else max(0.0, self._deadline - now()) + STALL
             self._open_requests += 1
-            reply = await connection.call(
-                [*self._command(min(self._first_ttl, SHORT_TTL)), *self._wait_option()], limit
-            )
+            reply = await connection.call([*command, *self._wait_option()], limit)
         except Exception as error:
             self._raise_if_stopped()
+            if interruption := interruption_behind(error):
+                raise interruption from None
             if link.is_transient(error) and not isinstance(error, link.errors.TimeoutError):
                 raise AskAgain(str(error)) from None
             raise
         finally:
             self._blocked = None
+            self._waited_until = now()
             await connection.close()
 
         if reply is None:
             self._open_requests -= 1
             return None
         # Nobody knows when this lease began. The renewal through the client also shows that it is the right lock.
-        return Grant(_fence_of(reply))
+        return Grant(fence_of_grant(link, str(command[0]), reply))
 
     async def _pause(self, seconds: float) -> None:
         """Waits before asking again. Those who lost their mailbox together ask in the order in which they queued."""
-        self._become_stoppable()
         displaced = self._displaced
-        if displaced is not None and not displaced.has_turn():
-            await self._sleep_until(displaced.has_turn, self._deadline)
+        if displaced is not None and not displaced.is_next():
+            await self._sleep_until(displaced.is_next, self._deadline)
         else:
-            await self._sleep_until(lambda: False, min(now() + seconds, self._deadline))
+            end = self._end_of_retries() if self._is_try else self._deadline
+            await self._sleep_until(lambda: False, min(now() + seconds, end))
 
-    def _pass_turn(self) -> None:
+    def _admit_next(self) -> None:
         if self._displaced is not None:
-            self._displaced.pass_turn()
+            self._displaced.admit_next()
             self._displaced = None
 
     async def _sleep_until(self, condition: Callable[[], bool], deadline: float) -> bool:
@@ -383,31 +463,26 @@ class Acquisition:
             # The background can't ask this client later.
             await self._link.database()
 
-        is_complete = grant.ttl > 0 and not self._session and self._has_full_ttl(grant)
+        # The ttl of an outcome includes the time for which its read was blocked, so only that of the request counts.
+        is_complete = grant.ttl > 0 and not self._terms.session and self._asked_ttl == lease.ttl
         if is_complete and lease.confirm(grant.began, grant.ttl):
             return True
 
         began = now()
-        reply = await self._bind() if self._session else await self._link.ask(*lease.renewal())
-        if confirms(reply) and lease.confirm(began, lease.ttl):
+        held = await self._bind() if self._terms.session else await lease.ask(lease.renewal())
+        if held and lease.confirm(began, lease.ttl):
             return True
 
-        if len(self._link.keys) > 1 and not confirms(reply):
-            # Some of the keys may still be held, and would refuse the next request.
+        if not held:
+            # The owner may still hold some of the keys, or hold the key with a lower token.
             await self._begin_anew()
-        self._has_grant = confirms(reply)
+        self._has_grant = held
         self._note_late_grant()
         return False
 
-    def _has_full_ttl(self, grant: Grant) -> bool:
-        # The ttl of an outcome includes the time for which its read was blocked, so it says nothing about this.
-        has_waited = self._waiter is not None and self._waiter.outcome is grant
-        asked_for = min(self._first_ttl, WAITING_TTL) if has_waited else grant.ttl
-        return asked_for == self._lease.ttl
-
-    async def _bind(self) -> Any:
+    async def _bind(self) -> bool:
         try:
-            return await bind(self._lease)
+            return await bind(self._lease, self._keeper)
         except self._link.trouble as error:
             # The request may still arrive, and would bind this owner's next lease to a connection that is gone.
             await self._begin_anew()
@@ -423,7 +498,7 @@ class Acquisition:
         if old.chosen:
             return
         await self._withdraw()
-        self._lease = Lease(self._link, new_owner(), old.ttl, old.renews, old.on_lost)
+        self._lease = Lease(self._link, new_owner(self._terms.label), old.ttl, old.renews, old.on_lost)
         self._open_requests = 0
         self._has_grant = False
 
@@ -442,16 +517,7 @@ class Acquisition:
             blocked.hang_up()
         # A signal handler that closes the client can't wait for the thread that it has interrupted.
         if self._task == self._link.task():
-            self._link.keeper.closing.remove(self._link.client, self)
-
-    def _become_stoppable(self) -> None:
-        if not self._is_stoppable:
-            self._is_stoppable = True
-            self._task = self._link.task()
-            self._signal = self._link.keeper.signal()
-            self._link.keeper.closing.add(self._link.client, self)
-            self._is_stopped |= was_closed_since(self._link.client, self._began)
-        self._raise_if_stopped()
+            self._calls.remove(self._link.client, self)
 
     def _raise_if_stopped(self) -> None:
         if self._is_stopped:
@@ -460,23 +526,31 @@ class Acquisition:
     async def _withdraw(self) -> None:
         """Gives up the queue position, and releases a grant that crossed that; in the background if need be."""
         lease = self._lease
-        link = self._link
         if lease.chosen and not self._has_grant:
             await self._leave_queue()
             return
 
         lease.until = now() + lease.ttl / 1000
-        link.keeper.forget(lease)
-        link.keeper.owe(lease)
+        self._keeper.forget(lease)
+        self._keeper.owe(lease)
 
         async def clean_up() -> None:
             for command in lease.clean_up():
-                await link.holds(link.ask(*command))
-            link.keeper.settle(lease)
+                await lease.ask(command)
+            self._keeper.settle(lease)
 
-        # The client may take much longer, and the caller wants to leave.
-        with suppress(Exception):
-            await link.within(1.0, clean_up())
+        await self._briefly(clean_up())
+
+    async def _briefly(self, work: Coroutine[Any, Any, object]) -> None:
+        """Cleans up for a second at most: the client may take much longer, and the caller wants to leave."""
+
+        async def ignore_errors() -> None:
+            with suppress(Exception):
+                await work
+
+        # What a signal handler raises meanwhile is not ignored.
+        with suppress(self._link.errors.TimeoutError):
+            await self._link.within(1.0, ignore_errors())
 
     async def _leave_queue(self) -> None:
         """For an owner that may hold the lock elsewhere: a wait of a millisecond takes over its queue position."""
@@ -484,11 +558,4 @@ class Acquisition:
         if waiter is None or waiter.is_decided or waiter.mailbox.name is None:
             return
         command = [*self._command(1), "WAIT", 1, "VIA", waiter.mailbox.name, waiter.mailbox.new_number()]
-        with suppress(Exception):
-            await self._link.within(1.0, self._link.ask(*command))
-
-
-def _fence_of(reply: Any) -> int:
-    """LOCK.REENTER replies with the number of holds and the fencing token, the other commands with the token."""
-    fence: int = reply[-1] if isinstance(reply, list) else reply
-    return fence
+        await self._briefly(self._link.ask(*command))

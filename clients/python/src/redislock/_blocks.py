@@ -3,6 +3,7 @@
 A waiting request names their owners, and so the server can find a deadlock.
 """
 
+import os
 import weakref
 from contextvars import ContextVar
 from typing import NamedTuple
@@ -52,4 +53,7 @@ def _held_by(task: object) -> list[Lease]:
     blocks = _blocks.get()
     if blocks.task != task:
         return []
-    return [lease for reference in blocks.leases if (lease := reference()) and not lease.released]
+
+    # A forked child goes on in its parent's blocks, but the parent releases their locks.
+    leases = [reference() for reference in blocks.leases]
+    return [lease for lease in leases if lease and not lease.released and lease.pid == os.getpid()]

@@ -1,5 +1,6 @@
-"""The clock by which leases are judged, and the one time limit that all steps share."""
+"""The clock by which leases are judged, and the times that all steps share."""
 
+import random
 import sys
 import time
 from functools import partial
@@ -9,3 +10,11 @@ now = partial(time.clock_gettime, time.CLOCK_BOOTTIME) if sys.platform == "linux
 
 # How long to wait for something that a healthy server does at once, in seconds.
 STALL = 5.0
+
+# Forked processes may share the state of Python's generator, and would all pause alike.
+_random = random.SystemRandom()
+
+
+def jitter(seconds: float) -> float:
+    """A random pause of up to so many seconds, so that clients don't come back together."""
+    return seconds * _random.uniform(0.5, 1)

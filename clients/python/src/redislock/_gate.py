@@ -17,23 +17,23 @@ class Gate:
         self._runtime = runtime
         self._timeout_error = timeout_error
         # At least half of the pool stays the program's.
-        self._width = max(1, min(WIDTH, pool_size // 2))
+        self.width = max(1, min(WIDTH, pool_size // 2))
         # The permits that are in use, each with the time when it was given.
         self._permits: dict[object, float] = {}
         self._urgent: OrderedDict[object, Signal] = OrderedDict()
         self._ordinary: OrderedDict[object, Signal] = OrderedDict()
-        self._answered_at = 0.0
+        self.answered_at = 0.0
         self._forgot_at = 0.0
 
     def is_full(self) -> bool:
-        """Whether a command would have to wait for its turn."""
-        return len(self._permits) >= self._width
+        """Whether a command would have to wait for a permit."""
+        return len(self._permits) >= self.width
 
     async def enter(self, urgent: bool, deadline: float) -> object:
         """Returns a permit for `leave`. Raises after `deadline`, but only if the server has stopped answering."""
         permit = object()
         with self._runtime.mutex:
-            if len(self._permits) < self._width:
+            if len(self._permits) < self.width:
                 self._permits[permit] = now()
                 return permit
             queue = self._urgent if urgent else self._ordinary
@@ -52,7 +52,7 @@ class Gate:
         """Gives a permit back."""
         with self._runtime.mutex:
             if answered:
-                self._answered_at = now()
+                self.answered_at = now()
             self._permits.pop(permit, None)
             if self._urgent or self._ordinary:
                 self._admit()
@@ -64,9 +64,9 @@ class Gate:
                 self._forget_hung_command()
                 if permit not in self._urgent and permit not in self._ordinary:
                     return
-                is_first = len(self._urgent) + len(self._ordinary) <= self._width
+                is_first = len(self._urgent) + len(self._ordinary) <= self.width
 
-            patience = max(deadline, began + STALL, self._answered_at + STALL) - now()
+            patience = max(deadline, began + STALL, self.answered_at + STALL) - now()
             if patience <= 0:
                 raise self._timeout_error(f"The server has answered no lock command for {STALL:.0f} seconds")
             # It is enough that a few of a crowd look often.
@@ -85,7 +85,7 @@ class Gate:
             self._admit()
 
     def _admit(self) -> None:
-        while len(self._permits) < self._width and (queue := self._urgent or self._ordinary):
+        while len(self._permits) < self.width and (queue := self._urgent or self._ordinary):
             permit, signal = queue.popitem(last=False)
             self._permits[permit] = now()
             signal.set()

@@ -5,23 +5,28 @@ import math
 import os
 import sys
 import weakref
-from collections.abc import Callable
+from collections import deque
 from contextlib import suppress
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 
 from ._clock import STALL, now
-from ._closing import Closing
 from ._lease import Lease
 from ._library import code_of
-from ._link import Server, confirms
+from ._link import Link
 from ._report import logger, measure, warn
-from ._runtime import Command, Runtime, Signal
+from ._runtime import Command, Connection, Runtime, Signal
+from ._server import Server
 
 # The longest rest while something is held, in seconds: timers stand still while the machine is suspended.
 REST = 1.0
 # For so many seconds the network may still deliver a request that the client has given up.
 STRAY = 60.0
+# Each so many leases that are due together get a connection of the client's pool, as far as the gate allows.
+LEASES_PER_CONNECTION = 16
+# The end of a lease with a timeout. Programs let such leases expire on purpose, so that is not logged.
+_EXPIRED = "its timeout is over"
 
 
 class _Debt:
@@ -32,6 +37,12 @@ class _Debt:
         self.is_client_closing = False
         self.is_client_closed = False
         self._keeper = keeper
+        self._calls = lease.link.server().calls
+        self._calls.add(lease.link.client, self)
+
+    def let_client_close(self) -> None:
+        """Closing the client does not wait for this release any longer."""
+        self._calls.remove(self.lease.link.client, self)
 
     def stop(self) -> None:
         """The client closes, so this is the last chance to send the release through it."""
@@ -40,15 +51,21 @@ class _Debt:
         self._keeper.wake(0.0)
 
 
+class _CommandInFlight:
+    """A renewal or release of the background."""
+
+    def stop(self) -> None:
+        """The client closes. It waits for this command, which ends by itself."""
+
+
 class Keeper(Runtime):
     """What is due, and when. The subclasses add what waits for that moment: a thread, or a timer of the event loop.
 
     Leases are held weakly: a program that drops a lock without releasing it ends its renewal.
     """
 
-    def __init__(self, close_method: str, wrap_close: Callable[[Any, Any], Any]):
+    def __init__(self) -> None:
         super().__init__()
-        self.closing = Closing(self, close_method, wrap_close)
         # Each lease with what warns if the program drops it.
         self._held: weakref.WeakKeyDictionary[Lease, weakref.finalize[Any, Lease] | None] = weakref.WeakKeyDictionary()
         self._owed: dict[Lease, _Debt] = {}
@@ -61,6 +78,7 @@ class Keeper(Runtime):
 
     def watch(self, lease: Lease) -> None:
         """Looks after a lease from now on."""
+        lease.context = copy_context()
         warns = lease.renews and lease.session is None
         with self.mutex:
             self._held[lease] = _warn_when_dropped(lease) if warns else None
@@ -76,17 +94,19 @@ class Keeper(Runtime):
         lease.look_at = now() if at_once else now() + max(pause, lease.pace)
         with self.mutex:
             if lease not in self._owed:
-                debt = self._owed[lease] = _Debt(self, lease)
-                self.closing.add(lease.link.client, debt)
+                lease.context = copy_context()
+                self._owed[lease] = _Debt(self, lease)
         self.wake(lease.look_at)
 
     def forget(self, lease: Lease) -> None:
         """Leaves a lease alone from now on."""
         with self.mutex:
+            # A context keeps its lock's earlier leases alive.
+            lease.context = Context()
             if warning := self._held.pop(lease, None):
                 warning.detach()
             if debt := self._owed.pop(lease, None):
-                self.closing.remove(lease.link.client, debt)
+                debt.let_client_close()
         if lease.session is not None:
             lease.session.discard(lease)
 
@@ -125,7 +145,7 @@ class Keeper(Runtime):
             for lease in [*self._held, *self._owed]:
                 until = max(lease.until, lease.gave_up + STRAY) if lease.released else lease.until
                 if moment >= until:
-                    self.lose(lease, "no renewal got through in time" if lease.renews else "its timeout is over")
+                    self.lose(lease, "no renewal got through in time" if lease.renews else _EXPIRED)
                     continue
                 following = min(following, until)
 
@@ -156,9 +176,7 @@ class Keeper(Runtime):
         limit = 5 * min(lease.pace for lease in leases)
 
         if may_use_client:
-            done = self.signal()
-            self.start(self._tend_through_client(server, unanswered, now() + limit, done))
-            await done.wait(limit)
+            await self._tend_through_client(server, unanswered, now() + limit)
 
         if unanswered:
             try:
@@ -172,41 +190,61 @@ class Keeper(Runtime):
             debt = self._owed.get(lease)
             if debt is not None and debt.is_client_closing:
                 debt.is_client_closed = True
-                self.closing.remove(lease.link.client, debt)
+                debt.let_client_close()
 
-    async def _tend_through_client(
-        self, server: Server, unanswered: dict[Lease, None], deadline: float, done: Signal
+    async def _tend_through_client(self, server: Server, unanswered: dict[Lease, None], deadline: float) -> None:
+        """With the setting `replicas` each renewal blocks its connection for a while, so many leases use several."""
+        queue = deque(unanswered)
+        count = min(server.gate.width, math.ceil(len(queue) / LEASES_PER_CONNECTION))
+        signals = [self.signal() for _ in range(count)]
+
+        for done in signals:
+            self.start(self._work_off(server, queue, unanswered, deadline, done))
+        for done in signals:
+            await done.wait(max(0.0, deadline - now()))
+
+    async def _work_off(
+        self, server: Server, queue: deque[Lease], unanswered: dict[Lease, None], deadline: float, done: Signal
     ) -> None:
-        for lease in [*unanswered]:
-            link = lease.link
-            if now() > deadline:
-                break
-            if not self._is_tended(lease):
-                unanswered.pop(lease, None)
-                continue
+        """Tends leases of the queue one after the other, until the client fails."""
+        while now() <= deadline:
+            with self.mutex:
+                if not queue:
+                    break
+                lease = queue.popleft()
 
-            await link.follow_sentinel(server)
-            began = now()
-            is_release = lease.released
             try:
-                # A command that the closing of the client interrupts would open its pool again.
-                with self.closing.delayed(link.client):
-                    # Since the check above, another thread may have released the lease and closed the client.
-                    if not self._is_tended(lease):
-                        unanswered.pop(lease, None)
-                        continue
-
-                    held = [await link.holds(link.ask(*command)) for command in _upkeep(lease)]
-            except link.errors.ResponseError as error:
+                await self.in_context(lease.context, self._tend_one(server, lease))
+            except (lease.link.errors.ResponseError, lease.link.errors.InvalidResponse) as error:
                 _warn_of_failure(server, lease, error)
                 self._try_again(lease)
             except Exception as error:
                 _warn_of_failure(server, lease, error)
                 break
-            else:
-                self._note(lease, is_release, all(held), began)
             unanswered.pop(lease, None)
         done.set()
+
+    async def _tend_one(self, server: Server, lease: Lease) -> None:
+        link = lease.link
+        await link.follow_sentinel(server)
+
+        # A command that the closing of the client interrupts would open its pool again.
+        command = _CommandInFlight()
+        server.calls.add(link.client, command)
+        try:
+            # Another thread may have released the lease and closed the client.
+            if not self._is_tended(lease):
+                return
+
+            began = now()
+            is_release = lease.released
+            if is_release:
+                held = all([await lease.ask(release) for release in lease.clean_up()])
+            else:
+                held = await lease.renew(lease.renewal())
+            self._note(lease, is_release, held, began)
+        finally:
+            server.calls.remove(link.client, command)
 
     async def _tend_privately(self, server: Server, unanswered: dict[Lease, None], is_certain: bool) -> None:
         """A private connection lacks the client's hooks, such as a key prefix. So a no from there proves little."""
@@ -217,22 +255,25 @@ class Keeper(Runtime):
         connection = await leases[0].link.connect(server.database)
         try:
             began = now()
-            batches = [(lease, lease.released, _upkeep(lease)) for lease in leases]
-            commands = [command for _, _, upkeep in batches for command in upkeep]
-            replies = iter(await connection.exchange(commands, STALL))
+            releases = {lease for lease in leases if lease.released}
+            upkeep = {lease: lease.clean_up() if lease in releases else [lease.renewal()] for lease in leases}
+            replies = await _exchange(connection, upkeep)
+
+            refused = [lease for lease in leases if lease.may_reclaim(replies[lease][0])]
+            if reclaims := {lease: [lease.reclaim(lease.renewal())] for lease in refused}:
+                replies |= await _exchange(connection, reclaims)
         finally:
             await connection.close()
 
-        for lease, is_release, upkeep in batches:
-            own = [next(replies) for _ in upkeep]
+        for lease, own in replies.items():
             errors = [reply for reply in own if isinstance(reply, Exception)]
             if failures := [error for error in errors if code_of(error) != "WRONGTYPE"]:
                 _warn_of_failure(server, lease, failures[0])
                 continue
 
-            held = not errors and all(confirms(reply) for reply in own)
+            held = not errors and all(map(lease.is_held, upkeep[lease], own))
             if held or is_certain:
-                self._note(lease, is_release, held, began)
+                self._note(lease, lease in releases, held, began)
                 unanswered.pop(lease, None)
 
     def _is_tended(self, lease: Lease) -> bool:
@@ -254,18 +295,33 @@ class Keeper(Runtime):
             self.lose(lease, "no renewal got through in time")
 
 
+class LinkWithKeeper(Link):
+    """The link of a lock. Its runtime also looks after leases, which the layers below need not know."""
+
+    @property
+    @abc.abstractmethod
+    def keeper(self) -> Keeper:
+        """The keeper of this process, or of the caller's event loop."""
+
+    @property
+    def runtime(self) -> Runtime:
+        return self.keeper
+
+
 def report_end(lease: Lease, reason: str) -> None:
     """Reports once that a lease was released, or that it was lost for this reason."""
     granted_at, lease.granted_at = lease.granted_at, None
     if granted_at is None:
         return
-    if lease.lost:
+    if lease.lost and reason != _EXPIRED:
         warn("The lock %r is lost: %s", lease.link.name, reason)
     measure("lost" if lease.lost else "released", lease.link.name, lease.waited, now() - granted_at)
 
 
-def _upkeep(lease: Lease) -> list[Command]:
-    return lease.clean_up() if lease.released else [lease.renewal()]
+async def _exchange(connection: Connection, commands: dict[Lease, list[Command]]) -> dict[Lease, list[Any]]:
+    """Sends the commands of many leases in one go, and returns the replies of each."""
+    replies = iter(await connection.exchange([command for own in commands.values() for command in own], STALL))
+    return {lease: [next(replies) for _ in own] for lease, own in commands.items()}
 
 
 def _warn_of_failure(server: Server, lease: Lease, error: Exception) -> None:

@@ -1,16 +1,17 @@
-"""What the holder of a lock knows about its lease, by its own clock."""
+"""What the holder of a lock knows about its lease, by its own clock, and the commands that change the lease."""
 
 import math
 import os
+import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from contextvars import Context
+from typing import Any, Protocol
 
 from ._clock import now
+from ._library import code_of
+from ._link import Link
+from ._replies import confirms
 from ._runtime import Command
-
-if TYPE_CHECKING:
-    from ._link import Link
-    from ._session import Session
 
 # The default ttl of a lock without a timeout, in milliseconds. It is renewed until the lock is released.
 RENEWED = 30_000
@@ -20,6 +21,13 @@ def sure_end(began: float, ttl: int) -> float:
     """Before this moment a lease that the server granted after `began` can't have expired."""
     # The drift allowance: 1 % for clocks that run at different speeds, and 2 ms since they count whole milliseconds.
     return began + ttl * 0.00099 - 0.002
+
+
+class Binding(Protocol):
+    """The connection of a lease with `session=True`."""
+
+    def discard(self, lease: "Lease") -> None:
+        """Forgets a lease that is over."""
 
 
 class Lease:
@@ -34,7 +42,7 @@ class Lease:
     # When the background has something to do for it.
     look_at = 0.0
     # The connection that the lease is bound to.
-    session: "Session | None" = None
+    session: Binding | None = None
     lost = False
     released = False
     # Whether a release was sent whose reply was lost.
@@ -43,12 +51,16 @@ class Lease:
     gave_up = -math.inf
     # Whether the program chose the owner, which may then hold the lock again later, or elsewhere.
     chosen = False
+    # While the background looks after the lease: the holder's context variables, for the client's hooks.
+    context = Context()
+    # Whether the acquisition had to wait in the server's queue.
+    has_queued = False
     # For metrics. `granted_at` is None before the grant, and again once the end of the lease was reported.
     waited = 0.0
     granted_at: float | None = None
 
     def __init__(
-        self, link: "Link", owner: bytes, ttl: int, renews: bool = False, on_lost: Callable[[], object] | None = None
+        self, link: Link, owner: bytes, ttl: int, renews: bool = False, on_lost: Callable[[], object] | None = None
     ):
         self.link = link
         self.owner = owner
@@ -78,12 +90,57 @@ class Lease:
             self.lost = True
         return self.lost
 
+    def allow_reclaim(self) -> None:
+        """Notes that this object sees every release of its owner, until somebody takes the lock over."""
+        _reclaimable[self.owner] = self
+
+    def may_reclaim(self, refusal: object) -> bool:
+        """Whether a quarantine has refused a renewal, and the holder is sure that its lease has not ended."""
+        if not isinstance(refusal, self.link.errors.ResponseError) or code_of(refusal) != "QUARANTINE":
+            return False
+        return _reclaimable.get(self.owner) is self and not self.released and not self.is_lost()
+
+    async def renew(self, renewal: Command) -> bool:
+        """Sends a renewal through the client, and reclaims in a quarantine. Returns whether the lock is held."""
+        try:
+            return await self.ask(renewal)
+        except self.link.errors.ResponseError as refusal:
+            if not self.may_reclaim(refusal):
+                raise
+
+            try:
+                # A reclaim counts only if its reply arrives before the old deadline.
+                return await self.ask(self.reclaim(renewal)) and not self.is_lost()
+            except self.link.errors.ResponseError as error:
+                # A module before 0.4.0 has no reclaims, so the refusal stands.
+                if "unknown option" not in str(error):
+                    raise
+            raise
+
+    async def ask(self, command: Command, limit: float | None = None) -> bool:
+        """Sends a renewal, a release or LOCK.FENCE through the client. Returns whether the owner held each key."""
+        try:
+            return self.is_held(command, await self.link.ask(*command, limit=limit))
+        except self.link.errors.ResponseError as error:
+            # Another value has replaced the lock.
+            if code_of(error) == "WRONGTYPE":
+                return False
+            raise
+
+    def is_held(self, command: Command, reply: Any) -> bool:
+        """Whether the reply to such a command says that the owner held each key. Raises if it is malformed."""
+        return confirms(self.link, str(command[0]), reply, self.fence)
+
     def renewal(self, ttl: int | None = None) -> Command:
         """The command that gives the lease its full length, or another one."""
         keys = self.link.keys
         if len(keys) == 1:
             return ("LOCK.RENEW", keys[0], self.owner, ttl or self.ttl)
         return ("LOCK.MRENEW", len(keys), *keys, self.owner, ttl or self.ttl)
+
+    def reclaim(self, renewal: Command) -> Command:
+        """The renewal that a server accepts during a quarantine."""
+        return (*renewal, "RECLAIM", self.fence)
 
     def release(self) -> Command:
         """The command by which the holder releases the lock."""
@@ -95,3 +152,18 @@ class Lease:
     def clean_up(self) -> list[Command]:
         """The commands that leave nothing of this owner. They also end a wait, and survive an overwritten key."""
         return [("LOCK.RELEASE", key, self.owner, b"ALL") for key in self.link.keys]
+
+
+def take_over(link: Link, owner: bytes) -> Lease:
+    """A stand-in for a lease that another lock object or process has acquired."""
+    # The first holder would not hear of a release through the stand-in.
+    _reclaimable.pop(owner, None)
+
+    lease = Lease(link, owner, RENEWED)
+    # Its end is unknown. For so long the background repeats a release that fails.
+    lease.until = now() + RENEWED / 1000
+    return lease
+
+
+# The leases that may be reclaimed in a quarantine, by their owners.
+_reclaimable: weakref.WeakValueDictionary[bytes, Lease] = weakref.WeakValueDictionary()

@@ -1,10 +1,11 @@
 """What the package knows about redis-py and valkey-py: versions, errors, and the habits of their clients."""
 
 import re
-import sys
+import signal
 from functools import cache
 from importlib import import_module
 from inspect import Parameter, signature
+from traceback import walk_tb
 from types import FunctionType
 from typing import Any
 
@@ -27,6 +28,10 @@ _TRANSIENT_CODES = {
 _NO_MODULE = re.compile(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist")
 
 
+class UnsupportedLibrary(RuntimeError):
+    """This version of redis-py or valkey-py lacks something that the package needs."""
+
+
 @cache
 def errors_of(client_class: type) -> Any:
     """The exceptions of the library that a client comes from. Refuses a version that is known to fail."""
@@ -47,12 +52,34 @@ def code_of(error: BaseException) -> str:
 
 
 def is_transient(error: BaseException, errors: Any) -> bool:
-    """Whether the same request may work a little later."""
-    if isinstance(error, (errors.ConnectionError, errors.TimeoutError, OSError)):
+    """Whether the same request may work a little later.
+
+    Only the library's own errors count. Python's TimeoutError, for example, comes from the program's signal handler.
+    """
+    if isinstance(error, (errors.ConnectionError, errors.TimeoutError)):
         return not isinstance(error, errors.AuthenticationError)
-    if code_of(error) in _TRANSIENT_CODES:
+    if isinstance(error, errors.ResponseError) and code_of(error) in _TRANSIENT_CODES:
         return True
     return any(kind.__name__.endswith(_TRANSIENT_CLASSES) for kind in type(error).__mro__)
+
+
+def interruption_behind(error: Exception) -> OSError | None:
+    """What a signal handler has raised during a socket call, if the library has made its own error of that."""
+    cause = error.__context__
+    while cause is not None and not isinstance(cause, OSError):
+        cause = cause.__context__
+    if cause is None or cause.__traceback__ is None:
+        return None
+
+    # The context may also be an error that the program is handling, and that the library has never caught.
+    catcher = cause.__traceback__.tb_frame.f_globals.get("__name__", "")
+    if catcher.partition(".")[0] not in OLDEST:
+        return None
+
+    handlers = [signal.getsignal(number) for number in signal.valid_signals()]
+    # A handler may also be a `functools.partial`.
+    codes = [getattr(getattr(handler, "func", handler), "__code__", None) for handler in handlers]
+    return cause if any(frame.f_code in codes for frame, _ in walk_tb(cause.__traceback__)) else None
 
 
 def advice_for(error: Exception) -> str | None:
@@ -73,18 +100,12 @@ def text_of(word: bytes | str) -> str:
     return word if isinstance(word, str) else word.decode(errors="replace")
 
 
-def is_hooked(instance: Any, method: str = "execute_command") -> bool:
-    """Whether a subclass, a tracer or a proxy stands between the program and this method of the library."""
-    function = getattr(type(instance), method, None)
+def is_hooked(client: Any) -> bool:
+    """Whether a subclass, a tracer or a proxy stands between the program and the library's `execute_command`."""
+    function = getattr(type(client), "execute_command", None)
     if type(function) is not FunctionType or hasattr(function, "__wrapped__"):
         return True
-    return not function.__module__.startswith(("redis.", "valkey.")) or method in instance.__dict__
-
-
-def records_metrics() -> bool:
-    """Whether the program has switched on the metrics that redis-py records for each command."""
-    is_enabled = getattr(sys.modules.get("redis.observability.recorder"), "is_enabled", None)
-    return bool(is_enabled and is_enabled())
+    return not function.__module__.startswith(("redis.", "valkey.")) or "execute_command" in client.__dict__
 
 
 @cache

@@ -1,52 +1,31 @@
 """How one lock reaches its server: through the program's client, or on a private connection that follows it."""
 
 import abc
-import math
 import re
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar
 
-from ._clock import STALL, now
-from ._gate import WIDTH, Gate
-from ._library import advice_for, code_of, errors_of, is_transient, pool_arguments, text_of
-from ._report import warn
-from ._runtime import Command, Connection
-
-if TYPE_CHECKING:
-    from ._keeper import Keeper
-    from ._mailbox import Mailbox
-    from ._session import Session
+from ._clock import STALL, jitter, now
+from ._library import (
+    CommandName,
+    advice_for,
+    errors_of,
+    interruption_behind,
+    is_hooked,
+    is_transient,
+    text_of,
+)
+from ._runtime import Connection, Runtime
+from ._server import ATTRIBUTE, Primary, Server
 
 T = TypeVar("T")
 
-# The same warning about one server is logged once in so many seconds, however many locks it concerns.
-QUIET = 10.0
 # While locks are in use, Sentinel is asked for the primary so often, in seconds.
 SENTINEL_INTERVAL = 1.0
-
-
-class Server:
-    """What all locks share that use one connection pool, or one node of a cluster client."""
-
-    def __init__(self, keeper: "Keeper", pool: Any, errors: Any):
-        self.keeper = keeper
-        self.gate = Gate(keeper, getattr(pool, "max_connections", None) or 2 * WIDTH, errors.TimeoutError)
-        self.mailbox: Mailbox | None = None
-        self.session: Session | None = None
-        # When the server last said that it has no mailboxes, or none for this user.
-        self.no_mailbox_at = -math.inf
-        # The database that the client said it has selected, and whether it may be asked.
-        self.database: int | None = None
-        self.tells_database = True
-        self.sentinel_due = 0.0 if hasattr(pool, "get_master_address") and pool.is_master else math.inf
-        self._warned_at: dict[str, float] = {}
-
-    def warn(self, message: str, *arguments: object) -> None:
-        """Logs a warning, unless the same message was logged a moment ago."""
-        if now() - self._warned_at.get(message, -math.inf) >= QUIET:
-            self._warned_at[message] = now()
-            warn(message, *arguments)
+# The pauses before a call is repeated double from the first to the longest, in seconds.
+FIRST_PAUSE = 0.02
+LONGEST_PAUSE = 0.5
 
 
 class Link(abc.ABC):
@@ -57,14 +36,14 @@ class Link(abc.ABC):
         self.name = name
         self.keys = tuple(dict.fromkeys(name)) if isinstance(name, list | tuple) else (name,)
         self.errors = errors_of(client.__class__)
-        self.trouble = (self.errors.ConnectionError, self.errors.TimeoutError, OSError)
+        self.trouble = (self.errors.ConnectionError, self.errors.TimeoutError)
         # The client of a cluster has no pool of its own.
         self.pool: Any = getattr(client, "connection_pool", None)
 
     @property
     @abc.abstractmethod
-    def keeper(self) -> "Keeper":
-        """The runtime of the caller, which also looks after leases."""
+    def runtime(self) -> Runtime:
+        """The threads of this process, or the caller's event loop."""
 
     @abc.abstractmethod
     async def result(self, call: Any) -> Any:
@@ -90,33 +69,73 @@ class Link(abc.ABC):
         """Whether the same request may work a little later."""
         return is_transient(error, self.errors)
 
+    def may_have_run(self, name: CommandName, error: BaseException) -> bool:
+        """Whether the server may have run a command that has ended with this error."""
+        if isinstance(error, self.errors.ResponseError):
+            return False
+        # A hook may have replaced the name that counts.
+        return name.sent > 0 or (is_hooked(self.client) and "connecting to" not in str(error))
+
+    def patience(self) -> float:
+        """For how many seconds a call repeats transient errors. 0 if the client's retries are switched off."""
+        retry: Any = getattr(self.pool, "connection_kwargs", {}).get("retry")
+        return 0.0 if hasattr(retry, "get_retries") and retry.get_retries() == 0 else STALL
+
+    async def repeat(
+        self,
+        attempt: Callable[[], Awaitable[T]],
+        deadline: float | None = None,
+        may_repeat: Callable[[Exception], bool] | None = None,
+    ) -> T:
+        """Makes attempts until one has no transient error. Raises the last error when the time is over."""
+        began = now()
+        pause = FIRST_PAUSE
+
+        while True:
+            try:
+                return await attempt()
+            except Exception as error:
+                end = began + self.patience() if deadline is None else deadline
+                if now() + pause >= end or not self.is_transient(error) or (may_repeat and not may_repeat(error)):
+                    raise
+
+            await self.follow_sentinel(self.server())
+            await self.runtime.sleep(jitter(pause))
+            pause = min(2 * pause, LONGEST_PAUSE)
+
     async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
         """Waits for `work`, and raises the library's TimeoutError after `seconds`."""
-        return await self.keeper.within(seconds, work, self.errors.TimeoutError)
+        return await self.runtime.within(seconds, work, self.errors.TimeoutError)
 
     # Which server has the lock.
 
     def server(self) -> Server:
         """The shared state for the server that has this lock. A forked process and a new event loop begin anew."""
         home = self.pool
-        attribute = "_redislock"
+        attribute = ATTRIBUTE
         if home is None:
             home = self.client
             # A client that doesn't know the slot yet finds it with its next command.
             with suppress(Exception):
-                attribute = f"_redislock_{self.client.get_node_from_key(self.keys[0]).name}"
+                attribute = f"{ATTRIBUTE}_{self.client.get_node_from_key(self.keys[0]).name}"
 
-        keeper = self.keeper
+        runtime = self.runtime
         server: Server | None = getattr(home, attribute, None)
-        if server is not None and server.keeper is keeper:
+        if server is not None and server.runtime is runtime:
             return server
 
-        with keeper.mutex:
+        with runtime.mutex:
             server = getattr(home, attribute, None)
-            if server is None or server.keeper is not keeper:
-                server = Server(keeper, self.source_or_none(), self.errors)
+            if server is None or server.runtime is not runtime:
+                server = Server(runtime, self.source_or_none(), self.errors)
                 setattr(home, attribute, server)
             return server
+
+    async def find_server(self) -> Server:
+        """As `server`, but a cluster client that has not connected yet first learns its nodes."""
+        if self.source_or_none() is None and hasattr(self.client, "initialize"):
+            await self.result(self.client.initialize())
+        return self.server()
 
     def source(self) -> Any:
         """What makes the client's connections to that server: a pool, or the node of an asyncio cluster client."""
@@ -144,60 +163,66 @@ class Link(abc.ABC):
             return
         # One question at a time, unless it hangs.
         server.sentinel_due = now() + STALL
-        answered = server.keeper.signal()
+        answered = server.runtime.signal()
 
         async def ask() -> None:
+            asked_at = now()
             with suppress(Exception):
-                await self.result(self.pool.get_master_address())
+                address = await self.result(self.pool.get_master_address())
+                # The answer to a question that hung may come after that to a later one.
+                if asked_at > server.primary.asked_at:
+                    server.primary = Primary(tuple(address), asked_at)
+
             server.sentinel_due = now() + SENTINEL_INTERVAL
             answered.set()
 
-        server.keeper.start(ask())
+        server.runtime.start(ask())
         if patience:
             await answered.wait(patience)
 
-    def has_left(self, connection: Connection) -> bool:
-        """Whether Sentinel has led the client to another server than that of a private connection."""
-        primary = getattr(self.pool, "master_address", None)
-        return primary is not None and tuple(primary) != (connection.raw.host, connection.raw.port)
-
     # Commands through the program's client.
 
-    async def execute(self, *command: object) -> Any:
+    async def execute(self, *command: object, **options: object) -> Any:
         """Runs a command through the client, which may send it several times. The caller has a permit of the gate."""
         try:
-            return await self.result(self.client.execute_command(*command))
+            return await self.result(self.client.execute_command(*command, **options))
         except Exception as error:
-            if advice_for(error):
-                raise self.explained(error) from None
+            if (better := self.explained(error)) is not error:
+                raise better from None
             raise
 
     def explained(self, error: Exception) -> Exception:
-        """The error, or one with advice if the setup of the server has caused it."""
-        advice = advice_for(error)
-        return self.errors.ResponseError(advice) if advice else error
+        """The error, one with advice if the server's setup has caused it, or that of the program's signal handler."""
+        if advice := advice_for(error):
+            explained: Exception = self.errors.ResponseError(advice)
+            return explained
+        return interruption_behind(error) or error
 
-    async def ask(self, *command: object, deadline: float = 0.0) -> Any:
-        """Runs a command of a holder through the client, ahead of the requests for locks."""
+    async def ask(self, *command: object, limit: float | None = None, **options: object) -> Any:
+        """Runs a command of a holder through the client, ahead of the requests for locks.
+
+        Raises the library's TimeoutError when the server has been silent for `limit` seconds.
+        """
+        began = now()
         gate = self.server().gate
-        permit = await gate.enter(urgent=True, deadline=deadline)
+        permit = await gate.enter(urgent=True, deadline=0.0)
         answered = False
+
         try:
-            reply = await self.execute(*command)
+            work = self.execute(*command, **options)
+            if limit is not None:
+                silence = now() - max(began, gate.answered_at)
+                work = self.within(limit - silence, work)
+
+            reply = await work
             answered = True
             return reply
         finally:
             gate.leave(permit, answered)
 
-    async def holds(self, reply: Awaitable[Any]) -> bool:
-        """Whether the reply to a renewal or release says that the owner held all keys."""
-        try:
-            return confirms(await reply)
-        except self.errors.ResponseError as error:
-            # Another value has replaced the lock.
-            if code_of(error) == "WRONGTYPE":
-                return False
-            raise
+    async def drop_leftovers(self, reply: object) -> bool:
+        """Closes the client's idle connections if a malformed reply may be that of an earlier command."""
+        return False
 
     async def database(self) -> int | None:
         """The database that the client uses, which `select()` may have changed. None if the client can't tell."""
@@ -213,49 +238,11 @@ class Link(abc.ABC):
                 server.database = int(re.findall(r" db=(\d+)", info)[0])
         return server.database
 
-    # Commands that must not be sent twice.
-
-    async def once(self, *command: object) -> Any:
-        """Runs a command without the client's resends, so that it runs once at most."""
-        if getattr(self.client, "connection", None) is not None:
-            # The client has a single connection, and may have selected another database than that of its pool.
-            database = await self.database()
-            if database is not None and database != int(self.pool.connection_kwargs.get("db", 0)):
-                return await self._once_in(database, command)
-
-        try:
-            return await self._once(command)
-        except self.errors.AskError:
-            if self.pool is not None:
-                raise
-        # The slot has moved, and nothing ran. The client of a cluster learns the new node from a command of its own.
-        await self.ask("EXISTS", self.keys[0])
-        return await self._once(command)
-
-    async def _once(self, command: Command) -> Any:
-        source = self.source()
-        if not hasattr(source, "get_connection"):
-            return await source.execute_command(*command)
-
-        raw = await self.result(source.get_connection(*pool_arguments(source.__class__)))
-        try:
-            await self.result(raw.send_command(*command))
-            return await self.result(raw.read_response())
-        finally:
-            await self.result(source.release(raw))
-
-    async def _once_in(self, database: int, command: Command) -> Any:
-        connection = await self.connect(database)
-        try:
-            return await connection.call(command, self.pool.connection_kwargs.get("socket_timeout"))
-        finally:
-            await connection.close()
-
     # Private connections.
 
     async def connect(self, database: int | None = None, source: Any = None) -> Connection:
         """Opens a private connection, by default to the server that has this lock. The caller closes it."""
-        connection = await self.keeper.connection_class.open(source or self.source(), self.errors)
+        connection = await self.runtime.connection_class.open(source or self.source(), self.errors)
         try:
             if database is not None and database != int(connection.raw.db or 0):
                 await connection.call(("SELECT", database), STALL)
@@ -263,8 +250,3 @@ class Link(abc.ABC):
             await connection.close()
             raise
         return connection
-
-
-def confirms(reply: Any) -> bool:
-    """Whether the reply to a renewal or release, for one key or for several, names a holder of each key."""
-    return None not in reply if isinstance(reply, list) else reply is not None

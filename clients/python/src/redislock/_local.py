@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 from ._lease import Lease
 
 
-@dataclass
+@dataclass(eq=False)
 class Hold:
     """An acquisition. It has no token after its release, and no lease if another lock object acquired it."""
 
@@ -21,6 +21,11 @@ class Hold:
     in_block: bool = False
     # The thread or task that called `acquire`.
     caller: object = None
+    # The acquisition by which a child task has taken the lock again, and the one that this has replaced in that way.
+    successor: "Hold | None" = None
+    replaced: "weakref.ref[Hold] | None" = None
+    # Whether the caller queued behind the hold that it has replaced. Then it wanted the lock for itself.
+    is_rival: bool = False
 
     def is_open(self) -> bool:
         """Whether its release is still to come."""
@@ -29,6 +34,32 @@ class Hold:
     def is_inherited(self) -> bool:
         """Whether this process is a forked child of the holder."""
         return self.lease is not None and self.lease.pid != os.getpid()
+
+    def is_lost(self) -> bool:
+        """Whether its lease is known to be over."""
+        return self.lease is not None and self.lease.is_lost()
+
+    def replace(self, inherited: "Hold", was_over: bool) -> None:
+        """Lets the task that has lost the inherited hold go on with this one, if a child task has acquired it."""
+        first = (inherited.replaced and inherited.replaced()) or inherited
+        if first.caller == self.caller or not (first.is_open() or first.is_lost()):
+            return
+
+        first.successor = self
+        self.replaced = weakref.ref(first)
+        self.is_rival = not was_over and self.lease is not None and self.lease.has_queued
+
+    def current(self) -> "Hold":
+        """This hold, or its successor, unless the child task is going to release that itself."""
+        successor = self.successor
+        if successor is None or not successor.is_open() or successor.in_block:
+            return self
+        return self if successor.is_rival and _is_running(successor.caller) else successor
+
+
+def _is_running(caller: object) -> bool:
+    task = caller() if isinstance(caller, weakref.ref) else None
+    return task is not None and not task.done()
 
 
 class Ticket:
@@ -73,7 +104,8 @@ class Local:
 
     def own(self) -> Hold | None:
         """The caller's last acquisition, also after its release."""
-        return self._holds.get(self._ticket.get())
+        hold = self._holds.get(self._ticket.get())
+        return hold and hold.current()
 
     def hold(self) -> Hold:
         """What the caller may renew and release."""
@@ -99,6 +131,11 @@ class Local:
     def clear(self, hold: Hold) -> None:
         """Notes a release."""
         hold.token = None
+
+        # A task that has released the successor of its own hold has nothing left to release.
+        own = self._holds.get(self._ticket.get())
+        if own is not None and own.successor is hold:
+            self._holds[self._ticket.get()] = hold
 
     @property
     def lease(self) -> Lease | None:

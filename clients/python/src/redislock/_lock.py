@@ -5,17 +5,20 @@ import os
 from asyncio import CancelledError
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Generic, Literal, NoReturn, TypeVar
 
-from ._acquisition import Acquisition, Deadlock
+from ._acquisition import Acquisition, Deadlock, Terms
 from ._blocks import enter_block
 from ._clock import now
-from ._lease import RENEWED, Lease, sure_end
-from ._library import code_of
-from ._link import Link
+from ._guard import GuardedCommand
+from ._keeper import LinkWithKeeper
+from ._lease import RENEWED, Lease, sure_end, take_over
+from ._library import CommandName, code_of
 from ._local import Hold, Local, ReplacedLocal, Ticket
-from ._origin import new_owner
-from ._release import release
+from ._origin import check_label, new_owner
+from ._release import Release
+from ._replies import integer_of
 from ._report import logger, measure, warn
 from ._scripts import EXTEND, REACQUIRE, RELEASE
 
@@ -30,7 +33,7 @@ class LockLogic:
     """The coroutines behind both locks. Methods call one another as in redis-py, since programs override them."""
 
     # How this front talks to the server, and what its methods make of a coroutine.
-    _link_class: type[Link]
+    _link_class: type[LinkWithKeeper]
     _deliver: Callable[[Coroutine[Any, Any, Any]], Any]
     release: Callable[..., Any]
     register_scripts: Callable[..., None]
@@ -55,6 +58,7 @@ class LockLogic:
         session: bool = False,
         on_lost: Callable[[], object] | None = None,
         ttl: float | None = None,
+        label: str | None = None,
     ):
         self._last_link = self._link_class(redis, name)
         # valkey-py's Lock has the second name.
@@ -69,6 +73,7 @@ class LockLogic:
         self.session = session
         self.on_lost = on_lost
         self.ttl = ttl
+        self.label = label
         self._local = Local(self.thread_local)
 
         self._mode: tuple[object, ...] = ("SHARED",) if shared or limit is not None else ()
@@ -88,9 +93,11 @@ class LockLogic:
             raise ValueError("`ttl` is the lease of a lock that is renewed, and a lock with a `timeout` is not")
         if self.ttl is not None and not 0 < self.ttl < math.inf:
             raise ValueError(f"`ttl` must be a positive number of seconds, not {self.ttl!r}")
+        if self.label is not None:
+            check_label(self.label)
 
     @property
-    def _link(self) -> Link:
+    def _link(self) -> LinkWithKeeper:
         # As with redis-py, a program may give a lock, or a copy of it, another name or client.
         link = self._last_link
         if link.client is not self.redis or link.name is not self.name:
@@ -153,6 +160,9 @@ class LockLogic:
     async def _acquire(
         self, sleep: float | None, blocking: bool | None, wait: float | None, token: str | bytes | None
     ) -> bool:
+        if token is not None and self.label:
+            raise ValueError("A `label` becomes part of the token that the lock makes, so it takes no `token` of yours")
+
         sleep = self.sleep if sleep is None else sleep
         wait = self.blocking_timeout if wait is None else wait
         if not (self.blocking if blocking is None else blocking):
@@ -170,7 +180,7 @@ class LockLogic:
         return True
 
     def _owner(self, token: str | bytes | None) -> bytes:
-        return new_owner() if token is None else self._link.encode(token)
+        return new_owner(self.label) if token is None else self._link.encode(token)
 
     async def _request(self, token: Any, end: float, sleep: float, sets_token: bool) -> bool:
         link = self._link
@@ -184,7 +194,7 @@ class LockLogic:
         began = now()
 
         try:
-            acquisition = Acquisition(lease, self._mode, self.session, end)
+            acquisition = Acquisition(lease, link.keeper, Terms(self._mode, self.session, self.label), end)
             if await acquisition.run(sleep, lambda granted: self._keep(granted, sets_token, began)):
                 return True
             _cycle.set("")
@@ -198,13 +208,16 @@ class LockLogic:
         return False
 
     def _keep(self, lease: Lease, sets_token: bool, began: float) -> None:
-        link = lease.link
+        link = self._link
         self._local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease, caller=link.task()))
 
         lease.granted_at = now()
         lease.waited = lease.granted_at - began
         measure("granted", self.name, lease.waited)
 
+        # Others may release a token that the program chose, and a session may end unnoticed.
+        if not lease.chosen and not self.session:
+            lease.allow_reclaim()
         if lease.renews or lease.on_lost or lease.session:
             link.keeper.watch(lease)
 
@@ -221,7 +234,8 @@ class LockLogic:
         self._local.clear(hold)
 
     async def _release_owner(self, token: str | bytes) -> None:
-        if not await release(self._lease_of(token), RELEASE.replacement(self, token)):
+        release = Release(self._lease_of(token), self._link.keeper)
+        if not await release.run(RELEASE.replacement(self, token)):
             self._not_owned("release")
 
     def _enter(self, granted: bool, stays_with_caller: bool) -> None:
@@ -268,32 +282,54 @@ class LockLogic:
 
     async def _renew(self, action: str, ttl: int, script: Callable[[], Any] | None, adds: bool) -> Literal[True]:
         """Gives the lease a new length. One that isn't positive changes nothing, as in redis-py."""
-        link = self._link
         lease = self._required(f"Cannot {action} an unlocked lock")
         if script and not lease.lost:
             self._expect(lease, ttl)
             ttl = await self._run_renewal_script(lease, script)
         elif adds:
-            ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await link.ask("PTTL", link.keys[0]))
-        began = now()
-        self._expect(lease, ttl)
-        if lease.lost or not await self._holds(lease, ttl):
+            ttl += max(
+                0, int((lease.ends - now()) * 1000) if lease.ends else await self._query("PTTL", lease.link.keys[0])
+            )
+
+        if lease.lost or not await (self._set_length(lease, ttl) if ttl > 0 else self._holds(lease)):
             self._not_owned(action)
-        if ttl > 0:
-            lease.confirm(began, ttl)
         return True
+
+    async def _set_length(self, lease: Lease, ttl: int) -> bool:
+        """Renews by hand, and returns whether the server knows this holder."""
+        link = lease.link
+        shortens = lease.ends > now() + ttl / 1000 + 0.001
+        self._expect(lease, ttl)
+
+        verb, *arguments = lease.renewal(ttl)
+        name = CommandName(verb)
+
+        async def attempt() -> bool:
+            began = now()
+            if held := await lease.renew((name, *arguments)):
+                lease.confirm(began, ttl)
+            return held
+
+        def may_repeat(error: Exception) -> bool:
+            # The shorter lease may have begun already, and a repeat would make it last longer than was asked for.
+            return not shortens or not link.may_have_run(name, error)
+
+        if await link.repeat(attempt, min(now() + link.patience(), lease.until), may_repeat):
+            return True
+        self._lose(lease)
+        return False
 
     async def _run_renewal_script(self, lease: Lease, script: Callable[[], Any]) -> int:
         """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
         link = lease.link
         try:
             if not await link.result(script()):
-                link.keeper.lose(lease, "the server no longer has it")
+                self._lose(lease)
         except link.errors.ResponseError as error:
             if code_of(error) != "DEFERRED":
                 raise
             return int(str(error).split()[1])
-        return int(await link.ask("PTTL", link.keys[0]))
+        return await self._query("PTTL", link.keys[0])
 
     def _expect(self, lease: Lease, ttl: int) -> None:
         """The server may make the lease as short as `ttl` although its reply is lost."""
@@ -302,19 +338,24 @@ class LockLogic:
             if lease.on_lost or lease.session:
                 self._link.keeper.wake(lease.until)
 
-    async def _holds(self, lease: Lease, ttl: int = 0) -> bool:
-        """Whether the server knows this holder, whose lease becomes `ttl` where that is positive."""
-        link = lease.link
-        # A fencing token is never lowered, so 0 is just a look.
-        commands = [lease.renewal(ttl)] if ttl > 0 else [("LOCK.FENCE", key, lease.owner, 0) for key in link.keys]
-        for command in commands:
-            if not await link.holds(link.ask(*command)):
-                link.keeper.lose(lease, "the server no longer has it")
+    def _lose(self, lease: Lease) -> None:
+        self._link.keeper.lose(lease, "the server no longer has it")
+
+    async def _holds(self, lease: Lease) -> bool:
+        """Whether the server knows this holder."""
+        for key in lease.link.keys:
+            # A fencing token is never lowered, so 0 is just a look.
+            if not await lease.link.repeat(partial(lease.ask, ("LOCK.FENCE", key, lease.owner, 0))):
+                self._lose(lease)
                 return False
         return True
 
+    async def _query(self, command: str, *keys: Key) -> int:
+        link = self._link
+        return integer_of(link, command, await link.repeat(partial(link.ask, command, *keys)))
+
     async def _locked(self) -> bool:
-        return bool(await self._link.ask("EXISTS", *self._link.keys))
+        return await self._query("EXISTS", *self._link.keys) > 0
 
     async def _owned(self) -> bool:
         self._local.catch_up(is_exclusive=not self._mode)
@@ -325,10 +366,10 @@ class LockLogic:
         lease = self._required("Cannot guard a command with an unlocked lock")
         link = lease.link
         try:
-            reply = await link.once("LOCK.GUARD", link.keys[0], lease.owner, *command)
+            reply = await GuardedCommand(link, ("LOCK.GUARD", link.keys[0], lease.owner, *command)).run()
         except link.errors.ResponseError as error:
             if code_of(error) == "NOTHELD":
-                link.keeper.lose(lease, "the server no longer has it")
+                self._lose(lease)
                 self._not_owned("guard a command with")
             raise
 
@@ -345,10 +386,7 @@ class LockLogic:
         hold: Hold = self._local.hold()
         if hold.lease and hold.lease.is_of(token) and hold.is_open() and not hold.is_inherited():
             return hold.lease
-        lease = Lease(self._link, self._link.encode(token), RENEWED)
-        # Its end is unknown. For so long the background repeats a release that fails.
-        lease.until = now() + RENEWED / 1000
-        return lease
+        return take_over(self._link, self._link.encode(token))
 
     def _required(self, problem: str) -> Lease:
         return self._held() or self._link.fail(problem)

@@ -11,10 +11,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._clock import STALL, now
-from ._library import text_of
-from ._link import Link, Server
+from ._library import UnsupportedLibrary, text_of
+from ._link import Link
+from ._replies import is_token, reject
 from ._report import warn
 from ._runtime import Connection, Signal
+from ._server import Server
 
 # How long a read blocks in the server, in milliseconds.
 READ = 1000
@@ -53,7 +55,7 @@ class Waiter:
         # None is a refusal.
         self.outcome: Grant | Exception | None = None
         # After the end of the mailbox: the waiters for the same keys that still have to ask again, in their order.
-        self._turns: OrderedDict[Waiter, None] = OrderedDict()
+        self._queue: OrderedDict[Waiter, None] = OrderedDict()
 
     def decide(self, outcome: Grant | Exception | None) -> None:
         """Wakes the waiter with its outcome."""
@@ -61,33 +63,40 @@ class Waiter:
         self.is_decided = True
         self.signal.set()
 
-    def line_up(self, turns: "OrderedDict[Waiter, None]") -> None:
-        """Has the waiter ask again only after those in `turns`, so that the server's new queue has the old order."""
-        turns[self] = None
-        self._turns = turns
+    def queue_behind(self, queue: "OrderedDict[Waiter, None]") -> None:
+        """Has the waiter ask again only after those in `queue`, so that the server's new queue has the old order."""
+        queue[self] = None
+        self._queue = queue
 
-    def has_turn(self) -> bool:
+    def is_next(self) -> bool:
         """Whether all that were ahead of this waiter have asked again."""
         with self.mailbox.mutex:
-            return self not in self._turns or next(iter(self._turns)) is self
+            return self not in self._queue or next(iter(self._queue)) is self
 
-    def pass_turn(self) -> None:
+    def admit_next(self) -> None:
         """Lets the next waiter ask again."""
         with self.mailbox.mutex:
-            self._turns.pop(self, None)
-            if self._turns:
-                next(iter(self._turns)).signal.set()
+            self._queue.pop(self, None)
+            if self._queue:
+                next(iter(self._queue)).signal.set()
 
 
 def join_mailbox(link: Link, signal: Signal) -> Waiter | None:
     """A new waiter in the mailbox of the lock's server, which is opened if need be. None if there are no mailboxes."""
     server = link.server()
-    with server.keeper.mutex:
+    with server.runtime.mutex:
         if now() < server.no_mailbox_at + RETRY_UNSUPPORTED:
             return None
-        if server.mailbox is None:
-            server.mailbox = Mailbox(link, server)
-        return server.mailbox.join(link.keys, signal)
+        mailbox = server.current(Mailbox)
+        if mailbox is None:
+            mailbox = server.open[Mailbox] = Mailbox(link, server)
+        return mailbox.join(link.keys, signal)
+
+
+def has_open_mailbox(server: Server) -> bool:
+    """Whether a request can name a mailbox at once."""
+    mailbox = server.current(Mailbox)
+    return mailbox is not None and mailbox.name is not None
 
 
 class Mailbox:
@@ -95,7 +104,7 @@ class Mailbox:
 
     def __init__(self, link: Link, server: Server):
         self.server = server
-        self.mutex = server.keeper.mutex
+        self.mutex = server.runtime.mutex
         # The server's name for the mailbox, once it exists there.
         self.name: bytes | str | None = None
         self._link = link
@@ -107,8 +116,8 @@ class Mailbox:
         self._used_at = now()
         self._has_ended = False
 
-        server.keeper.start(self._run())
-        server.keeper.closing.add(link.client, self, is_connection=True)
+        server.connections.add(link.client, self)
+        server.runtime.start(self._run())
 
     def new_number(self) -> int:
         """An id for a request."""
@@ -133,12 +142,12 @@ class Mailbox:
             if self._has_ended:
                 return
             self._has_ended = True
-            self.server.mailbox = None
+            del self.server.open[Mailbox]
 
-            turns: dict[tuple[Any, ...], OrderedDict[Waiter, None]] = {}
+            queues: dict[tuple[Any, ...], OrderedDict[Waiter, None]] = {}
             for waiter in self._waiters.values():
                 if not waiter.is_decided:
-                    waiter.line_up(turns.setdefault(waiter.keys, OrderedDict()))
+                    waiter.queue_behind(queues.setdefault(waiter.keys, OrderedDict()))
                     waiter.decide(AskAgain(str(reason)))
 
         if (connection := self._connection) is not None:
@@ -148,7 +157,7 @@ class Mailbox:
         """The client that opened the mailbox closes. Other clients of the same pool may still wait in it."""
         with self.mutex:
             if self._waiters:
-                self.server.keeper.closing.remove(self._link.client, self)
+                self.server.connections.remove(self._link.client, self)
             else:
                 self.end("the client was closed")
 
@@ -158,12 +167,22 @@ class Mailbox:
             await self._open()
             while self._is_needed():
                 await self._read_or_reconnect()
+        except (UnsupportedLibrary, self._link.errors.InvalidResponse) as error:
+            self._fail(error)
         except Exception as error:
             reason = f"{type(error).__name__}: {error}"
         finally:
             self.end(reason)
             await self._disconnect()
-            self.server.keeper.closing.remove(self._link.client, self)
+            self.server.connections.remove(self._link.client, self)
+
+    def _fail(self, error: Exception) -> None:
+        """Ends all waits with an error that asking again would not cure."""
+        with self.mutex:
+            for waiter in self._waiters.values():
+                if not waiter.is_decided:
+                    waiter.decide(type(error)(*error.args))
+            self.end(error)
 
     async def _open(self) -> None:
         link = self._link
@@ -207,7 +226,7 @@ class Mailbox:
             if deadline == math.inf:
                 deadline = now() + GRACE
             else:
-                await self.server.keeper.sleep(0.1)
+                await self.server.runtime.sleep(0.1)
 
     async def _read(self) -> None:
         link = self._link
@@ -215,7 +234,7 @@ class Mailbox:
             self._connection = await link.connect(source=self._source)
 
         await link.follow_sentinel(self.server)
-        if link.has_left(self._connection):
+        if self.server.has_left(self._connection):
             raise AskAgain("Sentinel names another primary")
 
         began = now()
@@ -229,13 +248,15 @@ class Mailbox:
                     waiter.decide(self._outcome(text_of(verdict), details, began))
 
     def _outcome(self, verdict: str, details: list[Any], began: float) -> Grant | Exception | None:
-        if verdict == "granted":
-            fence, _holds, ttl, *_ = details
-            return Grant(fence, began, ttl)
-        if verdict == "refused":
-            return None
-        error: Exception = self._link.errors.ResponseError(text_of(details[0]))
-        return error
+        match verdict, details:
+            case "granted", [fence, _holds, int(ttl), *_] if is_token(fence):
+                return Grant(fence, began, ttl)
+            case "refused", _:
+                return None
+            case "error", [message, *_]:
+                error: Exception = self._link.errors.ResponseError(text_of(message))
+                return error
+        reject(self._link, "LOCK.NEXT", [verdict, *details])
 
     async def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

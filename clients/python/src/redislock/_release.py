@@ -4,86 +4,75 @@ from collections.abc import Callable
 from typing import Any
 
 from ._clock import STALL, now
-from ._gate import Gate
-from ._keeper import report_end
+from ._keeper import Keeper, report_end
 from ._lease import Lease
 from ._library import CommandName
-from ._link import confirms
-from ._shortcut import Shortcut
+from ._runtime import Command
 
 
-async def release(lease: Lease, script: Callable[[], Any] | None) -> bool:
-    """Releases, and returns whether the lock was held. If that fails, the background goes on with it."""
-    link = lease.link
-    keeper = link.keeper
-    began = now()
-    try:
-        lease.released = True
-        keeper.forget(lease)
+class Release:
+    """One call of `release`."""
 
-        # Closing the client must wait for a release that is not sent at once.
-        gate = link.server().gate
-        if script:
-            held = None
-        elif gate.is_full():
-            with keeper.closing.delayed(link.client):
-                held = await _on_idle_connection(lease, gate)
-        else:
-            held = await _on_idle_connection(lease, gate)
+    def __init__(self, lease: Lease, keeper: Keeper):
+        self._lease = lease
+        self._link = lease.link
+        self._keeper = keeper
+        self._began = now()
+        self._deadline = self._began + STALL
 
-        if held is None:
-            with keeper.closing.delayed(link.client):
-                # The client may try to connect for minutes, and nothing can interrupt it.
-                held = await link.within(began + STALL - now(), _through_client(lease, script))
-        keeper.settle(lease)
+    async def run(self, script: Callable[[], Any] | None) -> bool:
+        """Releases, and returns whether the lock was held. If that fails, the background goes on with it."""
+        lease = self._lease
+        link = self._link
+        calls = link.server().calls
 
-        # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
-        if not held and not (lease.unsure and began < lease.until):
-            lease.lost = True
-        return not lease.lost
-    except BaseException:
-        lease.unsure = True
-        keeper.owe(lease)
-        raise
-    finally:
-        report_end(lease, "it had ended before its release")
+        try:
+            lease.released = True
+            calls.add(link.client, self)
+            self._keeper.forget(lease)
 
+            held = await link.within(STALL, self._run_script(script)) if script else await self._run_commands()
+            self._keeper.settle(lease)
 
-async def _on_idle_connection(lease: Lease, gate: Gate) -> bool | None:
-    """The usual case, which needs no thread or task for its time limit. None if it gave no clear answer."""
-    link = lease.link
-    permit = await gate.enter(urgent=True, deadline=0.0)
-    held = None
-    try:
-        if shortcut := await Shortcut.find(link):
-            held = confirms(await shortcut.call(lease.release(), STALL / 2))
-    except link.errors.ResponseError:
-        # The client knows what to do about a redirection or a demoted primary, and raises all other errors again.
-        pass
-    except link.trouble:
-        lease.unsure = True
-    finally:
-        gate.leave(permit, answered=held is not None)
-    return held
+            # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
+            if not held and not (lease.unsure and self._began < lease.until):
+                lease.lost = True
+            return not lease.lost
+        except BaseException:
+            lease.unsure = True
+            self._keeper.owe(lease)
+            raise
+        finally:
+            calls.remove(link.client, self)
+            report_end(lease, "it had ended before its release")
 
+    def stop(self) -> None:
+        """The client closes. It waits for this release, which ends by itself."""
 
-async def _through_client(lease: Lease, script: Callable[[], Any] | None) -> bool:
-    link = lease.link
-    if script:
-        return bool(await link.result(script()))
+    async def _run_script(self, script: Callable[[], Any]) -> bool:
+        return bool(await self._link.result(script()))
 
-    verb, *arguments = lease.release()
-    name = CommandName(verb)
-    try:
-        held = await link.holds(link.ask(name, *arguments))
-    except link.trouble:
-        # Not every client sends a command again after a broken connection.
-        lease.unsure = True
-        held = await link.holds(link.ask(name, *arguments))
-    lease.unsure |= name.sent > 1
+    async def _run_commands(self) -> bool:
+        held = await self._repeat(self._lease.release())
 
-    if not held and len(link.keys) > 1:
-        # LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
-        for command in lease.clean_up():
-            await link.holds(link.ask(*command))
-    return held
+        if not held and len(self._link.keys) > 1:
+            # LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
+            for command in self._lease.clean_up():
+                await self._repeat(command)
+        return held
+
+    async def _repeat(self, command: Command) -> bool:
+        return await self._link.repeat(lambda: self._send(command), self._deadline)
+
+    async def _send(self, command: Command) -> bool:
+        verb, *arguments = command
+        name = CommandName(verb)
+
+        try:
+            # The client may try to connect for minutes, or wait for a reply for ever.
+            return await self._lease.ask((name, *arguments), limit=max(self._deadline - now(), STALL / 10))
+        except Exception as error:
+            self._lease.unsure |= self._link.may_have_run(name, error)
+            raise
+        finally:
+            self._lease.unsure |= name.sent > 1

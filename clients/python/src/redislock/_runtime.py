@@ -5,15 +5,16 @@ All logic is written once, as coroutines. With threads, whatever they await bloc
 
 import abc
 import os
-import select
 import socket
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from contextvars import Context
+from typing import Any, ClassVar, TypeVar
 
-from ._clock import STALL
+from ._clock import STALL, now
+from ._library import UnsupportedLibrary
 from ._origin import origin
 
 T = TypeVar("T")
@@ -63,9 +64,20 @@ class Alarm(abc.ABC):
 class Connection(abc.ABC):
     """A connection of the library, used without the client's timeouts and resends. After trouble, close it."""
 
+    # The libraries have no public way to the socket, which is needed to watch it, to end a read, and after a fork.
+    private_attributes: ClassVar[tuple[str, ...]]
+
     def __init__(self, raw: Any, errors: Any):
+        for name in self.private_attributes:
+            if not hasattr(raw, name):
+                kind = f"{type(raw).__module__}.{type(raw).__name__}"
+                raise UnsupportedLibrary(f"redislock does not work with this version of {kind}, which lacks `{name}`")
+
         self.raw = raw
         self._errors = errors
+        self.pid = os.getpid()
+        self.opened_at = now()
+        self._socket_status: os.stat_result | None = None
 
     @classmethod
     async def open(cls, source: Any, errors: Any) -> "Connection":
@@ -78,10 +90,13 @@ class Connection(abc.ABC):
             options["socket_keepalive_options"] = _KEEPALIVE
 
         connection = cls(source.connection_class(**options), errors)
-        _private.add(connection)
+        _private[id(connection)] = connection
         try:
             # Only `connect` asks Sentinel for the address. A first command would connect to the default address.
             await connection._connect()
+            connection.opened_at = now()
+            connection._socket_status = connection._status_of_socket()
+
             if not options.get("client_name"):
                 # A user who may not name connections gets an error as the reply, which does no harm.
                 await connection.exchange([("CLIENT", "SETNAME", origin())], STALL)
@@ -114,18 +129,6 @@ class Connection(abc.ABC):
             parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
         return b"".join(parts)
 
-    def is_open(self) -> bool:
-        """False if the other side has closed this idle connection, which makes it readable."""
-        number = self.fileno()
-        if number < 0:
-            return False
-        if not hasattr(select, "poll"):
-            readable, _, _ = select.select([number], [], [], 0)
-            return not readable
-        poll = select.poll()
-        poll.register(number, select.POLLIN)
-        return not poll.poll(0)
-
     def hang_up(self) -> None:
         """Ends the connection from any thread or task. Whoever reads from it notices, and closes it."""
         number = self.fileno()
@@ -133,6 +136,18 @@ class Connection(abc.ABC):
             # If the reader has closed the connection meanwhile, the number may be that of another one.
             if self.fileno() == number:
                 copy.shutdown(socket.SHUT_RDWR)
+
+    def drop_inherited_socket(self, nothing: int) -> None:
+        """Replaces a forked child's copy of the socket by the file `nothing`. The parent's connection stays open."""
+        status = self._status_of_socket()
+        # The child may have closed the socket, and opened another file under its number.
+        if status and os.path.samestat(status, self._socket_status or status):
+            os.dup2(nothing, self.fileno(), inheritable=False)
+
+    def _status_of_socket(self) -> os.stat_result | None:
+        with suppress(OSError):
+            return os.fstat(self.fileno())
+        return None
 
     @abc.abstractmethod
     async def _connect(self) -> None: ...
@@ -142,14 +157,6 @@ class Connection(abc.ABC):
 
     @abc.abstractmethod
     async def _read(self, limit: float | None) -> Any: ...
-
-    @abc.abstractmethod
-    async def has_unread_replies(self) -> bool:
-        """Whether replies to earlier commands are buffered. If so, the connection must be closed."""
-
-    @abc.abstractmethod
-    def set_timeout(self, timeout: float | None) -> None:
-        """Sets the timeout of the next reads and writes."""
 
     @abc.abstractmethod
     async def close(self) -> None:
@@ -166,12 +173,20 @@ class Runtime(abc.ABC):
     connection_class: type[Connection]
 
     def __init__(self) -> None:
+        self.pid = os.getpid()
+        # Some servers, such as uWSGI, fork without Python's hooks.
+        _drop_inherited_sockets()
+
         # Guards short changes of shared state. It is never held across an `await`.
         self.mutex = threading.RLock()
 
     @abc.abstractmethod
-    def start(self, work: Coroutine[Any, Any, None]) -> object:
-        """Runs something in the background, and returns the thread or task."""
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs something in the background, without the caller's context variables."""
+
+    @abc.abstractmethod
+    async def in_context(self, context: Context, work: Coroutine[Any, Any, T]) -> T:
+        """Runs `work` with a copy of these context variables."""
 
     @abc.abstractmethod
     def call(self, notice: Callable[[], object]) -> None:
@@ -191,19 +206,28 @@ class Runtime(abc.ABC):
 
     @abc.abstractmethod
     async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
-        """Waits for `work` for `seconds` at most. A task is cancelled then, but a thread goes on."""
+        """Runs `work` with the caller's context variables, and waits for `seconds` at most.
+
+        A task is cancelled then, but a thread goes on.
+        """
 
 
-_private: weakref.WeakSet[Connection] = weakref.WeakSet()
+# The private connections of this process, by their id.
+_private: weakref.WeakValueDictionary[int, Connection] = weakref.WeakValueDictionary()
 
 
-def _hang_up_in_child() -> None:
+def _drop_inherited_sockets() -> None:
     """Closes a forked child's copies of our sockets: the server would take them for its parent, alive and waiting."""
-    nothing = os.open(os.devnull, os.O_RDWR)
-    for connection in list(_private):
-        if (copy := connection.fileno()) >= 0:
-            os.dup2(nothing, copy, inheritable=False)
-    os.close(nothing)
+    # Another thread may open a connection meanwhile, and `valuerefs` makes its list in one step.
+    connections = [reference() for reference in _private.valuerefs()]
+    inherited = [connection for connection in connections if connection and connection.pid != os.getpid()]
+    if not inherited:
+        return
+
+    with open(os.devnull, "r+b", buffering=0) as nothing:
+        for connection in inherited:
+            connection.drop_inherited_socket(nothing.fileno())
+            _private.pop(id(connection), None)
 
 
 def after_fork(begin_anew: Callable[[], None]) -> None:
@@ -212,4 +236,4 @@ def after_fork(begin_anew: Callable[[], None]) -> None:
         os.register_at_fork(after_in_child=begin_anew)
 
 
-after_fork(_hang_up_in_child)
+after_fork(_drop_inherited_sockets)

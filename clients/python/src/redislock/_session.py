@@ -2,13 +2,15 @@
 
 import copy
 import weakref
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from ._clock import STALL, now
+from ._keeper import Keeper
 from ._lease import Lease
-from ._link import Link, Server, confirms
+from ._link import Link
 from ._runtime import Command, Connection, Signal
+from ._server import Server
 
 # The longest silence on the connection, in seconds: proxies and servers close idle ones.
 BEAT = 1.0
@@ -23,37 +25,37 @@ class _Request:
     lease: Lease
     database: int | None
     signal: Signal
-    # The server's reply, once there is one.
-    replies: list[Any] = field(default_factory=list)
+    # Whether the owner holds the lock, or the error. None until the server has answered.
+    result: bool | Exception | None = None
 
 
-async def bind(lease: Lease) -> Any:
-    """Gives a lease its full length, binds it to the connection, and returns the server's reply to that renewal."""
+async def bind(lease: Lease, keeper: Keeper) -> bool:
+    """Gives a lease its full length, and binds it to the connection. Returns whether the owner holds the lock."""
     link = lease.link
     server = link.server()
-    request = _Request(lease, await link.database(), server.keeper.signal())
+    request = _Request(lease, await link.database(), keeper.signal())
 
-    with server.keeper.mutex:
-        if server.session is None:
-            server.session = Session(link, server)
-        server.session.submit(request)
+    with keeper.mutex:
+        session = server.current(Session)
+        if session is None:
+            session = server.open[Session] = Session(link, server, keeper)
+        session.submit(request)
 
     await request.signal.wait(2 * STALL)
-    if not request.replies:
+    if request.result is None:
         raise link.errors.TimeoutError("The connection for sessions does not answer")
-    (reply,) = request.replies
-    if isinstance(reply, Exception):
-        raise link.explained(reply)
-    return reply
+    if isinstance(request.result, Exception):
+        raise link.explained(request.result)
+    return request.result
 
 
 class Session:
     """Only its own thread or task uses the connection. Once it has ended, the next lease opens another one."""
 
-    def __init__(self, link: Link, server: Server):
+    def __init__(self, link: Link, server: Server, keeper: Keeper):
         self._link = link
         self._server = server
-        self._keeper = server.keeper
+        self._keeper = keeper
         self._source = link.source()
         self._alarm = self._keeper.alarm()
         self._requests: list[_Request] = []
@@ -63,8 +65,8 @@ class Session:
         self._database = 0
         self._idle_until = now() + LINGER
 
-        self._keeper.start(self._run())
-        self._keeper.closing.add(link.client, self, is_connection=True)
+        server.connections.add(link.client, self)
+        keeper.start(self._run())
 
     def submit(self, request: _Request) -> None:
         """Has a lease bound."""
@@ -83,7 +85,7 @@ class Session:
             self._idle_until = 0.0
             self._alarm.set()
             if self._leases:
-                self._keeper.closing.remove(self._link.client, self)
+                self._server.connections.remove(self._link.client, self)
 
     async def _run(self) -> None:
         connection = None
@@ -100,7 +102,7 @@ class Session:
             if connection is not None:
                 await connection.close()
             self._alarm.close()
-            self._keeper.closing.remove(self._link.client, self)
+            self._server.connections.remove(self._link.client, self)
 
     async def _serve(self, connection: Connection) -> None:
         beat_at = now() + BEAT
@@ -109,7 +111,7 @@ class Session:
                 raise self._link.errors.ConnectionError("The server closed the connection for sessions")
 
             await self._link.follow_sentinel(self._server)
-            if self._link.has_left(connection):
+            if self._server.has_left(connection):
                 raise self._link.errors.ConnectionError("Sentinel names another primary")
 
             self._release_dropped()
@@ -128,8 +130,8 @@ class Session:
 
     def _retire(self) -> None:
         """Has the next lease open another connection. This one stays for the leases that it has."""
-        if self._server.session is self:
-            self._server.session = None
+        if self._server.current(Session) is self:
+            del self._server.open[Session]
 
     async def _bind(self, connection: Connection) -> None:
         """Binds the waiting leases that are in the same database as the first, in one round trip."""
@@ -144,15 +146,18 @@ class Session:
         replies = await connection.exchange(commands, STALL)
 
         with self._keeper.mutex:
-            for request, reply in zip(requests, replies, strict=True):
-                if not confirms(reply) or isinstance(reply, self._link.errors.ReadOnlyError):
+            for request, command, reply in zip(requests, commands, replies, strict=True):
+                result = _result_of(request.lease, command, reply)
+                if result is True:
+                    self._add(request.lease)
+                elif result is False or isinstance(result, self._link.errors.ReadOnlyError):
                     # The client may have moved on to another server.
                     self._retire()
-                elif not isinstance(reply, Exception):
-                    self._add(request.lease)
-                request.replies.append(reply)
+
+                request.result = result
                 request.signal.set()
-            self._requests = [request for request in self._requests if not request.replies]
+
+            self._requests = [request for request in self._requests if request.result is None]
             self._idle_until = now() + LINGER
             if self._requests:
                 self._alarm.set()
@@ -188,7 +193,7 @@ class Session:
             self._retire()
 
             for request in self._requests:
-                request.replies.append(copy.copy(reason))
+                request.result = copy.copy(reason)
                 request.signal.set()
             self._requests = []
 
@@ -198,3 +203,12 @@ class Session:
                 lease.lost = True
         for lease in leases:
             self._keeper.lose(lease, f"its session has ended ({reason})")
+
+
+def _result_of(lease: Lease, command: Command, reply: Any) -> bool | Exception:
+    """An error concerns only its own request, and the leases that are bound already stay so."""
+    try:
+        return reply if isinstance(reply, Exception) else lease.is_held(command, reply)
+    except lease.link.errors.InvalidResponse as error:
+        malformed: Exception = error.with_traceback(None)
+        return malformed

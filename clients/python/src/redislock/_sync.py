@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 import redis.lock
 from redis import Redis as BlockingClient
 
+from ._holders import Holder, holders_of
 from ._lock import LockLogic, MakesLocks
-from ._threads import ThreadLink, finish, run
+from ._server import finish
+from ._threads import ThreadLink, keeper_of_process, run
 from .asyncio import Lock as AsyncLock
 
 T = TypeVar("T")
@@ -46,6 +48,7 @@ class Lock(LockLogic, redis.lock.Lock):
     - `limit`: how many may hold it at the same time, at the most; implies `shared`.
     - `session`: whether the lease ends as soon as the connection of this process ends, not only by time.
     - `on_lost`: is called once, in a thread of its own, when the lock is lost before it was released.
+    - `label`: a text of up to 256 bytes that says why the lock is held. `holders()` shows it to everybody.
 
     redis-py's `client.lock()` doesn't pass new arguments on. `redislock.Redis` does, and so does the class itself:
 
@@ -163,6 +166,15 @@ class Lock(LockLogic, redis.lock.Lock):
         """
         return run(self._owned())
 
+    def holders(self) -> list[Holder]:
+        """Who holds the lock now, in any process. The list is empty if it is free.
+
+        >>> with client.lock("leader", label="eu-west"):
+        ...     [holder.label for holder in client.lock("leader").holders()]
+        ['eu-west']
+        """
+        return run(holders_of(self._link))
+
     def guarded(self, *command: Any) -> Any:
         """Runs a command in the server if the lock is held at that instant, and returns its reply.
 
@@ -195,5 +207,7 @@ class Redis(MakesLocks[Lock], redis.Redis):
 
         >>> redislock.Redis.from_url(url).close()
         """
-        finish(self)
+        # The garbage collector also closes a client whose constructor has failed.
+        if getattr(self, "auto_close_connection_pool", False):
+            run(finish(self, keeper_of_process))
         super().close()

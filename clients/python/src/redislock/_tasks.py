@@ -2,14 +2,15 @@
 
 import asyncio
 import math
+import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
+from contextvars import Context
 from typing import Any, TypeVar
 
 from ._clock import STALL, now
-from ._keeper import REST, Keeper
-from ._link import Link
+from ._keeper import REST, Keeper, LinkWithKeeper
 from ._runtime import SHORT, Alarm, Connection, Signal
 
 T = TypeVar("T")
@@ -63,12 +64,14 @@ class TaskAlarm(Alarm):
 class TaskConnection(Connection):
     """A connection of an event loop."""
 
+    private_attributes = ("_reader", "_writer")
+
     async def _connect(self) -> None:
         await self.raw.connect()
 
     async def _send(self, data: bytes) -> None:
         # A timeout costs a task.
-        self.set_timeout(None if len(data) < SHORT else STALL)
+        self.raw.socket_timeout = None if len(data) < SHORT else STALL
         await self.raw.send_packed_command([data], check_health=False)
 
     async def _read(self, limit: float | None) -> Any:
@@ -83,18 +86,6 @@ class TaskConnection(Connection):
         self.raw.socket_timeout = 0.5
         return await self.raw.read_response(disconnect_on_error=False)
 
-    async def has_unread_replies(self) -> bool:
-        # valkey-py's check overlooks the buffer of the stream.
-        stream = self.raw._reader
-        if stream is not None and stream._buffer:
-            return True
-
-        can_read = getattr(self.raw, "can_read", None) or self.raw.can_read_destructive
-        return bool(await can_read())
-
-    def set_timeout(self, timeout: float | None) -> None:
-        self.raw.socket_timeout = timeout
-
     async def close(self) -> None:
         await self.raw.disconnect(nowait=True)
 
@@ -106,28 +97,13 @@ class TaskConnection(Connection):
         return number
 
 
-def finish_before(client: Any, aclose: Callable[..., Any]) -> Callable[..., Any]:
-    """An `aclose` that first ends the client's waits, and finishes its releases."""
-
-    async def finish_and_close(*arguments: Any, **options: Any) -> Any:
-        await finish(client, arguments[0] if arguments else options.get("close_connection_pool"))
-        return await aclose(*arguments, **options)
-
-    return finish_and_close
-
-
-async def finish(client: Any, close_connection_pool: bool | None) -> None:
-    """Ends the client's waits, and finishes its releases, if its pool is about to close."""
-    await keeper_of_loop().closing.finish(client, close_connection_pool)
-
-
 class TaskKeeper(Keeper):
     """Timers and tasks of one event loop."""
 
     connection_class = TaskConnection
 
     def __init__(self) -> None:
-        super().__init__("aclose", finish_before)
+        super().__init__()
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         # A loop that shuts down closes the generators that were begun in it.
@@ -145,7 +121,14 @@ class TaskKeeper(Keeper):
                 self._timer.cancel()
             await asyncio.gather(*(task for task in [*self._tasks] if task.cancel()), return_exceptions=True)
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        Context().run(self._create_task, work)
+
+    async def in_context(self, context: Context, work: Coroutine[Any, Any, T]) -> T:
+        # A task inherits the context that creates it.
+        return await context.copy().run(self._create_task, work)
+
+    def _create_task(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -164,7 +147,7 @@ class TaskKeeper(Keeper):
         await asyncio.sleep(seconds)
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
-        task = self.start(work)
+        task = self._create_task(work)
         # asyncio would log an error that comes after the caller has left.
         task.add_done_callback(lambda _: task.cancelled() or task.exception())
         await asyncio.wait([task], timeout=seconds)
@@ -181,6 +164,10 @@ class TaskKeeper(Keeper):
             self._timer = asyncio.get_running_loop().call_later(rest, self._tick)
 
     def _tick(self) -> None:
+        # A forked child may go on with its parent's loop, but must not renew its parent's leases.
+        if self.pid != os.getpid():
+            return
+
         following, self._following = self._following, math.inf
         self.wake(self.look() if now() >= following else following)
 
@@ -189,12 +176,12 @@ def keeper_of_loop() -> TaskKeeper:
     """The keeper of the running event loop. It refers to its loop, so only the loop keeps it, and both end together."""
     loop: Any = asyncio.get_running_loop()
     keeper: TaskKeeper | None = getattr(loop, "_redislock", None)
-    if keeper is None:
+    if keeper is None or keeper.pid != os.getpid():
         keeper = loop._redislock = TaskKeeper()
     return keeper
 
 
-class TaskLink(Link):
+class TaskLink(LinkWithKeeper):
     """A client for asyncio."""
 
     @property
@@ -203,6 +190,15 @@ class TaskLink(Link):
 
     async def result(self, call: Any) -> Any:
         return await call
+
+    async def drop_leftovers(self, reply: object) -> bool:
+        # A pipeline that fails in a response callback leaves replies unread, and not every asyncio pool notices that.
+        # A text such as QUEUED has another cause: closing the connection would discard the program's transaction.
+        if self.pool is None or isinstance(reply, bytes | str):
+            return False
+
+        await self.pool.disconnect(inuse_connections=False)
+        return True
 
     def task(self) -> object:
         try:

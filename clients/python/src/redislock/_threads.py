@@ -1,19 +1,20 @@
 """The runtime for programs that block: threads, and blocking sockets."""
 
 import math
+import os
+import queue
 import selectors
 import socket
 import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from ._clock import STALL, now
-from ._keeper import REST, Keeper
-from ._link import Link
+from ._keeper import REST, Keeper, LinkWithKeeper
 from ._report import warn
 from ._runtime import SHORT, Alarm, Connection, Signal, after_fork
 
@@ -24,6 +25,11 @@ _LONGEST = 3600.0
 
 # The same for the main thread. Python notices a Ctrl-C that comes just before a wait only when that wait ends.
 _LONGEST_IN_MAIN_THREAD = 1.0
+
+# A worker thread ends after so many seconds without a job.
+_IDLE = 10.0
+
+Job = Callable[[], object]
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
@@ -44,6 +50,47 @@ def spawn(name: str, work: Callable[[], object]) -> threading.Thread:
     thread = threading.Thread(target=work, name=f"redislock-{name}", daemon=True)
     thread.start()
     return thread
+
+
+class Workers:
+    """Threads that are used again. A job may hang, so it never waits for a thread: another one starts if none is idle.
+
+    Python joins the threads of a ThreadPoolExecutor at its exit, where such a job would keep the process alive.
+    """
+
+    def __init__(self) -> None:
+        # The inbox of each idle thread. Appending, popping and removing are atomic.
+        self._idle: list[queue.SimpleQueue[Job]] = []
+
+    def submit(self, job: Job) -> bool:
+        """Starts a job. False if there is no thread for it, as while Python shuts down."""
+        if sys.is_finalizing():
+            return False
+
+        try:
+            inbox = self._idle.pop()
+        except IndexError:
+            inbox = queue.SimpleQueue()
+            try:
+                spawn("worker", lambda: self._serve(inbox))
+            except RuntimeError:
+                return False
+
+        inbox.put(job)
+        return True
+
+    def _serve(self, inbox: "queue.SimpleQueue[Job]") -> None:
+        while True:
+            try:
+                # No variable keeps the job, which may refer to a lock that the program drops.
+                inbox.get(timeout=_IDLE)()
+            except queue.Empty:
+                # If the inbox is not in the list, a job is on its way.
+                with suppress(ValueError):
+                    self._idle.remove(inbox)
+                    return
+            else:
+                self._idle.append(inbox)
 
 
 class ThreadSignal(Signal):
@@ -95,28 +142,21 @@ class ThreadAlarm(Alarm):
 class ThreadConnection(Connection):
     """A connection that blocks."""
 
+    private_attributes = ("_sock",)
+
     async def _connect(self) -> None:
         self.raw.connect()
 
     async def _send(self, data: bytes) -> None:
         if len(data) >= SHORT:
-            self.set_timeout(STALL)
+            self._set_timeout(STALL)
         self.raw.send_packed_command([data], check_health=False)
 
     async def _read(self, limit: float | None) -> Any:
-        self.set_timeout(limit)
+        self._set_timeout(limit)
         return self.raw.read_response(disconnect_on_error=False)
 
-    async def has_unread_replies(self) -> bool:
-        buffer: Any = getattr(getattr(self.raw, "_parser", None), "_buffer", None)
-        # hiredis and TLS have buffers of their own, which only the library can look into.
-        if type(self.raw._sock) is not socket.socket or not hasattr(buffer, "unread_bytes"):
-            return bool(self.raw.can_read())
-
-        # The library would make three system calls for this, and raise an exception.
-        return bool(buffer.unread_bytes()) or not self.is_open()
-
-    def set_timeout(self, timeout: float | None) -> None:
+    def _set_timeout(self, timeout: float | None) -> None:
         # A change costs a system call.
         sock = self.raw._sock
         if sock is not None and sock.gettimeout() != timeout:
@@ -130,34 +170,24 @@ class ThreadConnection(Connection):
         return -1 if sock is None else sock.fileno()
 
 
-def finish_before(client: Any, close: Callable[..., Any]) -> Callable[..., Any]:
-    """A `close` that first ends the client's waits, and finishes its releases."""
-
-    def finish_and_close(*arguments: Any, **options: Any) -> Any:
-        finish(client)
-        return close(*arguments, **options)
-
-    return finish_and_close
-
-
-def finish(client: Any) -> None:
-    """Ends the client's waits, and finishes its releases."""
-    if keeper := _keepers.get("process"):
-        run(keeper.closing.finish(client))
-
-
 class ThreadKeeper(Keeper):
-    """One thread for the process, which does nothing that can hang. Requests get threads of their own."""
+    """One thread for the process, which does nothing that can hang. Requests run in worker threads."""
 
     connection_class = ThreadConnection
 
     def __init__(self) -> None:
-        super().__init__("close", finish_before)
+        super().__init__()
         self._changed = threading.Condition(self.mutex)
         self._thread: threading.Thread | None = None
+        self._workers = Workers()
 
-    def start(self, work: Coroutine[Any, Any, None]) -> threading.Thread:
-        return spawn("request", lambda: run(work))
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        if not self._workers.submit(lambda: Context().run(run, work)):
+            work.close()
+            raise RuntimeError("can't start a thread")
+
+    async def in_context(self, context: Context, work: Coroutine[Any, Any, T]) -> T:
+        return context.copy().run(run, work)
 
     def call(self, notice: Callable[[], object]) -> None:
         spawn("on-lost", notice)
@@ -172,23 +202,29 @@ class ThreadKeeper(Keeper):
         time.sleep(seconds)
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
-        outcome: Future[T] = Future()
+        # Nothing can interrupt a call of the client, so only another thread lets the caller leave in time.
+        context = copy_context()
+        done = ThreadSignal()
+        results: list[T] = []
+        errors: list[BaseException] = []
 
-        def work_in_thread() -> None:
+        def job() -> None:
             try:
-                outcome.set_result(run(work))
-            except Exception as error:
-                outcome.set_exception(error)
+                results.append(context.run(run, work))
+            except BaseException as error:
+                errors.append(error)
+            done.set()
 
-        try:
-            spawn("request", work_in_thread).join(min(seconds, threading.TIMEOUT_MAX))
-        except RuntimeError:
-            # Programs release in `atexit` and `__del__`, where Python may start no thread.
-            work_in_thread()
+        # Programs release in `atexit` and `__del__`, where Python may start no thread.
+        if not self._workers.submit(job):
+            return await work
 
-        if not outcome.done():
+        await done.wait(seconds)
+        if errors:
+            raise errors.pop()
+        if not results:
             raise timeout_error(f"No reply within {seconds:.1f} seconds")
-        return outcome.result()
+        return results.pop()
 
     def wake(self, moment: float) -> None:
         with self._changed:
@@ -211,17 +247,30 @@ class ThreadKeeper(Keeper):
                 self.wake(now() + REST)
 
 
-# The keeper is made at the first use, which is after gevent has patched `threading`. A forked child makes its own.
-_keepers: dict[str, ThreadKeeper] = {}
+# The keeper is made at the first use, which is after gevent has patched `threading`.
+_keepers: dict[int, ThreadKeeper] = {}
 after_fork(_keepers.clear)
 
 
-class ThreadLink(Link):
+def keeper_of_process() -> ThreadKeeper:
+    """A forked child has none of its parent's threads. The process id shows that also if no fork hook has run."""
+    pid = os.getpid()
+    if keeper := _keepers.get(pid):
+        return keeper
+
+    # A later descendant may get the id of a parent that has ended.
+    for parent in [*_keepers]:
+        if parent != pid:
+            _keepers.pop(parent, None)
+    return _keepers.setdefault(pid, ThreadKeeper())
+
+
+class ThreadLink(LinkWithKeeper):
     """A client that blocks."""
 
     @property
     def keeper(self) -> Keeper:
-        return _keepers.get("process") or _keepers.setdefault("process", ThreadKeeper())
+        return keeper_of_process()
 
     async def result(self, call: Any) -> Any:
         return call

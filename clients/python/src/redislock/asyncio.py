@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 
 import redis.asyncio.lock
 
+from ._holders import Holder, holders_of
 from ._local import Ticket
 from ._lock import LockLogic, MakesLocks
-from ._tasks import TaskLink, finish
+from ._server import finish
+from ._tasks import TaskLink, keeper_of_loop
 
 __all__ = ["Lock", "Redis"]
 
@@ -44,14 +46,22 @@ class _ForCaller:
         return self if lock is None else MethodType(self, lock)
 
     def __call__(self, lock: "Lock", *args: Any, **options: Any) -> Coroutine[Any, Any, bool]:
+        local = lock._local
+        inherited = local.own()
+        was_over = inherited is not None and inherited.is_lost()
+
         async def acquire(ticket: Ticket, caller: object) -> bool:
             if granted := await self._acquire(lock, *args, **options):
-                hold = lock._local.hold()
+                hold = local.hold()
                 hold.caller = caller
-                lock._local.keep(ticket, hold)
+                local.keep(ticket, hold)
+
+                # An exclusive grant proves that the earlier lease is over, even if nobody has noticed yet.
+                if inherited is not None and (was_over or not lock._mode):
+                    hold.replace(inherited, was_over)
             return granted
 
-        return acquire(lock._local.begin(), lock._link.task())
+        return acquire(local.begin(), lock._link.task())
 
 
 class Lock(LockLogic, redis.asyncio.lock.Lock):
@@ -125,6 +135,10 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
         """Whether the server says that this lock is held here."""
         return await self._owned()
 
+    async def holders(self) -> list[Holder]:
+        """Who holds the lock now, in any process. The list is empty if it is free."""
+        return await holders_of(self._link)
+
     async def guarded(self, *command: Any) -> Any:
         """Runs a command in the server if the lock is held at that instant, and returns its reply.
 
@@ -149,5 +163,7 @@ class Redis(MakesLocks[Lock], redis.asyncio.Redis):  # type: ignore[misc]
 
         A client that was given a `connection_pool` does not close it. Its waits and releases then go on.
         """
-        await finish(self, close_connection_pool)
+        closes_pool = self.auto_close_connection_pool if close_connection_pool is None else close_connection_pool
+        if closes_pool:
+            await finish(self, keeper_of_loop)
         await super().aclose(close_connection_pool)

@@ -1,0 +1,83 @@
+"""Sends a guarded command. It must run once at most, so it bypasses the client, which would send it again."""
+
+from typing import Any
+
+from ._library import pool_arguments
+from ._link import Link
+from ._runtime import Command
+
+
+class GuardedCommand:
+    """One call of `guarded`. Only the steps before the write are repeated after a transient error."""
+
+    def __init__(self, link: Link, command: Command):
+        self._link = link
+        self._command = command
+        self._is_written = False
+        # Whether the client of a cluster may know the wrong node for the key.
+        self._is_node_stale = False
+
+    async def run(self) -> Any:
+        """Returns the server's reply."""
+        return await self._link.repeat(self._attempt, may_repeat=lambda _: not self._is_written)
+
+    async def _attempt(self) -> Any:
+        link = self._link
+        if link.pool is None:
+            return await self._send_to_cluster()
+
+        if getattr(link.client, "connection", None) is not None:
+            # The client has a single connection, and may have selected another database than that of its pool.
+            database = await link.database()
+            if database is not None and database != int(link.pool.connection_kwargs.get("db", 0)):
+                return await self._send_privately(database)
+
+        return await self._send_through(link.pool)
+
+    async def _send_to_cluster(self) -> Any:
+        try:
+            return await self._send_to_node()
+        except self._link.errors.AskError:
+            # The slot has moved, and nothing ran.
+            self._is_written = False
+            return await self._send_to_node()
+
+    async def _send_to_node(self) -> Any:
+        link = self._link
+        if self._is_node_stale:
+            # The client learns of another node only from a command of its own.
+            await link.ask("EXISTS", link.keys[0])
+        self._is_node_stale = True
+
+        source = link.source()
+        if hasattr(source, "get_connection"):
+            return await self._send_through(source)
+
+        # A node of an asyncio client connects and writes in one call.
+        try:
+            self._is_written = True
+            return await source.execute_command(*self._command)
+        except link.trouble as error:
+            self._is_written = "connecting to" not in str(error)
+            raise
+
+    async def _send_through(self, pool: Any) -> Any:
+        link = self._link
+        raw = await link.result(pool.get_connection(*pool_arguments(pool.__class__)))
+
+        try:
+            self._is_written = True
+            await link.result(raw.send_command(*self._command))
+            return await link.result(raw.read_response())
+        finally:
+            await link.result(pool.release(raw))
+
+    async def _send_privately(self, database: int) -> Any:
+        link = self._link
+        connection = await link.connect(database)
+
+        try:
+            self._is_written = True
+            return await connection.call(self._command, link.pool.connection_kwargs.get("socket_timeout"))
+        finally:
+            await connection.close()
