@@ -15,10 +15,12 @@ from importlib import import_module
 from typing import Any
 
 import redislock
+from redislock import _server, _tasks, _threads
 
 LIBRARY = import_module(sys.argv[1])
 PACKAGE = import_module(sys.argv[1].removesuffix(".asyncio"))
 BLOCKING = LIBRARY is PACKAGE
+READY_THREADS = 220
 
 clients: dict[str, Any] = {}
 locks: dict[str, Any] = {}
@@ -28,7 +30,7 @@ orders: dict[str, asyncio.Task[None]] = {}
 for_main_thread: queue.SimpleQueue[tuple[Any, Future[bool]]] = queue.SimpleQueue()
 
 
-async def call(method: Callable[..., Any], *words: str) -> Any:
+async def call(method: Callable[..., Any], *words: object) -> Any:
     return await (asyncio.to_thread(method, *words) if BLOCKING else method(*words))
 
 
@@ -47,7 +49,31 @@ def new_client(port: int, options: tuple[str, ...]) -> Any:
     if "cluster" in options:
         cluster = LIBRARY.RedisCluster if PACKAGE.__name__ == "redis" else LIBRARY.ValkeyCluster
         return cluster(host="127.0.0.1", port=port, **settings)
+    if PACKAGE.__name__ == "redis":
+        return (redislock if BLOCKING else redislock.asyncio).Redis(host="127.0.0.1", port=port, **settings)
     return LIBRARY.Redis(host="127.0.0.1", port=port, **settings)
+
+
+async def close(client: Any) -> None:
+    # Only the package's own clients end their waits when they close. This does the same for any other client.
+    if not isinstance(client, redislock.Redis | redislock.asyncio.Redis):
+        if BLOCKING:
+            await asyncio.to_thread(_threads.run, _server.finish(client, _threads.keeper_of_process))
+        else:
+            await _server.finish(client, _tasks.keeper_of_loop)
+
+    await call(client.close if BLOCKING else client.aclose)
+
+
+async def first_holder(port: str, key: str) -> str:
+    holders: list[redislock.Holder] = await call(redislock.Lock(clients[port], key).holders)
+    if not holders:
+        return "free"
+
+    holder = holders[0]
+    times = [None if seconds is None else round(seconds * 1000) for seconds in (holder.age, holder.time_left)]
+    fields = [holder.fence, holder.host, holder.process, *times, holder.label or None]
+    return " ".join(["held", *("-" if field is None else str(field) for field in fields)])
 
 
 async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *options: str) -> str:
@@ -65,6 +91,7 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
         shared="shared" in options,
         limit=int(limit) if limit else None,
         session="session" in options,
+        label=option("label", options),
         on_lost=lambda: notices[number].set_result("lost"),
     )
 
@@ -83,13 +110,20 @@ async def obey(number: str, verb: str, subject: str, *words: str) -> str:
             clients[subject] = await asyncio.to_thread(new_client, int(subject), words)
             await call(clients[subject].ping)
         case "close":
-            await call(clients[subject].close if BLOCKING else clients[subject].aclose)
+            await close(clients[subject])
+        case "get":
+            await call(clients[subject].get, *words)
+        case "holders":
+            return await first_holder(subject, *words)
         case "acquire":
             return await acquire(number, subject, *words)
         case "cancel" if not BLOCKING:
             orders[subject].cancel()
         case "cancel" if "cancellable" in orders[subject].get_name() and not orders[subject].done():
             signal.pthread_kill(MAIN, signal.SIGINT)
+        case "renew" if locks[subject].timeout is None:
+            # As in redis-py, `reacquire` refuses a lock without a timeout.
+            await call(locks[subject].do_extend, locks[subject].ttl, True)
         case "renew":
             await call(locks[subject].reacquire)
         case "release":
@@ -118,6 +152,10 @@ async def answer(number: str, *words: str) -> None:
 async def serve() -> None:
     # It starts a thread only when none is idle.
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(20_000))
+    if BLOCKING:
+        # Starting a thread blocks this loop. On a busy machine, an order behind a burst would wait for that.
+        all_started = threading.Barrier(READY_THREADS)
+        await asyncio.gather(*(asyncio.to_thread(all_started.wait) for _ in range(READY_THREADS)))
 
     lines = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
