@@ -40,6 +40,23 @@ def test_each_call_outlasts_a_short_outage(front, proxy, one_server, trouble):
 
 
 @one_of_each
+@pytest.mark.parametrize("call", ["reacquire", "release"])
+def test_a_replaced_script_is_repeated_only_if_it_has_not_begun(front, proxy, one_server, call):
+    lock = front.enter(redislock.Lock(front.client(proxy.port, retry=None), "orders:42", timeout=600))
+    setattr(lock, f"lua_{call}", lock.redis.register_script("return redis.call('INCR', 'runs')"))
+
+    proxy.answers[b"EVALSHA"] = [LOADING, READONLY]
+    front.do(getattr(lock, call)())
+    assert one_server.admin.get("runs") == "1"
+
+    lock.local.token = one_server.holders("orders:42")[0]["owner"]
+    proxy.lose_reply_to = b"EVALSHA"
+    with pytest.raises(front.errors.ConnectionError):
+        front.do(getattr(lock, call)())
+    assert one_server.admin.get("runs") == "2"
+
+
+@one_of_each
 def test_a_try_raises_an_error_that_lasts(front, proxy, monkeypatch):
     monkeypatch.setattr(_link, "STALL", 0.2)
     proxy.answers[b"LOCK.REENTER"] = [READONLY] * 1000

@@ -20,7 +20,7 @@ from ._origin import check_label, new_owner
 from ._release import Release
 from ._replies import integer_of
 from ._report import logger, measure, warn
-from ._scripts import EXTEND, REACQUIRE, RELEASE
+from ._scripts import EXTEND, REACQUIRE, RELEASE, run_replacement
 
 Key = str | bytes | memoryview
 L = TypeVar("L")
@@ -323,7 +323,7 @@ class LockLogic:
         """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
         link = lease.link
         try:
-            if not await link.result(script()):
+            if not await run_replacement(link, script):
                 self._lose(lease)
         except link.errors.ResponseError as error:
             if code_of(error) != "DEFERRED":

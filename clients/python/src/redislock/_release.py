@@ -8,6 +8,7 @@ from ._keeper import Keeper, report_end
 from ._lease import Lease
 from ._library import CommandName
 from ._runtime import Command
+from ._scripts import run_replacement
 
 
 class Release:
@@ -31,7 +32,10 @@ class Release:
             calls.add(link.client, self)
             self._keeper.forget(lease)
 
-            held = await link.within(STALL, self._run_script(script)) if script else await self._run_commands()
+            if script:
+                held = await link.within(STALL, run_replacement(link, script, self._deadline))
+            else:
+                held = await self._run_commands()
             self._keeper.settle(lease)
 
             # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
@@ -48,9 +52,6 @@ class Release:
 
     def stop(self) -> None:
         """The client closes. It waits for this release, which ends by itself."""
-
-    async def _run_script(self, script: Callable[[], Any]) -> bool:
-        return bool(await self._link.result(script()))
 
     async def _run_commands(self) -> bool:
         held = await self._repeat(self._lease.release())

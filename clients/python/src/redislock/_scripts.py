@@ -6,6 +6,9 @@ from typing import Any
 import redis.asyncio.lock
 import redis.lock
 
+from ._link import Link
+from ._replies import reject
+
 # Those scripts take the lock for a string. This goes before them, and turns their commands on it into LOCK commands.
 _ADAPTER = """
 local deferred
@@ -77,6 +80,19 @@ class Script:
         if isinstance(getattr(script, "script", None), str | bytes):
             script = _adapted(lock.redis, script.script)
         return lambda: script(keys=[lock.name], args=list(args), client=lock.redis)
+
+
+async def run_replacement(link: Link, script: Callable[[], Any], deadline: float | None = None) -> bool:
+    """Runs a script of the program's. It may not be safe to run twice, so it is repeated only if it has not begun."""
+
+    def has_not_begun(error: Exception) -> bool:
+        is_refused = isinstance(error, link.errors.BusyLoadingError | link.errors.ReadOnlyError)
+        return is_refused or "connecting to" in str(error)
+
+    reply = await link.repeat(lambda: link.result(script()), deadline, has_not_begun)
+    if reply in ("QUEUED", b"QUEUED"):
+        reject(link, "EVALSHA", reply)
+    return bool(reply)
 
 
 RELEASE, EXTEND, REACQUIRE = Script("lua_release"), Script("lua_extend"), Script("lua_reacquire")
