@@ -1,8 +1,12 @@
-"""Prints the licenses of all libraries that the module and the program contain, each text once."""
+"""Prints the licenses of all libraries that the module and the program contain, each text once.
+
+The arguments are the license files of C libraries that are linked in, each in a folder with its library's name.
+"""
 
 import json
 import re
 import subprocess
+import sys
 from collections import defaultdict
 from pathlib import Path
 
@@ -31,6 +35,8 @@ def main():
                 # Many copies of the same text differ in their line breaks only.
                 text = file.read_text(errors="replace")
                 texts[" ".join(text.split())].append((f"{library['name']} {library['version']}", text))
+    for file in map(Path, sys.argv[1:]):
+        texts[str(file)].append((file.parent.name, file.read_text()))
     for copies in texts.values():
         print("\n" + "-" * 80 + "\n" + ", ".join(dict.fromkeys(name for name, _ in copies)) + ":\n")
         print(copies[0][1].strip())

@@ -87,6 +87,9 @@ step "installing the package"
 apt_install "$package"
 man --where redislock >/dev/null || die "there is no manual page"
 bash -n /usr/share/bash-completion/completions/redislock
+for script in stop-hook.sh ready-probe.sh; do
+    [ -x "/usr/share/redislock/$script" ] || die "$script is missing"
+done
 
 step "a server from /usr/local, where its unit file forbids to load code"
 module=/usr/lib/redis/modules/libredislock.so

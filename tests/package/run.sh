@@ -1,14 +1,11 @@
 #!/usr/bin/env bash
 # Builds the Debian package of the release build, and tries it out as root on a copy of this machine. The copy is a
 # layer in memory above the real files. It is gone at the end, with all that was installed and started in it.
+# run.sh PACKAGE tries a package of `make dist`. BUILT is then the folder that it was made of, below the target folder.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 as_root=()
-[ "$(id -u)" -eq 0 ] || as_root=(sudo)
-
-package=$(DEBFULLNAME='Package Test' DEBEMAIL=test@example.org packaging/deb.sh)
-trap 'rm -f "$package"' EXIT # nobody must publish a package with this maintainer
-echo "package: $(du -h "$package" | cut -f 1) in $package"
+[ "$(id -u)" -eq 0 ] || as_root=(sudo --preserve-env=BUILT)
 
 expect() { # expect WHAT TEST...
     test "${@:2}" || {
@@ -16,9 +13,17 @@ expect() { # expect WHAT TEST...
         exit 1
     }
 }
-expect "the maintainer" "$(dpkg-deb --field "$package" Maintainer)" = 'Package Test <test@example.org>'
-expect "the homepage" "$(dpkg-deb --field "$package" Homepage)" = "$(grep -m 1 '^repository =' Cargo.toml | cut -d '"' -f 2)"
-expect "the size of what cargo installs" "$(stat -c %s "${CARGO_TARGET_DIR:-target}/release/redislock")" -lt 10000000
+
+package=${1:-}
+if [ -z "$package" ]; then
+    package=$(DEBFULLNAME='Package Test' DEBEMAIL=test@example.org packaging/deb.sh)
+    trap 'rm -f "$package"' EXIT # nobody must publish a package with this maintainer
+    echo "package: $(du -h "$package" | cut -f 1) in $package"
+
+    expect "the maintainer" "$(dpkg-deb --field "$package" Maintainer)" = 'Package Test <test@example.org>'
+    expect "the homepage" "$(dpkg-deb --field "$package" Homepage)" = "$(grep -m 1 '^repository =' Cargo.toml | cut -d '"' -f 2)"
+    expect "the size of what cargo installs" "$(stat -c %s "${CARGO_TARGET_DIR:-target}/release/redislock")" -lt 10000000
+fi
 
 if ! "${as_root[@]}" unshare --mount mount -t tmpfs none /mnt 2>/dev/null; then
     echo "package: NOT TESTED: this machine does not allow mounts, as is usual in containers" >&2

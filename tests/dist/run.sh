@@ -1,0 +1,72 @@
+#!/usr/bin/env bash
+# run.sh CARGO_FLAG... -- [PLATFORM...]: tests the files of `make dist`. Each archive is unpacked outside the checkout, and
+# loaded into a server of its platform. Without a PLATFORM, it also tests the other packages and the images.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/platforms.sh
+. scripts/platforms.sh
+# shellcheck source=tests/dist/python.sh
+. tests/dist/python.sh
+
+# The files of tests/module that run on every platform. Most others load a library of this machine into the server, to
+# step its clock or to watch its disk.
+MODULE_TESTS=(arguments cluster confirmations copies deadlocks guard mailboxes operators ownership refusals replication
+    sessions several sharing slots stored stories waiting)
+
+cargo_flags=()
+while [[ $1 != -- ]]; do
+    cargo_flags+=("$1")
+    shift
+done
+shift
+check_platforms "$@"
+
+dist=$target/dist
+version=$(scripts/version.py)
+native=$(dpkg --print-architecture)-glibc
+outside=$(mktemp -d)
+trap 'rm -rf "$outside"' EXIT
+
+die() {
+    echo "dist-test: $*" >&2
+    exit 1
+}
+
+unpack() { # PLATFORM: prints the folder
+    tar --extract --file "$dist/redislock-$version-linux-$1.tar.gz" --directory "$outside" || exit
+    echo "$outside/redislock-$version-linux-$1"
+}
+
+test_archive() { # PLATFORM
+    local folder
+    folder=$(unpack "$1")
+    tests/dist/server.sh "$1"
+
+    echo "dist-test: $1"
+    FOREIGN_PLATFORM=$1 FOREIGN_MODULE=$folder/libredislock.so run_pytest tests/dist/test_{archive,module}.py
+    REDISLOCK_SERVERS_DIR=$target/cross/servers REDISLOCK_SERVERS=$1 REDISLOCK_MODULE=$folder/libredislock.so \
+        "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${MODULE_TESTS[@]/%/::}"
+}
+
+[[ -f $dist/SHA256SUMS ]] || die "there is nothing to test yet: run 'make dist' first"
+(cd "$dist" && sha256sum --check --quiet SHA256SUMS)
+for name in "${MODULE_TESTS[@]}"; do
+    [[ -f tests/module/$name.rs ]] || die "tests/module/$name.rs is gone: change MODULE_TESTS"
+done
+
+# The primary that feeds each platform's replica has the module of this machine's archive, if there is one.
+if [[ -f $dist/redislock-$version-linux-$native.tar.gz ]]; then
+    REDISLOCK_MODULE=$(unpack "$native")/libredislock.so
+    export REDISLOCK_MODULE
+fi
+
+for platform in "${@:-${PLATFORMS[@]}}"; do
+    test_archive "$platform"
+done
+
+if [[ $# == 0 ]]; then
+    run_pytest tests/dist/test_clients.py
+    BUILT=$target/dist-work/redislock-$version-linux-$native tests/package/run.sh "$dist/redislock_$version-1_${native%-*}.deb"
+    tests/containers/run.sh --release
+fi
+echo "dist-test: all is well"
