@@ -2,28 +2,30 @@
 ARG SERVER=redis:8
 # What SERVER is built on: debian or alpine. They have different C libraries.
 ARG SYSTEM=debian
+# Where the module comes from: `source` compiles it, or name an image of packaging/modules.Dockerfile.
+ARG MODULES=source
 
 # A module runs on the glibc that it was built with, and on every newer one. So this is the oldest Debian of the images.
 FROM rust:1-slim-bookworm AS tools-debian
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev
+ENV LIBC=glibc
 
 FROM rust:1-alpine AS tools-alpine
 RUN apk add --no-cache build-base clang-dev
 # With a static musl, Rust makes no shared library, and bindgen can't load libclang. Build scripts get this flag only
 # if cargo runs without --target.
-ENV RUSTFLAGS="-C target-feature=-crt-static"
+ENV LIBC=musl RUSTFLAGS="-C target-feature=-crt-static"
 
-FROM tools-${SYSTEM} AS build
+FROM tools-${SYSTEM} AS source
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package redislock && strip --strip-debug target/release/libredislock.so
-# A container's clients come from outside. As in the official images, the published ports decide who can connect.
-RUN sed -e '/^bind /d' -e '/^protected-mode /d' redis.conf.example >redis.conf
+RUN cargo build --release --locked --package redislock \
+    && mkdir -p "/usr/lib/redislock/$LIBC" \
+    && strip --strip-debug -o "/usr/lib/redislock/$LIBC/libredislock.so" target/release/libredislock.so
+
+FROM ${MODULES} AS modules
 
 FROM ${SERVER}
-# Rust catches panics with libgcc_s. Debian always has it.
-RUN if [ -e /etc/alpine-release ]; then apk add --no-cache libgcc; fi
-COPY --from=build /source/target/release/libredislock.so /usr/lib/redis/modules/libredislock.so
-COPY --from=build /source/redis.conf /etc/redislock/redis.conf
-# The entry point of each image puts its own server before a .conf file, and starts it without the rights of root.
-CMD ["/etc/redislock/redis.conf"]
+COPY --from=modules /usr/lib/redislock /tmp/redislock/
+COPY redis.conf.example packaging/image.sh packaging/server.sh packaging/stop-hook.sh packaging/ready-probe.sh /tmp/redislock/
+RUN sh /tmp/redislock/image.sh && rm -r /tmp/redislock

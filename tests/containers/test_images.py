@@ -1,0 +1,147 @@
+"""The two images, built from their Dockerfiles. test_release_images.py has the slow tests."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+from images import Container, Store, add_busybox, add_server, copy, install
+from support import LONG, NATIVE_SERVER, ROOT, SERVER_NAMES, SERVERS, output, serve
+
+MODULE = "/usr/lib/redis/modules/libredislock.so"
+DEFAULT_MAX_TTL = 86_400_000
+
+
+@pytest.fixture(scope="module", params=SERVER_NAMES)
+def image(request: pytest.FixtureRequest, store: Store, modules_image: str) -> str:
+    server = SERVERS / request.param / "redis-server"
+    family = output(server, "--version").split()[0].lower()
+
+    with store.stand_in(f"official-{request.param}", family) as root:
+        add_busybox(root)
+        add_server(root, family, server)
+        # Debian always has it.
+        copy(output("cc", "-print-file-name=libgcc_s.so.1"), root, "/lib/libgcc_s.so.1")
+
+        # The images have the tools of Debian or those of BusyBox, so each family is tested with one kind.
+        if family == "redis":
+            (root / "bin/sh").unlink()
+            install("dash", root, "/bin/sh")
+            for tool in ["awk", "sed", "grep"]:
+                install(tool, root, f"/usr/bin/{tool}")
+
+    store.build(f"locks-{request.param}", SERVER=f"official-{request.param}", MODULES=modules_image)
+    return f"locks-{request.param}"
+
+
+@pytest.fixture
+def container(store: Store, image: str) -> Iterator[Container]:
+    container = Container(store, image)
+    yield container
+    store.buildah("rm", container.name)
+
+
+def assert_loads_once(container: Container, command: list[str], max_ttl: int = DEFAULT_MAX_TTL, user: int = 0) -> None:
+    """Starts the server twice, with CONFIG REWRITE between. A module that is named twice stops the second start."""
+    for _ in range(2):
+        with container.started(command, user):
+            assert container.modules().count("lock") == 1
+            assert container.max_ttl() == max_ttl
+            assert container.call("CONFIG", "REWRITE") == "OK"
+
+
+def test_without_arguments_it_keeps_locks_and_its_role(container: Container) -> None:
+    command = container.entrypoint + container.default_arguments
+
+    with container.started(command):
+        assert container.setting("appendfsync") == "always"
+        assert "127.0.0.1" not in container.setting("bind"), "a published port would reach nothing"
+        assert "protected-mode" not in (container.root / "etc/redislock/redis.conf").read_text()
+        token = container.call("LOCK.ACQUIRE", "k", "anna", LONG)
+
+        # Sentinel sends these two at a failover.
+        assert container.call("REPLICAOF", "127.0.0.1", 1) == "OK"
+        assert container.call("CONFIG", "REWRITE") == "OK"
+
+    assert {file.stat().st_uid for file in (container.root / "data").iterdir()} == {999}, "the server ran as root"
+
+    with container.started(command):
+        assert {"lock", "bundled"} <= set(container.modules())
+        assert container.setting("replicaof") == "127.0.0.1 1"
+
+        container.call("REPLICAOF", "NO", "ONE")
+        assert container.call("LOCK.RENEW", "k", "anna", LONG) == token
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["--lock.max-ttl", "5000"],
+        ["/etc/redislock/redis.conf", "--lock.max-ttl", "5000"],
+        ["--loadmodule", MODULE, "max-ttl", "5000", "--save", ""],
+    ],
+    ids=["an option", "the configuration and an option", "the module as an option"],
+)
+def test_arguments_keep_the_module(container: Container, arguments: list[str]) -> None:
+    assert_loads_once(container, container.entrypoint + arguments, max_ttl=5000)
+
+
+def test_a_chart_replaces_the_entry_point_the_configuration_and_the_user(container: Container) -> None:
+    container.write("/data/chart.conf", "maxclients 77")
+
+    assert_loads_once(container, ["/usr/local/bin/redis-server", "/data/chart.conf"], user=1000)
+
+
+def test_a_configuration_names_a_copy_of_the_module(container: Container) -> None:
+    container.run("cp", MODULE, "/tmp/libredislock.so")
+    container.write("/data/own.conf", '  LoadModule "/tmp/libredislock.so" max-ttl 5000\n')
+
+    assert_loads_once(container, [*container.entrypoint, "/data/own.conf"], max_ttl=5000)
+
+
+def test_an_included_file_names_the_module(container: Container) -> None:
+    container.write("/data/own.conf", "include /data/first.conf\n")
+    container.write("/data/first.conf", 'include "/data/second part.conf"')
+    container.write("/data/second part.conf", f"loadmodule {MODULE} max-ttl 5000")
+
+    assert_loads_once(container, [*container.entrypoint, "/data/own.conf"], max_ttl=5000)
+
+
+def test_the_configuration_comes_on_standard_input(container: Container) -> None:
+    command = ["sh", "-c", f"echo loadmodule {MODULE} max-ttl 5000 | docker-entrypoint.sh redis-server -"]
+
+    assert_loads_once(container, command, max_ttl=5000)
+
+
+def test_sentinel_and_the_tools_still_work(container: Container) -> None:
+    (sentinel,) = (container.root / "usr/local/bin").glob("*-sentinel")
+    (check,) = (container.root / "usr/local/bin").glob("*-check-rdb")
+    container.write("/data/sentinel.conf", "port 6379\n")
+
+    for command in [[sentinel.name, "/data/sentinel.conf"], ["redis-server", "/data/sentinel.conf", "--sentinel"]]:
+        with container.started(container.entrypoint + command):
+            assert container.call("ROLE").startswith("sentinel")
+
+    assert " v=" in container.run("redis-server", "--version")
+    assert "Usage" in container.run("sh", "-c", f"{check.name} 2>&1 || true")
+    assert "not ready" in container.run("sh", "-c", "REDISLOCK_CLI=true /usr/share/redislock/ready-probe.sh || true")
+
+
+def test_the_init_container_of_the_manual_copies_the_module(store: Store, modules_image: str, tmp_path: Path) -> None:
+    (example,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/containers.md").read_text(), re.DOTALL)
+    pod = yaml.safe_load(example)
+    (init,), (server,) = pod["initContainers"], pod["containers"]
+    (mount,) = init["volumeMounts"]
+    assert mount in server["volumeMounts"]
+
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    volume.chmod(0o777)
+    container = Container(store, modules_image)
+    store.buildah("run", "--volume", f"{volume}:{mount['mountPath']}", container.name, "--", *init["command"])
+
+    assert (container.root / "usr/lib/redislock/musl/libredislock.so").is_file()
+    arguments = [word.replace(mount["mountPath"], str(volume)) for word in server["args"]]
+    with serve(NATIVE_SERVER, tmp_path, arguments) as address:
+        assert address.call("LOCK.ACQUIRE", "k", "anna", LONG) > 0
