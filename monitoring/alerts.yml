@@ -139,8 +139,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is in quarantine for another {{ $value | humanize }} milliseconds"
           description: >-
-            The primary may have lost grants, and grants nothing until they are over. lock_quarantine_cause in INFO says
-            why. If nobody can hold such a lock, as on a new installation, send LOCK.QUARANTINE END.
+            The primary may have lost grants, and grants nothing until they are over. Holders reclaim their leases.
+            lock_quarantine_cause in INFO says why. If nobody can hold such a lock, as on a new installation, send LOCK.QUARANTINE END.
 
       - alert: RedislockFailoverNotReady
         expr: redis_script_values{key="lock_failover_ready"} == 0
@@ -151,7 +151,7 @@ groups:
           summary: "A failover of the group of {{ $labels.instance }} would cause a quarantine"
           description: >-
             A replica is missing or still in a full sync, or the settings differ. Locks stay safe, but none would be
-            granted for max-ttl. 'redislock doctor' tells what is wrong.
+            granted for quarantine-time. 'redislock doctor' tells what is wrong.
 
       - alert: RedislockSettingsDiffer
         expr: redis_script_values{key="lock_settings_differ"} > 0
@@ -161,5 +161,5 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has other lock settings than its primary"
           description: >-
-            A failover is safe only if replicas and max-ttl are the same on all servers of a group. The replica's log has
-            both values.
+            A failover is safe only if replicas, max-ttl and quarantine-time are the same on all servers of a group. The
+            replica's log has the values of both.

@@ -1,93 +1,157 @@
-//! Answers that wait until a majority of the servers has what they report (the setting `replicas`).
+//! Runs the requests whose reply says "you hold the lock". Such a reply needs confirmation, and only this file decides
+//! what that means.
+//!
+//! Without the setting `replicas`, the reply is sent at once. With it, the request is refused unless the primary has a
+//! majority, and the reply waits until that majority has the request's writes.
 
-use crate::reply::Error;
-use crate::state::State;
+use crate::ffi::{Ctx, Str};
+use crate::reply::{Error, Reply};
+use crate::shared::clock;
+use crate::state::{self, State};
+use crate::step::{Locks, Step};
+use crate::unconfirmed::fault_of;
 use crate::waiting::clients::PendingReply;
-use crate::waiting::timers;
-use redislock_core::quorum::Refusal;
-use redislock_core::{Fault, Millis, Outcome, Provisional};
+use redislock_core::{AcquireResult, Acquired, Ask, Caller, Fault, Key, Millis, Provisional, Wait};
 
-/// An answer that is decided, and not confirmed yet.
-#[derive(Debug)]
-pub(crate) struct Unconfirmed {
-    pub(crate) answer: PendingReply,
-    pub(crate) provisional: Provisional,
+/// What a holder asks the server to confirm.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// That its lease still runs. A server in quarantine can't know that.
+    Lease,
+    /// Only a new deadline: the client knows that its lease still runs.
+    Reclaim,
 }
 
-/// The error for a client.
-pub(crate) fn fault_of(refusal: Refusal) -> Fault {
-    match refusal {
-        Refusal::NoMajority => Fault::NoMajority,
-        Refusal::TooManyReplicas => Fault::TooManyReplicas,
-        Refusal::Quarantine(left) => Fault::Quarantine(left),
+/// The error for a caller that can't be blocked.
+pub(crate) fn cannot_wait() -> Error {
+    Error::new(
+        "ERR with the setting replicas, a grant or renewal must wait for the replicas: \
+         send it outside of MULTI and scripts",
+    )
+}
+
+/// Whether a reply would have to wait for the replicas, and this caller can't be blocked.
+pub(crate) fn is_impossible(ctx: Ctx<'_>) -> bool {
+    state::borrow().is_some_and(|state| state.quorum.has_replicas()) && ctx.denies_blocking()
+}
+
+/// Runs the request of a holder. If its reply has a token, the reply needs confirmation.
+///
+/// `request` gets a [`Provisional`] if the reply may still become an error.
+pub(crate) fn confirm<'a>(
+    ctx: Ctx<'a>,
+    names: &'a [Str<'a>],
+    claim: Claim,
+    request: impl FnOnce(&mut Locks<'_, 'a>, Option<&mut Provisional>) -> Result<Reply, Fault>,
+) -> Result<Reply, Error> {
+    let mut step = Step::of_command(ctx, names)?;
+    let mut provisional = admit(&mut step, claim, true)?.then(Provisional::default);
+
+    let result = step.request(|locks| request(locks, provisional.as_mut()));
+    let has_token = result.as_ref().is_ok_and(has_token);
+
+    if has_token && claim == Claim::Reclaim {
+        step.state().majority.reclaims += 1;
+    }
+
+    let reply = match (result, provisional) {
+        (Ok(reply), Some(provisional)) if has_token => hold_reply(&mut step, reply, provisional),
+        (result, _) => result.map_err(Error::from),
+    };
+    step.end();
+
+    reply
+}
+
+/// Runs a request for a lock. A grant that must wait for the replicas counts as queued: it is answered like a hand-off.
+///
+/// # Errors
+/// The outer error means that the request was not admitted, and that the step has done nothing.
+pub(crate) fn acquire(
+    step: &mut Step<'_>,
+    caller: Caller<'_>,
+    keys: &[Key<'_>],
+    owner: &[u8],
+    ask: &Ask,
+    wait: Option<Wait>,
+) -> Result<Result<AcquireResult, Fault>, Error> {
+    let must_wait = admit(step, Claim::Lease, caller.address.is_none())?;
+    if !must_wait {
+        return Ok(step.request(|locks| locks.acquire_for(caller, keys, owner, ask, wait)));
+    }
+
+    let acquired = step.request(|locks| locks.acquire_provisionally(caller, keys, owner, ask, wait));
+
+    Ok(acquired.map(|acquired| match acquired {
+        Acquired::Plain(result) => result,
+        Acquired::Provisional(completion, provisional) => {
+            let waiter = completion.waiter;
+            step.state().hold(PendingReply::Completion(completion), provisional);
+            AcquireResult::Queued(waiter)
+        }
+    }))
+}
+
+/// Checks that the leases on record can be trusted now, for a request that does not wait.
+///
+/// # Errors
+/// Without a majority, and in a quarantine.
+pub(crate) fn check_admitted() -> Result<(), Error> {
+    let state = state::borrow().ok_or(Error::BUSY)?;
+    check_claim(&state, Claim::Lease, clock().now())
+}
+
+/// Checks that this owner's lease is confirmed already, for a request that relies on it and does not wait.
+///
+/// Look the lease up first: that can hand the lock off to this very owner.
+pub(crate) fn check_confirmed(owner: &[u8]) -> Result<(), Error> {
+    check_admitted()?;
+
+    if state::borrow().is_some_and(|state| state.has_unconfirmed_grant(owner)) {
+        return Err(Error::new("NOREPLICAS the replicas have not confirmed this owner's last grant yet"));
+    }
+    Ok(())
+}
+
+/// Checks that a request may run, and returns whether its reply must wait for the replicas. `blocks` says whether the
+/// caller would be blocked for that, which a request with a mailbox is not.
+fn admit(step: &mut Step<'_>, claim: Claim, blocks: bool) -> Result<bool, Error> {
+    if !step.state().quorum.has_replicas() {
+        return Ok(false);
+    }
+    if blocks && step.ctx.denies_blocking() {
+        return Err(cannot_wait());
+    }
+
+    let now = step.now.at;
+    check_claim(step.state(), claim, now)?;
+    Ok(true)
+}
+
+fn check_claim(state: &State, claim: Claim, now: Millis) -> Result<(), Error> {
+    if !state.quorum.has_replicas() {
+        return Ok(());
+    }
+
+    let admitted = match claim {
+        Claim::Lease => state.quorum.admit(now),
+        Claim::Reclaim => state.quorum.admit_reclaim(),
+    };
+    admitted.map_err(|refusal| fault_of(refusal).into())
+}
+
+fn has_token(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(replies) => replies.iter().any(has_token),
+        reply => !matches!(reply, Reply::Null),
     }
 }
 
-impl State {
-    /// Holds an answer back. Its writes must be made. A command must have checked that it is admitted.
-    pub(crate) fn hold(&mut self, held: Unconfirmed, now: Millis) {
-        match self.quorum.admit(now) {
-            Ok(()) => {
-                self.quorum.hold(held);
-                timers::drain_promptly();
-            }
-            // A hand-off can come before the drain has sent the waiters away.
-            Err(refusal) => self.fail(vec![held], &Outcome::Fault(fault_of(refusal)), now),
-        }
-    }
+/// Blocks the caller, and sends this reply when the replicas have confirmed it.
+fn hold_reply(step: &mut Step<'_>, reply: Reply, provisional: Provisional) -> Result<Reply, Error> {
+    let id = step.engine().new_waiter_id();
+    step.block(id)?;
 
-    /// Sends answers that a majority has confirmed.
-    pub(crate) fn confirm(&mut self, confirmed: Vec<Unconfirmed>, now: Millis) {
-        for Unconfirmed { mut answer, provisional } in confirmed {
-            if let PendingReply::Completion(completion) = &mut answer
-                && provisional.has_expired(now)
-            {
-                // Nothing is left to undo.
-                self.engine.show_outcome(&completion.outcome);
-                completion.outcome = Outcome::Fault(Fault::LeaseEnded);
-            }
-
-            self.engine.confirm(provisional);
-            self.deliver(answer, now);
-        }
-    }
-
-    /// Replaces answers by an error, and undoes their grants, the latest one first.
-    pub(crate) fn fail(&mut self, failed: Vec<Unconfirmed>, outcome: &Outcome, now: Millis) {
-        self.unconfirmed += failed.len() as u64;
-
-        for Unconfirmed { mut answer, provisional } in failed.into_iter().rev() {
-            let completion = match &mut answer {
-                PendingReply::Completion(completion) => Some(completion),
-                PendingReply::Reply(_, reply) => {
-                    *reply = Err(Error::of_outcome(outcome));
-                    None
-                }
-                PendingReply::Read(_) => None,
-            };
-
-            self.engine.fail(provisional, completion, outcome.clone());
-            self.deliver(answer, now);
-        }
-    }
-
-    /// For a request that relies on this owner's lease and can't wait: whether the lease on record may be trusted.
-    pub(crate) fn check_confirmed(&self, owner: &[u8], now: Millis) -> Result<(), Error> {
-        self.quorum.admit(now).map_err(fault_of)?;
-
-        match self.has_unconfirmed_grant(owner) {
-            true => Err(Error::new("NOREPLICAS the replicas have not confirmed this owner's last grant yet")),
-            false => Ok(()),
-        }
-    }
-
-    /// Whether a grant to this owner waits for the replicas.
-    fn has_unconfirmed_grant(&self, owner: &[u8]) -> bool {
-        self.quorum.waiting().any(|held| match &held.answer {
-            PendingReply::Completion(completion) => {
-                completion.granted.as_ref().is_some_and(|(granted, _)| granted.as_bytes() == owner)
-            }
-            PendingReply::Reply(..) | PendingReply::Read(_) => false,
-        })
-    }
+    step.state().hold(PendingReply::Ready { id, reply: Ok(reply) }, provisional);
+    Ok(Reply::Sent)
 }

@@ -1,50 +1,49 @@
-//! What happens without a command: waits and leases end, and locks are handed off.
+//! The work that no command asks for: timeouts, expiries, and the hand-offs that follow them or a deleted key.
 //!
-//! The server's events leave notes and grant nothing, since a write in the middle of another command would become part
-//! of it. The drain grants: a timer calls it at the end of the same event-loop iteration, or at the earliest
-//! deadline. It is the one place where the module writes without having been asked, so it asks the server first.
+//! Callbacks must not write, so they only schedule a drain. A timer runs it at the end of the same event-loop iteration,
+//! or at the earliest deadline. The server does not check a timer's writes as it checks a command's, so the drain first
+//! asks whether it may write.
 
 use crate::ffi::callbacks::Purpose;
-use crate::ffi::{Ctx, event_loop};
-use crate::keyspace::restore;
+use crate::ffi::{Ctx, event_loop, inner_call};
 use crate::server::writes::{self, Writes};
-use crate::server::{clock, import, quarantine};
-use crate::step::{Step, catch_up};
-use crate::waiting::{iterations, timers};
-use crate::{majority, state};
-use redislock_core::{Engine, Fault, Millis, Now, Outcome};
+use crate::shared::{clock, timers};
+use crate::state::{self, State};
+use crate::step::Step;
+use crate::{majority, removed_keys};
+use redislock_core::{Fault, Millis, Outcome};
 
+/// One of the module's timers has fired.
 pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
-    timers::fired(purpose);
-    if iterations::end_watch() {
-        timers::past_answers(true);
-    }
+    timers().begin_callback(purpose, clock().now());
+
     majority::work(ctx);
     drain(ctx);
-    timers::done();
+
+    timers().end_callback();
 }
 
-/// Does what timers have missed. They run on wall time, so a clock that is set back delays them.
+/// Does what the timers have missed. They run on wall time, so a clock that is set back delays them.
 pub(crate) fn overdue(ctx: Ctx<'_>) {
     majority::work(ctx);
 
-    let now = clock::now().0.at;
-    let was_early = timers::resume();
-    let is_due = was_early
-        || state::borrow().is_some_and(|state| {
-            let is_over = state.engine.next_due().is_some_and(|due| due <= now);
-            state.clients.has_due() || has_work(&state.engine, now) || is_over
-        });
-    if is_due && !timers::is_held_off(now) {
-        timers::stop(ctx);
+    let now = clock().now();
+    let was_early = timers().resume();
+    let is_due = |state: &mut State| {
+        let has_deadline_passed = state.engine.next_due().is_some_and(|due| due <= now);
+        state.clients.has_due() || must_write(state, now) || has_deadline_passed
+    };
+
+    if (was_early || state::with(is_due) == Some(true)) && !timers().is_held_off(now) {
+        timers().stop(ctx);
         drain(ctx);
     }
 }
 
-/// The server has just taken locks away. Where it can tell, they come back before its next command: that may begin a
-/// failover, and then nothing can be written any more.
+/// Restores evicted locks before the server's next command. That command may begin a failover, and then nothing can be
+/// written any more.
 pub(crate) fn restore_locks(ctx: Ctx<'_>) {
-    if restore::has_lost()
+    if has_locks_to_restore()
         && writes::ask(ctx).allows_restore()
         && let Some(mut step) = Step::begin(ctx, &[])
     {
@@ -53,70 +52,101 @@ pub(crate) fn restore_locks(ctx: Ctx<'_>) {
     }
 }
 
-/// The server is about to write the AOF, and then to answer clients. Where it has just taken locks away, they come back
-/// now: if it ended after a write of its deletions alone, they would be lost.
+/// The server is about to write the AOF, and then to answer clients. Evicted locks must be restored first: a crash after
+/// the AOF has got only their deletions would lose them.
 pub(crate) fn before_sleep(ctx: Ctx<'_>) {
-    if restore::has_lost() {
+    if has_locks_to_restore() {
         drain(ctx);
     }
 }
 
-/// A lock that arrives with its slot can't be read. A drain cancels the migration before the server sleeps.
+/// Cancels the slot migration that has brought an unreadable lock, before the server sleeps.
+///
+/// In an atomic migration, Redis ignores errors of the commands that carry the keys. It would take the slot over without
+/// that lock, and grant it again. A migration can't be cancelled from within one of its commands.
 pub(crate) fn cancel_import() {
-    import::fail();
-    timers::drain_before_sleep();
+    state::with(|state| state.has_import_failed = true);
+    timers().drain_before_sleep();
 }
 
-/// Does everything that is due, as far as the server lets us, and answers waiters.
+/// Does everything that is due, as far as the server allows it, and answers waiters.
 fn drain(ctx: Ctx<'_>) {
-    import::cancel_failed(ctx);
-    catch_up();
-    let now = clock::now().0;
-    if must_write(now) {
-        write(ctx, now.at);
+    if state::with(|state| std::mem::take(&mut state.has_import_failed)) == Some(true) {
+        inner_call::cancel_migrations(ctx);
     }
-    if let Some(mut state) = state::borrow() {
-        state.settle(now);
-        if state.clients.has_due() && !event_loop::can_wake() {
-            // A client that is gone by then is found before the event loop sleeps, and the next waiter is granted.
-            timers::drain_this_iteration();
-        }
-        state.clients.unblock_due();
-        timers::set(&state.engine, &state.clients, now.at);
+
+    removed_keys::catch_up();
+    let now = clock().now();
+
+    let has_writes = state::with(|state| {
+        // Neither of these writes, so timeouts are on time even while the server is paused.
+        state.engine.expire_mailboxes(now);
+        state.engine.end_hopeless_waits(now);
+        must_write(state, now)
+    });
+    if has_writes == Some(true) {
+        write(ctx, now);
     }
+
+    let Some(mut state) = state::borrow() else { return };
+    state.answer_waiters(now);
+
+    // A client may turn out to be gone when it is unblocked. One more drain then grants the next waiter.
+    if state.clients.has_due() && !event_loop::can_wake() {
+        timers().drain_this_iteration();
+    }
+
+    state.clients.unblock_due();
+    state.set_timers(now);
 }
 
-/// Ends the waits, reads and mailboxes that are over, which writes nothing. Returns whether there is more to do.
-fn must_write(now: Now) -> bool {
-    let Some(mut state) = state::borrow() else { return false };
-    state.engine.expire_mailboxes(now.at);
-    state.engine.end_hopeless_waits(now.at);
-    has_work(&state.engine, now.at)
+fn has_locks_to_restore() -> bool {
+    state::borrow().is_some_and(|state| state.has_locks_to_restore())
 }
 
-fn has_work(engine: &Engine, now: Millis) -> bool {
-    engine.has_work(now) || restore::has_work(now) || quarantine::unrecorded().is_some()
+/// Whether something is due that changes a key or the AOF.
+fn must_write(state: &State, now: Millis) -> bool {
+    state.engine.has_work(now)
+        || state.has_locks_to_restore()
+        || state::next_expiry_without_ttl().is_some_and(|end| end <= now)
+        || state.quorum.has_end_to_store()
 }
 
 fn write(ctx: Ctx<'_>, now: Millis) {
-    if timers::is_held_off(now) && !restore::has_lost() {
+    if timers().is_held_off(now) && !has_locks_to_restore() {
         return;
     }
-    let answer = writes::ask(ctx);
+
+    let writes = writes::ask(ctx);
     let Some(mut step) = Step::begin(ctx, &[]) else { return };
-    if answer.allows_restore() {
+
+    if writes.allows_restore() {
         step.restore_locks();
-        quarantine::record(ctx);
+        store_quarantine_end(ctx, step.state());
     }
-    match answer {
-        Writes::Taken => step.end_leases_and_hand_off(),
-        Writes::Refused | Writes::Paused => timers::hold_off(now),
+
+    match writes {
+        Writes::Accepted => step.end_leases_and_hand_off(),
+        Writes::Refused | Writes::Paused => timers().hold_off(now),
         // A replica must not end a lease, though on Redis 6.2 its timers see expired keys.
         Writes::Replica => step.engine().step_down(&Outcome::Unblocked, now),
         Writes::ClusterDown => {
             step.engine().dismiss_all(&Outcome::Fault(Fault::ClusterDown), now);
-            timers::hold_off(now);
+            timers().hold_off(now);
         }
     }
+
     step.end();
+}
+
+/// Appends the end of the quarantine to this server's own AOF, so that a restart does not cut the quarantine short.
+fn store_quarantine_end(ctx: Ctx<'_>, state: &mut State) {
+    if !state.quorum.has_end_to_store() {
+        return;
+    }
+
+    if let Some(end) = state.quorum.end_to_store(clock().read().offset) {
+        ctx.append_to_aof(&std::ffi::CString::new(end.to_string()).unwrap_or_default());
+        state.quorum.set_stored_end(end);
+    }
 }

@@ -1,63 +1,60 @@
 //! redislock: distributed locks that Redis itself understands.
 //!
-//! A module for the server: native commands that take, renew, nest and release locks, atomically and without scripts.
-//! What a lock is and who gets it is decided in `redislock-core`. This crate reads arguments, asks the core, and
-//! carries out its decisions in the server. `docs/commands.md` describes the commands, `ARCHITECTURE.md` the design.
+//! This crate is the server module. It reads the arguments of a command, asks `redislock-core` who gets the lock, and
+//! carries out that decision in the server. `docs/commands.md` describes the commands. `ARCHITECTURE.md` lists the
+//! files in the order of their layers; each imports only from those below it.
 //!
-//! The modules, each of which uses only those after it:
-//!
-//! - `callbacks`: everything that the server tells the module
-//! - `commands`: one file for each command
-//! - `drain`: what happens without a command: leases and waits that end, locks that are handed off
-//! - `majority`: with the setting `replicas`, asks the replicas to confirm grants
-//! - `step`: transactions of the core, with the server's keys and clients
-//! - `held`: answers that wait for that
-//! - `state`: what is not in the keys themselves
-//! - `logging`: what the module writes to the server's log
-//! - `waiting`: blocked clients and timers
-//! - `keyspace`: keys, records, and locks as bytes
-//! - `reply`: replies and errors
-//! - `server`: clock, settings, role, and whether the server takes writes
-//! - `ffi`: the server's API, and all unsafe code
+//! Read `commands/renew.rs` first, and then `step.rs`, which every command goes through.
 
 mod callbacks;
 mod commands;
 mod confirmation;
 mod drain;
 mod ffi;
+mod inbox;
 mod keyspace;
 mod logging;
+mod mailboxes;
 mod majority;
+mod message;
+mod removed_keys;
 mod reply;
 mod server;
+mod shared;
 mod state;
 mod step;
+mod unconfirmed;
 mod waiting;
 
 use ffi::string::Argv;
 use ffi::{Ctx, config, data_type, events, info};
-use server::{quarantine, settings};
+use server::settings;
 
-/// Rust's allocations are the server's, so that INFO MEMORY and `maxmemory` count them. Unit tests have no server.
+/// Rust allocates through the server, so that INFO MEMORY and `maxmemory` count it. Unit tests have no server.
 #[cfg(not(test))]
 #[global_allocator]
 static ALLOCATOR: redis_module::alloc::RedisAlloc = redis_module::alloc::RedisAlloc;
 
 ffi::load::entry_point!(crate::load);
 
-/// Registers everything with the server that loads the module, or says why it can't be.
+/// Registers everything with the server that loads the module. The error says why that is not possible.
 fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
-    settings::read_arguments(args)?;
-    state::start(ctx)?;
+    let arguments = settings::read_arguments(args)?;
+    shared::start(ctx)?;
+    state::start(ctx, arguments);
     ffi::callbacks::set(&callbacks::Module);
-    let took = |what: &str, took: bool| if took { Ok(()) } else { Err(format!("the server refuses {what}")) };
-    took("the data type 'redislock'", data_type::register(ctx))?;
+
+    accepted("the data type 'redislock'", data_type::register(ctx))?;
     commands::register(ctx)?;
-    took("the settings", config::register(ctx, &settings::SETTINGS))?;
-    majority::start(ctx)?;
-    quarantine::started(ctx);
-    took("the INFO section", info::register(ctx))?;
-    took("the event subscriptions", events::subscribe(ctx))?;
-    logging::log_startup(ctx);
+    accepted("the settings", config::register(ctx, &settings::SETTINGS))?;
+    callbacks::configuration::start(ctx)?;
+    accepted("the INFO section", info::register(ctx))?;
+    accepted("the event subscriptions", events::subscribe(ctx))?;
+
+    state::with(|state| state.logger.log_startup(ctx));
     Ok(())
+}
+
+fn accepted(what: &str, is_accepted: bool) -> Result<(), String> {
+    if is_accepted { Ok(()) } else { Err(format!("the server refuses {what}")) }
 }

@@ -1,4 +1,4 @@
-//! What callers are told: replies, and errors with a code and what to do.
+//! Replies, and the texts of errors. Released clients match the beginnings of some texts: `docs/commands.md` lists them.
 
 use crate::ffi::Ctx;
 use redislock_core::{AcquireKind, Completion, Fault, Fence, Grant, HOLDS_MAX, Outcome, Owner};
@@ -10,18 +10,18 @@ pub(crate) enum Reply {
     /// Null: refused, or not held.
     Null,
     Bytes(Vec<u8>),
-    /// A grant, in the form that was asked for.
+    /// A grant. LOCK.REENTER also gets the hold count.
     Grant(Grant, AcquireKind),
     Array(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
     /// The outcome of the request will be in its mailbox.
     Pending,
-    /// Nothing here: the answer was written, or comes later.
+    /// Nothing to send: the reply is written already, or comes later.
     Sent,
 }
 
 impl Reply {
-    /// A number, or the greatest that fits.
+    /// An integer. A number that is too large becomes the greatest one.
     pub(crate) fn int(number: impl TryInto<i64>) -> Self {
         Self::Int(number.try_into().unwrap_or(i64::MAX))
     }
@@ -31,7 +31,7 @@ impl Reply {
         number.map_or(Self::Null, Self::int)
     }
 
-    /// A fence, or Null.
+    /// A token, or Null.
     pub(crate) fn fence(fence: Option<Fence>) -> Self {
         fence.map_or(Self::Null, |fence| Self::int(fence.get()))
     }
@@ -74,7 +74,7 @@ pub(crate) fn send(ctx: Ctx<'_>, answer: Result<Reply, Error>) {
 
 /// The answer to a request whose position in the queue a newer one has taken.
 pub(crate) const REPLACED: &str =
-    "REPLACED the same owner asked again on another connection, which waits in this place";
+    "REPLACED the same owner asked again on another connection, which takes over this position";
 
 /// Answers a request that has waited.
 pub(crate) fn completion(ctx: Ctx<'_>, completion: &Completion) {
@@ -83,6 +83,7 @@ pub(crate) fn completion(ctx: Ctx<'_>, completion: &Completion) {
         Outcome::Refused => Ok(Reply::Null),
         other => Err(Error::of_outcome(other)),
     };
+
     send(ctx, answer);
 }
 
@@ -96,7 +97,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// Another command of the module runs: a module that hears of its effects has sent this one.
+    /// Another module has sent this command in the middle of a LOCK command, for example from a keyspace event.
     pub(crate) const BUSY: Self = Self::Text(Cow::Borrowed(
         "ERR another LOCK command runs: send this one when its events are published",
     ));
@@ -166,6 +167,7 @@ pub(crate) fn explain(fault: Fault) -> String {
 fn describe(cycle: &[Owner]) -> String {
     let names: Vec<String> = cycle.iter().map(|owner| format!("'{}'", excerpt(owner.as_bytes()))).collect();
     let first = names.first().map_or("", String::as_str);
+
     format!("DEADLOCK the wait would close a cycle: {} waits for {first}", names.join(" waits for "))
 }
 
@@ -173,5 +175,6 @@ fn describe(cycle: &[Owner]) -> String {
 pub(crate) fn excerpt(bytes: &[u8]) -> String {
     let end = bytes.len().min(64);
     let more = if bytes.len() > end { "..." } else { "" };
+
     format!("{}{more}", bytes[..end].escape_ascii())
 }

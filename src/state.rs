@@ -1,64 +1,148 @@
-//! The module's state: the engine of the core, and the clients that wait.
+//! The module's state: all that changes and is not in a key, except for the few parts in `shared.rs`.
 
-use crate::confirmation::Unconfirmed;
 use crate::ffi::Ctx;
-use crate::ffi::detached;
 use crate::ffi::main_thread::MainThread;
-use crate::server::{clock, role, settings};
+use crate::keyspace::loading::Load;
+use crate::logging::{Condition, Logger};
+use crate::server::planned_failover::PlannedFailover;
+use crate::server::replay_rights::ReplayRights;
+use crate::server::resync::Resync;
+use crate::server::settings::{self, Arguments};
+use crate::shared::{is_primary, timers, tracker};
 use crate::waiting::clients::{Clients, PendingReply};
 use once_cell::sync::OnceCell;
 use redislock_core::quorum::Quorum;
-use redislock_core::{Engine, Millis};
+use redislock_core::{Engine, Millis, Provisional};
 use std::cell::RefMut;
 
 static STATE: OnceCell<MainThread<State>> = OnceCell::new();
 
-/// Everything that is not in the keys themselves.
 pub(crate) struct State {
+    /// Queues, mailboxes, sessions and the token counter.
     pub(crate) engine: Engine,
     pub(crate) clients: Clients,
+    /// The quarantine, and the replies that wait for the replicas.
     pub(crate) quorum: Quorum<Unconfirmed>,
-    /// How many answers have become errors because the replicas did not confirm them.
-    pub(crate) unconfirmed: u64,
+    pub(crate) majority: Majority,
+    pub(crate) resync: Resync,
+    pub(crate) planned_failover: PlannedFailover,
+    pub(crate) replay_rights: ReplayRights,
+    pub(crate) load: Load,
+    pub(crate) logger: Logger,
+    pub(crate) arguments: Arguments,
+    /// Whether a lock that arrived with its slot could not be read, so that the migration must be cancelled.
+    pub(crate) has_import_failed: bool,
+    /// How many queues the current search for moved slots has checked.
+    pub(crate) queues_checked: usize,
+    /// Records are encoded into this buffer, so that none is allocated for each.
+    pub(crate) record_buffer: Vec<u8>,
 }
 
-pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
-    clock::start().map_err(|error| format!("the system has no clock that counts suspend: {error}"))?;
-    if !detached::start(ctx) {
-        return Err("the server gives no context for timers".to_owned());
-    }
-    role::start(ctx);
+/// A reply that waits for the replicas, and what must be done when they confirm it or fail to.
+#[derive(Debug)]
+pub(crate) struct Unconfirmed {
+    pub(crate) reply: PendingReply,
+    pub(crate) provisional: Provisional,
+}
 
+/// What `majority.rs` remembers between two calls, and the counters of INFO for failovers.
+#[derive(Default)]
+pub(crate) struct Majority {
+    /// Whether the replicas must still be asked to acknowledge. That is not possible while the server is paused.
+    pub(crate) is_ask_due: bool,
+    pub(crate) next_survey: Millis,
+    /// The server's count of full syncs at the last survey.
+    pub(crate) full_syncs: u64,
+    /// The condition that was last written to the log.
+    pub(crate) logged: Option<Condition>,
+    /// How many replies have become errors because the replicas did not confirm them.
+    pub(crate) unconfirmed: u64,
+    /// How many requests with RECLAIM have renewed their leases.
+    pub(crate) reclaims: u64,
+}
+
+/// Creates the state when the module is loaded.
+pub(crate) fn start(ctx: Ctx<'_>, arguments: Arguments) {
     let state = State {
         engine: Engine::default(),
         clients: Clients::new(ctx),
-        quorum: Quorum::new(settings::of_quorum(), role::is_primary()),
-        unconfirmed: 0,
+        quorum: Quorum::new(settings::of_quorum(), is_primary()),
+        majority: Majority::default(),
+        resync: Resync::default(),
+        planned_failover: PlannedFailover::default(),
+        replay_rights: ReplayRights::default(),
+        load: Load::default(),
+        logger: Logger::default(),
+        arguments,
+        has_import_failed: false,
+        queues_checked: 0,
+        record_buffer: Vec::new(),
     };
+
     STATE.get_or_init(|| MainThread::new(state));
-    Ok(())
+}
+
+/// Borrows the state until the guard is dropped. `None` if it is borrowed already: the server or another module has
+/// called in the middle of a command.
+pub(crate) fn borrow() -> Option<RefMut<'static, State>> {
+    STATE.get().and_then(MainThread::try_borrow)
+}
+
+/// [Borrows](borrow) the state for one call.
+pub(crate) fn with<T>(call: impl FnOnce(&mut State) -> T) -> Option<T> {
+    borrow().map(|mut state| call(&mut state))
 }
 
 impl State {
-    /// Gives an answer to its mailbox or to its blocked client. A grant for a client that is gone is undone.
-    pub(crate) fn deliver(&mut self, answer: PendingReply, now: Millis) {
-        let unposted = match answer {
+    /// Gives a reply to its mailbox or to its blocked client. A grant for a client that is gone is undone.
+    pub(crate) fn deliver(&mut self, reply: PendingReply, now: Millis) {
+        let for_client = match reply {
             PendingReply::Completion(completion) => {
                 self.engine.post(completion, now).map(PendingReply::Completion)
             }
             other => Some(other),
         };
 
-        if let Some(PendingReply::Completion(undelivered)) =
-            unposted.and_then(|answer| self.clients.decide(answer))
-        {
-            self.engine.undo_unless_shown(undelivered);
+        let undelivered = for_client.and_then(|reply| self.clients.decide(reply));
+        if let Some(PendingReply::Completion(completion)) = undelivered {
+            self.engine.undo_unless_shown(completion);
         }
+    }
+
+    /// Answers the reads whose mailboxes have outcomes, or that have timed out.
+    pub(crate) fn wake_readers(&mut self) {
+        for read in self.engine.mailboxes_mut().take_woken() {
+            self.clients.decide(PendingReply::Read(read));
+        }
+    }
+
+    /// Whether locks must be written again: after an eviction, or to the AOF after a full sync.
+    pub(crate) fn has_locks_to_restore(&self) -> bool {
+        tracker().missing().has_work() || self.load.has_work()
+    }
+
+    /// When the drain next has something to do for locks, waiters or mailboxes.
+    pub(crate) fn next_due(&self, now: Millis) -> Option<Millis> {
+        if self.engine.has_work(now) || self.has_locks_to_restore() {
+            return Some(now);
+        }
+
+        self.engine.next_due().into_iter().chain(next_expiry_without_ttl()).min()
+    }
+
+    /// Sets the timers: for the clients that must be answered now, and for the next drain.
+    pub(crate) fn set_timers(&self, now: Millis) {
+        let due = self.next_due(now);
+        let mut timers = timers();
+
+        if self.clients.has_due() {
+            timers.answer_this_iteration();
+        }
+        timers.schedule(due, self.engine.bindings() > 0, now);
     }
 }
 
-/// The state, for as long as the guard lives. `None` while a transaction uses it: then another module, or a callback of
-/// the server, calls from within.
-pub(crate) fn borrow() -> Option<RefMut<'static, State>> {
-    STATE.get().and_then(MainThread::try_borrow)
+/// When the first lock expires that has no native TTL, so that the server won't delete it. A replica deletes none.
+pub(crate) fn next_expiry_without_ttl() -> Option<Millis> {
+    tracker().missing().next_watched_end().filter(|_| is_primary())
 }

@@ -109,7 +109,7 @@ mod server {
 static SPEC: Spec = Spec {
     name: c"",
     usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET] \
-            [VIA mailbox id] [HOLDING numowners owner [owner ...]] [CLOSE]",
+            [VIA mailbox id] [HOLDING numowners owner [owner ...]] [CLOSE] [RECLAIM token]",
     summary: c"",
     since: c"",
     complexity: c"",
@@ -141,6 +141,7 @@ fn read(kind: u8, args: &mut Args<'_>) -> Result<(), Error> {
     assert!(!options.all || options.hold.is_none());
     assert!(options.wait.is_none_or(|wait| wait < 1 << 53));
     assert!(options.via.is_none_or(|via| (1..1 << 53).contains(&via.request) && !options.session));
+    assert!(options.reclaim.is_none() || !options.session);
     assert!(options.holding.len() <= 64);
     assert!(options.holding.iter().all(|owner| (1..=512).contains(&owner.len())));
     args.end()

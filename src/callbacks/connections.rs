@@ -6,17 +6,17 @@
 
 use crate::ffi::Ctx;
 use crate::ffi::callbacks::Blocked;
-use crate::server::clock;
-use crate::step::submit;
+use crate::inbox::submit;
+use crate::message::Message;
+use crate::shared::{clock, timers};
 use crate::waiting::clients::PendingReply;
-use crate::waiting::inbox::Message;
-use crate::waiting::{mailboxes, timers};
-use crate::{reply, state};
+use crate::{mailboxes, reply, state};
 use redislock_core::{Client, DeferredEvent};
 
+/// A connection has closed. Its SESSION leases end, and the mailboxes that it has read expire soon.
 pub(super) fn closed(client: u64) {
     if let Some(session) = Client::bound(client) {
-        submit(Message::DeferredEvent(DeferredEvent::Closed(session)));
+        submit(Message::Deferred(DeferredEvent::Closed(session)));
     }
     if let Some(connection) = Client::new(client) {
         submit(Message::Disconnected(connection));
@@ -33,14 +33,14 @@ pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
             state.engine.show_outcome(&completion.outcome);
             reply::completion(ctx, &completion);
         }
-        PendingReply::Reply(_, reply) => reply::send(ctx, reply),
+        PendingReply::Ready { reply, .. } => reply::send(ctx, reply),
         PendingReply::Read(read) => {
-            let now = clock::now().0.at;
+            let now = clock().now();
             reply::send(ctx, mailboxes::answer(&mut state.engine, read, now));
 
             // The read may have found a grant that must be undone.
             if state.engine.has_work(now) {
-                timers::drain_before_sleep();
+                timers().drain_before_sleep();
             }
         }
     }
@@ -65,6 +65,7 @@ pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
     }
 }
 
+/// The connection of a blocked client has closed.
 pub(super) fn disconnected(client: Blocked) {
     submit(Message::Gone(client));
 }

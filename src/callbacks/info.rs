@@ -2,7 +2,8 @@
 
 use crate::ffi::info::Field;
 use crate::ffi::{data_type, shield};
-use crate::server::{clock, quarantine, role, settings};
+use crate::server::settings;
+use crate::shared::clock;
 use crate::state::{self, State};
 use redislock_core::quorum::Cause;
 use redislock_core::{Durations, Millis};
@@ -11,7 +12,9 @@ use std::ffi::CStr;
 pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
     let Some(state) = state::borrow() else { return Vec::new() };
     let engine = &state.engine;
-    let (stats, now) = (engine.stats, clock::now().0.at);
+    let stats = engine.stats;
+    let now = clock().now();
+
     let numbers = [
         (c"held", data_type::count() as u64),
         (c"waiters", engine.queues().len() as u64),
@@ -38,6 +41,7 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
         (c"panics", shield::panics()),
     ];
     let numbers = numbers.into_iter().map(|(name, number)| (name, Field::Number(number)));
+
     let settings =
         settings::SETTINGS.map(|setting| (setting.name.to_string_lossy().into_owned(), setting.shown()));
     let parts = [
@@ -45,25 +49,29 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
         (c"holds", parts(&engine.holds)),
         (c"settings", Field::Parts(settings.into())),
     ];
+
     numbers.chain(failover_fields(&state, now)).chain(parts).collect()
 }
 
-/// The fields of the settings `replicas` and `quarantine`. A server that has nothing to do with them has none.
+/// The fields of the settings `replicas` and `quarantine`. A server that uses neither has none.
 fn failover_fields(state: &State, now: Millis) -> Vec<(&'static CStr, Field)> {
     let quorum = &state.quorum;
-    let has_replicas = settings::REPLICAS.is_on();
+    let has_replicas = quorum.has_replicas();
     let flag = |is_set: bool| Field::Number(is_set.into());
     let count = |count: usize| Field::Number(count as u64);
     let mut fields = Vec::new();
 
-    if has_replicas || quarantine::until().is_some() {
-        let running = if has_replicas { quorum.quarantine(now) } else { quarantine::running() };
+    if quorum.uses_quarantine() {
+        let running = quorum.quarantine(now);
+        let cause = running.map_or(c"none", |running| name_of(running.cause));
 
-        fields.push((c"quarantine", Field::Number(running.map_or(0, |(left, _)| left))));
-        fields.push((c"quarantine_cause", Field::Text(running.map_or(c"none", |(_, cause)| name_of(cause)))));
+        fields.push((c"quarantine", Field::Number(running.map_or(0, |running| running.left))));
+        fields.push((c"quarantine_cause", Field::Text(cause)));
+        fields.push((c"quarantine_time", Field::Number(quorum.settings().quarantine_time)));
+        fields.push((c"reclaims", Field::Number(state.majority.reclaims)));
     }
 
-    if has_replicas && role::is_primary() {
+    if has_replicas && quorum.is_primary() {
         fields.push((c"majority", flag(quorum.has_majority() && !quorum.has_too_many_replicas())));
         fields.push((c"replicas_online", count(quorum.online())));
         fields.push((c"replicas_unproven", count(quorum.unproven())));
@@ -71,7 +79,7 @@ fn failover_fields(state: &State, now: Millis) -> Vec<(&'static CStr, Field)> {
     }
 
     if has_replicas {
-        fields.push((c"unconfirmed", Field::Number(state.unconfirmed)));
+        fields.push((c"unconfirmed", Field::Number(state.majority.unconfirmed)));
         fields.push((c"failover_ready", flag(quorum.is_complete())));
     }
 
@@ -91,9 +99,10 @@ fn name_of(cause: Cause) -> &'static CStr {
     }
 }
 
-/// Counts by bounds in milliseconds, as INFO shows them.
+/// A histogram, as INFO shows it.
 fn parts(durations: &Durations) -> Field {
     let buckets = durations.buckets().map(|(bound, count)| (format!("le_{bound}"), count));
     let totals = [("count".to_owned(), durations.count()), ("sum".to_owned(), durations.sum())];
+
     Field::Parts(buckets.chain(totals).map(|(name, number)| (name, number.to_string())).collect())
 }

@@ -1,169 +1,184 @@
-//! What the module does when other commands, expiry or eviction change its keys.
+//! What the module does when other commands, an expiry or an eviction change its keys.
 
+use crate::ffi::clock::wall_millis;
 use crate::ffi::key::Content;
 use crate::ffi::{Ctx, OpenKey, Str, data_type, detached, events};
-use crate::keyspace::removal::{self, Removal};
-use crate::keyspace::{keys, restore};
-use crate::server::{clock, role};
-use crate::state;
-use crate::step::{catch_up, report_removal, submit};
-use crate::waiting::inbox::Message;
-use crate::waiting::{iterations, timers};
+use crate::inbox::submit;
+use crate::keyspace::removal::Removal;
+use crate::message::Message;
+use crate::server::cluster;
+use crate::shared::{clock, is_primary, timers, tracker};
+use crate::{removed_keys, state};
 use redis_module::raw;
 use redislock_core::{BreakCause, Db, DeferredEvent, Fault, Key, Lease, Lock, Outcome, Owner};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The database that a key has just left by MOVE.
-static MOVED_FROM: AtomicU32 = AtomicU32::new(0);
+/// The server and the module read different clocks, and round. So the server may expire a lock this many milliseconds
+/// before its lease ends. The lock is restored for that time, but this is no incident for LOCK.LOG.
+const ROUNDING: u64 = 2;
 
+/// A keyspace event for a key of any type. It may explain why a lock has left that key.
 pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
-    let removal = removal::explained(ctx, key);
+    let removal = tracker().removals().take_explained(ctx, key);
+
     if let Some(Removal { db: Some(db), lock, .. }) = &removal {
-        restore::unwatch(Key { db: *db, name: key.as_bytes() }, lock.latest());
+        tracker().missing().unwatch(Key { db: *db, name: key.as_bytes() }, lock.latest());
     }
 
     match event {
         b"expired" | b"evicted" => {
             if let Some(removal) = removal {
-                taken(ctx, removal, event == b"evicted");
+                expired_or_evicted(ctx, removal, event == b"evicted");
             }
             return;
         }
-        b"rename_from" | b"move_from" => report_removal(removal, None),
+        b"rename_from" | b"move_from" => removed_keys::report(removal, None),
         // RENAME or SET over a lock publishes no `del`. MIGRATE does.
-        b"del" => report_removal(removal, Some(BreakCause::Deletion)),
-        _ => report_removal(removal, Some(BreakCause::Replacement)),
+        b"del" => removed_keys::report(removal, Some(BreakCause::Deletion)),
+        _ => removed_keys::report(removal, Some(BreakCause::Replacement)),
     }
-    look_at_event(ctx, event, key);
-    // Valkey 8.1 tells of the arrival on the caller's own connection, and leaves it in the other database then
-    // (valkey-io/valkey#4024). After COPY too, where nothing tells which one it came from.
+
+    check_lock_at_key(ctx, event, key);
+
+    // Valkey 8.1 reports `move_to` on the caller's own connection, and then leaves that connection in the other database
+    // (valkey-io/valkey#4024). It does the same after COPY, but there no event names the first database.
     match event {
-        b"move_from" => MOVED_FROM.store(ctx.db().0, Ordering::Relaxed),
-        b"move_to" => ctx.select(Db(MOVED_FROM.load(Ordering::Relaxed))),
+        b"move_from" => tracker().removals().moved_from = ctx.db(),
+        b"move_to" => ctx.select(tracker().removals().moved_from),
         _ => {}
     }
 }
 
-/// Write nothing here: on Redis 8 and Valkey the key is still there, and a new value calls this again, without end.
+/// A lock is leaving its key. Write nothing here: on Redis 8 and Valkey the key is still there, and a new value would
+/// call this again, without end.
 pub(super) fn unlinked(db: Option<Db>, name: Str<'_>, lock: &Lock) {
-    // Nobody waits at a replica, and after a load all queues are looked at.
-    if keys::is_deleting() || !role::is_primary() || is_loading() {
+    // A replica has no waiters, and after a load all queues are checked anyway.
+    if tracker().is_deleting() || !is_primary() || is_loading() {
         return;
     }
-    let is_alive = lock.latest() > clock::now().0.at && is_alive(db, name);
-    report_removal(removal::record(db, name, lock, is_alive), Some(BreakCause::Replacement));
-    // Most often an event follows. If another value replaces the lock, there is none, and the drain looks at the queue.
+
+    let is_alive = lock.latest() > clock().now() && has_time_left(db, name);
+    let unexplained = tracker().removals().record(db, name, lock, is_alive);
+    removed_keys::report(unexplained, Some(BreakCause::Replacement));
+
+    // If another value replaces the lock, no keyspace event follows. The drain then finds this removal.
     if state::borrow().is_some_and(|state| !state.engine.queues().is_empty() || state.engine.bindings() > 0) {
-        timers::drain_before_sleep();
+        timers().drain_before_sleep();
     }
 }
 
+/// A database was flushed; all of them for `None`.
 pub(super) fn flushed(db: Option<Db>) {
-    if db.is_none()
-        && role::is_cluster()
-        && let Some(mut state) = state::borrow()
-    {
-        let failed = state.quorum.emptied();
-        state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock::now().0.at);
+    if db.is_none() && cluster::is_enabled() {
+        state::with(|state| {
+            let failed = state.quorum.emptied();
+            state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock().now());
+        });
     }
 
-    restore::forget(db);
-    submit(Message::DeferredEvent(DeferredEvent::Database(db)));
+    tracker().missing().forget(db);
+    submit(Message::Deferred(DeferredEvent::Database(db)));
 }
 
 pub(super) fn swapped(one: Db, other: Db) {
-    catch_up();
-    restore::swap(one, other);
+    removed_keys::catch_up();
+
+    tracker().missing().swap(one, other);
     submit(Message::Swapped(one, other));
 }
 
-/// The server and the module read different clocks, and round. So the server may expire a lock this much before its
-/// lease ends, in milliseconds. The lock then comes back until the end, but nothing went wrong.
-const SAME_END: u64 = 2;
+/// The server has expired or evicted a lock. If a lease in it runs, the lock will be restored. Grant nothing here:
+/// replicas would get the server's DEL of this key after the grant.
+fn expired_or_evicted(ctx: Ctx<'_>, mut removal: Removal, is_evicted: bool) {
+    let time_left = removal.lock.latest().since(clock().now());
 
-/// The server has expired or evicted a lock. If a lease in it runs, the lock comes back. Grant nothing here: replicas
-/// would get the server's DEL of this key after the grant.
-///
-/// Valkey also tells of an expiry when a command sets a time in the past. That was meant, and the key was alive until
-/// then.
-fn taken(ctx: Ctx<'_>, mut removal: Removal, is_evicted: bool) {
-    let has_expired = removal.lock.latest() <= clock::now().0.at;
-    if has_expired || (removal.is_alive && !is_evicted) {
-        for _ in removal.lock.iter().filter(|_| has_expired) {
+    if time_left == 0 {
+        for _ in removal.lock.iter() {
             ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, c"lock.lapsed", removal.name());
         }
-        // The lease has ended here, even if a dump has just read the lock. MIGRATE did not move it.
+    }
+
+    // Valkey also reports an expiry when a client sets a time in the past. That client meant to delete the key.
+    if time_left == 0 || (removal.is_alive && !is_evicted) {
+        // The lease has ended here, even if a dump has just encoded the lock.
         removal.is_moved = false;
-        return report_removal(Some(removal), Some(BreakCause::Deletion));
+        return removed_keys::report(Some(removal), Some(BreakCause::Deletion));
     }
+
     let db = removal.db.unwrap_or_else(|| ctx.db());
-    let (key, lock) = (Key { db, name: removal.name().as_bytes() }.to_buf(), removal.lock);
-    restore::taken(key.clone(), lock.clone(), is_evicted);
-    if is_evicted || lock.latest().since(clock::now().0.at) > SAME_END {
-        submit(Message::Restored { key, lock, is_evicted });
+    let key = Key { db, name: removal.name().as_bytes() }.to_buf();
+    tracker().missing().add(key.clone(), removal.lock.clone(), is_evicted);
+
+    if is_evicted || time_left > ROUNDING {
+        submit(Message::Restored { key, lock: removal.lock, is_evicted });
     }
-    // A key can expire under a command that then blocks. Newer nodes of a cluster look for every key in the slot of
-    // that command, even when they call back.
-    if is_evicted || !role::is_cluster() {
+
+    // In a cluster, a key can expire in a command that then blocks. Newer servers would look for every key in the slot of
+    // that command, even in the follow-up.
+    if is_evicted || !cluster::is_enabled() {
         events::follow_up(ctx);
     }
-    // From now on the server calls `before_sleep`.
-    iterations::watch();
-    timers::drain_before_sleep();
+
+    // `before_sleep` restores the lock before the AOF is written.
+    timers().watch_iterations();
+    timers().drain_before_sleep();
 }
 
-/// Whether a key that a lock leaves is still there, and its native TTL surely still runs for the server.
-fn is_alive(db: Option<Db>, name: Str<'_>) -> bool {
-    let end = db.and_then(|db| peek(db, name, |key| key.native_end()));
-    end.is_some_and(|end| end > clock::wall_millis()) && !clock::server_may_be_ahead()
-}
+/// Whether the native TTL of a key that is being removed has certainly not run out for the server.
+fn has_time_left(db: Option<Db>, name: Str<'_>) -> bool {
+    let Some(db) = db else { return false };
 
-/// Looks at a key of any database, outside of a command.
-pub(super) fn peek<T>(db: Db, name: Str<'_>, look: impl FnOnce(&mut OpenKey<'_>) -> T) -> T {
-    detached::with(|ctx| {
+    let end = detached::with(|ctx| {
         ctx.select(db);
-        look(&mut OpenKey::for_peeking(ctx, name))
-    })
+        OpenKey::for_peeking(ctx, name).native_end()
+    });
+
+    end.is_some_and(|end| end > wall_millis()) && !clock().server_may_be_ahead()
 }
 
 pub(super) fn is_loading() -> bool {
     detached::with(|ctx| ctx.flags().is_loading())
 }
 
-/// A lock may have come to a key by RENAME, MOVE or RESTORE, or its native TTL may have been changed.
-fn look_at_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
+/// Reports a lock that has come to a key by RENAME, MOVE or RESTORE, or whose native TTL a client has changed.
+fn check_lock_at_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     let has_arrived = matches!(event, b"rename_to" | b"move_to" | b"restore");
     let changes_ttl = matches!(event, b"expire" | b"persist");
     if !(has_arrived || changes_ttl) || data_type::count() == 0 {
         return;
     }
+
     let flags = ctx.flags();
     if flags.is_loading() || !flags.is_primary() {
         return;
     }
+
     let mut open = OpenKey::for_peeking(ctx, key);
     let has_ttl = open.native_end().is_some();
+
     // Inside MULTI, Valkey 9.1 gives the context the database of the transaction, and not that of the event.
     let db = open.db().unwrap_or_else(|| ctx.db());
     let Content::Lock(lock) = open.content() else { return };
-    let bound = |(owner, lease): (&Owner, &Lease)| {
+
+    let session_of = |(owner, lease): (&Owner, &Lease)| {
         Some((owner.clone(), lease.client.filter(|client| client.is_bound())?))
     };
-    let bindings = has_arrived.then(|| lock.iter().filter_map(bound).collect());
+    let bindings = has_arrived.then(|| lock.iter().filter_map(session_of).collect());
     drop(open);
 
     // An atomic slot migration brings the native TTL by the other node's clock. By this node's clock it may be over, and
     // the key would be gone before the drain.
     if has_ttl && flags.is_cluster() {
-        OpenKey::for_ttl(ctx, key).mirror(clock::now().1);
+        OpenKey::for_ttl(ctx, key).reset_ttl(clock().read().offset);
     }
+
     let key = Key { db, name: key.as_bytes() }.to_buf();
     if let Some(bindings) = bindings {
-        submit(Message::DeferredEvent(DeferredEvent::Arrived { key: key.clone(), bindings }));
+        submit(Message::Deferred(DeferredEvent::Arrived { key: key.clone(), bindings }));
     }
-    // A payload brings its own deadline, whatever time to live was said with it. And a lock can arrive without one, when
-    // it was just put back or made persistent.
+
+    // The payload of RESTORE has its own deadline, whatever TTL the command names. And a lock can arrive without a TTL, if
+    // it was restored or made persistent a moment ago.
     if changes_ttl || event == b"restore" || !has_ttl {
-        submit(Message::DeferredEvent(DeferredEvent::Mirror(key)));
+        submit(Message::Deferred(DeferredEvent::Mirror(key)));
     }
 }

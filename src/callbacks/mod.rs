@@ -1,8 +1,10 @@
-//! What the module does when the server calls. This is the list of all that the server can tell us.
+//! The server's calls to the module, other than commands: timers, keyspace events, connections, roles, persistence, INFO.
 //!
-//! Most calls come in the middle of somebody else's command, where a write of ours would become part of that command.
-//! So they only leave a note, and call for a drain in the same event-loop iteration.
+//! Most of them come in the middle of another client's command, where a write would become part of that command. So
+//! they only [submit](crate::inbox::submit) a message, and the drain writes later in the same event-loop iteration.
+//! Read this file first: it lists all callbacks, and passes each to the file for its subject.
 
+pub(crate) mod configuration;
 mod connections;
 mod info;
 mod key_events;
@@ -14,11 +16,9 @@ use crate::ffi::callbacks::{AuxData, Blocked, Purpose};
 use crate::ffi::command_filter::Filtered;
 use crate::ffi::info::Field;
 use crate::ffi::{Callbacks, Ctx, Str};
-use crate::keyspace::{removal, restore};
-use crate::server::{quarantine, replay_rights, role};
-use crate::step::catch_up;
-use crate::waiting::{iterations, timers};
-use crate::{drain, logging, majority, state};
+use crate::server::cluster;
+use crate::shared::{clock, timers, tracker};
+use crate::{drain, removed_keys, state};
 use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock};
 use std::ffi::CStr;
@@ -31,31 +31,30 @@ impl Callbacks for Module {
         drain::timer(ctx, purpose);
     }
 
-    /// The drain comes after all that can make work for it.
     fn tick(&self, ctx: Ctx<'_>) {
-        logging::users_loaded(ctx);
-        restore::end_delay();
-        removal::forget_encoded();
-        catch_up();
-        if role::is_cluster() {
-            slots::look_for_moved_slots();
+        state::with(|state| state.logger.check_default_user(ctx));
+        tracker().missing().end_delay();
+        tracker().removals().forget_encoded();
+
+        removed_keys::catch_up();
+        if cluster::is_enabled() {
+            slots::check_for_moved_slots();
         }
+
+        // All of the above can make work for the drain.
         drain::overdue(ctx);
-        if iterations::count_quiet_tick() {
-            timers::drain_this_iteration();
-        }
+        timers().count_tick();
     }
 
     fn before_sleep(&self, ctx: Ctx<'_>) {
-        timers::past_answers(true);
+        timers().set_past_answers(true);
         drain::before_sleep(ctx);
-        if let Some(mut state) = state::borrow() {
-            state.clients.unblock_due();
-        }
+
+        state::with(|state| state.clients.unblock_due());
     }
 
     fn after_sleep(&self) {
-        timers::past_answers(false);
+        timers().set_past_answers(false);
     }
 
     fn before_command(&self, command: Filtered<'_>) {
@@ -63,7 +62,7 @@ impl Callbacks for Module {
     }
 
     fn configured(&self, ctx: Ctx<'_>) -> Result<(), String> {
-        majority::configure(ctx)
+        configuration::apply(ctx)
     }
 
     fn key_event(&self, ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
@@ -87,14 +86,18 @@ impl Callbacks for Module {
     }
 
     fn loading(&self, ctx: Ctx<'_>, is_aof: bool) {
-        if is_aof {
-            replay_rights::grant(ctx);
-        }
-        persistence::loading();
+        persistence::loading(ctx, is_aof);
+    }
+
+    fn keys_read(&self) {
+        state::with(|state| state.load.correct_last(clock().read().offset));
+    }
+
+    fn swapped_in(&self) {
+        state::with(|state| state.load.finish(clock().read().offset));
     }
 
     fn loaded(&self, ctx: Ctx<'_>, is_aof: bool) {
-        replay_rights::revoke();
         persistence::loaded(ctx, is_aof);
     }
 
@@ -127,7 +130,7 @@ impl Callbacks for Module {
     }
 
     fn linked(&self) {
-        quarantine::linked();
+        state::with(|state| state.quorum.linked(clock().now()));
     }
 
     fn info(&self) -> Vec<(&'static CStr, Field)> {

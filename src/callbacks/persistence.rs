@@ -1,130 +1,143 @@
 //! What the module does when the server writes or loads a dump or the AOF.
 
 use super::key_events::is_loading;
-use crate::ffi::callbacks::{AuxData, LoadProgress};
+use crate::ffi::callbacks::AuxData;
 use crate::ffi::{Ctx, detached, events};
-use crate::keyspace::{loading, removal, restore};
-use crate::server::{clock, import, quarantine, resync, role, settings};
-use crate::step::submit;
-use crate::waiting::inbox::Message;
-use crate::waiting::timers;
-use crate::{drain, state};
+use crate::inbox::submit;
+use crate::message::Message;
+use crate::server::{cluster, durability};
+use crate::shared::{clock, is_primary, timers, tracker};
+use crate::{drain, logging, state};
+use redislock_core::quorum::Loaded;
 use redislock_core::record::{DecodeError, Timing, decode_lock, encode_lock, encode_records};
 use redislock_core::{DeferredEvent, Fault, Fence, KeyBuf, Lock, Outcome};
 
-pub(super) fn loading() {
-    restore::forget(None);
-    loading::begin();
-    resync::loading(events::is_full_sync());
+/// A load begins, and will replace all keys.
+pub(super) fn loading(ctx: Ctx<'_>, is_aof: bool) {
+    tracker().missing().forget(None);
 
-    if let Some(mut state) = state::borrow() {
-        let failed = state.quorum.loading();
-        state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock::now().0.at);
+    let Some(mut state) = state::borrow() else { return };
+    state.load.begin();
+    state.resync.loading(events::is_full_sync());
+
+    if is_aof {
+        state.replay_rights.grant(ctx);
     }
+
+    let failed = state.quorum.loading();
+    state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock().now());
 }
 
-impl LoadProgress for super::Module {
-    fn keys_read(&self) {
-        loading::correct_last();
-    }
-
-    fn swapped_in(&self) {
-        loading::finish();
-    }
-}
-
+/// A load has ended, or has failed.
 pub(super) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
-    quarantine::loaded(ctx, is_aof);
-    loading::finish();
-    submit(Message::DeferredEvent(DeferredEvent::Database(None)));
-    if restore::has_lost() || quarantine::unrecorded().is_some() {
-        timers::drain_before_sleep();
+    let Some(mut state) = state::borrow() else { return };
+    let time = clock().read();
+    state.replay_rights.revoke();
+
+    let source = if events::is_full_sync() {
+        Loaded::FullSync
+    } else if is_aof && state.quorum.has_only_quarantine() && durability::has_every_grant(ctx) {
+        Loaded::SyncedAof
+    } else {
+        Loaded::OtherFile
+    };
+    logging::quarantine_changed(ctx, state.quorum.loaded(source, time.now.at, time.offset));
+
+    state.load.finish(time.offset);
+    if state.has_locks_to_restore() || state.quorum.has_end_to_store() {
+        timers().drain_before_sleep();
     }
+
+    drop(state);
+    submit(Message::Deferred(DeferredEvent::Database(None)));
 }
 
+/// Decodes a lock from a dump, or from the payload of RESTORE.
 pub(super) fn load(key: Option<KeyBuf>, bytes: &[u8]) -> Result<Lock, DecodeError> {
     let is_loading = is_loading();
     let is_transfer = if is_loading {
         events::is_full_sync()
     } else {
-        // RESTORE. A replica gets it from its primary, followed by records with the deadlines that the primary chose.
-        !role::is_primary() || arrives_with_its_slot(key.as_ref())
+        // A replica gets RESTORE from its primary, followed by records with the deadlines that the primary chose.
+        !is_primary() || arrives_with_its_slot(key.as_ref())
     };
 
-    let lock = decode_lock(bytes, clock::timing(is_transfer))?;
+    let time = clock().read();
+    let lock = decode_lock(bytes, time.timing(is_transfer))?;
     let fence = lock.iter().map(|(_, lease)| lease.fence).max().unwrap_or_default();
 
+    let Some(mut state) = state::borrow() else { return Ok(lock) };
     let is_from_a_client = !is_loading && !is_transfer;
-    if is_from_a_client && is_far_ahead(fence) {
+
+    if is_from_a_client && fence > state.engine.counter.ceiling(time.now.wall_micros) {
         return Err(DecodeError::Invalid("fence: it is more than a day ahead of this server's clock"));
     }
-    raise(fence);
+    state.engine.counter.raise(fence);
 
     if is_loading && let Some(key) = key {
-        loading::decoded(key);
+        state.load.decoded(key, time.offset);
     }
     Ok(lock)
 }
 
+/// The server has refused a lock because a newer module wrote it.
 pub(super) fn too_new(key: Option<KeyBuf>) {
-    if role::is_primary() && !is_loading() && arrives_with_its_slot(key.as_ref()) {
+    if is_primary() && !is_loading() && arrives_with_its_slot(key.as_ref()) {
         drain::cancel_import();
     }
 }
 
+/// Encodes a lock for a dump.
 pub(super) fn save(lock: &Lock) -> Vec<u8> {
-    removal::encoded(lock);
+    tracker().removals().record_encoded(lock);
     encode_lock(lock, timing_of_dumps())
 }
 
+/// Encodes a lock for an AOF that is being rewritten.
 pub(super) fn rewrite(lock: &Lock) -> Vec<Vec<u8>> {
-    encode_records(lock, last_fence(), timing_of_dumps()).collect()
+    let counter = state::with(|state| state.engine.counter.last()).unwrap_or_default();
+    encode_records(lock, counter, timing_of_dumps()).collect()
 }
 
+/// What a dump must have beside the keys.
 pub(super) fn aux_data() -> AuxData {
     let timing = timing_of_dumps();
-    AuxData {
-        // With something to remember, every dump needs the module. So a replica without it never comes online, and
-        // confirms nothing.
-        fence: last_fence().get().max(settings::REPLICAS.is_on().into()),
-        quarantine: quarantine::last_recorded(),
-        lost: restore::copies(|lock| encode_lock(lock, timing)),
+    let missing =
+        tracker().missing().iter().map(|(key, lock)| (key.clone(), encode_lock(lock, timing))).collect();
+    let mut aux_data = AuxData { missing, ..AuxData::default() };
+
+    if let Some(state) = state::borrow() {
+        // With a token above 0, only a server with the module can load the dump. So a replica without it never comes
+        // online, and confirms nothing.
+        aux_data.fence = state.engine.counter.last().get().max(state.quorum.has_replicas().into());
+        aux_data.quarantine = state.quorum.stored_end();
     }
+
+    aux_data
 }
 
 pub(super) fn load_aux_data(aux_data: AuxData) -> Result<(), DecodeError> {
     let fence = Fence::new(aux_data.fence).ok_or(DecodeError::Invalid("fence counter"))?;
-    raise(fence);
-    quarantine::recorded(aux_data.quarantine);
-    for (key, bytes) in aux_data.lost {
-        restore::taken(key, decode_lock(&bytes, clock::timing(events::is_full_sync()))?, true);
+
+    state::with(|state| {
+        state.engine.counter.raise(fence);
+        state.quorum.set_stored_end(aux_data.quarantine);
+    });
+
+    for (key, bytes) in aux_data.missing {
+        let lock = decode_lock(&bytes, clock().read().timing(events::is_full_sync()))?;
+        tracker().missing().add(key, lock, true);
     }
     Ok(())
 }
 
-/// The server does not tell what a lock is encoded for. Whatever a child writes may go to a replica or move with its
-/// slot, and in a cluster so may each payload. Elsewhere, DUMP gives the same bytes for as long as a lock is unchanged.
+/// The server does not tell what a lock is encoded for. All that a forked child writes may go to a replica or move with
+/// its slot, and in a cluster so may each payload. Elsewhere, DUMP gives the same bytes for as long as a lock is unchanged.
 fn timing_of_dumps() -> Timing {
-    clock::timing(role::is_cluster() || detached::with(|ctx| ctx.flags().is_child()))
-}
-
-/// Whether a token is too high to be taken from a client.
-fn is_far_ahead(fence: Fence) -> bool {
-    let now = clock::now().0;
-    state::borrow().is_some_and(|state| fence > state.engine.counter.ceiling(now.wall_micros))
-}
-
-fn last_fence() -> Fence {
-    state::borrow().map_or(Fence::default(), |state| state.engine.counter.last())
-}
-
-/// Takes note of a token that was loaded.
-fn raise(fence: Fence) {
-    if let Some(mut state) = state::borrow() {
-        state.engine.counter.raise(fence);
-    }
+    let may_be_transfer = cluster::is_enabled() || detached::with(|ctx| ctx.flags().is_child());
+    clock().read().timing(may_be_transfer)
 }
 
 fn arrives_with_its_slot(key: Option<&KeyBuf>) -> bool {
-    key.is_some_and(|key| import::is_elsewhere(key.as_key()))
+    key.is_some_and(|key| cluster::is_elsewhere(key.as_key()))
 }

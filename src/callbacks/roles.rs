@@ -1,111 +1,107 @@
 //! What the module does when this server becomes a primary or a replica, and when replicas come and go.
 
-use crate::ffi::Ctx;
 use crate::ffi::command_filter::Filtered;
-use crate::ffi::detached;
-use crate::keyspace::restore;
-use crate::server::{links, planned_failover, quarantine, resync, role, settings};
+use crate::ffi::{Ctx, detached};
+use crate::logging;
+use crate::server::links;
+use crate::shared::{self, clock, timers, tracker};
+use crate::state::{self, State};
 use crate::step::Step;
-use crate::waiting::timers;
-use crate::{logging, majority, state};
 use redislock_core::Outcome;
 
-/// On REPLICAOF the server disconnects blocked clients before this event, while its flags still say primary. Newer
-/// Valkey in a cluster leaves them blocked. A replica also gets the event when it is pointed to another primary.
+/// The role has changed, or a replica was pointed to another primary.
+///
+/// On REPLICAOF, the server disconnects blocked clients before this event, while its flags still say primary. Newer
+/// Valkey in a cluster leaves them blocked.
 pub(super) fn role_changed(ctx: Ctx<'_>, is_primary: bool) {
-    if resync::is_forcing() {
+    if state::borrow().is_some_and(|state| state.resync.is_forcing) {
         return;
     }
 
-    role::set_primary(is_primary);
+    shared::set_primary(is_primary);
 
     if is_primary {
-        promoted(ctx);
+        state::with(|state| promoted(ctx, state));
     } else {
         follows(ctx);
     }
 
-    majority::watch_commands();
-    majority::look_at_replicas();
-    timers::drain_before_sleep();
+    state::with(|state| {
+        state.update_command_filter();
+        state.schedule_survey();
+    });
 }
 
-fn promoted(ctx: Ctx<'_>) {
-    resync::promoted();
+fn promoted(ctx: Ctx<'_>, state: &mut State) {
+    let now = clock().now();
+    let was_planned = state.planned_failover.was_planned(ctx, now);
 
-    let heard = state::borrow().and_then(|mut state| {
-        let heard = state.quorum.heard();
-        state.quorum.promoted();
-        heard
-    });
-
-    quarantine::promoted(ctx, heard, planned_failover::was_planned(ctx));
+    state.resync.is_awaited = false;
+    logging::quarantine_changed(ctx, state.quorum.promoted(now, was_planned));
 }
 
 fn follows(ctx: Ctx<'_>) {
-    quarantine::follows();
-
     let Some(mut step) = Step::begin(ctx, &[]) else { return };
     let now = step.now.at;
+    let state = step.state();
 
-    let failed = step.state().quorum.follow();
-    step.state().fail(failed, &Outcome::Unblocked, now);
+    let failed = state.quorum.follow();
+    state.fail(failed, &Outcome::Unblocked, now);
 
-    if step.state().quorum.needs_full_sync_from_next_primary() {
-        majority::force_full_sync();
+    if state.quorum.needs_full_sync_from_next_primary() {
+        state.schedule_full_sync();
     }
 
-    // The new primary has the locks that are away here, and does not send them again.
-    restore::end_delay();
+    // After a partial resync, the new primary would not send the locks again that are evicted here.
+    tracker().missing().end_delay();
     step.restore_locks();
+
     step.engine().step_down(&Outcome::Unblocked, now);
     step.end();
 }
 
 /// A replica of this server has come online, or has left.
 pub(super) fn replica_changed(ctx: Ctx<'_>, is_online: bool) {
-    if settings::REPLICAS.is_on() {
-        if let Some(mut state) = state::borrow().filter(|_| is_online) {
-            state.quorum.greet_replica();
-        }
-        return majority::look_at_replicas();
-    }
+    let Some(mut state) = state::borrow() else { return };
 
     if is_online {
-        logging::replica_connected(ctx);
-
-        if quarantine::is_enabled() {
-            quarantine::announce();
-            timers::drain_before_sleep();
-        }
+        state.logger.replica_connected(ctx);
+        state.quorum.greet_replica();
+    }
+    if state.quorum.uses_quarantine() {
+        state.schedule_survey();
     }
 }
 
 /// The server is about to run a command, which may be one of replication.
 pub(super) fn before_command(command: Filtered<'_>) {
-    if !settings::REPLICAS.is_on() {
-        return planned_failover::watch(&command);
+    let Some(mut state) = state::borrow() else { return };
+
+    if !state.quorum.has_replicas() {
+        return state.planned_failover.watch(&command, clock());
     }
 
     if command.is(0, "REPLCONF") {
-        majority::wake();
+        // A replica may have acknowledged something.
+        if state.quorum.has_work() {
+            timers().drain_promptly();
+        }
     } else if command.is(0, "PSYNC") || command.is(0, "SYNC") {
-        majority::look_at_replicas();
-        refuse_chained_sync(command);
+        state.schedule_survey();
+        refuse_chained_sync(&mut state, command);
     }
 }
 
-/// A replica gives no full sync to another replica. After any error that one would try again with SYNC, which backup
-/// tools need. So its connection is closed, and it asks again a second later.
-fn refuse_chained_sync(command: Filtered<'_>) {
-    let is_allowed = state::borrow().is_none_or(|state| state.quorum.may_give_full_sync());
-    if is_allowed || !command.is(0, "PSYNC") || command.is(3, "FAILOVER") {
+/// A replica gives no full sync to another replica. After an error, that replica would try again with SYNC, which must stay
+/// allowed for backup tools. So its connection is closed, and it asks again a second later.
+fn refuse_chained_sync(state: &mut State, command: Filtered<'_>) {
+    if state.quorum.may_give_full_sync() || !command.is(0, "PSYNC") || command.is(3, "FAILOVER") {
         return;
     }
 
     detached::with(|ctx| {
         if links::would_sync_fully(ctx, command.word(1), command.word(2)) {
-            logging::chained_sync_refused(ctx);
+            state.logger.chained_sync_refused(ctx, clock().now());
             command.rename(c"QUIT");
         }
     });

@@ -1,4 +1,4 @@
-//! LOCK.ACQUIRE: take a lock.
+//! LOCK.ACQUIRE: takes a lock.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;

@@ -1,14 +1,13 @@
-//! LOCK.APPLY: a record from this server's primary, from the AOF, or with a slot that arrives. For nobody else.
+//! LOCK.APPLY: applies a record from this server's primary, from the AOF, or from a slot migration. Clients can't send it.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::ffi::key::Content;
 use crate::ffi::string::decimal;
 use crate::ffi::{Ctx, OpenKey, Str};
-use crate::keyspace::{keys, restore};
-use crate::server::{clock, quarantine, resync, role};
+use crate::shared::{clock, tracker};
 use crate::{drain, logging, state};
 use redislock_core::quorum::Beacon;
-use redislock_core::record::{DecodeError, Record, Timing, decode_record, encode_record};
+use redislock_core::record::{DecodeError, Record, decode_record, encode_record};
 use redislock_core::{Applied, Change, Key, Offset};
 
 pub(super) struct Apply;
@@ -17,7 +16,7 @@ impl Command for Apply {
     const SPEC: Spec = Spec {
         name: c"LOCK.APPLY",
         usage: "key record",
-        summary: c"Internal: carries what became of a holder to replicas and into the AOF.",
+        summary: c"Internal: carries the change of a holder to replicas and into the AOF.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
         flags: c"write fast",
@@ -26,48 +25,48 @@ impl Command for Apply {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, bytes) = (args.key()?, args.next().ok_or(Error::Arity)?);
-        if bytes.as_bytes().is_empty() {
-            // The module itself asks whether the server would let a write pass. It did.
-            return Ok(Reply::Null);
-        }
-        if !call.ctx.flags().is_replay() {
-            return Err(Error::new("ERR LOCK.APPLY is internal: it is for replication and the AOF"));
-        }
-        if call.ctx.flags().is_replicated() {
-            resync::check(call.ctx);
-        }
+        let name = args.key()?;
+        let bytes = args.next().ok_or(Error::Arity)?.as_bytes();
 
-        // No record begins with a letter or a digit.
-        if let Some(beacon) = Beacon::decode(bytes.as_bytes()) {
-            return hear(call.ctx, beacon);
-        }
-        if let Some(end) = decimal(bytes.as_bytes()) {
-            quarantine::recorded(end);
-            return Ok(Reply::Int(1));
+        // The module sends an empty record to find out whether the server would accept a write. It has.
+        if bytes.is_empty() {
+            return Ok(Reply::Null);
         }
 
         let flags = call.ctx.flags();
-        let (now, offset) = clock::now();
-        let is_transfer = flags.is_replicated() && !flags.is_loading();
-        let timing = if is_transfer { Timing::transfer(offset, now.at) } else { offset.into() };
+        if !flags.is_replay() {
+            return Err(Error::new("ERR LOCK.APPLY is internal: it is for replication and the AOF"));
+        }
+        if flags.is_replicated() {
+            state::with(|state| state.resync.check(call.ctx));
+        }
 
-        let record = decode_record(bytes.as_bytes(), timing).map_err(|error| refuse(call.ctx, &error))?;
-        apply(call.ctx, name, &record, offset)
+        // A beacon and the end of a quarantine are text. No record of a holder begins with a letter or a digit.
+        if let Some(beacon) = Beacon::decode(bytes) {
+            return hear(call.ctx, beacon);
+        }
+        if let Some(end) = decimal(bytes) {
+            state::borrow().ok_or(Error::BUSY)?.quorum.set_stored_end(end);
+            return Ok(Reply::Int(1));
+        }
+
+        let time = clock().read();
+        let is_transfer = flags.is_replicated() && !flags.is_loading();
+        let record =
+            decode_record(bytes, time.timing(is_transfer)).map_err(|error| refuse(call.ctx, &error))?;
+
+        apply(call.ctx, name, &record, time.offset)
     }
 }
 
-/// Takes in what the primary says about itself. A node that imports a slot may get the beacon of that slot's primary.
+/// Passes a beacon to the quorum. A primary ignores it: one that imports a slot may get the beacon of the other node.
 fn hear(ctx: Ctx<'_>, beacon: Beacon) -> Result<Reply, Error> {
-    if !role::is_primary() {
-        let mut state = state::borrow().ok_or(Error::BUSY)?;
+    let quorum = &mut state::borrow().ok_or(Error::BUSY)?.quorum;
 
-        if state.quorum.heard().is_none_or(|heard| heard.settings != beacon.settings) {
-            logging::compare_settings(ctx, beacon.settings);
-        }
-        state.quorum.hear(beacon, clock::now().0.at);
-        quarantine::hear(beacon);
+    if !quorum.is_primary() && quorum.heard().is_none_or(|heard| heard.settings != beacon.settings) {
+        logging::compare_settings(ctx, quorum.settings(), beacon.settings);
     }
+    quorum.hear(beacon, clock().now());
 
     Ok(Reply::Int(1))
 }
@@ -80,19 +79,22 @@ fn refuse(ctx: Ctx<'_>, error: &DecodeError) -> Error {
             format!("{source} has locks that this build can't read: {error}. Load a newer module. {end}");
         ctx.log(c"warning", &format!("redislock: {text}"));
     };
+
     let flags = ctx.flags();
     if flags.is_loading() || !flags.is_primary() {
         warn(if flags.is_loading() { "the AOF" } else { "the primary" }, "The server stops.");
         std::process::exit(1);
     }
+
     warn("a slot that arrives", "The slot stays where it is.");
     // The end of the migration may be among the next commands of this connection.
     ctx.disconnect(ctx.caller());
     drain::cancel_import();
+
     Error::new(format!("ERR a lock can't be read: {error}"))
 }
 
-/// Makes the key what the record says, and its native TTL what the lock says.
+/// Applies a record to a key, and sets the native TTL to the last deadline.
 pub(super) fn apply(
     ctx: Ctx<'_>,
     name: Str<'_>,
@@ -100,23 +102,29 @@ pub(super) fn apply(
     offset: Offset,
 ) -> Result<Reply, Error> {
     let mut key = OpenKey::for_writing(ctx, name);
-    // Whatever the dump before this AOF had for the key, the record is newer.
-    restore::take(Key { db: ctx.db(), name: name.as_bytes() });
+
+    // The dump at the start of the AOF may have an evicted lock for this key. The record is newer.
+    tracker().missing().take(Key { db: ctx.db(), name: name.as_bytes() });
+
     // There is a lock at the primary, so there must be one here.
     if matches!(key.content(), Content::Other) && record.change != Change::Removed {
         key.remove();
     }
+
     let lock = if let Content::Lock(lock) = key.content() { Some(lock) } else { None };
-    // The state is given back at once: the server tells of a lock that is removed, and that would be kept for later.
+    // The state must not stay borrowed: deleting the key makes the server call the module.
     let applied = state::borrow().ok_or(Error::BUSY)?.engine.apply(lock, record);
+
     match applied {
         Applied::Created(lock) => key.put(lock),
         Applied::Changed => {}
-        Applied::Freed => keys::delete(&mut key),
+        Applied::Freed => tracker().delete(&mut key),
     }
-    key.mirror(offset);
+
+    key.reset_ttl(offset);
     drop(key);
     ctx.signal_modified(name);
+
     if ctx.flags().is_replicated() {
         pass_on(ctx, name, record);
     }
@@ -132,6 +140,6 @@ fn pass_on(ctx: Ctx<'_>, name: Str<'_>, record: &Record<'_>) {
 
     // After a restart, the deadline is compared with this server's wall clock, and not with the sender's.
     let mut bytes = Vec::new();
-    encode_record(&mut bytes, record, clock::timing(true));
+    encode_record(&mut bytes, record, clock().read().for_transfer());
     ctx.replicate_record(name, &bytes);
 }

@@ -7,10 +7,10 @@ use crate::reply::{Error, excerpt};
 use crate::server::settings;
 use redislock_core::{Fence, HOLDS_MAX, Holds, Lease, Limit, Mode, OWNER_MAX, Owner, Ttl};
 
-/// The greatest timeout, request id and cursor: what every client's number type holds.
+/// The greatest timeout, request id and cursor: it is exact in the number types of all clients.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
 
-/// How many keys one request may name. Each may be a place in a queue, and all are held at once.
+/// How many keys one request may name. It may wait in a queue for each, and all are open at once.
 const KEYS_MAX: u64 = 1_024;
 
 /// How many other owners of its task a request may name. The deadlock search looks at each of them.
@@ -24,7 +24,7 @@ pub(crate) struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// Begins behind the command's name.
+    /// Begins after the command's name.
     pub(crate) fn new(argv: Argv<'a>, spec: &'static Spec) -> Self {
         Self { argv, spec, next: 1 }
     }
@@ -60,7 +60,7 @@ impl<'a> Args<'a> {
 
     pub(crate) fn ttl(&mut self) -> Result<Ttl, Error> {
         self.must_follow()?;
-        self.number("ttl", 1, settings::MAX_TTL.get(), " milliseconds", Lease::length)
+        self.number("ttl", 1, settings::MAX_TTL.get(), " milliseconds, the setting max-ttl", Lease::length)
     }
 
     pub(crate) fn fence(&mut self, name: &'static str) -> Result<Fence, Error> {
@@ -98,12 +98,12 @@ impl<'a> Args<'a> {
         self.number(name, 1, HOLDS_MAX.into(), "", |count| u32::try_from(count).ok().and_then(make))
     }
 
-    /// Whether there is one more argument, which no option's name announced.
+    /// Checks that there is one more argument. Without this, its absence would be reported as an option without a value.
     fn must_follow(&self) -> Result<(), Error> {
         if self.next < self.argv.len() { Ok(()) } else { Err(Error::Arity) }
     }
 
-    /// A plain decimal number within its bounds, and what `make` makes of it.
+    /// Reads a plain decimal number within its bounds, and converts it with `make`.
     fn number<T>(
         &mut self,
         name: &'static str,
@@ -117,41 +117,50 @@ impl<'a> Args<'a> {
         value.and_then(make).ok_or_else(|| range(name, min, max, unit))
     }
 
-    /// One or several keys behind their number. None may be named twice.
+    /// `numkeys`, and that many keys. None may be named twice.
     pub(crate) fn keys(&mut self) -> Result<Vec<Str<'a>>, Error> {
         self.must_follow()?;
-        // Of the words that must be there, all but the name, numkeys and one key stand behind the keys.
-        let behind = self.spec.words().0.saturating_sub(3);
+
+        // The required words are the name, numkeys, one key, and those that come after the keys.
+        let (required, _) = self.spec.words();
+        let after_keys = required.saturating_sub(3);
         let follow =
-            u64::try_from(self.argv.len().saturating_sub(self.next + 1 + behind)).unwrap_or(0).max(1);
+            u64::try_from(self.argv.len().saturating_sub(self.next + 1 + after_keys)).unwrap_or(0).max(1);
+
         let count = match follow {
             ..=KEYS_MAX => self.number("numkeys", 1, follow, ", the number of keys that follow", Some)?,
             _ => self.number("numkeys", 1, KEYS_MAX, "", Some)?,
         };
+
         let mut keys: Vec<Str<'a>> = Vec::new();
         for _ in 0..count {
             keys.push(self.next().ok_or(Error::Arity)?);
         }
+
         let mut names: Vec<&[u8]> = keys.iter().map(Str::as_bytes).collect();
         names.sort_unstable();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(Error::new("ERR a key is named twice"));
         }
+
         Ok(keys)
     }
 
-    /// The rest, as options of this command.
+    /// Reads the remaining arguments as options of this command.
     pub(crate) fn options(&mut self) -> Result<Options<'a>, Error> {
         let mut options = Options::default();
         let mut seen: Vec<&'static str> = Vec::new();
+
         while let Some(word) = self.next() {
             let word = word.as_bytes();
             let is_meant = |name: &&str| name.as_bytes().eq_ignore_ascii_case(word);
             let name = self.spec.options().find(is_meant).ok_or_else(|| unknown(word))?;
+
             if seen.contains(&name) {
                 return Err(Error::new(format!("ERR option {name} is given twice")));
             }
             seen.push(name);
+
             match name {
                 "SHARED" => options.shared = true,
                 "LIMIT" => options.limit = Some(self.count(name, Limit::new)?),
@@ -163,33 +172,19 @@ impl<'a> Args<'a> {
                 "RESET" => options.reset = true,
                 "VIA" => options.via = Some(self.via()?),
                 "HOLDING" => options.holding = self.holding()?,
+                "RECLAIM" => {
+                    options.reclaim = Some(self.number(name, 0, Fence::MAX.get(), "", Fence::new)?)
+                }
                 "CLOSE" => options.close = true,
                 _ => return Err(unknown(word)),
             }
         }
-        if options.limit.is_some() && !options.shared {
-            return Err(Error::new("ERR LIMIT goes with SHARED"));
-        }
-        if options.all && options.hold.is_some() {
-            return Err(Error::new("ERR HOLD and ALL don't go together"));
-        }
-        if options.reset && options.count.is_some() {
-            return Err(Error::new("ERR COUNT and RESET don't go together"));
-        }
-        if options.via.is_some() && options.session {
-            return Err(Error::new(
-                "ERR SESSION and VIA don't go together: send LOCK.RENEW with SESSION after the grant",
-            ));
-        }
-        if !options.holding.is_empty() && options.wait.is_none() {
-            return Err(Error::new("ERR HOLDING goes with WAIT"));
-        }
-        if options.close && options.wait.is_some() {
-            return Err(Error::new("ERR WAIT and CLOSE don't go together"));
-        }
+
+        options.check_together()?;
         Ok(options)
     }
 
+    /// Checks that no argument is left.
     pub(crate) fn end(&self) -> Result<(), Error> {
         if self.next < self.argv.len() { Err(Error::Arity) } else { Ok(()) }
     }
@@ -217,6 +212,7 @@ pub(crate) struct Options<'a> {
     pub(crate) via: Option<Via<'a>>,
     pub(crate) holding: Vec<&'a [u8]>,
     pub(crate) close: bool,
+    pub(crate) reclaim: Option<Fence>,
 }
 
 /// The values of the option VIA.
@@ -227,7 +223,36 @@ pub(crate) struct Via<'a> {
 }
 
 impl Options<'_> {
-    /// How many to show at most.
+    /// Checks the rules that involve more than one option.
+    fn check_together(&self) -> Result<(), Error> {
+        if self.limit.is_some() && !self.shared {
+            return Err(Error::new("ERR LIMIT goes with SHARED"));
+        }
+        if self.all && self.hold.is_some() {
+            return Err(Error::new("ERR HOLD and ALL don't go together"));
+        }
+        if self.reset && self.count.is_some() {
+            return Err(Error::new("ERR COUNT and RESET don't go together"));
+        }
+        if self.via.is_some() && self.session {
+            return Err(Error::new(
+                "ERR SESSION and VIA don't go together: send LOCK.RENEW with SESSION after the grant",
+            ));
+        }
+        if !self.holding.is_empty() && self.wait.is_none() {
+            return Err(Error::new("ERR HOLDING goes with WAIT"));
+        }
+        if self.close && self.wait.is_some() {
+            return Err(Error::new("ERR WAIT and CLOSE don't go together"));
+        }
+        if self.reclaim.is_some() && self.session {
+            return Err(Error::new("ERR SESSION and RECLAIM don't go together"));
+        }
+
+        Ok(())
+    }
+
+    /// The value of COUNT, or this default.
     pub(crate) fn most(&self, default: usize) -> usize {
         self.count.map_or(default, |count| usize::try_from(count).unwrap_or(usize::MAX))
     }

@@ -1,4 +1,4 @@
-//! LOCK.BREAK: take a lock away.
+//! LOCK.BREAK: ends the leases of other owners.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 
@@ -21,7 +21,8 @@ impl Command for Break {
         let owner = args.optional(Args::owner)?;
         let fence = args.optional(|args| args.fence("fence"))?;
         args.end()?;
-        let answer = call.with_key(name, |locks, key| locks.revoke(key, owner, fence, call.client()))?;
-        Ok(Reply::int(answer))
+
+        let count = call.with_key(name, |locks, key| locks.revoke(key, owner, fence, call.client()))?;
+        Ok(Reply::int(count))
     }
 }

@@ -1,8 +1,8 @@
-//! LOCK.BUSY: the longest queues.
+//! LOCK.BUSY: shows the longest queues.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use super::info::look;
-use crate::server::clock;
+use super::info::inspect;
+use crate::shared::clock;
 use crate::state;
 use redislock_core::{Key, KeyBuf};
 
@@ -28,15 +28,18 @@ impl Command for Busy {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let most = args.options()?.most(KEYS);
-        let now = clock::now().0.at;
+        let now = clock().now();
         let mut state = state::borrow().ok_or(Error::BUSY)?;
+
         let home = call.ctx.db();
         let mut queues = Vec::new();
         let busiest: Vec<KeyBuf> = state.engine.queues().busiest(most).into_iter().map(Key::to_buf).collect();
+
         for key in busiest.iter().map(KeyBuf::as_key) {
             call.ctx.select(key.db);
-            let holders =
-                look(call.ctx, &mut state.engine, key, now, HOLDERS).map_or(Vec::new(), |seen| seen.holders);
+            let holders = inspect(call.ctx, &mut state.engine, key, now, HOLDERS)
+                .map_or(Vec::new(), |view| view.holders);
+
             let mut waiters = state.engine.queues().waiters(key).map(|(_, waiter)| waiter);
             queues.push(Reply::Map(vec![
                 ("key", Reply::Bytes(key.name.into())),
@@ -46,6 +49,7 @@ impl Command for Busy {
                 ("holders", Reply::Array(holders)),
             ]));
         }
+
         call.ctx.select(home);
         Ok(Reply::Array(queues))
     }

@@ -10,16 +10,16 @@ use crate::ffi::command_spec::{KeyLookup, KeyPosition};
 use crate::ffi::string::Argv;
 use crate::ffi::{Ctx, Str};
 use crate::reply;
-use crate::server::{key_lookup, role};
+use crate::server::{cluster, key_lookup};
 use crate::step::{Locks, transact};
 use redislock_core::{Client, Db, Fault, Key};
 use smallvec::SmallVec;
 
 pub(super) trait Command {
-    /// What the server is told of it.
+    /// The description that the server gets.
     const SPEC: Spec;
 
-    /// Carries it out. Arguments are read and checked in full before anything changes.
+    /// Runs the command. It reads and checks all arguments before it changes anything.
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error>;
 
     /// Says where the keys are, for a command whose key positions depend on its arguments.
@@ -39,10 +39,12 @@ impl<C: Command> Handler for C {
         if ctx.asks_for_keys() {
             return C::find_keys(ctx, argv).into_iter().for_each(|key| name_key(ctx, key));
         }
+
         Call { ctx, db: ctx.db(), argv }.run::<C>();
     }
 }
 
+/// One call of a command.
 pub(super) struct Call<'a> {
     pub(super) ctx: Ctx<'a>,
     /// The caller's database. A transaction may select others.
@@ -65,7 +67,7 @@ impl<'a> Call<'a> {
     /// Makes the cluster's checks of the keys that the server may not have seen.
     fn check_routing<C: Command>(&self) -> Result<(), Error> {
         let is_needed =
-            C::SPEC.keys.are_movable() && role::is_cluster() && key_lookup::chosen() == KeyLookup::Specs;
+            C::SPEC.keys.are_movable() && cluster::is_enabled() && key_lookup::chosen() == KeyLookup::Specs;
         if !is_needed {
             return Ok(());
         }
@@ -84,6 +86,7 @@ impl<'a> Call<'a> {
         names.iter().map(|name| self.key(*name)).collect()
     }
 
+    /// Runs a request about one key, whose reply needs no confirmation.
     pub(super) fn with_key<T>(
         &self,
         name: Str<'a>,
@@ -93,19 +96,21 @@ impl<'a> Call<'a> {
         Ok(transact(self.ctx, &[name], |locks| request(locks, key))??)
     }
 
-    /// Carries out a request about each of several keys, in one transaction.
+    /// Runs a request about each of several keys, in one transaction.
     ///
-    /// First all of them are looked at: a key of another type must not be found when others have changed already.
+    /// All keys are checked first, so that a key of another type is found before any other has changed.
     pub(super) fn with_keys(
         &self,
         names: &[Str<'a>],
         mut request: impl FnMut(&mut Locks<'_, '_>, Key<'a>) -> Result<Reply, Fault>,
     ) -> Result<Reply, Error> {
         let keys = self.keys(names);
+
         let replies = transact(self.ctx, names, |locks| {
             keys.iter().try_for_each(|key| locks.refresh(*key))?;
             keys.iter().map(|key| request(locks, *key)).collect::<Result<Vec<_>, Fault>>()
         })?;
+
         Ok(Reply::Array(replies?))
     }
 
@@ -122,6 +127,7 @@ impl<'a> Call<'a> {
         if self.ctx.flags().is_script() {
             return Err(Error::new("ERR SESSION can't be used in scripts"));
         }
+
         let session = self.ctx.connection().and_then(Client::bound);
         session.map(Some).ok_or(Error::new("ERR SESSION needs a connection, and there is none"))
     }

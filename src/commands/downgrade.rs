@@ -1,8 +1,7 @@
-//! LOCK.DOWNGRADE: from exclusive to shared.
+//! LOCK.DOWNGRADE: makes an exclusive holder a shared one.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use super::confirmed;
-use crate::server::settings;
+use crate::confirmation;
 
 pub(super) struct Downgrade;
 
@@ -19,16 +18,15 @@ impl Command for Downgrade {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, owner) = (args.key()?, args.owner()?);
+        let name = args.key()?;
+        let owner = args.owner()?;
 
-        // Looking at the key can hand it off to this very owner. The check for unconfirmed grants must come after that.
-        if settings::REPLICAS.is_on() && call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none()
-        {
+        if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Ok(Reply::Null);
         }
-        confirmed::check_confirmed(owner)?;
+        confirmation::check_confirmed(owner)?;
 
-        let answer = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;
-        Ok(Reply::fence(answer))
+        let token = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;
+        Ok(Reply::fence(token))
     }
 }

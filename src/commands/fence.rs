@@ -1,8 +1,9 @@
-//! LOCK.FENCE: raise a holder's token, for coordinators over several servers.
+//! LOCK.FENCE: raises a holder's token, so that a Redlock client can give all its servers the same one.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use super::confirmed;
-use crate::server::settings;
+use crate::confirmation::{self, Claim};
+use crate::ffi::Str;
+use redislock_core::Fence;
 
 pub(super) struct SetFence;
 
@@ -20,13 +21,31 @@ impl Command for SetFence {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, owner, token) = (args.key()?, args.owner()?, args.fence("token")?);
+        let name = args.key()?;
+        let owner = args.owner()?;
+        let token = args.fence("token")?;
 
-        if settings::REPLICAS.is_on() {
-            return confirmed::raise(call, name, owner, token);
+        if confirmation::is_impossible(call.ctx) {
+            return check_only(call, name, owner, token);
         }
 
-        let answer = call.with_key(name, |locks, key| locks.raise(key, owner, token))?;
-        Ok(Reply::fence(answer))
+        confirmation::confirm(call.ctx, &[name], Claim::Lease, |locks, _| {
+            locks.raise(call.key(name), owner, token).map(Reply::fence)
+        })
     }
+}
+
+/// LOCK.FENCE in MULTI or a script, where it can't wait for the replicas. It need not if it raises nothing, and the lease
+/// is confirmed already.
+fn check_only<'a>(call: &Call<'a>, name: Str<'a>, owner: &[u8], token: Fence) -> Result<Reply, Error> {
+    let lease = call.with_key(name, |locks, key| locks.lease(key, owner))?;
+    confirmation::check_admitted()?;
+
+    let Some(lease) = lease else { return Ok(Reply::Null) };
+    if token > lease.fence {
+        return Err(confirmation::cannot_wait());
+    }
+
+    confirmation::check_confirmed(owner)?;
+    Ok(Reply::fence(Some(lease.fence)))
 }

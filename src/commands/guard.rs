@@ -1,7 +1,7 @@
-//! LOCK.GUARD: run a command only while its owner holds the lock.
+//! LOCK.GUARD: runs a command only while its owner holds the lock.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use super::confirmed;
+use crate::confirmation;
 use crate::ffi::Ctx;
 use crate::ffi::command_spec::KeyPosition;
 use crate::ffi::inner_call::{can_run_as_caller, guarded_keys, is_admin, run_as_caller};
@@ -15,7 +15,7 @@ const NAME: &str = "LOCK.GUARD";
 /// Where the inner command begins.
 const INNER: usize = 3;
 
-/// Commands about the connection. The inner command runs on another one than the caller's, so they would do nothing.
+/// Commands about the connection. The inner command does not run on the caller's connection, so they would do nothing.
 const ABOUT_CONNECTION: [&str; 6] = ["SELECT", "READONLY", "READWRITE", "ASKING", "WAIT", "WAITAOF"];
 
 /// Commands that may block. They answer at once, as in MULTI. Redis 7.0 refuses them in scripts, though.
@@ -34,7 +34,9 @@ impl Command for Guard {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, owner) = (args.key()?, args.owner()?);
+        let name = args.key()?;
+        let owner = args.owner()?;
+
         if !can_run_as_caller() {
             return Err(Error::new("ERR LOCK.GUARD needs Redis 7.0 or later, or Valkey"));
         }
@@ -47,21 +49,23 @@ impl Command for Guard {
         if is_admin(call.argv, INNER) {
             return Err(Error::new("ERR LOCK.GUARD can't guard a command for administrators"));
         }
+
         if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Err(Error::new("NOTHELD this owner does not hold the lock, and nothing was run"));
         }
-        confirmed::check_confirmed(owner)?;
+        confirmation::check_confirmed(owner)?;
 
-        let as_script = !is_inner(call.argv, &MAY_BLOCK) || writes::ask(call.ctx) != Writes::Taken;
+        let as_script = !is_inner(call.argv, &MAY_BLOCK) || writes::ask(call.ctx) != Writes::Accepted;
+
         // The transaction is over: the inner command may be one of the module's own.
         run_as_caller(call.ctx, call.argv, INNER, as_script)
             .map(|()| Reply::Sent)
             .map_err(|error| Error::new(format!("ERR the guarded command can't be run here: {error}")))
     }
 
-    /// A guard within a guard has no keys to look for: it is refused. To look would go as deep as a caller likes.
+    /// The keys of a nested LOCK.GUARD are not looked up: it is refused anyway, and the recursion would have no limit.
     fn find_keys(ctx: Ctx<'_>, argv: Argv<'_>) -> Vec<KeyPosition> {
-        // 6.2 asks before it knows that arguments are missing.
+        // Redis 6.2 asks for keys before it checks the number of arguments.
         if argv.len() < 2 {
             return Vec::new();
         }

@@ -1,4 +1,4 @@
-//! LOCK.HELP: how to write each command.
+//! LOCK.HELP: shows the syntax of each command.
 
 use super::apply::Apply;
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
@@ -26,10 +26,12 @@ impl Command for Help {
                 [line.trim_end().to_owned(), format!("    {}", summary.to_string_lossy())]
             })
             .collect();
+
         call.ctx.reply_array(lines.len());
         for line in lines {
             call.ctx.reply_status(&CString::new(line).unwrap_or_default());
         }
+
         Ok(Reply::Sent)
     }
 }

@@ -1,11 +1,12 @@
-//! LOCK.INFO: who holds a lock.
+//! LOCK.INFO: shows who holds a lock.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
+use crate::ffi::clock::wall_millis;
 use crate::ffi::key::Content;
 use crate::ffi::string::OwnedStr;
 use crate::ffi::{Ctx, OpenKey, detached};
-use crate::keyspace::restore;
-use crate::server::{clock, settings};
+use crate::server::settings;
+use crate::shared::{clock, tracker};
 use crate::state;
 use redislock_core::{Client, Engine, Fault, Key, Lock, Millis, Mode};
 
@@ -28,53 +29,64 @@ impl Command for Info {
         let name = args.key()?;
         let key = call.key(name);
         let mut state = state::borrow().ok_or(Error::BUSY)?;
+
         let waiters = state.engine.queues().waiting(key);
-        let Seen { mode, limit, holders } =
-            look(call.ctx, &mut state.engine, key, clock::now().0.at, usize::MAX)?;
+        let LockView { mode, limit, holders } =
+            inspect(call.ctx, &mut state.engine, key, clock().now(), usize::MAX)?;
+
         if holders.is_empty() && waiters == 0 {
             return Ok(Reply::Null);
         }
+
         let mut fields = vec![("mode", Reply::Bytes(mode.into()))];
         fields.extend(limit.map(|limit| ("limit", Reply::int(limit))));
         fields.extend([("waiters", Reply::int(waiters)), ("holders", Reply::Array(holders))]);
+
         Ok(Reply::Map(fields))
     }
 }
 
-/// What can be seen of a lock.
-pub(super) struct Seen {
+/// A lock as replies show it.
+pub(super) struct LockView {
     mode: &'static str,
     limit: Option<u32>,
     pub(super) holders: Vec<Reply>,
 }
 
-/// Looks at the lock of a key in the selected database, and at so many of its holders at most. Their grants count as shown.
-pub(super) fn look(
+/// Reads the lock of a key in the selected database, with up to `most` holders. Their grants count as shown.
+pub(super) fn inspect(
     ctx: Ctx<'_>,
     engine: &mut Engine,
     key: Key<'_>,
     now: Millis,
     most: usize,
-) -> Result<Seen, Fault> {
+) -> Result<LockView, Fault> {
     let name = OwnedStr::new(key.name);
     let mut open = OpenKey::for_reading(ctx, name.as_str());
-    let lost;
+
+    let missing;
     let lock = match open.content() {
         Content::Other => {
             let is_lock = settings::FOREIGN_LOCKS.is_on() && open.is_foreign_lock();
             let end = open.native_end().filter(|_| is_lock).ok_or(Fault::WrongType)?;
-            let ttl = Reply::int(end.saturating_sub(clock::wall_millis()));
-            return Ok(Seen { mode: "foreign", limit: None, holders: vec![Reply::Map(vec![("ttl", ttl)])] });
+            let ttl = Reply::int(end.saturating_sub(wall_millis()));
+            return Ok(LockView {
+                mode: "foreign",
+                limit: None,
+                holders: vec![Reply::Map(vec![("ttl", ttl)])],
+            });
         }
         Content::Lock(lock) => Some(&*lock),
-        // The server may have taken the lock away a moment ago. Then it is about to come back.
+        // The server may have evicted the lock a moment ago. Then it is about to be restored.
         Content::Empty => {
-            lost = restore::peek(key);
-            lost.as_ref()
+            missing = tracker().missing().peek(key);
+            missing.as_ref()
         }
     };
-    let mut seen = Seen { mode: "free", limit: None, holders: Vec::new() };
-    // What has ended is not held, whatever still lies in memory.
+
+    let mut view = LockView { mode: "free", limit: None, holders: Vec::new() };
+
+    // A lease that has ended may still be in the value, since a read changes nothing.
     let pending = engine.pending_changes();
     for (owner, lease) in lock
         .into_iter()
@@ -85,12 +97,13 @@ pub(super) fn look(
     {
         engine.show(lease.fence);
 
-        seen.mode = mode_name(lease.mode);
+        view.mode = mode_name(lease.mode);
         if let Mode::Shared(own) = lease.mode {
-            seen.limit = seen.limit.into_iter().chain(own.get()).min();
+            view.limit = view.limit.into_iter().chain(own.get()).min();
         }
+
         let is_bound = engine.binding(key, owner.as_bytes(), &lease).is_some();
-        seen.holders.push(Reply::Map(vec![
+        view.holders.push(Reply::Map(vec![
             ("owner", Reply::Bytes(owner.as_bytes().into())),
             ("holds", Reply::int(lease.holds.get())),
             ("fence", Reply::int(lease.fence.get())),
@@ -100,10 +113,11 @@ pub(super) fn look(
             ("client", client_id(lease.client)),
         ]));
     }
-    Ok(seen)
+
+    Ok(view)
 }
 
-/// The id of a connection while it is there, otherwise 0.
+/// The id of a connection while it is open, otherwise 0.
 pub(super) fn client_id(client: Option<Client>) -> Reply {
     Reply::int(client.map(Client::id).filter(|id| detached::with(|ctx| ctx.is_connected(*id))).unwrap_or(0))
 }

@@ -1,9 +1,9 @@
-//! LOCK.LOG: what went wrong lately.
+//! LOCK.LOG: shows the recent incidents, such as expired leases and deadlocks.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::server::clock;
+use crate::removed_keys::catch_up;
+use crate::shared::clock;
 use crate::state;
-use crate::step::catch_up;
 use redislock_core::{BreakCause, Client, CycleMember, Entry, IncidentKind, KeyBuf, Late, Millis};
 
 pub(super) struct ShowLog;
@@ -15,7 +15,7 @@ impl Command for ShowLog {
     const SPEC: Spec = Spec {
         name: c"LOCK.LOG",
         usage: "[COUNT n | RESET]",
-        summary: c"Shows what went wrong with locks lately, the newest first, or forgets it.",
+        summary: c"Shows recent incidents such as expired leases, the newest first, or deletes them.",
         since: c"0.2.0",
         complexity: c"O(N) with N entries",
         flags: c"readonly admin",
@@ -25,14 +25,17 @@ impl Command for ShowLog {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let options = args.options()?;
+
         catch_up();
         let mut state = state::borrow().ok_or(Error::BUSY)?;
+
         if options.reset {
             state.engine.log.reset();
             call.ctx.reply_status(c"OK");
             return Ok(Reply::Sent);
         }
-        let now = clock::now().0.at;
+
+        let now = clock().now();
         let entries = state.engine.log.iter().take(options.most(ENTRIES));
         Ok(Reply::Array(entries.map(|entry| Reply::Map(show(entry, now))).collect()))
     }
@@ -41,6 +44,7 @@ impl Command for ShowLog {
 fn show(entry: &Entry, now: Millis) -> Vec<(&'static str, Reply)> {
     let incident = &entry.incident;
     let (event, details) = details(entry);
+
     let mut fields = vec![
         ("id", Reply::int(entry.id)),
         ("event", Reply::Bytes(event.into())),
@@ -52,11 +56,12 @@ fn show(entry: &Entry, now: Millis) -> Vec<(&'static str, Reply)> {
         ("fence", Reply::fence(incident.fence)),
         ("client", show_client(entry, incident.client)),
     ];
+
     fields.extend(details);
     fields
 }
 
-/// The name of an event, and what belongs to it.
+/// The name of an event, and its further fields.
 fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
     match &entry.incident.kind {
         IncidentKind::Expired { held } => ("lapsed", vec![("held", Reply::int(*held))]),
@@ -69,7 +74,7 @@ fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
             ("late", vec![("command", Reply::Bytes(command.into())), ("late", Reply::int(*by))])
         }
         IncidentKind::Deadlock(cycle) => {
-            let cycle = cycle.iter().map(|stuck| show_stuck(entry, stuck)).collect();
+            let cycle = cycle.iter().map(|member| show_member(entry, member)).collect();
             ("deadlock", vec![("circle", Reply::Array(cycle))])
         }
         IncidentKind::Broken { cause, by } => {
@@ -90,13 +95,13 @@ fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
     }
 }
 
-fn show_stuck(entry: &Entry, stuck: &CycleMember) -> Reply {
+fn show_member(entry: &Entry, member: &CycleMember) -> Reply {
     let name = |key: &KeyBuf| Reply::Bytes(key.name.to_vec());
     Reply::Map(vec![
-        ("owner", Reply::Bytes(stuck.owner.as_bytes().into())),
-        ("holds", Reply::Array(stuck.holds.iter().map(name).collect())),
-        ("wants", name(&stuck.wants)),
-        ("client", show_client(entry, stuck.client)),
+        ("owner", Reply::Bytes(member.owner.as_bytes().into())),
+        ("holds", Reply::Array(member.holds.iter().map(name).collect())),
+        ("wants", name(&member.wants)),
+        ("client", show_client(entry, member.client)),
     ])
 }
 
@@ -108,5 +113,6 @@ fn show_client(entry: &Entry, client: Option<Client>) -> Reply {
     ];
     fields.extend(client_info.name.as_ref().map(|name| ("name", Reply::Bytes(name.to_vec()))));
     fields.push(("user", Reply::Bytes(client_info.user.to_vec())));
+
     Reply::Map(fields)
 }

@@ -1,4 +1,4 @@
-//! LOCK.MACQUIRE: take several locks, all or none.
+//! LOCK.MACQUIRE: takes several locks, all or none.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;
@@ -11,7 +11,7 @@ impl Command for MAcquire {
         name: c"LOCK.MACQUIRE",
         usage: "numkeys key [key ...] owner ttl [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
         summary:
-            c"Takes several locks at once, all or none, under one fencing token; Null when one can't be had.",
+            c"Takes several locks at once, all or none, under one fencing token; Null when one is not free.",
         since: c"0.1.0",
         complexity: c"O(K) for K keys; O(K log N) with N waiting requests",
         flags: c"write deny-oom",

@@ -1,4 +1,8 @@
-//! The commands: one file each.
+//! The commands, one file for each. A command reads and checks all its arguments, and then runs one
+//! [step](crate::step) of the core.
+//!
+//! Read `call.rs` first, which defines what a command is, and then a short one such as `downgrade.rs`. `arguments.rs`
+//! parses, and `take.rs` is shared by the commands that take a lock.
 
 mod acquire;
 mod apply;
@@ -6,7 +10,6 @@ mod arguments;
 mod r#break;
 mod busy;
 mod call;
-mod confirmed;
 mod downgrade;
 mod fence;
 mod guard;
@@ -60,6 +63,7 @@ const fn entry<C: Command>() -> (Create, &'static Spec) {
     (command::create::<C>, &C::SPEC)
 }
 
+/// Registers the ACL category and all commands.
 pub(crate) fn register(ctx: Ctx<'_>) -> Result<(), String> {
     if !command::add_category(ctx) {
         return Err("the server refuses the ACL category".to_owned());
@@ -71,5 +75,6 @@ pub(crate) fn register(ctx: Ctx<'_>) -> Result<(), String> {
             return Err(format!("the server refuses the command {}", spec.name.to_string_lossy()));
         }
     }
+
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! LOCK.MRELEASE: give several locks back.
+//! LOCK.MRELEASE: releases one hold of each of several locks.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use redislock_core::ReleaseScope;
@@ -9,7 +9,7 @@ impl Command for MRelease {
     const SPEC: Spec = Spec {
         name: c"LOCK.MRELEASE",
         usage: "numkeys key [key ...] owner",
-        summary: c"Gives a hold of each of several keys back; the holds left or Null for each.",
+        summary: c"Releases one hold of each of several keys; returns the holds left or Null for each.",
         since: c"0.1.0",
         complexity: c"O(K) for K keys",
         flags: c"write fast",
@@ -18,8 +18,10 @@ impl Command for MRelease {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (names, owner) = (args.keys()?, args.owner()?);
+        let names = args.keys()?;
+        let owner = args.owner()?;
         args.options()?;
+
         call.with_keys(&names, |locks, key| {
             Ok(Reply::number(locks.release(key, owner, ReleaseScope::One)?))
         })

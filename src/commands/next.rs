@@ -1,9 +1,10 @@
-//! LOCK.NEXT: create a mailbox, read its outcomes, or close it.
+//! LOCK.NEXT: creates a mailbox, reads its outcomes, or closes it.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::server::role;
+use crate::mailboxes;
+use crate::server::cluster;
+use crate::shared::is_primary;
 use crate::step::Step;
-use crate::waiting::mailboxes;
 use redislock_core::{Delivery, MailboxId, READ_MAX};
 
 pub(super) struct Next;
@@ -32,12 +33,12 @@ impl Command for Next {
         if is_new && (cursor != 0 || options.close) {
             return Err(Error::new("ERR NEW goes with the cursor 0, and not with CLOSE"));
         }
-        if !role::is_primary() {
+        if !is_primary() {
             return Err(Error::new("READONLY a replica has no mailboxes"));
         }
         // In a transaction, a cluster node looks for every key in the slot of that transaction. The read would not find the
         // leases that it must check.
-        if role::is_cluster() && call.ctx.denies_blocking() {
+        if cluster::is_enabled() && call.ctx.denies_blocking() {
             return Err(Error::new("ERR in a cluster, LOCK.NEXT can't be used in MULTI"));
         }
 

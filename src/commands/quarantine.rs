@@ -2,8 +2,7 @@
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use crate::reply::excerpt;
-use crate::server::{clock, quarantine, role, settings};
-use crate::waiting::timers;
+use crate::shared::{clock, is_primary, timers};
 use crate::{logging, state};
 
 pub(super) struct Quarantine;
@@ -25,31 +24,25 @@ impl Command for Quarantine {
         if !action.eq_ignore_ascii_case(b"END") {
             return Err(Error::new(format!("ERR unknown subcommand '{}': there is END", excerpt(action))));
         }
-        if !role::is_primary() {
+        if !is_primary() {
             return Err(Error::new("READONLY only a primary can end its quarantine"));
         }
 
-        let has_ended = if settings::REPLICAS.is_on() { end_with_replicas()? } else { quarantine::end() };
+        let mut state = state::borrow().ok_or(Error::BUSY)?;
+        if state.quorum.is_candidate() {
+            return Err(Error::new(
+                "NOREPLICAS a quarantine begins when this primary has its first majority: end it then",
+            ));
+        }
 
+        let has_ended = state.quorum.end_quarantine(clock().now());
         if has_ended {
             logging::quarantine_ended(call.ctx, call.client());
 
             // The drain tells the replicas and the AOF.
-            timers::drain_before_sleep();
+            timers().drain_before_sleep();
         }
 
         Ok(Reply::Int(has_ended.into()))
     }
-}
-
-fn end_with_replicas() -> Result<bool, Error> {
-    let mut state = state::borrow().ok_or(Error::BUSY)?;
-
-    if state.quorum.is_candidate() {
-        return Err(Error::new(
-            "NOREPLICAS a quarantine begins when this primary has its first majority: end it then",
-        ));
-    }
-
-    Ok(state.quorum.end_quarantine(clock::now().0.at))
 }

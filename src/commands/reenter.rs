@@ -1,4 +1,4 @@
-//! LOCK.REENTER: take a lock, or nest in it.
+//! LOCK.REENTER: takes a lock, or adds a hold if the owner has it already.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
 use super::take::take;
@@ -10,7 +10,7 @@ impl Command for Reenter {
     const SPEC: Spec = Spec {
         name: c"LOCK.REENTER",
         usage: "key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
-        summary: c"Takes a lock, or adds a hold to one's own; returns the hold count and the fencing token, or Null.",
+        summary: c"Takes a lock, or adds a hold for its holder; returns the hold count and the fencing token, or Null.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
         flags: c"write deny-oom",

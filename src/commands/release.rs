@@ -1,8 +1,8 @@
-//! LOCK.RELEASE: give holds back.
+//! LOCK.RELEASE: releases one hold of a lock, or all.
 
 use super::apply;
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::server::clock;
+use crate::shared::clock;
 use crate::step::Step;
 use redislock_core::record::Record;
 use redislock_core::{Change, Fence, ReleaseScope};
@@ -13,7 +13,7 @@ impl Command for Release {
     const SPEC: Spec = Spec {
         name: c"LOCK.RELEASE",
         usage: "key owner [HOLD n | ALL]",
-        summary: c"Gives a hold back, or all of them; returns the holds left, or Null when it is not held.",
+        summary: c"Releases one hold, or all of them; returns the holds left, or Null when it is not held.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
         flags: c"write fast",
@@ -22,23 +22,29 @@ impl Command for Release {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, owner) = (args.key()?, args.owner()?);
+        let name = args.key()?;
+        let owner = args.owner()?;
+
         if call.ctx.flags().is_replay() {
-            // The primary sends a LOCK.RELEASE on only if it ended the lease. A later build may have other options.
+            // A primary replicates LOCK.RELEASE only if it has ended the lease. A later version may have other options.
             let record = Record { counter: Fence::default(), owner, change: Change::Removed };
-            return apply::apply(call.ctx, name, &record, clock::now().1);
+            return apply::apply(call.ctx, name, &record, clock().read().offset);
         }
+
         let options = args.options()?;
         let scope = match options.hold {
             Some(hold) => ReleaseScope::Nth(hold),
             None if options.all => ReleaseScope::All,
             None => ReleaseScope::One,
         };
+
         let names = [name];
         let mut step = Step::of_command(call.ctx, &names)?;
-        step.keys.set_released(owner);
-        let answer = step.request(|locks| locks.release(call.key(name), owner, scope));
+        step.keys.set_release(name, owner);
+
+        let holds_left = step.request(|locks| locks.release(call.key(name), owner, scope));
         step.end();
-        Ok(Reply::number(answer?))
+
+        Ok(Reply::number(holds_left?))
     }
 }

@@ -1,16 +1,17 @@
-//! LOCK.RENEW: let a lease start anew.
+//! LOCK.RENEW: sets a lease to end `ttl` from now.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use super::confirmed;
-use crate::server::settings;
+use crate::confirmation::{self, Claim};
+use crate::ffi::Str;
+use redislock_core::{Fence, Renewal};
 
 pub(super) struct Renew;
 
 impl Command for Renew {
     const SPEC: Spec = Spec {
         name: c"LOCK.RENEW",
-        usage: "key owner ttl [SESSION]",
-        summary: c"Lets a lease run exactly ttl from now and returns its fencing token, or Null when it is not held.",
+        usage: "key owner ttl [SESSION | RECLAIM token]",
+        summary: c"Sets a lease to end ttl from now; returns its fencing token, or Null when it is not held.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
         flags: c"write fast",
@@ -19,14 +20,27 @@ impl Command for Renew {
     };
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
-        let (name, owner, ttl) = (args.key()?, args.owner()?, args.ttl()?);
-        let client = call.session(args.options()?.session)?;
-
-        if settings::REPLICAS.is_on() {
-            return confirmed::renew(call, &[name], owner, ttl, client, |fences| Reply::fence(fences[0]));
-        }
-
-        let answer = call.with_key(name, |locks, key| locks.renew(key, owner, ttl, client))?;
-        Ok(Reply::fence(answer))
+        renew(call, &[args.key()?], args, |tokens| Reply::fence(tokens[0]))
     }
+}
+
+/// Reads the arguments after the keys, and renews. `reply_with` makes the reply from the token of each key.
+pub(super) fn renew<'a>(
+    call: &Call<'a>,
+    names: &[Str<'a>],
+    args: &mut Args<'_>,
+    reply_with: impl FnOnce(&[Option<Fence>]) -> Reply,
+) -> Result<Reply, Error> {
+    let owner = args.owner()?;
+    let ttl = args.ttl()?;
+    let options = args.options()?;
+
+    let renewal = Renewal { ttl, client: call.session(options.session)?, reclaim: options.reclaim };
+    let claim = if options.reclaim.is_some() { Claim::Reclaim } else { Claim::Lease };
+    let keys = call.keys(names);
+
+    confirmation::confirm(call.ctx, names, claim, |locks, provisional| {
+        let tokens = locks.renew_all(&keys, owner, renewal, provisional)?;
+        Ok(reply_with(&tokens))
+    })
 }

@@ -2,14 +2,13 @@
 
 use super::arguments::{Options, Via};
 use super::call::{Args, Call, Error, Reply};
-use super::confirmed;
+use crate::confirmation;
 use crate::ffi::Str;
-use crate::server::settings;
+use crate::mailboxes;
 use crate::step::Step;
-use crate::waiting::mailboxes;
-use redislock_core::{AcquireKind, AcquireResult, Acquired, Address, Ask, Caller, Millis, RequestId, Wait};
+use redislock_core::{AcquireKind, AcquireResult, Address, Ask, Caller, RequestId, Wait};
 
-/// Reads the arguments behind the keys, and asks the core. A request that waits without a mailbox blocks the caller.
+/// Reads the arguments after the keys, and asks the core. A request that waits without a mailbox blocks the caller.
 pub(super) fn take<'a>(
     call: &Call<'a>,
     names: &[Str<'a>],
@@ -28,40 +27,22 @@ pub(super) fn take<'a>(
     let mut step = Step::of_command(call.ctx, names)?;
     let now = step.now.at;
 
-    // Where nothing may block, a request without a mailbox only tries.
+    // In MULTI and scripts, a request without a mailbox can't wait, so it only tries.
     let timeout = options.wait.filter(|_| address.is_some() || !call.ctx.denies_blocking());
     let wait = timeout.map(|timeout| Wait {
-        until: (timeout > 0).then(|| Millis(now.0 + timeout)),
+        until: (timeout > 0).then(|| now.plus(timeout)),
         user: address.map_or_else(|| call.ctx.user(), |address| address.user),
     });
 
     let keys = call.keys(names);
-    let answer = if settings::REPLICAS.is_on() {
-        if address.is_none() && call.ctx.denies_blocking() {
-            return Err(confirmed::cannot_wait());
-        }
-        step.admit()?;
+    let result = confirmation::acquire(&mut step, caller, &keys, owner, &ask, wait)?;
 
-        let acquired = step.request(|locks| locks.acquire_provisionally(caller, &keys, owner, &ask, wait));
-        acquired.map(|acquired| match acquired {
-            Acquired::Plain(answer) => answer,
-            Acquired::Provisional(completion, provisional) => {
-                let waiter = completion.waiter;
-                step.hold_completion(completion, provisional);
-                AcquireResult::Queued(waiter)
-            }
-        })
-    } else {
-        step.request(|locks| locks.acquire_for(caller, &keys, owner, &ask, wait))
-    };
-
-    let reply = match answer {
+    let reply = match result {
         Ok(AcquireResult::Granted(grant)) => Ok(Reply::Grant(grant, ask.kind)),
         Ok(AcquireResult::Refused) => Ok(Reply::Null),
         Ok(AcquireResult::Repeated) => Ok(Reply::Pending),
         Ok(AcquireResult::Queued(_)) if address.is_some() => Ok(Reply::Pending),
-        Ok(AcquireResult::Queued(waiter)) if step.block(waiter) => Ok(Reply::Sent),
-        Ok(AcquireResult::Queued(_)) => Err(Error::new("ERR the server can't block this client")),
+        Ok(AcquireResult::Queued(waiter)) => step.block(waiter).map(|()| Reply::Sent),
         Err(fault) => Err(fault.into()),
     };
     step.end();

@@ -1,8 +1,8 @@
-//! LOCK.WAITERS: who waits for a lock.
+//! LOCK.WAITERS: shows who waits for a lock.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use super::info::{client_id, look, mode_name};
-use crate::server::clock;
+use super::info::{client_id, inspect, mode_name};
+use crate::shared::clock;
 use crate::state;
 use redislock_core::{Waiter, WaiterId};
 
@@ -23,10 +23,12 @@ impl Command for Waiters {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let key = call.key(args.key()?);
         let most = args.options()?.most(usize::MAX);
-        let now = clock::now().0.at;
+        let now = clock().now();
         let mut state = state::borrow().ok_or(Error::BUSY)?;
-        // Data of another type at the key is an error. The lock of an old client is none.
-        look(call.ctx, &mut state.engine, key, now, 0)?;
+
+        // This gives WRONGTYPE for a key of another type, unless it counts as a foreign lock.
+        inspect(call.ctx, &mut state.engine, key, now, 0)?;
+
         let waiters = state.engine.queues().waiters(key).take(most);
         let show = |(_, waiter): (WaiterId, &Waiter)| {
             Reply::Map(vec![
@@ -37,6 +39,7 @@ impl Command for Waiters {
                 ("client", client_id(waiter.ask.client)),
             ])
         };
+
         Ok(Reply::Array(waiters.map(show).collect()))
     }
 }

@@ -24,7 +24,7 @@ pub(crate) enum Purpose {
 }
 
 /// The module's part of each callback. It runs on the server's main thread or in a forked child.
-pub(crate) trait Callbacks: LoadProgress + Sync {
+pub(crate) trait Callbacks: Sync {
     /// A timer has fired.
     fn timer(&self, ctx: Ctx<'_>, purpose: Purpose);
     /// The server's tick, ten times a second by default.
@@ -53,6 +53,10 @@ pub(crate) trait Callbacks: LoadProgress + Sync {
     fn swapped(&self, one: Db, other: Db);
     /// A dump or the AOF will be loaded, and replaces all keys.
     fn loading(&self, ctx: Ctx<'_>, is_aof: bool);
+    /// The last key of a dump was read. No key counts as expired yet, so each can still be opened.
+    fn keys_read(&self);
+    /// A replica has loaded a dump beside its old keys, and the new keys have replaced them. Each can still be opened.
+    fn swapped_in(&self);
     /// A dump or the AOF was loaded.
     fn loaded(&self, ctx: Ctx<'_>, is_aof: bool);
 
@@ -90,14 +94,6 @@ pub(crate) trait Callbacks: LoadProgress + Sync {
     fn load_aux_data(&self, aux_data: AuxData) -> Result<(), DecodeError>;
 }
 
-/// Moments near the end of a load. No key counts as expired yet, so each can still be opened.
-pub(crate) trait LoadProgress {
-    /// The last key of a dump was read.
-    fn keys_read(&self);
-    /// A replica has loaded a dump beside its old keys, and the new keys have taken their place.
-    fn swapped_in(&self);
-}
-
 /// What a dump has beside the keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AuxData {
@@ -105,8 +101,8 @@ pub(crate) struct AuxData {
     pub(crate) fence: u64,
     /// When the last quarantine ends or has ended, in wall time; 0 for none.
     pub(crate) quarantine: u64,
-    /// The locks that the server has taken away and that are not back yet, as bytes.
-    pub(crate) lost: Vec<(KeyBuf, Vec<u8>)>,
+    /// The evicted locks that are not restored yet, encoded.
+    pub(crate) missing: Vec<(KeyBuf, Vec<u8>)>,
 }
 
 static CALLBACKS: OnceCell<&'static dyn Callbacks> = OnceCell::new();

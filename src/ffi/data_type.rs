@@ -261,7 +261,7 @@ fn save_mark(io: *mut raw::RedisModuleIO) {
 unsafe extern "C" fn aux_save(io: *mut raw::RedisModuleIO, when: c_int) {
     shield("aux_save", (), || match when {
         AFTER_KEYS => save_mark(io),
-        _ => save_remembered(io, &callbacks().aux_data()),
+        _ => save_aux_data(io, &callbacks().aux_data()),
     });
 }
 
@@ -277,18 +277,18 @@ unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, when: c_int) {
         }
         let aux_data = callbacks().aux_data();
         if aux_data != AuxData::default() {
-            save_remembered(io, &aux_data);
+            save_aux_data(io, &aux_data);
         }
     });
 }
 
-fn save_remembered(io: *mut raw::RedisModuleIO, aux_data: &AuxData) {
+fn save_aux_data(io: *mut raw::RedisModuleIO, aux_data: &AuxData) {
     // SAFETY: a living io.
     let number = |number: u64| unsafe { required!(RedisModule_SaveUnsigned)(io, number) };
     number(aux_data.fence);
     number(aux_data.quarantine);
-    number(aux_data.lost.len() as u64);
-    for (key, lock) in &aux_data.lost {
+    number(aux_data.missing.len() as u64);
+    for (key, lock) in &aux_data.missing {
         number(key.db.0.into());
         save_bytes(io, &key.name);
         save_bytes(io, lock);
@@ -325,11 +325,11 @@ fn load_aux_data(io: *mut raw::RedisModuleIO, encoding: c_int) -> AuxData {
         return AuxData { fence, ..AuxData::default() };
     }
     let (quarantine, count) = (number(), number());
-    let lost = (0..count).map_while(|_| {
+    let missing = (0..count).map_while(|_| {
         let db = Db(u32::try_from(number()).ok()?);
         Some((KeyBuf { db, name: load_bytes(io)?.into() }, load_bytes(io)?))
     });
-    AuxData { fence, quarantine, lost: lost.collect() }
+    AuxData { fence, quarantine, missing: missing.collect() }
 }
 
 fn save_bytes(io: *mut raw::RedisModuleIO, bytes: &[u8]) {

@@ -109,6 +109,13 @@ pub(crate) fn probe_write(ctx: Ctx<'_>) -> io::Result<()> {
     accepted(call!(ctx, REDISLOCK_APPLY, c"EccS", c"".as_ptr(), c"".as_ptr())).map(drop)
 }
 
+/// Begins a WAIT that can't succeed, and ignores its reply. The server asks its replicas to acknowledge for it, and ends
+/// it after a millisecond. Returns whether it began. Only for Redis 7.2 and later, and Valkey.
+pub(crate) fn begin_wait(ctx: Ctx<'_>) -> bool {
+    // `K` allows the call to block.
+    accepted(call!(ctx, c"WAIT", c"EKcc", c"1000000".as_ptr(), c"1".as_ptr())).is_ok()
+}
+
 /// Cancels the atomic slot migrations of a Redis node. Other servers refuse this, and need not do it.
 pub(crate) fn cancel_migrations(ctx: Ctx<'_>) {
     call!(ctx, c"CLUSTER", c"Eccc", c"MIGRATION".as_ptr(), c"CANCEL".as_ptr(), c"ALL".as_ptr());

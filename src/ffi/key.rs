@@ -144,7 +144,7 @@ impl<'a> OpenKey<'a> {
     }
 
     /// Makes the native TTL of a lock end with its last lease. Other values stay as they are.
-    pub(crate) fn mirror(&mut self, offset: Offset) {
+    pub(crate) fn reset_ttl(&mut self, offset: Offset) {
         let Content::Lock(lock) = self.content() else { return };
         let end = offset.to_wall(lock.last_millisecond());
 

@@ -87,35 +87,33 @@ impl<'a> Element<'a> {
     }
 }
 
-/// What the module sends to the replicas beside records. None of it goes into the AOF.
-pub(crate) enum Signal<'a> {
-    /// Makes each replica acknowledge at once.
-    AskForAcks,
-    /// Does nothing at the replica.
-    Ping,
-    Beacon(&'a str),
-}
-
-/// Adds a signal to the replication stream. Only from a timer or the server's tick, and not while
-/// [`Ctx::must_not_replicate`]. With the detached context, Redis 6.2 does not wrap it in MULTI.
-pub(crate) fn signal(signal: Signal<'_>) {
-    let replicate = required!(RedisModule_Replicate);
+/// Replicates a LOCK.APPLY with an empty key, and leaves it out of the AOF. Call this only from a timer or the server's
+/// tick, and not while [`Ctx::must_not_replicate`].
+pub(crate) fn send_record_without_key(text: &str) {
+    let start = text.as_ptr().cast::<c_char>();
 
     // SAFETY: a living context; the arguments are what the format says, and are copied.
-    detached::with(|ctx| unsafe {
-        // The stream selects the context's database first, and a cluster has only this one.
-        ctx.select(Db(0));
+    in_first_database(|ctx| unsafe {
+        let replicate = required!(RedisModule_Replicate);
+        replicate(ctx.raw(), REDISLOCK_APPLY.as_ptr(), c"Acb".as_ptr(), c"".as_ptr(), start, text.len());
+    });
+}
 
-        match signal {
-            Signal::AskForAcks => {
-                replicate(ctx.raw(), c"REPLCONF".as_ptr(), c"Acc".as_ptr(), c"GETACK".as_ptr(), c"*".as_ptr())
-            }
-            Signal::Ping => replicate(ctx.raw(), c"PING".as_ptr(), c"A".as_ptr()),
-            Signal::Beacon(text) => {
-                let (start, len) = (text.as_ptr().cast::<c_char>(), text.len());
-                replicate(ctx.raw(), REDISLOCK_APPLY.as_ptr(), c"Acb".as_ptr(), c"".as_ptr(), start, len)
-            }
-        }
+/// Replicates `REPLCONF GETACK`, which makes each replica acknowledge at once. The same conditions apply.
+pub(crate) fn send_getack() {
+    // SAFETY: a living context; the arguments are what the format says, and are copied.
+    in_first_database(|ctx| unsafe {
+        let replicate = required!(RedisModule_Replicate);
+        replicate(ctx.raw(), c"REPLCONF".as_ptr(), c"Acc".as_ptr(), c"GETACK".as_ptr(), c"*".as_ptr());
+    });
+}
+
+/// The stream selects the context's database first, and a cluster has only this one. With the detached context, Redis 6.2
+/// does not wrap the command in MULTI.
+fn in_first_database(replicate: impl FnOnce(Ctx<'_>)) {
+    detached::with(|ctx| {
+        ctx.select(Db(0));
+        replicate(ctx);
     });
 }
 

@@ -41,6 +41,7 @@ impl Deadlines {
         if let Err(position) = entries.binary_search(&(deadline, key)) {
             entries.insert(position, (deadline, key));
         }
+
         self.put(&entries);
     }
 
@@ -62,6 +63,7 @@ impl Deadlines {
             keys.extend(due.into_iter().map(|(_, key)| key.to_buf()));
             self.put(&later);
         }
+
         keys
     }
 
@@ -106,6 +108,7 @@ fn pack(entries: &[Entry<'_>]) -> Box<[u8]> {
         bytes.extend_from_slice(&length.to_ne_bytes());
         bytes.extend_from_slice(name);
     }
+
     bytes.into()
 }
 

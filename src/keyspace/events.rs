@@ -8,17 +8,20 @@ use std::ffi::CStr;
 
 /// What happened to a key, in order. Nearly always there is one event.
 #[derive(Default)]
-pub(super) struct Events(SmallVec<[&'static CStr; 1]>);
+pub(super) struct Events {
+    names: SmallVec<[&'static CStr; 1]>,
+}
 
 impl Events {
     pub(super) fn add(&mut self, event: Event) {
-        self.0.extend(name(event));
+        self.names.extend(name(event));
     }
 
     pub(super) fn publish(&self, ctx: Ctx<'_>, key: Str<'_>, is_deleted: bool) {
-        for event in &self.0 {
+        for event in &self.names {
             ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, event, key);
         }
+
         if is_deleted {
             ctx.notify(raw::REDISMODULE_NOTIFY_GENERIC, c"del", key);
         }

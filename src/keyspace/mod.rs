@@ -1,9 +1,20 @@
-//! The server's keys: how locks lie in them, and how they travel.
+//! Locks as values of the server's keys: how they are opened, replicated, and restored after an eviction.
+//!
+//! Read `keys.rs` first: it implements the core's [`Keyspace`](redislock_core::Keyspace) with `open.rs` and
+//! `records.rs`. The other files deal with what the server does to a lock without asking the module. `removal.rs` finds
+//! out why a lock has left its key, `missing.rs` keeps those that must come back, and `restore.rs` brings them back.
+//! `loading.rs` corrects the locks of a dump.
 
 mod deadlines;
 mod events;
 pub(crate) mod keys;
 pub(crate) mod loading;
+mod missing;
+mod open;
+mod records;
 pub(crate) mod removal;
-pub(crate) mod restore;
+mod restore;
 pub(crate) mod slots;
+mod tracker;
+
+pub(crate) use tracker::Tracker;

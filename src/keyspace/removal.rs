@@ -1,31 +1,35 @@
-//! Locks that left their key without a command of the module, until it is clear why.
+//! Keeps a lock that has left its key without a LOCK command, until the server tells why.
 //!
-//! When a value of ours leaves its key, the server first calls `unlink` with the value alive. Most often it then tells
-//! why, by an event that names the very string of the key. When it tells nothing, another value has replaced the lock.
+//! When a lock leaves its key, the server first calls `unlink`, while the value is still there. Usually a keyspace event
+//! follows, such as `del` or `evicted`, with the same string object as its key. If none follows, another value has
+//! replaced the lock.
 
 use crate::ffi::Ctx;
-use crate::ffi::main_thread::MainThread;
 use crate::ffi::string::{OwnedStr, Str};
 use redislock_core::{Db, Lock};
 use std::collections::BTreeSet;
 
-static LAST: MainThread<Option<Removal>> = MainThread::new(None);
-
-/// The places in memory of locks that were encoded since the server's last tick. MIGRATE encodes a lock, and deletes it
-/// then.
-static ENCODED: MainThread<BTreeSet<usize>> = MainThread::new(BTreeSet::new());
-
-/// How many of them are noted: more than one MIGRATE moves, and less than a dump writes.
+/// How many encoded locks are remembered: more than one MIGRATE moves, and fewer than a dump writes.
 const ENCODED_MAX: usize = 1_000;
 
+pub(crate) struct Removals {
+    /// The last removal, unless an event has explained it.
+    last: Option<Removal>,
+    /// The addresses of the locks that were encoded since the server's last tick. MIGRATE encodes a lock, and then deletes it.
+    encoded: BTreeSet<usize>,
+    /// The database that a key has last left by MOVE.
+    pub(crate) moved_from: Db,
+}
+
+/// A lock that has left its key.
 pub(crate) struct Removal {
     /// Known from Redis 7.0 on.
     pub(crate) db: Option<Db>,
     name: OwnedStr,
     pub(crate) lock: Lock,
-    /// The server would still have found it.
+    /// Whether the key's native TTL had not run out yet.
     pub(crate) is_alive: bool,
-    /// It was encoded right before.
+    /// Whether the lock was encoded right before, as by MIGRATE.
     pub(crate) is_moved: bool,
 }
 
@@ -35,37 +39,49 @@ impl Removal {
     }
 }
 
-/// A lock has left its key. Returns the one before, if nothing told why that left.
-pub(crate) fn record(db: Option<Db>, name: Str<'_>, lock: &Lock, is_alive: bool) -> Option<Removal> {
-    let is_moved = ENCODED.borrow().remove(&place(lock));
-    let removal = Removal { db, name: OwnedStr::hold(name), lock: lock.clone(), is_alive, is_moved };
-    LAST.borrow().replace(removal)
-}
+impl Removals {
+    pub(super) const fn new() -> Self {
+        Self { last: None, encoded: BTreeSet::new(), moved_from: Db(0) }
+    }
 
-/// The lock that an event speaks of, if it left its key last.
-pub(crate) fn explained(ctx: Ctx<'_>, name: Str<'_>) -> Option<Removal> {
-    let removal = LAST.borrow().take_if(|removal| removal.name.is(name))?;
-    Some(Removal { db: removal.db.or_else(|| Some(ctx.db())), ..removal })
-}
+    /// Remembers a lock that is leaving its key. Returns the previous removal if no event has explained it.
+    pub(crate) fn record(
+        &mut self,
+        db: Option<Db>,
+        name: Str<'_>,
+        lock: &Lock,
+        is_alive: bool,
+    ) -> Option<Removal> {
+        let is_moved = self.encoded.remove(&address(lock));
 
-/// A lock is encoded for a dump.
-pub(crate) fn encoded(lock: &Lock) {
-    let mut encoded = ENCODED.borrow();
-    if encoded.len() < ENCODED_MAX {
-        encoded.insert(place(lock));
+        self.last.replace(Removal { db, name: OwnedStr::hold(name), lock: lock.clone(), is_alive, is_moved })
+    }
+
+    /// Takes out the last removal if a keyspace event for this key explains it.
+    pub(crate) fn take_explained(&mut self, ctx: Ctx<'_>, name: Str<'_>) -> Option<Removal> {
+        let removal = self.last.take_if(|removal| removal.name.is(name))?;
+
+        Some(Removal { db: removal.db.or_else(|| Some(ctx.db())), ..removal })
+    }
+
+    /// Takes out the last removal, which no event has explained.
+    pub(crate) fn take_unexplained(&mut self) -> Option<Removal> {
+        self.last.take()
+    }
+
+    /// Remembers that a lock is being encoded for a dump.
+    pub(crate) fn record_encoded(&mut self, lock: &Lock) {
+        if self.encoded.len() < ENCODED_MAX {
+            self.encoded.insert(address(lock));
+        }
+    }
+
+    /// Forgets the encoded locks. Call this at a tick of the server, when no MIGRATE is running.
+    pub(crate) fn forget_encoded(&mut self) {
+        self.encoded.clear();
     }
 }
 
-fn place(lock: &Lock) -> usize {
+fn address(lock: &Lock) -> usize {
     std::ptr::from_ref(lock).addr()
-}
-
-/// The lock that left its key last, if nothing told why until now.
-pub(crate) fn unexplained() -> Option<Removal> {
-    LAST.borrow().take()
-}
-
-/// No MIGRATE is under way at a tick of the server.
-pub(crate) fn forget_encoded() {
-    ENCODED.borrow().clear();
 }

@@ -4,7 +4,7 @@ use crc::{CRC_16_XMODEM, Crc};
 
 static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
 
-/// The slot of a key: of what stands between its first braces, where they hold something.
+/// The slot of a key. If the key has a hash tag, only that counts.
 pub(crate) fn slot_of(key: &[u8]) -> u16 {
     CRC.checksum(tag(key).unwrap_or(key)) % 16_384
 }
@@ -13,6 +13,7 @@ fn tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let rest = &key[open + 1..];
     let length = rest.iter().position(|byte| *byte == b'}')?;
+
     (length > 0).then(|| &rest[..length])
 }
 

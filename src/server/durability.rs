@@ -19,7 +19,7 @@ pub(crate) fn may_reply_before_sync(ctx: Ctx<'_>) -> bool {
 }
 
 /// Whether a crash loses no grant that a client was told of, given that the AOF is on.
-pub(super) fn has_every_grant(ctx: Ctx<'_>) -> bool {
+pub(crate) fn has_every_grant(ctx: Ctx<'_>) -> bool {
     let is_set = |name, value| server_setting(ctx, name).is_some_and(|setting| setting == value);
 
     // With `no-appendfsync-on-rewrite yes`, nothing is synced while a child saves or rewrites.

@@ -63,7 +63,7 @@ pub(crate) fn would_sync_fully(ctx: Ctx<'_>, id: &[u8], offset: &[u8]) -> bool {
     let field = |index: usize| fields[index].as_deref().unwrap_or_default().as_bytes();
     let [previous_end, first, length] = [3, 4, 5].map(|index| decimal(field(index)).unwrap_or(0));
 
-    // Without a link it refuses every sync.
+    // Without a link to its own primary, a replica refuses every sync.
     if field(0) != b"up" {
         return false;
     }

@@ -1,15 +1,18 @@
-//! What the server is and does: its clock, its role, its settings, and whether it takes writes.
+//! What the module must know about the server that it runs in: the clock, the settings, the replicas, whether writes are
+//! accepted, and the bugs of certain releases.
+//!
+//! Nothing here touches a lock. Each file answers one question for the layers above. Read `settings.rs` and `clock.rs`
+//! first; the others can be read in any order.
 
+pub(crate) mod acks;
 pub(crate) mod clock;
+pub(crate) mod cluster;
 pub(crate) mod durability;
-pub(crate) mod import;
 pub(crate) mod key_lookup;
 pub(crate) mod links;
 pub(crate) mod planned_failover;
-pub(crate) mod quarantine;
 mod release;
 pub(crate) mod replay_rights;
 pub(crate) mod resync;
-pub(crate) mod role;
 pub(crate) mod settings;
 pub(crate) mod writes;

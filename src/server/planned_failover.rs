@@ -4,9 +4,9 @@
 //! module watches the commands that a replica gets. Any client can send their words, so each is checked against what the
 //! server says afterwards.
 
-use super::{clock, role};
+use super::clock::Clock;
+use super::cluster;
 use crate::ffi::command_filter::Filtered;
-use crate::ffi::main_thread::MainThread;
 use crate::ffi::replication::{self, NodeId};
 use crate::ffi::{Ctx, detached};
 use redislock_core::Millis;
@@ -17,9 +17,9 @@ const CLUSTER_PATIENCE: u64 = 60_000;
 /// The length of a replication id, which no offset exceeds either.
 const ID_LENGTH: usize = 40;
 
-static SEEN: MainThread<Seen> = MainThread::new(Seen::NOTHING);
-
-struct Seen {
+/// The commands since the last promotion that may cause the next one.
+#[derive(Default)]
+pub(crate) struct PlannedFailover {
     /// The replication id and the offset in the last `PSYNC id offset FAILOVER`: where the primary has stopped.
     end_of_stream: Option<[Vec<u8>; 2]>,
     /// When the last plain CLUSTER FAILOVER came, and who was the primary then.
@@ -28,42 +28,39 @@ struct Seen {
     forced: Option<Millis>,
 }
 
-impl Seen {
-    const NOTHING: Self = Self { end_of_stream: None, planned: None, forced: None };
-}
+impl PlannedFailover {
+    /// Remembers a command that this replica gets, if it may lead to a promotion.
+    pub(crate) fn watch(&mut self, command: &Filtered<'_>, clock: &Clock) {
+        if command.is(0, "PSYNC") && command.is(3, "FAILOVER") {
+            let word = |index| command.word(index).iter().copied().take(ID_LENGTH + 1).collect();
+            self.end_of_stream = Some([word(1), word(2)]);
+        }
 
-/// Takes note of a command that this replica gets.
-pub(crate) fn watch(command: &Filtered<'_>) {
-    if command.is(0, "PSYNC") && command.is(3, "FAILOVER") {
-        let word = |index| command.word(index).iter().copied().take(ID_LENGTH + 1).collect();
-        SEEN.borrow().end_of_stream = Some([word(1), word(2)]);
+        if !cluster::is_enabled() || !command.is(0, "CLUSTER") {
+            return;
+        }
+
+        if command.is(1, "FAILOVER") && command.word(2).is_empty() {
+            self.planned =
+                detached::with(replication::primary_in_cluster).map(|primary| (clock.now(), primary));
+        } else if ["FAILOVER", "RESET", "REPLICATE"].into_iter().any(|name| command.is(1, name)) {
+            self.forced = Some(clock.now());
+        }
     }
 
-    if !role::is_cluster() || !command.is(0, "CLUSTER") {
-        return;
+    /// Whether the promotion that has just happened was a planned one. This forgets the commands.
+    pub(crate) fn was_planned(&mut self, ctx: Ctx<'_>, now: Millis) -> bool {
+        let seen = std::mem::take(self);
+
+        if let Some(end_of_stream) = seen.end_of_stream {
+            let own_end = ctx.server_info(c"replication", &[c"master_replid2", c"second_repl_offset"]);
+            return own_end.into_iter().flatten().map(String::into_bytes).eq(end_of_stream);
+        }
+
+        // The cluster promotes a replica by itself only when its primary has failed.
+        let is_recent = |at: Millis| now.since(at) < CLUSTER_PATIENCE;
+        let is_planned = |(at, primary)| is_recent(at) && replication::is_healthy(ctx, primary);
+
+        seen.planned.is_some_and(is_planned) && !seen.forced.is_some_and(is_recent)
     }
-
-    let now = clock::now().0.at;
-    if command.is(1, "FAILOVER") && command.word(2).is_empty() {
-        SEEN.borrow().planned = detached::with(replication::primary_in_cluster).map(|primary| (now, primary));
-    } else if ["FAILOVER", "RESET", "REPLICATE"].into_iter().any(|name| command.is(1, name)) {
-        SEEN.borrow().forced = Some(now);
-    }
-}
-
-/// Whether the promotion that has just happened was a planned one.
-pub(crate) fn was_planned(ctx: Ctx<'_>) -> bool {
-    let seen = std::mem::replace(&mut *SEEN.borrow(), Seen::NOTHING);
-
-    if let Some(end_of_stream) = seen.end_of_stream {
-        let own_end = ctx.server_info(c"replication", &[c"master_replid2", c"second_repl_offset"]);
-        return own_end.into_iter().flatten().map(String::into_bytes).eq(end_of_stream);
-    }
-
-    let now = clock::now().0.at;
-    let is_recent = |at: Millis| now.since(at) < CLUSTER_PATIENCE;
-
-    // The cluster promotes a replica by itself only when its primary has failed.
-    let is_planned = |(at, primary)| is_recent(at) && replication::is_healthy(ctx, primary);
-    seen.planned.is_some_and(is_planned) && !seen.forced.is_some_and(is_recent)
 }

@@ -1,6 +1,9 @@
-//! Which server this is. Only for bugs of certain releases: for features, ask whether the API has them.
+//! The family and version of this server. Use it only to work around bugs: for a feature, check whether the API has it.
 
 use crate::ffi::Ctx;
+use once_cell::sync::OnceCell;
+
+static RELEASE: OnceCell<Option<Release>> = OnceCell::new();
 
 /// The family and the version of a server.
 #[derive(Clone, Copy)]
@@ -10,8 +13,12 @@ pub(super) enum Release {
 }
 
 impl Release {
-    /// What INFO says of this server.
+    /// This server's release; `None` if INFO does not tell it.
     pub(super) fn of(ctx: Ctx<'_>) -> Option<Self> {
+        *RELEASE.get_or_init(|| Self::read(ctx))
+    }
+
+    fn read(ctx: Ctx<'_>) -> Option<Self> {
         let version = |field| Version::parse(&ctx.server_info(c"server", &[field]).pop()??);
 
         // Valkey reports a version of Redis, too.

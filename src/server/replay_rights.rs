@@ -10,12 +10,11 @@
 use super::release::{Release, Version};
 use crate::ffi::Ctx;
 use crate::ffi::default_user::DefaultUser;
-use crate::ffi::main_thread::MainThread;
 
 const FIRST_FIXED_REDIS: Version = Version::new(8, 6, 0);
 const FIRST_FIXED_VALKEY: Version = Version::new(9, 1, 2);
 
-/// What the module's records need. SELECT stands inside a block, and later records depend on it, too.
+/// What the module's records need. A SELECT inside a block also sets the database of later records.
 const COMMANDS: [&[&str]; 3] = [&["LOCK.APPLY", "", ""], &["LOCK.RELEASE", "", ""], &["SELECT", "0"]];
 
 /// What clients move locks with. The module does not lend the default user these rights, but warns if it lacks them.
@@ -27,8 +26,12 @@ const SELECTOR_IF_OFF: &[u8] = b"(~* +lock.apply +select +lock.release)";
 /// is skipped leaves a lease to run to its end.
 const SELECTOR_IF_ON: &[u8] = b"(~* +lock.apply +select)";
 
-/// The selector that the default user has for the running load, in the server's spelling.
-static ADDED: MainThread<Option<Vec<u8>>> = MainThread::new(None);
+/// The rights that the default user has been lent for the running load.
+#[derive(Default)]
+pub(crate) struct ReplayRights {
+    /// The added selector, in the server's spelling.
+    selector: Option<Vec<u8>>,
+}
 
 /// What a restart from the AOF loses.
 pub(crate) enum Loss {
@@ -48,32 +51,35 @@ pub(crate) fn loss(ctx: Ctx<'_>) -> Option<Loss> {
     (!may_run_all(&user, &MOVES)).then_some(Loss::OtherCommands)
 }
 
-/// The AOF will be loaded.
-pub(crate) fn grant(ctx: Ctx<'_>) {
-    let Some(user) = replaying_user(ctx).filter(|user| !may_run_all(user, &COMMANDS)) else { return };
-    let Some(rules) = user.rules() else { return };
+impl ReplayRights {
+    /// Adds the selector if it is needed. Call this before the AOF is loaded.
+    pub(crate) fn grant(&mut self, ctx: Ctx<'_>) {
+        let Some(user) = replaying_user(ctx).filter(|user| !may_run_all(user, &COMMANDS)) else { return };
+        let Some(rules) = user.rules() else { return };
 
-    if user.apply(if rules.is_on { SELECTOR_IF_ON } else { SELECTOR_IF_OFF }) {
-        *ADDED.borrow() = user.rules().and_then(|mut rules| rules.selectors.pop());
-        ctx.log(
-            c"notice",
-            "redislock: the default user may replay the module's records until the AOF is loaded",
-        );
+        if user.apply(if rules.is_on { SELECTOR_IF_ON } else { SELECTOR_IF_OFF }) {
+            self.selector = user.rules().and_then(|mut rules| rules.selectors.pop());
+            ctx.log(
+                c"notice",
+                "redislock: the default user may replay the module's records until the AOF is loaded",
+            );
+        }
     }
-}
 
-/// The load is over. Other changes that an administrator has made to the user meanwhile stay.
-pub(crate) fn revoke() {
-    let Some(added) = ADDED.borrow().take() else { return };
-    let Some(user) = DefaultUser::get() else { return };
-    let Some(mut selectors) = user.rules().map(|rules| rules.selectors) else { return };
-    let Some(index) = selectors.iter().rposition(|selector| *selector == added) else { return };
+    /// Removes the selector after the load. Other changes that an administrator has made to the user meanwhile stay.
+    pub(crate) fn revoke(&mut self) {
+        let Some(added) = self.selector.take() else { return };
+        let Some(user) = DefaultUser::get() else { return };
+        let Some(mut selectors) = user.rules().map(|rules| rules.selectors) else { return };
+        let Some(index) = selectors.iter().rposition(|selector| *selector == added) else { return };
 
-    // The server can only remove all selectors.
-    selectors.remove(index);
-    user.apply(b"clearselectors");
-    for selector in &selectors {
-        user.apply(selector);
+        // The server can only remove all selectors.
+        selectors.remove(index);
+        user.apply(b"clearselectors");
+
+        for selector in &selectors {
+            user.apply(selector);
+        }
     }
 }
 

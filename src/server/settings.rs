@@ -1,10 +1,11 @@
-//! Settings: arguments of `loadmodule` on every server, and CONFIG where the server knows settings of modules.
+//! The module's settings. Every server takes them as arguments of `loadmodule`; from Redis 7.0 on, CONFIG has them, too.
+//!
+//! They are statics because the server keeps a pointer to each, and sets them through it.
 
-use super::role;
+use super::cluster;
 use crate::ffi::config::{Kind, Setting};
 use crate::ffi::string::{Argv, decimal};
 use redislock_core::quorum::{self, REPLICAS_MAX};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A thousand years: far beyond any lease, and far from where a time would overflow.
 const TTL_BOUND: i64 = 31_536_000_000_000;
@@ -19,24 +20,21 @@ const REPLICAS_MAX_IN_CLUSTER: u64 = 3;
 pub(crate) static MAX_TTL: Setting =
     Setting::new(c"max-ttl", Kind::Number { min: 1, max: TTL_BOUND }, DEFAULT_MAX_TTL);
 
-/// Whether `max-ttl` is among the arguments of `loadmodule`. CONFIG does not tell its default from the same value.
-static IS_MAX_TTL_AN_ARGUMENT: AtomicBool = AtomicBool::new(false);
-
 /// How many positions in queues and unacknowledged outcomes there may be in the whole server.
 pub(crate) static MAX_WAITERS: Setting =
     Setting::new(c"max-waiters", Kind::Number { min: 0, max: 1_000_000 }, 100_000);
 
-/// Whether a server that may have forgotten grants makes no new holder for a while.
+/// Whether a server that may have lost grants goes into quarantine, even without the setting `replicas`.
 pub(crate) static QUARANTINE: Setting = Setting::new(c"quarantine", Kind::Flag, 0);
 
-/// Whether a string or hash with a TTL counts as the lock of somebody unknown.
+/// Whether a string or hash with a TTL counts as the lock of another library.
 pub(crate) static FOREIGN_LOCKS: Setting = Setting::new(c"foreign-locks", Kind::Flag, 0);
 
 /// How many entries LOCK.LOG keeps.
 pub(crate) static LOG_MAX_LEN: Setting =
     Setting::new(c"log-max-len", Kind::Number { min: 0, max: 1_000_000 }, 128);
 
-/// How long a wait is an entry of LOCK.LOG, in milliseconds; 0 for none.
+/// A wait of at least this many milliseconds becomes an entry of LOCK.LOG; 0 for none.
 pub(crate) static LOG_WAIT: Setting =
     Setting::new(c"log-wait", Kind::Number { min: 0, max: TTL_BOUND }, 1_000);
 
@@ -44,55 +42,76 @@ pub(crate) static LOG_WAIT: Setting =
 pub(crate) static REPLICAS: Setting =
     Setting::new(c"replicas", Kind::Number { min: 0, max: REPLICAS_MAX as i64 }, 0);
 
-pub(crate) static SETTINGS: [&Setting; 7] =
-    [&MAX_TTL, &MAX_WAITERS, &QUARANTINE, &FOREIGN_LOCKS, &LOG_MAX_LEN, &LOG_WAIT, &REPLICAS];
+/// How long a quarantine lasts, in milliseconds; 0 for as long as `max-ttl`.
+static QUARANTINE_TIME: Setting =
+    Setting::new(c"quarantine-time", Kind::Number { min: 0, max: TTL_BOUND }, 0);
+
+pub(crate) static SETTINGS: [&Setting; 8] = [
+    &MAX_TTL,
+    &MAX_WAITERS,
+    &QUARANTINE,
+    &FOREIGN_LOCKS,
+    &LOG_MAX_LEN,
+    &LOG_WAIT,
+    &REPLICAS,
+    &QUARANTINE_TIME,
+];
+
+/// What only the arguments of `loadmodule` tell.
+#[derive(Clone, Copy)]
+pub(crate) struct Arguments {
+    /// Whether `max-ttl` is among them. Its value alone does not show that, since the default may have been given.
+    has_max_ttl: bool,
+}
 
 /// The settings that a primary and its replicas must share.
 pub(crate) fn of_quorum() -> quorum::Settings {
     quorum::Settings {
         replicas: u8::try_from(REPLICAS.get()).unwrap_or(REPLICAS_MAX),
         max_ttl: MAX_TTL.get(),
+        quarantine_time: if QUARANTINE_TIME.is_on() { QUARANTINE_TIME.get() } else { MAX_TTL.get() },
     }
 }
 
-/// Checks what the range of each setting can't.
-pub(crate) fn check_together() -> Result<(), String> {
-    let is_max_ttl_chosen =
-        IS_MAX_TTL_AN_ARGUMENT.load(Ordering::Relaxed) || MAX_TTL.get() != DEFAULT_MAX_TTL.unsigned_abs();
+/// Checks the rules that involve more than one setting.
+pub(crate) fn check_together(arguments: Arguments) -> Result<(), String> {
+    let is_max_ttl_chosen = arguments.has_max_ttl || MAX_TTL.get() != DEFAULT_MAX_TTL.unsigned_abs();
 
-    if REPLICAS.is_on() && !is_max_ttl_chosen {
-        return Err(
-            "setting 'replicas' needs 'max-ttl', for example 60000: a primary that may have lost grants \
-                    grants nothing for that long, which by default is a day"
-                .to_owned(),
-        );
+    if REPLICAS.is_on() && !is_max_ttl_chosen && !QUARANTINE_TIME.is_on() {
+        return Err("setting 'replicas' needs 'max-ttl' or 'quarantine-time', for example quarantine-time 30000: \
+                    a primary that may have lost grants grants nothing for that long, which by default is a day"
+            .to_owned());
     }
-    if role::is_cluster() && REPLICAS.get() > REPLICAS_MAX_IN_CLUSTER {
+    if cluster::is_enabled() && REPLICAS.get() > REPLICAS_MAX_IN_CLUSTER {
         return Err(format!("setting 'replicas' must be at most {REPLICAS_MAX_IN_CLUSTER} in a cluster"));
     }
 
     Ok(())
 }
 
-/// Reads the arguments of `loadmodule`: names and values in turn. All are checked before any is set.
-pub(crate) fn read_arguments(args: Argv<'_>) -> Result<(), String> {
+/// Reads the arguments of `loadmodule`, which are pairs of a name and a value. All are checked before any is set.
+pub(crate) fn read_arguments(args: Argv<'_>) -> Result<Arguments, String> {
+    let word = |index| args.get(index).map(|word| String::from_utf8_lossy(word.as_bytes()).into_owned());
     let mut chosen: Vec<(&Setting, i64)> = Vec::new();
+
     for index in (0..args.len()).step_by(2) {
-        let word = |index| args.get(index).map(|word| String::from_utf8_lossy(word.as_bytes()).into_owned());
         let name = word(index).unwrap_or_default();
         let is_meant = |setting: &&&Setting| setting.name.to_bytes().eq_ignore_ascii_case(name.as_bytes());
         let setting = SETTINGS.iter().find(is_meant).ok_or_else(|| unknown(&name))?;
+
         if chosen.iter().any(|(other, _)| other.name == setting.name) {
             return Err(format!("setting '{name}' is given twice"));
         }
+
         let value = word(index + 1).ok_or_else(|| format!("setting '{name}' has no value"))?;
         chosen.push((setting, read_value(&name, setting.kind, &value)?));
     }
-    chosen.iter().for_each(|(setting, value)| setting.set(*value));
 
-    let has_max_ttl = chosen.iter().any(|(setting, _)| setting.name == MAX_TTL.name);
-    IS_MAX_TTL_AN_ARGUMENT.store(has_max_ttl, Ordering::Relaxed);
-    Ok(())
+    for (setting, value) in &chosen {
+        setting.set(*value);
+    }
+
+    Ok(Arguments { has_max_ttl: chosen.iter().any(|(setting, _)| setting.name == MAX_TTL.name) })
 }
 
 fn unknown(name: &str) -> String {

@@ -1,4 +1,4 @@
-//! Blocked clients: from the moment when they block to the one answer that each gets.
+//! Blocked clients: from the moment when they block until each has its one reply.
 //!
 //! ```text
 //! blocked ------> decided ------> answered ------> done
@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A command only decides that a client is answered. The client is unblocked at the end of the event-loop iteration,
-//! right before the server looks at it: when CLIENT UNBLOCK finds a client that is unblocked already, that client never
-//! gets an answer. Each client is unblocked exactly once, whatever happened.
+//! right before the server handles it. If it were unblocked earlier, a CLIENT UNBLOCK in between would leave it without
+//! any reply. Each client is unblocked exactly once, whatever happened.
 
 use crate::ffi::Ctx;
 use crate::ffi::callbacks::Blocked;
@@ -26,12 +26,13 @@ pub(crate) enum Subject {
     Read(Read),
 }
 
-/// What a client is answered.
+/// A reply that is decided, and not written yet.
 #[derive(Debug)]
 pub(crate) enum PendingReply {
+    /// The end of a request for a lock.
     Completion(Completion),
     /// The reply to a holder's request, which has waited for the replicas.
-    Reply(WaiterId, Result<Reply, Error>),
+    Ready { id: WaiterId, reply: Result<Reply, Error> },
     /// The outcomes that the mailbox has when the reply is written.
     Read(Read),
 }
@@ -69,7 +70,7 @@ impl Clients {
     pub(crate) fn decide(&mut self, answer: PendingReply) -> Option<PendingReply> {
         let subject = match &answer {
             PendingReply::Completion(completion) => Subject::Request(completion.waiter),
-            PendingReply::Reply(id, _) => Subject::Request(*id),
+            PendingReply::Ready { id, .. } => Subject::Request(*id),
             PendingReply::Read(read) => Subject::Read(*read),
         };
         let Some(client) = self.waiting.remove(&subject) else { return Some(answer) };
@@ -85,7 +86,7 @@ impl Clients {
         !self.due.is_empty() || !self.answered_otherwise.is_empty()
     }
 
-    /// Unblocks clients whose answers were decided. Only where the server runs no command before it has looked at them.
+    /// Unblocks clients whose answers were decided. Call this only where the server handles them before it runs a command.
     pub(crate) fn unblock_due(&mut self) {
         self.due.drain(..).for_each(Blocked::unblock);
         self.answered_otherwise.drain(..).for_each(Blocked::unblock_silently);
@@ -100,7 +101,7 @@ impl Clients {
     pub(crate) fn gone(&mut self, client: Blocked) -> Option<Subject> {
         let subject = self.forget(client)?;
 
-        // The server asks for this. It also wakes an event loop that is about to sleep.
+        // The server requires this for a client that is gone. It also wakes an event loop that is about to sleep.
         client.unblock_silently();
         Some(subject)
     }
@@ -121,8 +122,8 @@ impl Clients {
     }
 }
 
-/// Redis 7.2 crashes where a client that a module blocked is unblocked by CLIENT UNBLOCK, but for one without a
-/// timeout callback, which it leaves alone. Valkey says that it is a Redis 7.2, and does not crash.
+/// Redis 7.2 crashes if CLIENT UNBLOCK finds a client that a module has blocked with a timeout callback. It ignores
+/// clients without one. Valkey reports itself as Redis 7.2, and does not crash.
 fn crashes_on_unblock(ctx: Ctx<'_>) -> bool {
     let fields = ctx.server_info(c"server", &[c"redis_version", c"valkey_version"]);
     matches!(&fields[..], [Some(redis), None] if redis.starts_with("7.2."))

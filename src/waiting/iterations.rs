@@ -1,46 +1,54 @@
-//! The subscription to the iterations of the event loop, in which blocked clients are answered.
+//! The subscription to the iterations of the event loop, at whose end blocked clients are answered.
 //!
 //! It costs each iteration a little, so it exists only while there are clients to answer.
 
 use crate::ffi::event_loop;
-use crate::ffi::main_thread::MainThread;
 
-static WATCH: MainThread<Option<Watch>> = MainThread::new(None);
-
-/// After how many ticks of the server without an answer, about a second, the subscription ends.
+/// After how many ticks of the server without an answer the subscription ends. That is about a second.
 const QUIET_TICKS: u32 = 10;
 
-struct Watch {
+pub(super) struct Iterations {
+    subscription: Option<Subscription>,
+}
+
+struct Subscription {
     /// Redis 6.2 has no such event.
-    is_subscribed: bool,
+    is_accepted: bool,
     quiet_ticks: u32,
 }
 
-/// Subscribes, or keeps the subscription. Returns whether the event loop reports its iterations.
-pub(crate) fn watch() -> bool {
-    let mut watch = WATCH.borrow();
-    let watch =
-        watch.get_or_insert_with(|| Watch { is_subscribed: event_loop::watch_iterations(), quiet_ticks: 0 });
-
-    watch.quiet_ticks = 0;
-    watch.is_subscribed
-}
-
-/// Counts a tick of the server. Returns whether [`end_watch`] should be called, from a timer.
-pub(crate) fn count_quiet_tick() -> bool {
-    WATCH.borrow().as_mut().is_some_and(|watch| {
-        watch.quiet_ticks += 1;
-        watch.quiet_ticks >= QUIET_TICKS
-    })
-}
-
-/// Ends the subscription if nobody was answered for a while. Returns whether it has ended one.
-pub(crate) fn end_watch() -> bool {
-    let ended = WATCH.borrow().take_if(|watch| watch.quiet_ticks >= QUIET_TICKS);
-    let was_subscribed = ended.is_some_and(|watch| watch.is_subscribed);
-
-    if was_subscribed {
-        event_loop::ignore_iterations();
+impl Iterations {
+    pub(super) const fn new() -> Self {
+        Self { subscription: None }
     }
-    was_subscribed
+
+    /// Subscribes, or keeps the subscription. Returns whether the event loop reports its iterations.
+    pub(super) fn subscribe(&mut self) -> bool {
+        let subscription = self.subscription.get_or_insert_with(|| Subscription {
+            is_accepted: event_loop::watch_iterations(),
+            quiet_ticks: 0,
+        });
+
+        subscription.quiet_ticks = 0;
+        subscription.is_accepted
+    }
+
+    /// Counts a tick of the server. Returns whether the subscription should end, which only a timer may do.
+    pub(super) fn count_tick(&mut self) -> bool {
+        self.subscription.as_mut().is_some_and(|subscription| {
+            subscription.quiet_ticks += 1;
+            subscription.quiet_ticks >= QUIET_TICKS
+        })
+    }
+
+    /// Ends the subscription if nobody was answered for a while. Returns whether the event loop stops reporting.
+    pub(super) fn unsubscribe_if_quiet(&mut self) -> bool {
+        let ended = self.subscription.take_if(|subscription| subscription.quiet_ticks >= QUIET_TICKS);
+        let was_accepted = ended.is_some_and(|subscription| subscription.is_accepted);
+
+        if was_accepted {
+            event_loop::ignore_iterations();
+        }
+        was_accepted
+    }
 }

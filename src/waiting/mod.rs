@@ -1,9 +1,8 @@
-//! Clients that wait, and the time until something must be done for them.
+//! Blocked clients, and the timers that end their waits.
 //!
-//! The module keeps its own queues: before Redis 7.2, `BlockClientOnKeys` wakes nobody for a key that does not exist.
+//! The module does not use `BlockClientOnKeys`: before Redis 7.2, it wakes nobody for a key that does not exist. The
+//! core keeps the queues and the timeouts, and this folder only blocks and unblocks. Read `clients.rs` first.
 
 pub(crate) mod clients;
-pub(crate) mod inbox;
-pub(crate) mod iterations;
-pub(crate) mod mailboxes;
+mod iterations;
 pub(crate) mod timers;

@@ -1,187 +1,204 @@
-//! When the module acts without a command: at the end of an event-loop iteration, and when a lease or a wait
-//! ends.
+//! Schedules the [drain](crate::drain): at the end of this event-loop iteration, or at the next deadline.
 //!
-//! The functions here only say when. What is done then is in [`drain`](crate::drain).
+//! There are two timers, one for each. The flags work around servers that fire a timer too late or too early.
 
+use super::iterations::Iterations;
 use crate::ffi::callbacks::Purpose;
-use crate::ffi::main_thread::MainThread;
 use crate::ffi::timer::Timer;
 use crate::ffi::{Ctx, detached, event_loop};
-use crate::keyspace::restore;
-use crate::server::clock;
-use crate::waiting::clients::Clients;
-use crate::waiting::iterations;
-use redislock_core::{Engine, Millis};
+use redislock_core::Millis;
 
-static TIMERS: MainThread<Timers> = MainThread::new(Timers {
-    iteration: None,
-    deadline: None,
-    is_early: false,
-    is_firing: false,
-    is_late: false,
-    is_awake: false,
-    is_past_answers: true,
-    not_before: Millis(0),
-});
+/// How long to wait before the server is asked again whether it accepts writes, in milliseconds.
+const ASK_AGAIN: u64 = 5;
 
-struct Timers {
+/// The longest time that a timer's callback may still take after it has set another timer, in milliseconds.
+const AFTER_CALLBACK: u64 = 2;
+
+/// How often to check for closed sessions if the event loop can't be woken, in milliseconds. Without that, it would sleep
+/// for up to a tenth of a second after a connection has closed.
+const SESSION_POLL: u64 = 3;
+
+pub(crate) struct Timers {
     /// Fires in this event-loop iteration.
     iteration: Option<Timer>,
-    /// Fires at the earliest deadline, which is this.
-    deadline: Option<(Timer, Millis)>,
-    /// The last deadline timer fired too early. The wall clock was set back while the server went through its timers:
-    /// it would fire a new one at once, again and again. So none is set before the server's next tick.
+    deadline: Option<Deadline>,
+    iterations: Iterations,
+    /// The last deadline timer fired too early, because the wall clock was set back while the server ran its timers. A new
+    /// one would fire at once, again and again. So none is set before the server's next tick.
     is_early: bool,
-    /// The callback of a timer runs now. If the callback sets a new timer, and the time of that one comes before the
-    /// callback ends, Redis 6.2 computes a wrong time for the new timer and fires it days later.
+    /// A timer's callback is running. If it sets a new timer that is due before the callback ends, Redis 6.2 computes a
+    /// wrong time for that timer, and fires it days later.
     is_firing: bool,
-    /// The timer of this event-loop iteration was therefore set to fire later.
-    is_late: bool,
-    /// The event loop was told not to sleep before the timer of this event-loop iteration.
+    /// For that reason, the timer of this iteration was set with a delay.
+    is_delayed: bool,
+    /// The event loop was told not to sleep before the timer of this iteration.
     is_awake: bool,
-    /// The event loop may have looked at unblocked clients in this event-loop iteration already. Their next commands run after that.
+    /// The event loop may have handled its unblocked clients in this iteration already. Their next commands run after
+    /// that, and the loop must be woken for anything that those commands schedule.
     is_past_answers: bool,
-    /// Until then the server need not be asked again whether it takes writes.
+    /// The server has refused writes, and is not asked again before this time.
     not_before: Millis,
 }
 
-/// How long to wait before the server is asked again whether it takes writes, in milliseconds.
-const ASK_AGAIN: u64 = 5;
+/// The timer for the earliest deadline.
+struct Deadline {
+    timer: Timer,
+    due: Millis,
+}
 
-/// How long a callback of a timer may take at most after it has set another one, in milliseconds.
-const AFTER_CALLBACK: u64 = 2;
-
-/// How often to look whether a connection has closed that a lease is bound to, in milliseconds, on a server whose event
-/// loop can't be woken. It would sleep on for up to a tenth of a second.
-const LOOK: u64 = 3;
-
+/// Scheduling.
 impl Timers {
-    /// Sets the timer of this event-loop iteration anew.
-    fn start_iteration_timer(&mut self, ctx: Ctx<'_>, is_late: bool) {
-        if let Some(old) = self.iteration.take() {
-            old.stop(ctx);
+    pub(crate) const fn new() -> Self {
+        Self {
+            iteration: None,
+            deadline: None,
+            iterations: Iterations::new(),
+            is_early: false,
+            is_firing: false,
+            is_delayed: false,
+            is_awake: false,
+            is_past_answers: true,
+            not_before: Millis(0),
         }
-        let millis = if is_late { AFTER_CALLBACK } else { 0 };
-        self.iteration = Some(Timer::start(ctx, Purpose::Iteration, millis));
-        self.is_late = is_late;
     }
-}
 
-/// Calls for a drain in this event-loop iteration.
-pub(crate) fn drain_this_iteration() {
-    let mut timers = TIMERS.borrow();
-    let must_be_late = timers.is_firing && !event_loop::can_wake();
-    if timers.iteration.is_some() && (must_be_late || !timers.is_late) {
-        return;
-    }
-    detached::with(|ctx| timers.start_iteration_timer(ctx, must_be_late));
-}
+    /// Schedules a drain in this event-loop iteration.
+    pub(crate) fn drain_this_iteration(&mut self) {
+        let must_be_delayed = self.is_firing && !event_loop::can_wake();
+        if self.iteration.is_some() && (must_be_delayed || !self.is_delayed) {
+            return;
+        }
 
-/// The same, where the event loop may be about to sleep.
-pub(crate) fn drain_before_sleep() {
-    drain_this_iteration();
-    if !std::mem::replace(&mut TIMERS.borrow().is_awake, true) {
-        event_loop::wake();
-    }
-}
+        detached::with(|ctx| {
+            if let Some(old) = self.iteration.take() {
+                old.stop(ctx);
+            }
 
-/// As [`drain_before_sleep`], for what happens with every command: the event loop is woken only where it has to be.
-pub(crate) fn drain_promptly() {
-    if iterations::watch() && TIMERS.borrow().is_past_answers {
-        drain_before_sleep();
-    } else {
-        drain_this_iteration();
+            let millis = if must_be_delayed { AFTER_CALLBACK } else { 0 };
+            self.iteration = Some(Timer::start(ctx, Purpose::Iteration, millis));
+            self.is_delayed = must_be_delayed;
+        });
     }
-}
 
-/// Sees to it that there is a drain when something is next to be done, and that waiters are answered in this event-loop iteration.
-pub(crate) fn set(engine: &Engine, clients: &Clients, now: Millis) {
-    if clients.has_due() {
-        answer_this_iteration();
-    }
-    let mut due = match engine.has_work(now) || restore::has_work(now) {
-        true => Some(now),
-        false => engine.next_due().into_iter().chain(restore::next_due()).min(),
-    };
-    if engine.bindings() > 0 && !event_loop::can_wake() {
-        let look = Millis(now.0 + LOOK);
-        due = Some(due.map_or(look, |due| due.min(look)));
-    }
-    let not_before = TIMERS.borrow().not_before;
-    match due.map(|due| due.max(not_before)) {
-        None => {}
-        Some(due) if due <= now => drain_this_iteration(),
-        Some(due) => drain_at(due, now),
-    }
-}
+    /// The same, for a callback that may run right before the event loop sleeps.
+    pub(crate) fn drain_before_sleep(&mut self) {
+        self.drain_this_iteration();
 
-/// Waiters are answered when the event loop says that it is about to sleep, or by a timer where it says nothing.
-fn answer_this_iteration() {
-    if !iterations::watch() {
-        drain_this_iteration();
-    } else if TIMERS.borrow().is_past_answers {
-        event_loop::wake();
+        if !std::mem::replace(&mut self.is_awake, true) {
+            event_loop::wake();
+        }
     }
-}
 
-fn drain_at(due: Millis, now: Millis) {
-    let mut timers = TIMERS.borrow();
-    if timers.is_early || timers.deadline.as_ref().is_some_and(|(_, set)| *set <= due) {
-        return;
+    /// The same, for a caller that runs with every command. It wakes the event loop only if that is needed.
+    pub(crate) fn drain_promptly(&mut self) {
+        if self.iterations.subscribe() && self.is_past_answers {
+            self.drain_before_sleep();
+        } else {
+            self.drain_this_iteration();
+        }
     }
-    detached::with(|ctx| {
-        if let Some((timer, _)) = timers.deadline.take() {
+
+    /// Has blocked clients answered right before the event loop sleeps, or by a timer if the loop does not report that.
+    pub(crate) fn answer_this_iteration(&mut self) {
+        if !self.iterations.subscribe() {
+            self.drain_this_iteration();
+        } else if self.is_past_answers {
+            event_loop::wake();
+        }
+    }
+
+    /// Schedules a drain for the time when something is due.
+    pub(crate) fn schedule(&mut self, mut due: Option<Millis>, has_sessions: bool, now: Millis) {
+        if has_sessions && !event_loop::can_wake() {
+            let poll = now.plus(SESSION_POLL);
+            due = Some(due.map_or(poll, |due| due.min(poll)));
+        }
+
+        match due.map(|due| due.max(self.not_before)) {
+            None => {}
+            Some(due) if due <= now => self.drain_this_iteration(),
+            Some(due) => self.drain_at(due, now),
+        }
+    }
+
+    fn drain_at(&mut self, due: Millis, now: Millis) {
+        if self.is_early || self.deadline.as_ref().is_some_and(|deadline| deadline.due <= due) {
+            return;
+        }
+
+        detached::with(|ctx| {
+            if let Some(old) = self.deadline.take() {
+                old.timer.stop(ctx);
+            }
+
+            self.deadline =
+                Some(Deadline { timer: Timer::start(ctx, Purpose::Deadline, due.since(now)), due });
+        });
+    }
+
+    /// Stops both timers, because the caller drains now. Don't call this from a timer's callback.
+    pub(crate) fn stop(&mut self, ctx: Ctx<'_>) {
+        self.is_awake = false;
+
+        let deadline = self.deadline.take().map(|deadline| deadline.timer);
+        for timer in self.iteration.take().into_iter().chain(deadline) {
             timer.stop(ctx);
         }
-        timers.deadline = Some((Timer::start(ctx, Purpose::Deadline, due.since(now)), due));
-    });
-}
+    }
 
-pub(crate) fn fired(purpose: Purpose) {
-    let mut timers = TIMERS.borrow();
-    match purpose {
-        Purpose::Deadline => {
-            let due = timers.deadline.take().map(|(_, due)| due);
-            timers.is_early = due.is_some_and(|due| clock::now().0.at < due);
+    /// The server refuses writes now. It is asked again after a short pause.
+    pub(crate) fn hold_off(&mut self, now: Millis) {
+        if self.not_before <= now {
+            self.not_before = now.plus(ASK_AGAIN);
         }
-        Purpose::Iteration => timers.iteration = None,
     }
-    timers.is_awake = false;
-    timers.is_firing = true;
-}
 
-/// The callback of a timer ends.
-pub(crate) fn done() {
-    TIMERS.borrow().is_firing = false;
-}
-
-/// Allows deadline timers again after one fired too early. Returns whether one did.
-pub(crate) fn resume() -> bool {
-    std::mem::take(&mut TIMERS.borrow().is_early)
-}
-
-/// Stops both timers, since what they are for is done now. Never from the callback of a timer.
-pub(crate) fn stop(ctx: Ctx<'_>) {
-    let mut timers = TIMERS.borrow();
-    timers.is_awake = false;
-    let deadline = timers.deadline.take().map(|(timer, _)| timer);
-    timers.iteration.take().into_iter().chain(deadline).for_each(|timer| timer.stop(ctx));
-}
-
-/// The server does not take writes now. It is asked again in a while.
-pub(crate) fn hold_off(now: Millis) {
-    let mut timers = TIMERS.borrow();
-    if timers.not_before <= now {
-        timers.not_before = Millis(now.0 + ASK_AGAIN);
+    /// Whether that pause still lasts.
+    pub(crate) fn is_held_off(&self, now: Millis) -> bool {
+        now < self.not_before
     }
 }
 
-/// Whether the server was asked a moment ago, and does not take writes.
-pub(crate) fn is_held_off(now: Millis) -> bool {
-    now < TIMERS.borrow().not_before
-}
+/// What the event loop reports.
+impl Timers {
+    /// The callback of a timer begins.
+    pub(crate) fn begin_callback(&mut self, purpose: Purpose, now: Millis) {
+        match purpose {
+            Purpose::Deadline => {
+                self.is_early = self.deadline.take().is_some_and(|deadline| now < deadline.due)
+            }
+            Purpose::Iteration => self.iteration = None,
+        }
 
-/// The event loop looks at unblocked clients from now on, or may do so.
-pub(crate) fn past_answers(is_past: bool) {
-    TIMERS.borrow().is_past_answers = is_past;
+        self.is_awake = false;
+        self.is_firing = true;
+        self.is_past_answers |= self.iterations.unsubscribe_if_quiet();
+    }
+
+    /// The callback of a timer ends.
+    pub(crate) fn end_callback(&mut self) {
+        self.is_firing = false;
+    }
+
+    /// Allows deadline timers again after one has fired too early. Returns whether one has.
+    pub(crate) fn resume(&mut self) -> bool {
+        std::mem::take(&mut self.is_early)
+    }
+
+    /// Makes the server call `before_sleep` and `after_sleep` for a while.
+    pub(crate) fn watch_iterations(&mut self) {
+        self.iterations.subscribe();
+    }
+
+    /// Counts a tick of the server, so that an idle module stops watching the event loop.
+    pub(crate) fn count_tick(&mut self) {
+        if self.iterations.count_tick() {
+            self.drain_this_iteration();
+        }
+    }
+
+    /// The event loop is about to handle its unblocked clients (`true`), or has begun a new iteration.
+    pub(crate) fn set_past_answers(&mut self, is_past: bool) {
+        self.is_past_answers = is_past;
+    }
 }

@@ -3,7 +3,7 @@
 use crate::support::say;
 use redislock_testkit::{Client, Holder, LockInfo, Reply, Server, cmd, every_server, now_ms};
 
-const TTL_ERROR: &str = "ERR ttl must be between 1 and 86400000 milliseconds";
+const TTL_ERROR: &str = "ERR ttl must be between 1 and 86400000 milliseconds, the setting max-ttl";
 
 /// Every command that takes a ttl, with one that is to be refused, for a key and an owner.
 fn with_ttl(key: &str, ttl: &[u8]) -> Vec<Vec<Vec<u8>>> {
@@ -91,7 +91,7 @@ every_server! {
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", longest).int() > 0);
         assert_eq!(
             cmd!(client, "LOCK.ACQUIRE", "k2", "A", longest + 1).error(),
-            format!("ERR ttl must be between 1 and {longest} milliseconds")
+            format!("ERR ttl must be between 1 and {longest} milliseconds, the setting max-ttl")
         );
         redislock_testkit::wait_in_sync(&server, &replica);
         let is_long = |client: &mut Client| {

@@ -621,7 +621,7 @@ every_server! {
         let server = Server::builder(version).module_args(["max-ttl", "50000", "MAX-WAITERS", "1"]).start();
         let mut client = server.connect();
         let reply = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_001);
-        assert_eq!(reply.error(), "ERR ttl must be between 1 and 50000 milliseconds");
+        assert_eq!(reply.error(), "ERR ttl must be between 1 and 50000 milliseconds, the setting max-ttl");
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let mut waiter = server.connect();
         send!(waiter, "LOCK.ACQUIRE", "k", "B", 1000, "WAIT", 0);

@@ -1,5 +1,6 @@
 //! Locks move with their slot: in one step on servers that can do that, and key by key on the others.
 
+use crate::group::{open, settled, with_replicas};
 use crate::support::{SOON, say, waiter};
 use redislock_testkit::{
     Builder, Clock, Cluster, Fsync, Holder, Server, Version, cmd, eventually, every_server, holders, slot_of,
@@ -39,6 +40,33 @@ fn broken(node: &Server) -> usize {
 }
 
 every_server! {
+    /// Valkey takes a command without a key that a module replicates for a cross-slot command, and aborts the migration.
+    fn confirmed_renewals_do_not_abort_a_migration(version) {
+        if !version.has_atomic_migration() {
+            return;
+        }
+
+        let builder = |builder| with_replicas(builder, 1);
+        let cluster = Cluster::start_with(version, 2, builder);
+        let replicas = [0, 1].map(|shard| cluster.add_replica(shard, builder));
+        for (shard, replica) in replicas.iter().enumerate() {
+            open(cluster.node(shard), &[replica]);
+        }
+
+        let mut client = cluster.node(0).connect();
+        let moving = settled(&mut client, "LOCK.ACQUIRE {bar}k A 600000").int();
+        let staying = settled(&mut client, "LOCK.ACQUIRE b A 600000").int();
+
+        begin_slowly(&cluster);
+        for _ in 0..200 {
+            assert_eq!(settled(&mut client, "LOCK.RENEW b A 600000").int(), staying);
+        }
+
+        assert!(!cluster.node(0).log().contains("cross-slot"), "{}", cluster.node(0).log_tail(20));
+        cluster.wait_until_moved(slot_of("bar"), 0, 1);
+        assert_eq!(settled(&mut cluster.node(1).connect(), "LOCK.RENEW {bar}k A 600000").int(), moving);
+    }
+
     fn locks_move_with_their_slot_and_nobody_broke_them(version) {
         let cluster = pair(version, |builder| builder);
         let (mut old, mut new) = (cluster.node(0).connect(), cluster.node(1).connect());

@@ -39,7 +39,7 @@ pub use durations::Durations;
 #[cfg(any(test, feature = "model"))]
 #[doc(hidden)]
 pub use engine::Life;
-pub use engine::{Acquired, Provisional, Shortening};
+pub use engine::{Acquired, Provisional, Renewal, Shortening};
 pub use engine::{
     Applied, DeferredEvent, DeliveredOutcome, Delivery, Engine, Leases, PendingChanges, Stats, Transaction,
 };

@@ -3,13 +3,19 @@
 use core::num::NonZeroU64;
 
 /// A point on the server's steady clock, in milliseconds. The clock never goes back, and it counts suspend.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
 
 impl Millis {
     /// The point `ttl` later.
     pub fn after(self, ttl: Ttl) -> Self {
         Self(self.0.saturating_add(ttl.get()))
+    }
+
+    /// The point `millis` milliseconds later.
+    pub fn plus(self, millis: u64) -> Self {
+        let Self(start) = self;
+        Self(start.saturating_add(millis))
     }
 
     /// The milliseconds since `earlier`; 0 when `earlier` is later.

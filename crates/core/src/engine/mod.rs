@@ -8,6 +8,7 @@ mod holder;
 mod pending;
 mod provisional;
 mod reads;
+mod renewal;
 mod report;
 mod state;
 mod transaction;
@@ -20,6 +21,7 @@ pub use apply::Applied;
 pub use pending::PendingChanges;
 pub use provisional::{Acquired, Provisional, Shortening};
 pub use reads::{DeliveredOutcome, Delivery, Leases};
+pub use renewal::Renewal;
 pub use state::{DeferredEvent, Engine, Stats};
 #[cfg(any(test, feature = "model"))]
 pub use tests::Life;

@@ -1,6 +1,6 @@
 //! What a primary tells its replicas about itself.
 
-use super::Settings;
+use super::terms::Settings;
 use alloc::format;
 use alloc::string::String;
 
@@ -8,8 +8,10 @@ use alloc::string::String;
 /// not know:
 ///
 /// ```text
-/// beacon replicas=2 max-ttl=60000 complete=1 quarantine=0
+/// beacon replicas=2 max-ttl=600000 complete=1 quarantine=0 quarantine-time=30000
 /// ```
+///
+/// `quarantine-time` is left out if it is the same as `max-ttl`. Module 0.3.0 neither sends nor reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Beacon {
     /// The primary's settings.
@@ -23,13 +25,14 @@ pub struct Beacon {
 impl Beacon {
     /// The text for the replication stream.
     pub fn encode(&self) -> String {
-        let Settings { replicas, max_ttl } = self.settings;
+        let Settings { replicas, max_ttl, quarantine_time } = self.settings;
         let complete = u8::from(self.is_complete);
+        let quarantine = self.quarantine;
 
-        format!(
-            "beacon replicas={replicas} max-ttl={max_ttl} complete={complete} quarantine={}",
-            self.quarantine
-        )
+        let text = format!(
+            "beacon replicas={replicas} max-ttl={max_ttl} complete={complete} quarantine={quarantine}"
+        );
+        if quarantine_time == max_ttl { text } else { format!("{text} quarantine-time={quarantine_time}") }
     }
 
     /// Reads a beacon; `None` for all other bytes.
@@ -41,11 +44,14 @@ impl Beacon {
             value.parse::<u64>().ok()
         };
 
-        Some(Self {
-            settings: Settings { replicas: field("replicas")?.try_into().ok()?, max_ttl: field("max-ttl")? },
-            is_complete: field("complete")? == 1,
-            quarantine: field("quarantine")?,
-        })
+        let max_ttl = field("max-ttl")?;
+        let settings = Settings {
+            replicas: field("replicas")?.try_into().ok()?,
+            max_ttl,
+            quarantine_time: field("quarantine-time").unwrap_or(max_ttl),
+        };
+
+        Some(Self { settings, is_complete: field("complete")? == 1, quarantine: field("quarantine")? })
     }
 }
 
@@ -53,8 +59,11 @@ impl Beacon {
 mod tests {
     use super::*;
 
-    const BEACON: Beacon =
-        Beacon { settings: Settings { replicas: 2, max_ttl: 60_000 }, is_complete: true, quarantine: 17 };
+    const BEACON: Beacon = Beacon {
+        settings: Settings { replicas: 2, max_ttl: 60_000, quarantine_time: 60_000 },
+        is_complete: true,
+        quarantine: 17,
+    };
 
     #[test]
     fn the_text_is_fixed_since_other_releases_read_it() {
@@ -62,6 +71,15 @@ mod tests {
 
         assert_eq!(BEACON.encode(), text);
         assert_eq!(Beacon::decode(text.as_bytes()), Some(BEACON));
+    }
+
+    #[test]
+    fn a_quarantine_time_is_a_field_of_its_own() {
+        let beacon = Beacon { settings: Settings { quarantine_time: 5, ..BEACON.settings }, ..BEACON };
+        let text = "beacon replicas=2 max-ttl=60000 complete=1 quarantine=17 quarantine-time=5";
+
+        assert_eq!(beacon.encode(), text);
+        assert_eq!(Beacon::decode(text.as_bytes()), Some(beacon));
     }
 
     #[test]

@@ -1,7 +1,10 @@
-//! What a primary does: it holds replies back, counts acknowledgements, and tells its replicas where it stands.
+//! What a primary does: it holds replies back, counts acknowledgements, and sends beacons.
 
-use super::{Ack, Beacon, Cause, Link, LinkState, Refusal, Round};
-use super::{Probe, Quarantine, Quorum, Rule, Stamp, Standing, Waiting};
+use super::beacon::Beacon;
+use super::quarantine::{Cause, after_on_any_clock};
+use super::rule::Rule;
+use super::server::{Probe, Quorum, Role, Stamp, Waiting};
+use super::terms::{Ack, Link, LinkState, Refusal, Round};
 use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -18,33 +21,42 @@ const LAST_CHANCE: u64 = 100;
 const GRACE: u64 = 2_000;
 
 impl<T> Quorum<T> {
-    /// Whether a grant or a renewal may be made now.
+    /// Whether a grant or a renewal may be made now. Only with the setting `replicas`.
     ///
     /// # Errors
     /// Why not. A renewal is refused in a quarantine, too: its lease may have ended in the part of the stream that was
     /// lost, for example with its connection, and somebody else may hold the lock.
     pub fn admit(&self, now: Millis) -> Result<(), Refusal> {
-        if self.has_too_many_replicas() {
-            return Err(Refusal::TooManyReplicas);
-        }
-
-        if !self.has_majority() {
-            return Err(Refusal::NoMajority);
-        }
+        self.admit_reclaim()?;
 
         match self.quarantine(now) {
-            Some((left, _)) => Err(Refusal::Quarantine(left)),
+            Some(running) => Err(Refusal::Quarantine(running.left)),
             None => Ok(()),
         }
     }
 
-    /// Holds a reply back until a majority has all that was written so far. Only after [`admit`](Self::admit).
+    /// Whether a lease may be reclaimed now. That needs only a majority.
+    ///
+    /// # Errors
+    /// Why not.
+    pub fn admit_reclaim(&self) -> Result<(), Refusal> {
+        if self.has_too_many_replicas() {
+            return Err(Refusal::TooManyReplicas);
+        }
+        if !self.has_majority() {
+            return Err(Refusal::NoMajority);
+        }
+
+        Ok(())
+    }
+
+    /// Holds a reply back until a majority has all that was written so far. Its request must have been admitted.
     pub fn hold(&mut self, reply: T) {
         self.waiting.push_back(Waiting { reply, stamp: None });
     }
 
-    /// Takes in the replicas' connections: after each request for a sync, before the next round, and from time to
-    /// time. `has_full_sync_begun` says whether the server has begun one since the last survey.
+    /// Updates the list of the replicas' connections. Call this after each request for a sync, before the next round,
+    /// and from time to time. `has_full_sync_begun` says whether the server has begun one since the last survey.
     pub fn survey(&mut self, links: &[Link<'_>], has_full_sync_begun: bool) {
         if !self.is_primary() {
             return;
@@ -52,19 +64,19 @@ impl<T> Quorum<T> {
 
         let had_too_many = self.has_too_many_replicas();
         let is_online = |link: &&Link<'_>| link.state == LinkState::Online;
-        self.followers.online = addresses(links.iter().filter(is_online));
-        self.followers.connected = addresses(links.iter());
-        self.followers.is_beacon_due |= had_too_many != self.has_too_many_replicas();
+        self.replicas.online = addresses(links.iter().filter(is_online));
+        self.replicas.connected = addresses(links.iter());
+        self.is_beacon_due |= had_too_many != self.has_too_many_replicas();
 
-        if !self.obeys(Rule::FullSyncIsNoVote) {
+        if !self.rules.has(Rule::FullSyncIsNoVote) {
             return;
         }
 
         for link in links.iter().filter(|link| link.state == LinkState::Syncing) {
-            let is_new = !self.is_unproven(link.address);
+            let is_new = self.is_proven(link.address);
 
             if is_new {
-                self.followers.unproven.push(link.address.into());
+                self.replicas.unproven.push(link.address.into());
             }
             if is_new || has_full_sync_begun {
                 self.renew_probe();
@@ -72,71 +84,70 @@ impl<T> Quorum<T> {
         }
     }
 
-    /// A replica has come online. It may have restarted with other settings, and only a beacon can tell it so.
-    pub fn greet_replica(&mut self) {
-        self.followers.is_beacon_due |= self.is_primary();
-    }
-
     /// The beacon that must be replicated now, if any. Call this only when it can be written at once.
     pub fn take_beacon(&mut self, now: Millis) -> Option<Beacon> {
-        if !core::mem::take(&mut self.followers.is_beacon_due) {
+        if !core::mem::take(&mut self.is_beacon_due) {
             return None;
         }
 
-        if self.followers.probe == Probe::Due {
-            self.followers.probe = Probe::Written;
+        if self.replicas.probe == Probe::Due {
+            self.replicas.probe = Probe::Written;
         }
 
         Some(Beacon {
             settings: self.settings,
             is_complete: self.is_complete(),
-            quarantine: self.quarantine(now).map_or(0, |(left, _)| left),
+            quarantine: self.quarantine(now).map_or(0, |running| running.left),
         })
     }
 
     /// Whether a [`round`](Self::round) or a beacon may have something to do.
     pub fn has_work(&self) -> bool {
-        let has_probe = self.followers.probe != Probe::None && !self.followers.connected.is_empty();
+        let has_probe = self.replicas.probe != Probe::None && !self.replicas.connected.is_empty();
 
-        !self.waiting.is_empty() || self.followers.is_beacon_due || has_probe
+        !self.waiting.is_empty() || self.is_beacon_due || has_probe
     }
 
     /// Decides about the waiting replies. `offset` is the end of the replication stream, which must have the writes of
     /// all of them, and every beacon that was taken.
     pub fn round(&mut self, now: Millis, offset: u64, acks: &[Ack<'_>]) -> Round<T> {
         let must_ask = self.stamp(now, offset);
-        let proven = self.majority_offset(acks.iter().filter(|ack| !self.is_unproven(ack.address)));
+        let proven = self.majority_offset(acks.iter().filter(|ack| self.is_proven(ack.address)));
 
         let is_confirmed = |waiting: &&Waiting<T>| {
-            self.standing == Standing::Alone || waiting.stamp.is_some_and(|stamp| stamp.offset <= proven)
+            self.role == Role::Alone || waiting.stamp.is_some_and(|stamp| stamp.offset <= proven)
         };
         let count = self.waiting.iter().take_while(is_confirmed).count();
         let confirmed = self.waiting.drain(..count).map(|waiting| waiting.reply).collect();
 
-        if let Probe::At(probe) = self.followers.probe {
-            self.settle(now, probe, proven, acks);
+        let mut may_have_lost_grants = false;
+        if let Probe::At(probe) = self.replicas.probe {
+            may_have_lost_grants = self.evaluate_probe(now, probe, proven, acks);
         }
 
         if self.has_timed_out(now) {
-            self.followers.is_stalled = true;
+            self.replicas.is_stalled = true;
             self.renew_probe();
         }
 
-        let failed = if self.admit(now).is_err() { self.take_waiting() } else { Vec::new() };
+        // The waiting replies were decided without the lost grants. Those that come later in the quarantine are reclaims.
+        let must_fail = may_have_lost_grants || self.admit_reclaim().is_err();
+        let failed = if must_fail { self.take_waiting() } else { Vec::new() };
+
         Round { confirmed, failed, must_ask }
     }
 
-    /// Gives the offset to all that lacks one. Returns whether there was something.
+    /// Gives the offset to the replies and the probe that have none yet. Returns whether there were any.
     fn stamp(&mut self, now: Millis, offset: u64) -> bool {
         let mut has_stamped = false;
 
         for waiting in self.waiting.iter_mut().rev().take_while(|waiting| waiting.stamp.is_none()) {
-            waiting.stamp = Some(Stamp { offset, at: now.0 });
+            waiting.stamp = Some(Stamp { offset, at: now });
             has_stamped = true;
         }
 
-        if self.followers.probe == Probe::Written {
-            self.followers.probe = Probe::At(offset.max(1));
+        if self.replicas.probe == Probe::Written {
+            self.replicas.probe = Probe::At(offset.max(1));
             has_stamped = true;
         }
 
@@ -145,7 +156,7 @@ impl<T> Quorum<T> {
 
     /// The highest offset that enough of these replicas have acknowledged; 0 if there is none.
     fn majority_offset<'a>(&self, acks: impl Iterator<Item = &'a Ack<'a>> + Clone) -> u64 {
-        if !self.obeys(Rule::Majority) {
+        if !self.rules.has(Rule::Majority) {
             return u64::MAX;
         }
 
@@ -157,83 +168,82 @@ impl<T> Quorum<T> {
         acks.clone().map(|ack| ack.offset).filter(is_enough).max().unwrap_or(0)
     }
 
-    /// Draws the conclusions from who has acknowledged the probe.
-    fn settle(&mut self, now: Millis, probe: u64, proven: u64, acks: &[Ack<'_>]) {
-        if proven >= probe {
-            if let Standing::Candidate(Some(cause)) = self.standing {
-                self.begin_quarantine(now, cause);
-            }
-            return self.establish(probe, acks);
+    /// Establishes this primary if a majority has acknowledged the probe. Returns whether that began a quarantine.
+    fn evaluate_probe(&mut self, now: Millis, probe: u64, proven: u64, acks: &[Ack<'_>]) -> bool {
+        let has_proven_majority = proven >= probe;
+
+        if !has_proven_majority && self.majority_offset(acks.iter()) < probe {
+            self.replicas.doubtful_since = None;
+            return false;
         }
 
-        if self.majority_offset(acks.iter()) < probe {
-            self.followers.doubtful_since = None;
-            return;
+        let role = self.role;
+        let cause = match role {
+            Role::Candidate(Some(cause)) => Some(cause),
+            _ if has_proven_majority => None,
+            // Nothing was confirmed elsewhere since the promotion, so the full sync has erased no grant.
+            Role::Alone => None,
+            _ if self.is_in_grace(now) => return false,
+            _ => self.rules.has(Rule::QuarantineAfterFullSync).then_some(Cause::FullSync),
+        };
+
+        self.establish(now, probe, acks);
+        if let Some(cause) = cause {
+            self.begin_quarantine(now, cause);
         }
 
-        match self.standing {
-            // Nothing was confirmed elsewhere since the promotion, so the replica has erased nothing of value.
-            Standing::Alone => {}
-            Standing::Candidate(Some(cause)) => self.begin_quarantine(now, cause),
-            _ => {
-                if self.is_in_grace(now) {
-                    return;
-                }
-                if self.obeys(Rule::QuarantineAfterFullSync) {
-                    self.begin_quarantine(now, Cause::FullSync);
-                }
-            }
-        }
-
-        self.establish(probe, acks);
+        cause.is_some()
     }
 
-    /// A majority has the probe, and whatever may have been lost before it is accounted for.
-    fn establish(&mut self, probe: u64, acks: &[Ack<'_>]) {
-        let followers = &mut self.followers;
-        let unproven_before = followers.unproven.len();
-
-        // A replica stays unproven while its sync lasts. Its snapshot may be older than its request, and so it would
-        // take a complete beacon from that time for its own.
-        let has_probe = |address: &[u8]| acks.iter().any(|ack| ack.address == address && ack.offset >= probe);
-        followers.unproven.retain(|address| followers.connected.contains(address) && !has_probe(address));
-
-        followers.is_beacon_due |=
-            self.standing != Standing::Established || followers.unproven.len() < unproven_before;
-        followers.is_stalled = false;
-        followers.doubtful_since = None;
-        if followers.unproven.is_empty() {
-            followers.probe = Probe::None;
+    /// A majority has the probe. From now on, no earlier primary can confirm a grant.
+    fn establish(&mut self, now: Millis, probe: u64, acks: &[Ack<'_>]) {
+        if let Some(previous) = self.heard.take() {
+            let end = after_on_any_clock(now, previous.settings.quarantine_time);
+            self.earlier_leases_end = self.earlier_leases_end.max(end);
         }
 
-        self.standing = Standing::Established;
+        let replicas = &mut self.replicas;
+        let unproven_before = replicas.unproven.len();
+
+        // A replica stays unproven while its sync lasts. Its snapshot may be older than its request, so it could read a
+        // complete beacon that was sent before it connected.
+        let has_probe = |address: &[u8]| acks.iter().any(|ack| ack.address == address && ack.offset >= probe);
+        replicas.unproven.retain(|address| replicas.connected.contains(address) && !has_probe(address));
+
+        replicas.is_stalled = false;
+        replicas.doubtful_since = None;
+        if replicas.unproven.is_empty() {
+            replicas.probe = Probe::None;
+        }
+
+        self.is_beacon_due |= self.role != Role::Established || replicas.unproven.len() < unproven_before;
+        self.role = Role::Established;
     }
 
     fn begin_quarantine(&mut self, now: Millis, cause: Cause) {
-        let previous_max_ttl = self.heard.map_or(0, |beacon| beacon.settings.max_ttl);
-        let new = Quarantine::new(now, self.settings.max_ttl.max(previous_max_ttl), cause);
+        let end = after_on_any_clock(now, self.settings.quarantine_time);
 
-        self.quarantine = Some(self.quarantine.filter(|old| old.until > new.until).unwrap_or(new));
-        self.followers.is_beacon_due = true;
+        self.quarantine.extend(end.max(self.earlier_leases_end), cause);
+        self.is_beacon_due = true;
     }
 
     fn has_timed_out(&mut self, now: Millis) -> bool {
         let oldest = self.waiting.front().and_then(|waiting| waiting.stamp);
 
-        if oldest.is_none_or(|stamp| now.since(Millis(stamp.at)) < TIMEOUT) {
+        if oldest.is_none_or(|stamp| now.since(stamp.at) < TIMEOUT) {
             self.overdue_since = None;
             return false;
         }
 
-        now.since(Millis(*self.overdue_since.get_or_insert(now.0))) >= LAST_CHANCE
+        now.since(*self.overdue_since.get_or_insert(now)) >= LAST_CHANCE
     }
 
     /// Whether proven replicas still have time to acknowledge the probe, which a majority has only with unproven ones.
     fn is_in_grace(&mut self, now: Millis) -> bool {
-        let may_be_proven = usize::from(self.settings.replicas).saturating_sub(self.followers.unproven.len());
-        let since = *self.followers.doubtful_since.get_or_insert(now.0);
+        let may_be_proven = usize::from(self.settings.replicas).saturating_sub(self.replicas.unproven.len());
+        let since = *self.replicas.doubtful_since.get_or_insert(now);
 
-        may_be_proven >= self.settings.needed() && now.since(Millis(since)) < GRACE
+        may_be_proven >= self.settings.needed() && now.since(since) < GRACE
     }
 }
 

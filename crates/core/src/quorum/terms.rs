@@ -2,6 +2,9 @@
 
 use alloc::vec::Vec;
 
+/// The most replicas that the setting allows.
+pub const REPLICAS_MAX: u8 = 6;
+
 /// The settings that all servers of a group must share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Settings {
@@ -9,6 +12,8 @@ pub struct Settings {
     pub replicas: u8,
     /// The longest lease, in milliseconds.
     pub max_ttl: u64,
+    /// How long a quarantine lasts, in milliseconds.
+    pub quarantine_time: u64,
 }
 
 impl Settings {
@@ -54,21 +59,8 @@ pub enum Refusal {
     NoMajority,
     /// More replicas are connected than the setting says. Two primaries could each count a majority.
     TooManyReplicas,
-    /// Confirmed leases may have been lost. They are over in this many milliseconds.
+    /// Confirmed leases may have been lost. The quarantine ends in this many milliseconds.
     Quarantine(u64),
-}
-
-/// Why a quarantine began.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Cause {
-    /// The server started as a primary, loaded data, or got another number of replicas.
-    Start,
-    /// It was promoted without a complete beacon.
-    Promotion,
-    /// It had a majority only with a replica that needed a full sync.
-    FullSync,
-    /// The previous primary was in quarantine.
-    Inherited,
 }
 
 /// What became of the waiting replies in one [round](super::Quorum::round).
@@ -77,7 +69,7 @@ pub struct Round<T> {
     /// These may be sent, in this order.
     pub confirmed: Vec<T>,
     /// These must be replaced by an error. They are all that were left, oldest first: a later reply may report what an
-    /// earlier request did, so it can't outlive that one.
+    /// earlier request did, so it must fail with it.
     pub failed: Vec<T>,
     /// Whether the replicas should be asked to acknowledge.
     pub must_ask: bool,

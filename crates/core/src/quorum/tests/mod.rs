@@ -1,11 +1,15 @@
 //! No history gives two holders, every rule is needed for that, and the usual failovers cost no quarantine.
 
+mod quarantine_only;
 mod search;
 mod world;
 
-use super::{Cause, Link, LinkState, REPLICAS_MAX, Refusal, Rule};
+use super::rule::Rule;
+use super::{Cause, Link, LinkState, REPLICAS_MAX, Refusal, Running, Settings};
 use search::{Findings, exhaust, walk};
-use world::Step::{self, CatchUp, Close, Expire, Follow, Promote, Receive, Request, Restart, Wait};
+use world::Step::{
+    self, Age, CatchUp, Close, Expire, Follow, Promote, Receive, Renew, Request, Restart, Wait,
+};
 use world::World;
 
 /// `QUORUM_WALKS=1000000` searches longer.
@@ -41,7 +45,10 @@ fn no_short_history_of_three_servers_has_two_holders() {
 #[test]
 fn no_random_history_has_two_holders() {
     for replicas in 1..=usize::from(REPLICAS_MAX) {
-        assert_safe(walk(replicas + 1, walks(), None));
+        let findings = walk(replicas + 1, walks(), None);
+
+        assert!(findings.reclaims > 100, "only {} leases were reclaimed", findings.reclaims);
+        assert_safe(findings);
     }
 }
 
@@ -122,7 +129,10 @@ fn the_promoted_one_of_two_grants_alone_until_the_other_is_back() {
 #[test]
 fn a_lagging_replica_that_is_promoted_waits_out_every_lease() {
     let mut world = play(3, None, &[Request(0), CatchUp(2), Promote(1), follow(2, 1), CatchUp(2), Wait]);
-    assert_eq!(world.quorum(1).quarantine(world.now()), Some((60_601, Cause::FullSync)));
+    assert_eq!(
+        world.quorum(1).quarantine(world.now()),
+        Some(Running { left: 60_601, cause: Cause::FullSync })
+    );
 
     world.play(Expire);
     assert_eq!(world.quorum(1).admit(world.now()), Ok(()));
@@ -160,4 +170,87 @@ fn a_surplus_replica_stops_grants_and_voids_the_beacon() {
     quorum.survey(&[link(b"a", LinkState::Online), link(b"b", LinkState::Silent)], false);
     assert_eq!(quorum.admit(world.now()), Ok(()));
     assert!(quorum.take_beacon(world.now()).unwrap().is_complete);
+}
+
+/// Server 1 has the first holder, misses what follows, and is promoted into a quarantine.
+fn promote_lagging(missed: &[Step]) -> World {
+    let steps =
+        [&[Request(0), CatchUp(1), CatchUp(2)], missed, &[Promote(1), follow(2, 1), CatchUp(2), Wait]];
+    let world = play(3, None, &steps.concat());
+
+    assert!(world.quorum(1).quarantine(world.now()).is_some());
+    world
+}
+
+#[test]
+fn a_holder_on_record_reclaims_its_lease_when_a_majority_has_that() {
+    let mut world = promote_lagging(&[Request(0), CatchUp(2)]);
+
+    world.play(Renew(1));
+    assert_eq!(world.reclaims, 0);
+
+    world.play(CatchUp(2));
+    assert_eq!(world.reclaims, 1);
+}
+
+#[test]
+fn a_client_that_reclaims_after_its_deadline_makes_two_holders() {
+    let history = |reclaim| {
+        let steps = [
+            // Server 0 is cut off, and makes a renewal that nobody confirms.
+            &[Request(0), CatchUp(1), CatchUp(2), Age, Renew(0)][..],
+            // Server 1 takes over, and grants the key when the lease has expired there.
+            &[Promote(1), follow(2, 1), CatchUp(2), Age, Request(1), CatchUp(2)],
+            // Server 0 gets a majority back, and still has the first holder on record.
+            &[follow(2, 0), CatchUp(2), Wait, CatchUp(2), Wait, reclaim, CatchUp(2)],
+        ];
+        play(3, None, &steps.concat())
+    };
+
+    assert!(history(Step::RenewLate(0)).has_two_holders);
+    assert!(!history(Renew(0)).has_two_holders);
+}
+
+#[test]
+fn a_reply_that_waits_when_a_quarantine_begins_fails() {
+    let restart = Restart { server: 1, from_dump: false, primary: Some(0) };
+    let world = play(2, None, &[Request(0), restart, CatchUp(1), CatchUp(1)]);
+
+    assert!(world.quorum(0).quarantine(world.now()).is_some());
+    assert_eq!(world.quorum(0).waiting().len(), 0);
+    assert_eq!(world.answered(), 0);
+}
+
+#[test]
+fn a_lost_long_lease_is_protected_for_the_quarantine_time() {
+    let mut world = promote_lagging(&[Step::RequestLong(0), CatchUp(2)]);
+
+    for step in [Age, Request(1), CatchUp(2)] {
+        world.play(step);
+    }
+    assert_eq!(world.answered(), 2);
+
+    for step in [Age, Request(1), CatchUp(2)] {
+        world.play(step);
+    }
+    assert_eq!(world.answered(), 3, "the quarantine does not last for max-ttl");
+    assert!(!world.has_two_holders);
+}
+
+#[test]
+fn a_promoted_server_uses_the_longer_time_until_the_previous_primarys_leases_are_over() {
+    let mut world = play(3, None, &[Request(0), CatchUp(2)]);
+    let settings = Settings { quarantine_time: 1_000, ..world.quorum(1).settings() };
+    world.configure(1, settings);
+
+    for step in [Promote(1), follow(2, 1), CatchUp(2), Wait] {
+        world.play(step);
+    }
+    assert_eq!(world.quorum(1).quarantine(world.now()).unwrap().left, 60_601);
+
+    let restart = Restart { server: 2, from_dump: false, primary: Some(1) };
+    for step in [Expire, restart, CatchUp(2), Wait] {
+        world.play(step);
+    }
+    assert_eq!(world.quorum(1).quarantine(world.now()).unwrap().left, 1_011);
 }

@@ -1,7 +1,7 @@
 //! Looks for two holders: in all short histories of small worlds, and in long random ones.
 
 use super::world::{Step, World};
-use crate::quorum::Rule;
+use crate::quorum::rule::Rule;
 use core::hash::{Hash, Hasher};
 use std::collections::HashSet;
 use std::hash::DefaultHasher;
@@ -15,6 +15,8 @@ pub(super) struct Findings {
     pub(super) fault: Option<Vec<Step>>,
     /// How many grants were answered. A search without any would prove nothing.
     pub(super) answered: usize,
+    /// How many leases were reclaimed in the random walks.
+    pub(super) reclaims: usize,
 }
 
 /// Tries every sequence of up to `depth` moves. A move is a few steps that usually come together.
@@ -58,6 +60,9 @@ fn moves(size: usize) -> Vec<Vec<Step>> {
         moves.push(vec![Step::Promote(server)]);
         moves.push(vec![Step::Request(server)]);
 
+        let arrive = Step::Arrive { server, primary: (server + 1) % size, was_primary: false };
+        moves.push(vec![arrive, Step::Promote(server)]);
+
         for from_dump in [false, true] {
             moves.push(vec![Step::Restart { server, from_dump, primary: None }]);
         }
@@ -67,7 +72,6 @@ fn moves(size: usize) -> Vec<Vec<Step>> {
             let catch_up = Step::CatchUp(server);
 
             moves.push(vec![follow, Step::Receive(server, 0)]);
-            moves.push(vec![Step::Arrive { server, primary, was_primary: false }, Step::Promote(server)]);
             moves.push(vec![follow, catch_up, Step::Request(primary), catch_up]);
             moves.push(vec![Step::Restart { server, from_dump: true, primary: Some(primary) }, catch_up]);
         }
@@ -105,6 +109,7 @@ pub(super) fn walk(size: usize, seeds: u64, without: Option<Rule>) -> Findings {
         }
 
         findings.answered += world.answered();
+        findings.reclaims += world.reclaims;
     }
 
     findings
@@ -129,7 +134,9 @@ impl Dice {
         let follow = Step::Follow { replica: server, primary: other };
 
         match self.below(100) {
-            0..12 => vec![Step::Request(server)],
+            0..7 => vec![Step::Request(server)],
+            7..8 => vec![Step::RequestLong(server)],
+            8..12 => vec![Step::Renew(server)],
             12..24 => vec![Step::CatchUp(server)],
             24..27 => vec![Step::Connect(server)],
             27..33 => vec![Step::Receive(server, self.below(3))],
@@ -147,12 +154,13 @@ impl Dice {
                 vec![Step::Restart { server, from_dump: self.below(3) > 0, primary }]
             }
             89..90 => vec![Step::Pause(server)],
-            90..97 => vec![Step::Wait],
+            90..96 => vec![Step::Wait],
+            96..98 => vec![Step::Age],
             _ => vec![Step::Expire],
         }
     }
 
-    /// A majority follows one server, which is asked for the lock. Single steps would rarely lead there in larger worlds.
+    /// A majority follows one server, which is asked for a grant and a renewal. Single steps would rarely lead there in larger worlds.
     fn gather(&mut self, primary: usize, size: usize) -> Vec<Step> {
         let mut replicas: Vec<usize> = (0..size).filter(|replica| *replica != primary).collect();
         while replicas.len() > size / 2 {
@@ -162,7 +170,8 @@ impl Dice {
         let mut steps = vec![Step::Promote(primary)];
         steps.extend(replicas.iter().map(|replica| Step::Follow { replica: *replica, primary }));
         steps.extend(replicas.iter().map(|replica| Step::CatchUp(*replica)));
-        steps.push(Step::Request(primary));
+        steps.push(if self.below(8) == 0 { Step::RequestLong(primary) } else { Step::Request(primary) });
+        steps.extend((self.below(2) == 0).then_some(Step::Renew(primary)));
         steps.extend(replicas.iter().map(|replica| Step::CatchUp(*replica)));
         steps
     }

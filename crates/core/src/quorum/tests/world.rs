@@ -1,15 +1,21 @@
 //! A model of servers that replicate as Redis does, each with a real [`Quorum`]. Anybody may promote, repoint, cut off
 //! or restart any of them at any time, or replace one with a server of another group.
 //!
-//! All grants are for the same lock and last for `max-ttl`. A server that has a grant in its stream would respect it. So
-//! there are two holders when two running grants were answered, and neither server knew of the other one's.
+//! Each grant makes a new holder. A server would respect a running lease that it has on record, so two holders can have
+//! the same key only if neither was on record when the other was granted. The model has two holders when such a pair is
+//! valid at the same time, by the clients' clocks.
+//!
+//! A short lease lasts for `quarantine-time`. A long one is protected only for that time after each confirmed request.
 
-use crate::quorum::{Ack, Beacon, Link, LinkState, Quorum, Rule, Settings};
+use crate::quorum::rule::Rule;
+use crate::quorum::{Ack, Beacon, Link, LinkState, Quorum, Settings};
 use crate::time::Millis;
+use core::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::vec::Vec;
 
-const MAX_TTL: u64 = 60_000;
+const QUARANTINE_TIME: u64 = 60_000;
+const MAX_TTL: u64 = 10 * QUARANTINE_TIME;
 
 /// A server's address is one byte: its index.
 static ADDRESSES: [u8; 8] = [0, 1, 2, 3, 4, 5, 6, 7];
@@ -19,6 +25,12 @@ static ADDRESSES: [u8; 8] = [0, 1, 2, 3, 4, 5, 6, 7];
 pub(super) enum Step {
     /// A client asks for the lock.
     Request(usize),
+    /// The same, with a lease of `max-ttl`.
+    RequestLong(usize),
+    /// The newest holder that is still valid renews its lease, or in a quarantine reclaims it.
+    Renew(usize),
+    /// The same by a faulty client: the newest holder that was ever answered, even if its lease has ended.
+    RenewLate(usize),
     /// The replica connects, gets all of the stream and acknowledges it, until nothing is left to do.
     CatchUp(usize),
     /// The replica connects. In a full sync it has not loaded the snapshot yet.
@@ -53,13 +65,23 @@ pub(super) enum Step {
     Pause(usize),
     /// Some time passes, enough for a timeout of the rules.
     Wait,
-    /// So much time passes that every lease and every quarantine is over.
+    /// Two thirds of a short lease pass.
+    Age,
+    /// So much time passes that every short lease and every quarantine is over.
     Expire,
+}
+
+/// A grant or a renewal, as it is recorded and answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Lease {
+    holder: usize,
+    sent: u64,
+    ends: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Entry {
-    Grant(usize),
+    Lease(Lease),
     Beacon(Beacon),
 }
 
@@ -79,6 +101,16 @@ impl Stream {
         is_within((self.id, self.entries.len())) || self.previous.is_some_and(is_within)
     }
 
+    /// The holders whose leases run according to this stream.
+    fn holders(&self, now: u64) -> Vec<usize> {
+        let running = |entry: &Entry| match entry {
+            Entry::Lease(lease) if lease.ends > now => Some(lease.holder),
+            _ => None,
+        };
+
+        self.entries.iter().filter_map(running).collect()
+    }
+
     fn take_id(&mut self, id: u32) {
         self.previous = Some((self.id, self.entries.len()));
         self.id = id;
@@ -96,7 +128,7 @@ struct Connection {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Server {
-    quorum: Quorum<usize>,
+    quorum: Quorum<Lease>,
     stream: Stream,
     dump: Stream,
     primary: Option<usize>,
@@ -106,19 +138,42 @@ struct Server {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Grant {
-    ends: u64,
-    /// The grants that its server had.
+struct Holder {
+    ttl: u64,
+    /// The holders that were on record at its grant.
     known: Vec<usize>,
-    is_answered: bool,
+    /// The last lease that its client was told of.
+    answered: Option<Lease>,
+}
+
+impl Holder {
+    fn is_valid(&self, now: u64) -> bool {
+        self.answered.is_some_and(|lease| lease.ends > now)
+    }
+
+    fn is_protected(&self, now: u64) -> bool {
+        self.answered.is_some_and(|lease| lease.sent + QUARANTINE_TIME > now)
+    }
+}
+
+/// The primary and a replica of another, healthy group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct OtherGroup {
+    servers: Rc<[Server]>,
+}
+
+/// It never changes, so hashing it would only slow the search.
+impl Hash for OtherGroup {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct World {
     servers: Vec<Server>,
-    /// The primary and a replica of another, healthy group.
-    other_group: Rc<[Server]>,
-    grants: Vec<Grant>,
+    other_group: OtherGroup,
+    holders: Vec<Holder>,
+    /// How many renewals were answered in a quarantine.
+    pub(super) reclaims: usize,
     now: u64,
     last_id: u32,
     without: Option<Rule>,
@@ -130,8 +185,9 @@ impl World {
     pub(super) fn new(size: usize, without: Option<Rule>) -> Self {
         let mut world = Self {
             servers: Vec::new(),
-            other_group: Rc::new([]),
-            grants: Vec::new(),
+            other_group: OtherGroup { servers: Rc::new([]) },
+            holders: Vec::new(),
+            reclaims: 0,
             now: 0,
             last_id: 0,
             without,
@@ -159,7 +215,7 @@ impl World {
             connections: Vec::new(),
             ..server.clone()
         };
-        world.other_group = world.servers[..2].iter().map(in_other_group).collect();
+        world.other_group.servers = world.servers[..2].iter().map(in_other_group).collect();
 
         world
     }
@@ -168,8 +224,12 @@ impl World {
         self.servers.len()
     }
 
-    pub(super) fn quorum(&self, server: usize) -> &Quorum<usize> {
+    pub(super) fn quorum(&self, server: usize) -> &Quorum<Lease> {
         &self.servers[server].quorum
+    }
+
+    pub(super) fn configure(&mut self, server: usize, settings: Settings) {
+        self.servers[server].quorum.configure(settings, false);
     }
 
     pub(super) fn now(&self) -> Millis {
@@ -178,12 +238,15 @@ impl World {
 
     /// How many grants were answered.
     pub(super) fn answered(&self) -> usize {
-        self.grants.iter().filter(|grant| grant.is_answered).count()
+        self.holders.iter().filter(|holder| holder.answered.is_some()).count()
     }
 
     pub(super) fn play(&mut self, step: Step) {
         match step {
-            Step::Request(server) => self.request(server),
+            Step::Request(server) => self.request(server, QUARANTINE_TIME),
+            Step::RequestLong(server) => self.request(server, MAX_TTL),
+            Step::Renew(server) => self.renew(server, Holder::is_valid),
+            Step::RenewLate(server) => self.renew(server, |holder, _| holder.answered.is_some()),
             Step::CatchUp(replica) => self.catch_up(replica),
             Step::Connect(replica) => _ = self.connect(replica),
             Step::Receive(replica, count) => self.receive(replica, count),
@@ -200,7 +263,8 @@ impl World {
                 self.work(server);
             }
             Step::Wait => self.pass(2_000),
-            Step::Expire => self.pass(2 * MAX_TTL),
+            Step::Age => self.pass(2 * QUARANTINE_TIME / 3),
+            Step::Expire => self.pass(2 * QUARANTINE_TIME),
         }
     }
 
@@ -210,9 +274,13 @@ impl World {
     }
 
     fn start(&mut self, size: usize, dump: Stream, primary: Option<usize>) -> Server {
-        let settings = Settings { replicas: u8::try_from(size - 1).unwrap(), max_ttl: MAX_TTL };
+        let settings = Settings {
+            replicas: u8::try_from(size - 1).unwrap(),
+            max_ttl: MAX_TTL,
+            quarantine_time: QUARANTINE_TIME,
+        };
         let mut quorum = Quorum::new(settings, primary.is_none());
-        quorum.without = self.without;
+        quorum.rules.without = self.without;
 
         let mut stream = dump.clone();
         if primary.is_none() || dump.entries.is_empty() || quorum.needs_full_sync_after_start() {
@@ -240,7 +308,7 @@ impl World {
 
     fn arrive(&mut self, server: usize, primary: usize, was_primary: bool) {
         self.disconnect_replicas(server);
-        self.servers[server] = self.other_group[usize::from(!was_primary)].clone();
+        self.servers[server] = self.other_group.servers[usize::from(!was_primary)].clone();
         self.follow(server, primary);
     }
 
@@ -256,7 +324,7 @@ impl World {
         server.primary = None;
         server.is_connected = false;
         server.stream.take_id(id);
-        server.quorum.promoted();
+        server.quorum.promoted(Millis(self.now), false);
 
         self.work(index);
     }
@@ -375,19 +443,39 @@ impl World {
         }
     }
 
-    fn request(&mut self, index: usize) {
-        let server = &mut self.servers[index];
+    fn request(&mut self, index: usize, ttl: u64) {
+        let server = &self.servers[index];
         if server.is_paused || server.quorum.admit(Millis(self.now)).is_err() {
             return;
         }
 
-        let grant_of = |entry: &Entry| if let Entry::Grant(grant) = entry { Some(*grant) } else { None };
-        let known = server.stream.entries.iter().filter_map(grant_of).collect();
+        self.holders.push(Holder { ttl, known: server.stream.holders(self.now), answered: None });
+        self.write_lease(index, self.holders.len() - 1);
+    }
 
-        server.stream.entries.push(Entry::Grant(self.grants.len()));
-        server.quorum.hold(self.grants.len());
-        self.grants.push(Grant { ends: self.now + MAX_TTL, known, is_answered: false });
+    /// A client reclaims when its renewal gets QUARANTINE, so only the check for reclaims matters.
+    fn renew(&mut self, index: usize, wants_to: impl Fn(&Holder, u64) -> bool) {
+        let server = &self.servers[index];
+        if server.is_paused || server.quorum.admit_reclaim().is_err() {
+            return;
+        }
 
+        let on_record = server.stream.holders(self.now).into_iter();
+        if let Some(holder) = on_record.filter(|holder| wants_to(&self.holders[*holder], self.now)).max() {
+            // A faulty client believes in a lease that has ended.
+            let answered = self.holders[holder].answered.as_mut().unwrap();
+            answered.ends = answered.ends.max(self.now + 1);
+
+            self.write_lease(index, holder);
+        }
+    }
+
+    fn write_lease(&mut self, index: usize, holder: usize) {
+        let lease = Lease { holder, sent: self.now, ends: self.now + self.holders[holder].ttl };
+        let server = &mut self.servers[index];
+
+        server.stream.entries.push(Entry::Lease(lease));
+        server.quorum.hold(lease);
         self.work(index);
     }
 
@@ -427,8 +515,9 @@ impl World {
             let beacon = if server.is_paused { None } else { server.quorum.take_beacon(now) };
             server.stream.entries.extend(beacon.map(Entry::Beacon));
 
-            for grant in round.confirmed {
-                self.answer(grant);
+            let is_in_quarantine = server.quorum.quarantine(now).is_some();
+            for lease in round.confirmed {
+                self.answer(lease, is_in_quarantine);
             }
 
             if beacon.is_none() {
@@ -437,16 +526,33 @@ impl World {
         }
     }
 
-    fn answer(&mut self, index: usize) {
-        let grant = &self.grants[index];
+    fn answer(&mut self, lease: Lease, is_in_quarantine: bool) {
+        let now = self.now;
+        let holder = &mut self.holders[lease.holder];
+        let is_renewal = holder.answered.is_some();
 
-        let is_rival = |(other_index, other): (usize, &Grant)| {
-            let both_run = other.is_answered && other.ends > self.now && grant.ends > self.now;
-            both_run && !grant.known.contains(&other_index) && !other.known.contains(&index)
+        // A renewal counts only if its reply arrives before the old deadline.
+        if is_renewal && !holder.is_valid(now) {
+            return;
+        }
+        if holder.answered.is_none_or(|answered| answered.sent <= lease.sent) {
+            holder.answered = Some(lease);
+        }
+        self.reclaims += usize::from(is_renewal && is_in_quarantine);
+
+        let holder = &self.holders[lease.holder];
+        let is_rival = |(index, other): (usize, &Holder)| {
+            let may_share_key = index != lease.holder
+                && !holder.known.contains(&index)
+                && !other.known.contains(&lease.holder);
+
+            // Once a long lease was lost and its protection has ended, renewals of both holders may go on.
+            let is_guaranteed = !is_renewal || holder.ttl.max(other.ttl) <= QUARANTINE_TIME;
+
+            may_share_key && is_guaranteed && holder.is_protected(now) && other.is_protected(now)
         };
 
-        self.has_two_holders |= self.grants.iter().enumerate().any(is_rival);
-        self.grants[index].is_answered = true;
+        self.has_two_holders |= self.holders.iter().enumerate().any(is_rival);
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::ffi::key::Content;
 use crate::ffi::string::{OwnedStr, decimal};
 use crate::ffi::{OpenKey, detached};
-use crate::keyspace::restore;
 use crate::reply::{self, Error, Reply};
+use crate::shared::tracker;
 use redislock_core::{DeliveredOutcome, Delivery, Engine, Key, Lease, MailboxId, Millis, Read, RequestId};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -23,7 +23,7 @@ fn name_of(MailboxId(number): MailboxId) -> String {
     format!("{}{number}", *PREFIX)
 }
 
-/// The reply to a read. It must be sent at once: it counts as shown, and its lease times are those of this moment.
+/// The reply to a read. It must be sent at once: its grants count as shown, and its lease times are computed now.
 pub(crate) fn answer(engine: &mut Engine, read: Read, now: Millis) -> Result<Reply, Error> {
     let delivery = engine.deliver(read, now, lease_of)?;
     Ok(reply_with(read.mailbox, delivery))
@@ -62,7 +62,7 @@ fn describe(RequestId(request): RequestId, outcome: DeliveredOutcome) -> Reply {
     Reply::Array(fields)
 }
 
-/// The lease of an owner at a key of any database. Nothing expires by this look.
+/// The lease of an owner at a key of any database. Looking it up expires nothing.
 pub(crate) fn lease_of(key: Key<'_>, owner: &[u8]) -> Option<Lease> {
     let name = OwnedStr::new(key.name);
 
@@ -71,8 +71,8 @@ pub(crate) fn lease_of(key: Key<'_>, owner: &[u8]) -> Option<Lease> {
 
         match OpenKey::for_peeking(ctx, name.as_str()).content() {
             Content::Lock(lock) => lock.get(owner).copied(),
-            // The server may have evicted the lock a moment ago. Then it is about to come back.
-            Content::Empty => restore::peek(key)?.get(owner).copied(),
+            // The server may have evicted the lock a moment ago. Then it is about to be restored.
+            Content::Empty => tracker().missing().peek(key)?.get(owner).copied(),
             Content::Other => None,
         }
     })

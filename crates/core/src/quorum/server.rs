@@ -1,0 +1,463 @@
+//! The state of one server, and the events that change it: starts, changes of role, loads and beacons.
+
+use super::beacon::Beacon;
+use super::quarantine::{Cause, Loaded, Notice, Quarantine, Running, after_on_any_clock};
+use super::rule::{Rule, Rules};
+use super::terms::Settings;
+use crate::time::{Millis, Offset};
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+/// One server's part in the [rules](super). `T` is a reply that waits for the replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Quorum<T> {
+    pub(super) settings: Settings,
+    /// The setting `quarantine`.
+    is_quarantine_on: bool,
+    /// Whether a quarantine applies without that setting, because the previous primary had the setting `replicas`.
+    is_quarantine_imposed: bool,
+    pub(super) role: Role,
+    /// The last beacon of this replica's primary. A promoted server keeps it until it has a majority.
+    pub(super) heard: Option<Beacon>,
+    /// Until when the previous primary's `quarantine-time` protects the leases that it has granted.
+    pub(super) earlier_leases_end: Millis,
+    /// Whether this replica has had a full sync, and no complete beacon since.
+    is_unproven: bool,
+    pub(super) quarantine: Quarantine,
+    pub(super) replicas: Replicas,
+    pub(super) is_beacon_due: bool,
+    pub(super) waiting: VecDeque<Waiting<T>>,
+    /// When the oldest reply was found overdue.
+    pub(super) overdue_since: Option<Millis>,
+    pub(super) rules: Rules,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Role {
+    Replica,
+    /// A primary that has had no majority yet. With a cause, a quarantine begins when it has one.
+    Candidate(Option<Cause>),
+    /// The promoted one of two servers, until the other one follows it.
+    Alone,
+    /// A primary that has had a majority.
+    Established,
+}
+
+/// What a primary knows about its replicas. A change of role resets it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Replicas {
+    /// The addresses of all connections.
+    pub(super) connected: Vec<Box<[u8]>>,
+    /// The addresses of the replicas that are online.
+    pub(super) online: Vec<Box<[u8]>>,
+    pub(super) unproven: Vec<Box<[u8]>>,
+    /// Since when there is a majority only with unproven replicas.
+    pub(super) doubtful_since: Option<Millis>,
+    /// Whether replies have timed out, and no majority has acknowledged since.
+    pub(super) is_stalled: bool,
+    pub(super) probe: Probe,
+}
+
+/// An offset that is later than the last promotion, full sync and timeout. The replicas that acknowledge it show whether
+/// the primary has a majority, and whether it may have lost grants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Probe {
+    /// No probe is needed.
+    #[default]
+    None,
+    /// It will be the end of the next beacon.
+    Due,
+    /// That beacon is written, and the next round learns its offset.
+    Written,
+    At(u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiting<T> {
+    pub(super) reply: T,
+    /// `None` until the next round: the server adds a command's writes to the stream only after the command.
+    pub(super) stamp: Option<Stamp>,
+}
+
+/// The offset that a reply waits for, and since when.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Stamp {
+    pub(super) offset: u64,
+    pub(super) at: Millis,
+}
+
+/// What happens to the server.
+impl<T> Quorum<T> {
+    /// A server that is starting, as a primary or as a replica.
+    pub fn new(settings: Settings, is_primary: bool) -> Self {
+        let mut quorum = Self {
+            settings,
+            is_quarantine_on: false,
+            is_quarantine_imposed: false,
+            role: Role::Replica,
+            heard: None,
+            earlier_leases_end: Millis::default(),
+            is_unproven: false,
+            quarantine: Quarantine::default(),
+            replicas: Replicas::default(),
+            is_beacon_due: false,
+            waiting: VecDeque::new(),
+            overdue_since: None,
+            rules: Rules::default(),
+        };
+
+        if is_primary {
+            quorum.set_role(Role::Candidate(Some(Cause::Start)));
+        }
+
+        quorum
+    }
+
+    /// Applies the settings, and the setting `quarantine`. Returns the replies that fail.
+    pub fn configure(&mut self, settings: Settings, is_quarantine_on: bool) -> Vec<T> {
+        let previous = core::mem::replace(&mut self.settings, settings);
+        self.is_quarantine_on = is_quarantine_on;
+
+        if previous != settings {
+            self.send_beacon_if_used();
+        }
+        if previous.replicas == settings.replicas || !self.is_primary() {
+            return Vec::new();
+        }
+
+        if !self.has_replicas() {
+            self.quarantine.clear();
+        }
+
+        // Majorities of different counts need not overlap. Even without the setting, a beacon must void the last one.
+        let failed = self.set_role(Role::Candidate(Some(Cause::Start)));
+        self.is_beacon_due = true;
+        failed
+    }
+
+    /// The server has its settings, and will load its files next.
+    pub fn started(&mut self, now: Millis) -> Option<Notice> {
+        if !self.has_only_quarantine() {
+            return None;
+        }
+
+        let length = self.settings.quarantine_time;
+        self.set_quarantine(now, length, Cause::Start);
+        Some(Notice::Started(length))
+    }
+
+    /// This replica has become a primary. A planned failover has waited until it had the whole stream.
+    pub fn promoted(&mut self, now: Millis, was_planned: bool) -> Option<Notice> {
+        let is_complete = self.is_complete() || !self.rules.has(Rule::PromotionNeedsBeacon);
+
+        self.set_role(match is_complete {
+            true if self.settings.replicas == 1 => Role::Alone,
+            true => Role::Candidate(None),
+            false => Role::Candidate(Some(Cause::Promotion)),
+        });
+
+        if self.has_replicas() { None } else { self.promoted_without_replicas(now, was_planned) }
+    }
+
+    fn promoted_without_replicas(&mut self, now: Millis, was_planned: bool) -> Option<Notice> {
+        let previous = self.heard.map(|beacon| beacon.settings).unwrap_or_default();
+        let own_length = if self.is_quarantine_on { self.settings.quarantine_time } else { 0 };
+        let length = own_length.max(previous.quarantine_time);
+
+        // The clients count on a guarantee that this server can't keep in another way.
+        self.is_quarantine_imposed = previous.replicas > 0;
+
+        if self.is_quarantine_imposed {
+            self.set_quarantine(now, length, Cause::Promotion);
+            return Some(Notice::Imposed(length));
+        }
+        if !self.is_quarantine_on {
+            self.quarantine.clear();
+            return None;
+        }
+        if was_planned {
+            let left = self.quarantine.left_at_primary(now, length);
+            self.set_quarantine(now, left, Cause::Inherited);
+            return Some(Notice::Inherited(left));
+        }
+
+        self.set_quarantine(now, length, Cause::Promotion);
+        Some(Notice::Promoted(length))
+    }
+
+    /// This server was pointed to a primary, which may be that of another group. Returns the replies that fail.
+    pub fn follow(&mut self) -> Vec<T> {
+        self.is_quarantine_imposed = false;
+        self.quarantine.forget_primary();
+
+        if self.is_primary() {
+            self.heard = None;
+            return self.set_role(Role::Replica);
+        }
+
+        if self.rules.has(Rule::BeaconIsOfOnePrimary) {
+            self.distrust_beacon();
+        }
+        Vec::new()
+    }
+
+    /// This replica's link to its primary is up.
+    pub fn linked(&mut self, now: Millis) {
+        self.quarantine.linked(now.plus(self.settings.quarantine_time));
+    }
+
+    /// The server begins to replace its data, by a full sync or from a file. Returns the replies that fail.
+    pub fn loading(&mut self) -> Vec<T> {
+        self.heard = None;
+
+        if self.is_primary() {
+            return self.set_role(Role::Candidate(Some(Cause::Start)));
+        }
+
+        self.is_unproven = true;
+        Vec::new()
+    }
+
+    /// The load is over. An AOF that has every grant since the last quarantine needs no new one.
+    pub fn loaded(&mut self, source: Loaded, now: Millis, offset: Offset) -> Option<Notice> {
+        let stored_end = self.quarantine.loaded(source, offset)?;
+        if source != Loaded::SyncedAof || !self.has_only_quarantine() {
+            return None;
+        }
+
+        self.quarantine.resume(stored_end, offset);
+        Some(Notice::Resumed(offset.to_steady(stored_end).since(now)))
+    }
+
+    /// All keys of this cluster node were deleted. CLUSTER RESET does that when it turns a replica into an empty
+    /// primary, which can then be given any slot. Returns the replies that fail.
+    pub fn emptied(&mut self) -> Vec<T> {
+        match self.role {
+            Role::Replica => self.distrust_beacon(),
+            Role::Alone | Role::Candidate(None) => return self.set_role(Role::Candidate(Some(Cause::Start))),
+            // The replicas get the FLUSHALL, too, and need a new beacon.
+            Role::Established => self.send_beacon_if_used(),
+            Role::Candidate(Some(_)) => {}
+        }
+
+        Vec::new()
+    }
+
+    /// This replica has got a beacon.
+    pub fn hear(&mut self, beacon: Beacon, now: Millis) {
+        if self.is_primary() {
+            return;
+        }
+
+        self.heard = Some(beacon);
+        self.is_unproven &= !beacon.is_complete;
+        self.quarantine.set_primary_end(now.plus(beacon.quarantine));
+
+        let is_inherited = beacon.quarantine > 0 && self.rules.has(Rule::QuarantineIsInherited);
+        self.quarantine.inherit(is_inherited.then(|| after_on_any_clock(now, beacon.quarantine)));
+    }
+
+    /// An administrator says that no lost lease is still in use. Returns whether a quarantine was running.
+    pub fn end_quarantine(&mut self, now: Millis) -> bool {
+        let Some(running) = self.quarantine(now) else { return false };
+
+        self.set_quarantine(now, 0, running.cause);
+        true
+    }
+
+    /// A replica has come online. It may have restarted with other settings, and only a beacon can tell it so.
+    pub fn greet_replica(&mut self) {
+        self.send_beacon_if_used();
+    }
+
+    fn set_role(&mut self, role: Role) -> Vec<T> {
+        self.role = role;
+        self.replicas = Replicas::default();
+        self.is_beacon_due &= self.is_primary();
+
+        if self.is_primary() {
+            self.is_unproven = false;
+        }
+        if self.is_primary() && self.has_replicas() {
+            self.renew_probe();
+        }
+
+        self.take_waiting()
+    }
+
+    fn set_quarantine(&mut self, now: Millis, length: u64, cause: Cause) {
+        self.quarantine.set(now.plus(length), cause);
+        self.send_beacon_if_used();
+    }
+
+    /// The last beacon no longer proves that this replica has every grant. Its settings may still lengthen a quarantine.
+    fn distrust_beacon(&mut self) {
+        if let Some(beacon) = &mut self.heard {
+            beacon.is_complete = false;
+        }
+    }
+
+    /// A server without `replicas` and `quarantine` adds no beacons to its replication stream.
+    fn send_beacon_if_used(&mut self) {
+        self.is_beacon_due |= self.is_primary() && self.uses_quarantine();
+    }
+
+    pub(super) fn renew_probe(&mut self) {
+        self.replicas.probe = Probe::Due;
+        self.replicas.doubtful_since = None;
+        self.is_beacon_due = true;
+    }
+
+    pub(super) fn take_waiting(&mut self) -> Vec<T> {
+        self.overdue_since = None;
+        self.waiting.drain(..).map(|waiting| waiting.reply).collect()
+    }
+}
+
+/// The end of the quarantine in the server's files, in wall time. 0 stands for none.
+impl<T> Quorum<T> {
+    /// Whether there is an [`end_to_store`](Self::end_to_store).
+    pub fn has_end_to_store(&self) -> bool {
+        match self.is_primary() {
+            true => self.has_only_quarantine() && self.quarantine.unstored_end().is_some(),
+            false => self.quarantine.has_stored_end(),
+        }
+    }
+
+    /// What must be appended to the AOF. For a replica this is 0, since from now on its AOF may lack grants.
+    pub fn end_to_store(&self, offset: Offset) -> Option<u64> {
+        let end = self.quarantine.unstored_end().filter(|_| self.is_primary());
+        self.has_end_to_store().then(|| end.map_or(0, |end| offset.to_wall(end)))
+    }
+
+    /// The AOF or a dump has this end: it was just appended, or read.
+    pub fn set_stored_end(&mut self, end: u64) {
+        self.quarantine.set_stored_end(end);
+    }
+
+    /// The end that a dump must have.
+    pub fn stored_end(&self) -> u64 {
+        self.quarantine.stored_end()
+    }
+}
+
+/// What a replica must do.
+impl<T> Quorum<T> {
+    /// Whether a replica that has started from a file must get a full sync.
+    pub fn needs_full_sync_after_start(&self) -> bool {
+        self.has_replicas() && self.rules.has(Rule::FullSyncAfterStart)
+    }
+
+    /// Whether this replica must get a full sync from the next primary that it is pointed to.
+    pub fn needs_full_sync_from_next_primary(&self) -> bool {
+        self.is_unproven && self.settings.replicas >= 4 && self.rules.has(Rule::FullSyncWhileUnproven)
+    }
+
+    /// Whether this server may give a replica a full sync.
+    pub fn may_give_full_sync(&self) -> bool {
+        self.is_primary() || !self.has_replicas() || !self.rules.has(Rule::NoFullSyncFromReplica)
+    }
+}
+
+/// The state, for decisions and for INFO.
+impl<T> Quorum<T> {
+    /// The settings.
+    pub fn settings(&self) -> Settings {
+        self.settings
+    }
+
+    /// Whether the setting `replicas` is on.
+    pub fn has_replicas(&self) -> bool {
+        self.settings.replicas > 0
+    }
+
+    /// Whether this server goes into quarantine when it may have lost grants.
+    pub fn uses_quarantine(&self) -> bool {
+        self.has_replicas() || self.is_quarantine_on || self.is_quarantine_imposed
+    }
+
+    /// Whether it does that without the setting `replicas`.
+    pub fn has_only_quarantine(&self) -> bool {
+        self.uses_quarantine() && !self.has_replicas()
+    }
+
+    /// The running quarantine. With the setting `replicas`, a replica shows that of its primary.
+    pub fn quarantine(&self, now: Millis) -> Option<Running> {
+        let applies = self.has_replicas() || (self.is_primary() && self.uses_quarantine());
+        self.quarantine.running(now).filter(|_| applies)
+    }
+
+    /// Until when this primary makes no new holder. The time may be past.
+    pub fn quarantine_end(&self) -> Option<Millis> {
+        self.quarantine.end().filter(|_| self.uses_quarantine())
+    }
+
+    /// Whether this is a primary that can expect its replies to be confirmed.
+    pub fn has_majority(&self) -> bool {
+        match self.role {
+            Role::Replica | Role::Candidate(_) => false,
+            Role::Alone => true,
+            Role::Established => {
+                let proven = self.replicas.online.iter().filter(|address| self.is_proven(address));
+                proven.count() >= self.settings.needed() && !self.replicas.is_stalled
+            }
+        }
+    }
+
+    /// Whether this primary has more replicas than the setting says.
+    pub fn has_too_many_replicas(&self) -> bool {
+        self.replicas.online.len() > usize::from(self.settings.replicas)
+    }
+
+    /// Whether this is the promoted one of two servers, which grants without a replica.
+    pub fn is_alone(&self) -> bool {
+        self.role == Role::Alone
+    }
+
+    /// Whether this is a primary that waits for its first majority.
+    pub fn is_candidate(&self) -> bool {
+        self.has_replicas() && matches!(self.role, Role::Candidate(_))
+    }
+
+    /// Whether the promotion of this replica, or of an up-to-date replica of this primary, would need no quarantine of
+    /// its own.
+    pub fn is_complete(&self) -> bool {
+        if !self.is_primary() {
+            let is_valid =
+                |beacon: Beacon| beacon.is_complete && beacon.settings.replicas == self.settings.replicas;
+            return self.heard.is_some_and(is_valid);
+        }
+
+        self.role == Role::Established && self.replicas.unproven.is_empty() && !self.has_too_many_replicas()
+    }
+
+    /// The last beacon that this replica has got from a primary.
+    pub fn heard(&self) -> Option<Beacon> {
+        self.heard.filter(|_| !self.is_primary())
+    }
+
+    /// How many replicas are online.
+    pub fn online(&self) -> usize {
+        self.replicas.online.len()
+    }
+
+    /// How many replicas are unproven.
+    pub fn unproven(&self) -> usize {
+        self.replicas.unproven.len()
+    }
+
+    /// The replies that wait, oldest first.
+    pub fn waiting(&self) -> impl ExactSizeIterator<Item = &T> {
+        self.waiting.iter().map(|waiting| &waiting.reply)
+    }
+
+    /// Whether this server is a primary.
+    pub fn is_primary(&self) -> bool {
+        self.role != Role::Replica
+    }
+
+    pub(super) fn is_proven(&self, address: &[u8]) -> bool {
+        self.replicas.unproven.iter().all(|unproven| **unproven != *address)
+    }
+}

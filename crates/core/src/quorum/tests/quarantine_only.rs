@@ -1,0 +1,209 @@
+//! A model of `quarantine yes` without the setting `replicas`: one primary at a time, and a replica that may lag.
+//!
+//! All short histories are tried. In none may a server grant while a lease runs that it has lost.
+
+use crate::quorum::{Loaded, Quorum, Settings};
+use crate::time::{Millis, Offset};
+use std::collections::HashSet;
+use std::vec;
+use std::vec::Vec;
+
+const QUARANTINE_TIME: u64 = 1_000;
+const SETTINGS: Settings = Settings { replicas: 0, max_ttl: 60_000, quarantine_time: QUARANTINE_TIME };
+const OFFSET: Offset = Offset(1_000_000);
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Grant,
+    /// The replica gets all that the primary has.
+    Sync,
+    /// The primary crashes, and starts from an AOF that was synced before each reply, or else without data.
+    Restart {
+        has_aof: bool,
+    },
+    /// The two servers change roles. A planned failover syncs first.
+    FailOver {
+        is_planned: bool,
+    },
+    /// The primary crashes. The replica crashes, too, and is started as the primary from its AOF.
+    StartReplicaAsPrimary,
+    /// Two thirds of a lease pass.
+    Age,
+}
+
+const STEPS: [Step; 8] = [
+    Step::Grant,
+    Step::Sync,
+    Step::Restart { has_aof: true },
+    Step::Restart { has_aof: false },
+    Step::FailOver { is_planned: true },
+    Step::FailOver { is_planned: false },
+    Step::StartReplicaAsPrimary,
+    Step::Age,
+];
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Server {
+    quorum: Quorum<()>,
+    /// The grants that it has, by their index in [`World::deadlines`].
+    grants: Vec<usize>,
+    /// The last end of a quarantine in its AOF.
+    end_in_aof: u64,
+}
+
+impl Server {
+    fn start(now: Millis, is_primary: bool, aof: Option<&Self>) -> Self {
+        let mut quorum = Quorum::new(SETTINGS, is_primary);
+        quorum.configure(SETTINGS, true);
+        quorum.started(now);
+
+        let Some(aof) = aof else { return Self { quorum, grants: Vec::new(), end_in_aof: 0 } };
+
+        quorum.loading();
+        quorum.set_stored_end(aof.end_in_aof);
+        quorum.loaded(Loaded::SyncedAof, now, OFFSET);
+        Self { quorum, ..aof.clone() }
+    }
+
+    fn write_aof(&mut self) {
+        if let Some(end) = self.quorum.end_to_store(OFFSET) {
+            self.end_in_aof = end;
+            self.quorum.set_stored_end(end);
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct World {
+    primary: Server,
+    replica: Server,
+    deadlines: Vec<Millis>,
+    now: Millis,
+    has_two_holders: bool,
+}
+
+impl World {
+    /// Both servers run, and the quarantine of their start is over.
+    fn new() -> Self {
+        let now = Millis(1);
+        let mut world = Self {
+            primary: Server::start(now, true, None),
+            replica: Server::start(now, false, None),
+            deadlines: Vec::new(),
+            now,
+            has_two_holders: false,
+        };
+
+        for step in [Step::Age, Step::Age, Step::Sync] {
+            world.play(step);
+        }
+        world
+    }
+
+    fn play(&mut self, step: Step) {
+        let Millis(now) = self.now;
+
+        match step {
+            Step::Grant if self.is_in_quarantine() => {}
+            Step::Grant => {
+                let is_lost = |(grant, deadline): (usize, &Millis)| {
+                    *deadline > self.now && !self.primary.grants.contains(&grant)
+                };
+                self.has_two_holders |= self.deadlines.iter().enumerate().any(is_lost);
+
+                self.primary.grants.push(self.deadlines.len());
+                self.deadlines.push(Millis(now + QUARANTINE_TIME));
+            }
+            Step::Sync => self.sync(),
+            Step::Restart { has_aof } => {
+                self.primary = Server::start(self.now, true, has_aof.then_some(&self.primary));
+            }
+            Step::FailOver { is_planned } => {
+                if is_planned {
+                    self.sync();
+                }
+
+                std::mem::swap(&mut self.primary, &mut self.replica);
+                self.replica.quorum.follow();
+                self.primary.quorum.promoted(self.now, is_planned);
+            }
+            Step::StartReplicaAsPrimary => {
+                let primary = Server::start(self.now, true, Some(&self.replica));
+                self.replica = Server::start(self.now, false, Some(&self.primary));
+                self.primary = primary;
+            }
+            Step::Age => self.now = Millis(now + 2 * QUARANTINE_TIME / 3),
+        }
+
+        self.primary.write_aof();
+        self.replica.write_aof();
+    }
+
+    /// A full sync that becomes the base of the replica's AOF, as on Valkey.
+    fn sync(&mut self) {
+        let replica = &mut self.replica;
+        replica.grants.clone_from(&self.primary.grants);
+        replica.end_in_aof = self.primary.quorum.stored_end();
+
+        replica.quorum.loading();
+        replica.quorum.set_stored_end(replica.end_in_aof);
+        replica.quorum.loaded(Loaded::FullSync, self.now, OFFSET);
+        replica.quorum.linked(self.now);
+
+        self.primary.quorum.greet_replica();
+        replica.quorum.hear(self.primary.quorum.take_beacon(self.now).unwrap(), self.now);
+        replica.write_aof();
+    }
+
+    fn is_in_quarantine(&self) -> bool {
+        self.primary.quorum.quarantine(self.now).is_some()
+    }
+}
+
+#[test]
+fn no_short_history_grants_beside_a_lost_lease() {
+    let mut seen = HashSet::new();
+    let mut frontier = vec![(World::new(), Vec::new())];
+
+    for _ in 0..8 {
+        let mut next = Vec::new();
+
+        for (world, history) in &frontier {
+            for step in STEPS {
+                let mut world = world.clone();
+                let history = [history, &[step][..]].concat();
+
+                world.play(step);
+                assert!(!world.has_two_holders, "{history:?}");
+
+                if seen.insert(world.clone()) {
+                    next.push((world, history));
+                }
+            }
+        }
+
+        frontier = next;
+    }
+
+    assert!(
+        seen.iter().filter(|world| world.deadlines.len() > 1).count() > 1_000,
+        "too few histories have grants"
+    );
+}
+
+#[test]
+fn only_what_may_lose_a_grant_costs_a_quarantine() {
+    let costs_quarantine = |step| {
+        let mut world = World::new();
+        world.play(Step::Grant);
+        world.play(step);
+        world.is_in_quarantine()
+    };
+
+    assert!(!costs_quarantine(Step::Restart { has_aof: true }));
+    assert!(!costs_quarantine(Step::FailOver { is_planned: true }));
+
+    assert!(costs_quarantine(Step::Restart { has_aof: false }));
+    assert!(costs_quarantine(Step::FailOver { is_planned: false }));
+    assert!(costs_quarantine(Step::StartReplicaAsPrimary));
+}

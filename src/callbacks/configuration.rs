@@ -1,0 +1,55 @@
+//! Checks the settings and puts them into force: when the module is loaded, and after CONFIG SET.
+
+use crate::ffi::{Ctx, inner_call};
+use crate::server::{cluster, links, settings};
+use crate::shared::{clock, is_primary};
+use crate::{logging, state};
+use redislock_core::{Fault, Outcome};
+
+/// The module is being loaded, and has its settings.
+pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
+    // Such a replica may lack locks, and a cluster has no way to give it a full sync.
+    if settings::REPLICAS.is_on() && cluster::is_enabled() && !is_primary() {
+        return Err(
+            "with the setting replicas, a replica in a cluster must load the module at its start".to_owned()
+        );
+    }
+
+    apply(ctx)?;
+
+    state::with(|state| {
+        if state.quorum.needs_full_sync_after_start() {
+            state.schedule_full_sync();
+        }
+        logging::quarantine_changed(ctx, state.quorum.started(clock().now()));
+    });
+    Ok(())
+}
+
+/// Checks the settings, and passes them to the engine and the quorum.
+pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
+    let mut state = state::borrow().ok_or("another LOCK command runs")?;
+    let previous = state.quorum.settings();
+    let current = settings::of_quorum();
+
+    settings::check_together(state.arguments)?;
+    if current.replicas > 0 && inner_call::send(ctx, c"ROLE", &[]).is_none() {
+        return Err("the setting replicas needs the command ROLE, which this server hides".to_owned());
+    }
+
+    let engine = &mut state.engine;
+    engine.max_waiters = usize::try_from(settings::MAX_WAITERS.get()).unwrap_or(usize::MAX);
+    engine.log.max_len = usize::try_from(settings::LOG_MAX_LEN.get()).unwrap_or(usize::MAX);
+    engine.log.long_wait = Some(settings::LOG_WAIT.get()).filter(|wait| *wait > 0);
+
+    let failed = state.quorum.configure(current, settings::QUARANTINE.is_on());
+    state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock().now());
+
+    if previous.replicas != current.replicas {
+        state.majority.full_syncs = links::full_syncs(ctx);
+        state.schedule_survey();
+    }
+
+    state.update_command_filter();
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Passes the messages of callbacks to the engine.
+//!
+//! A callback must not write: its write would become part of the command that is running. So a message only changes the
+//! engine's memory, and the drain writes afterwards. While a command has borrowed the state, messages wait in the inbox.
+
+use crate::logging;
+use crate::message::Message;
+use crate::shared::{clock, inbox, timers};
+use crate::state::{self, State};
+use crate::waiting::clients::Subject;
+use redislock_core::Millis;
+
+/// Applies a message, and schedules a drain if that leaves something to do. In the middle of a command, the message
+/// waits for its end.
+pub(crate) fn submit(message: Message) {
+    let Some(mut state) = state::borrow() else { return postpone(message) };
+    let now = clock().now();
+
+    state.apply(message, now);
+    logging::resolve_clients(&mut state.engine.log);
+
+    if state.engine.has_work(now) || state.clients.has_due() {
+        timers().drain_before_sleep();
+    }
+}
+
+/// Keeps a message until the next command or drain.
+pub(crate) fn postpone(message: Message) {
+    inbox().push(message);
+}
+
+/// Takes the postponed messages out, oldest first.
+pub(crate) fn take_postponed() -> Vec<Message> {
+    std::mem::take(&mut *inbox())
+}
+
+impl State {
+    /// Applies a message to the engine and the blocked clients. This writes to no key.
+    pub(crate) fn apply(&mut self, message: Message, now: Millis) {
+        match message {
+            Message::Deferred(event) => self.engine.defer(event),
+            Message::Removed { key, lock, cause } => self.engine.removed(now, key.as_key(), &lock, cause),
+            Message::Restored { key, lock, is_evicted } => {
+                self.engine.restored(now, key.as_key(), &lock, is_evicted);
+            }
+            Message::Swapped(one, other) => self.engine.swapped(one, other),
+            Message::Disconnected(connection) => {
+                // Its mailboxes now expire sooner, and the drain sets the timer for that.
+                if self.engine.mailboxes_mut().disconnected(connection, now) {
+                    timers().drain_before_sleep();
+                }
+            }
+            Message::Undelivered(completion) => self.engine.undo_unless_shown(completion),
+            Message::Gone(client) => {
+                let subject = self.clients.gone(client);
+                self.withdraw(subject, now);
+            }
+            Message::Answered(client) => {
+                let subject = self.clients.answered_otherwise(client);
+                self.withdraw(subject, now);
+            }
+        }
+    }
+
+    /// Removes the request of a client that no longer waits. A read needs no clean-up: it sends nothing when it ends.
+    fn withdraw(&mut self, subject: Option<Subject>, now: Millis) {
+        if let Some(Subject::Request(id)) = subject {
+            self.engine.forget(id, now);
+        }
+    }
+}

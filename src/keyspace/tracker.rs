@@ -1,0 +1,46 @@
+//! What the module remembers about locks that have left their keys.
+
+use super::missing::MissingLocks;
+use super::removal::Removals;
+use crate::ffi::OpenKey;
+use crate::ffi::main_thread::MainThread;
+use std::cell::RefMut;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Opening or deleting a key can make the server call the module, which then uses this. So hold no borrow of a part
+/// while you do either.
+pub(crate) struct Tracker {
+    missing: MainThread<MissingLocks>,
+    removals: MainThread<Removals>,
+    is_deleting: AtomicBool,
+}
+
+impl Tracker {
+    pub(crate) const fn new() -> Self {
+        Self {
+            missing: MainThread::new(MissingLocks::new()),
+            removals: MainThread::new(Removals::new()),
+            is_deleting: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn missing(&self) -> RefMut<'_, MissingLocks> {
+        self.missing.borrow()
+    }
+
+    pub(crate) fn removals(&self) -> RefMut<'_, Removals> {
+        self.removals.borrow()
+    }
+
+    /// Deletes a key whose last holder is gone, so that it is not reported as a broken lock.
+    pub(crate) fn delete(&self, key: &mut OpenKey<'_>) {
+        self.is_deleting.store(true, Ordering::Relaxed);
+        key.remove();
+        self.is_deleting.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether [`delete`](Self::delete) is running.
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.is_deleting.load(Ordering::Relaxed)
+    }
+}

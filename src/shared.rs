@@ -1,0 +1,72 @@
+//! The state that callbacks need while [`State`](crate::state::State) is borrowed.
+//!
+//! A command borrows `State` until it ends, and the server can call the module in the middle of it: opening an expired
+//! key deletes that key, and the server reports the deletion at once. Such a callback needs the time and the role, must
+//! remember what has happened, and must set a timer to deal with it. So each of these parts is borrowed on its own,
+//! and only for a moment.
+
+use crate::ffi::main_thread::MainThread;
+use crate::ffi::{Ctx, detached};
+use crate::keyspace::Tracker;
+use crate::message::Message;
+use crate::server::clock::Clock;
+use crate::server::cluster;
+use crate::waiting::timers::Timers;
+use std::cell::RefMut;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+struct Shared {
+    clock: Clock,
+    is_primary: AtomicBool,
+    inbox: MainThread<Vec<Message>>,
+    timers: MainThread<Timers>,
+    tracker: Tracker,
+}
+
+static SHARED: Shared = Shared {
+    clock: Clock::new(),
+    is_primary: AtomicBool::new(true),
+    inbox: MainThread::new(Vec::new()),
+    timers: MainThread::new(Timers::new()),
+    tracker: Tracker::new(),
+};
+
+/// Prepares all parts when the module is loaded.
+pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
+    clock().start().map_err(|error| format!("the system has no clock that counts suspend: {error}"))?;
+
+    if !detached::start(ctx) {
+        return Err("the server gives no context for timers".to_owned());
+    }
+
+    cluster::detect(ctx);
+    set_primary(ctx.flags().is_primary());
+    Ok(())
+}
+
+pub(crate) fn clock() -> &'static Clock {
+    &SHARED.clock
+}
+
+/// Whether this server is the primary, according to the last change of role that it has reported.
+pub(crate) fn is_primary() -> bool {
+    SHARED.is_primary.load(Ordering::Relaxed)
+}
+
+pub(crate) fn set_primary(is_primary: bool) {
+    SHARED.is_primary.store(is_primary, Ordering::Relaxed);
+}
+
+/// The messages that callbacks could not apply at once, oldest first.
+pub(crate) fn inbox() -> RefMut<'static, Vec<Message>> {
+    SHARED.inbox.borrow()
+}
+
+pub(crate) fn timers() -> RefMut<'static, Timers> {
+    SHARED.timers.borrow()
+}
+
+/// The locks that the server or other commands have removed from their keys.
+pub(crate) fn tracker() -> &'static Tracker {
+    &SHARED.tracker
+}

@@ -1,0 +1,90 @@
+//! The replies that wait for a majority of the servers: they are held back, and then sent or replaced by an error.
+
+use crate::mailboxes;
+use crate::reply::Error;
+use crate::shared::timers;
+use crate::state::{State, Unconfirmed};
+use crate::waiting::clients::PendingReply;
+use redislock_core::quorum::Refusal;
+use redislock_core::{Completion, Fault, Millis, Outcome, Provisional};
+
+/// The error that a client gets for a refusal.
+pub(crate) fn fault_of(refusal: Refusal) -> Fault {
+    match refusal {
+        Refusal::NoMajority => Fault::NoMajority,
+        Refusal::TooManyReplicas => Fault::TooManyReplicas,
+        Refusal::Quarantine(left) => Fault::Quarantine(left),
+    }
+}
+
+impl State {
+    /// Answers a waiter. With the setting `replicas`, a grant waits for them first.
+    pub(crate) fn complete(&mut self, mut completion: Completion, now: Millis) {
+        let provisional = match self.quorum.has_replicas() {
+            true => self.engine.make_provisional(&mut completion, now, mailboxes::lease_of),
+            false => None,
+        };
+
+        let reply = PendingReply::Completion(completion);
+        let Some(provisional) = provisional else { return self.deliver(reply, now) };
+
+        // The majority can be lost before the drain has ended the waits.
+        match self.quorum.admit(now) {
+            Ok(()) => self.hold(reply, provisional),
+            Err(refusal) => {
+                self.fail(vec![Unconfirmed { reply, provisional }], &Outcome::Fault(fault_of(refusal)), now);
+            }
+        }
+    }
+
+    /// Holds a reply back. Its request must have been admitted, and must have made its writes.
+    pub(crate) fn hold(&mut self, reply: PendingReply, provisional: Provisional) {
+        self.quorum.hold(Unconfirmed { reply, provisional });
+        timers().drain_promptly();
+    }
+
+    /// Sends the replies that a majority has confirmed.
+    pub(crate) fn confirm(&mut self, confirmed: Vec<Unconfirmed>, now: Millis) {
+        for Unconfirmed { mut reply, provisional } in confirmed {
+            if let PendingReply::Completion(completion) = &mut reply
+                && provisional.has_expired(now)
+            {
+                // The lease is over, so there is nothing to undo.
+                self.engine.show_outcome(&completion.outcome);
+                completion.outcome = Outcome::Fault(Fault::LeaseEnded);
+            }
+
+            self.engine.confirm(provisional);
+            self.deliver(reply, now);
+        }
+    }
+
+    /// Replaces replies by an error, and undoes their grants, the latest one first.
+    pub(crate) fn fail(&mut self, failed: Vec<Unconfirmed>, outcome: &Outcome, now: Millis) {
+        self.majority.unconfirmed += failed.len() as u64;
+
+        for Unconfirmed { mut reply, provisional } in failed.into_iter().rev() {
+            let completion = match &mut reply {
+                PendingReply::Completion(completion) => Some(completion),
+                PendingReply::Ready { reply, .. } => {
+                    *reply = Err(Error::of_outcome(outcome));
+                    None
+                }
+                PendingReply::Read(_) => None,
+            };
+
+            self.engine.fail(provisional, completion, outcome.clone());
+            self.deliver(reply, now);
+        }
+    }
+
+    /// Whether a grant to this owner waits for the replicas.
+    pub(crate) fn has_unconfirmed_grant(&self, owner: &[u8]) -> bool {
+        self.quorum.waiting().any(|unconfirmed| match &unconfirmed.reply {
+            PendingReply::Completion(completion) => {
+                completion.granted.as_ref().is_some_and(|(granted, _)| granted.as_bytes() == owner)
+            }
+            PendingReply::Ready { .. } | PendingReply::Read(_) => false,
+        })
+    }
+}
