@@ -1,6 +1,6 @@
 //! The module's section of INFO.
 
-use crate::ffi::info::Field;
+use crate::ffi::callbacks::Field;
 use crate::ffi::{data_type, shield};
 use crate::server::settings;
 use crate::shared::clock;

@@ -12,9 +12,8 @@ mod persistence;
 mod roles;
 mod slots;
 
-use crate::ffi::callbacks::{AuxData, Blocked, Purpose};
-use crate::ffi::command_filter::Filtered;
-use crate::ffi::info::Field;
+use crate::ffi::callbacks::{AuxData, Blocked, Field, Purpose};
+use crate::ffi::filtered::Filtered;
 use crate::ffi::{Callbacks, Ctx, Str};
 use crate::server::cluster;
 use crate::shared::{clock, timers, tracker};

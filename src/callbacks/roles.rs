@@ -1,6 +1,6 @@
 //! What the module does when this server becomes a primary or a replica, and when replicas come and go.
 
-use crate::ffi::command_filter::Filtered;
+use crate::ffi::filtered::Filtered;
 use crate::ffi::{Ctx, detached};
 use crate::logging;
 use crate::server::links;

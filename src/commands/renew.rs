@@ -10,7 +10,7 @@ pub(super) struct Renew;
 impl Command for Renew {
     const SPEC: Spec = Spec {
         name: c"LOCK.RENEW",
-        usage: "key owner ttl [SESSION | RECLAIM token]",
+        usage: "key owner ttl [SESSION] [RECLAIM token]",
         summary: c"Sets a lease to end ttl from now; returns its fencing token, or Null when it is not held.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",

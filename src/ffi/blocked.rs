@@ -9,32 +9,35 @@ use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 
 impl Blocked {
-    /// Blocks the caller. The server gets no timeout: if one ended in the tick of an unblocking, some servers would
-    /// never answer. It gets a timeout callback, but only for CLIENT UNBLOCK, if `may_unblock` allows that.
+    /// Blocks the caller. The server gets no timeout: if it ran out in the tick in which the client is unblocked,
+    /// some servers would never reply. It gets a timeout callback, but only for CLIENT UNBLOCK, if `may_unblock` allows that.
     pub(crate) fn block(ctx: Ctx<'_>, may_unblock: bool) -> Option<Self> {
         let timeout: raw::RedisModuleCmdFunc = if may_unblock { Some(unblocked) } else { None };
+
         // SAFETY: a living context of a command whose caller may be blocked.
         let handle = unsafe {
             required!(RedisModule_BlockClient)(ctx.raw(), Some(answer), timeout, Some(answered), 0)
         };
+
         if handle.is_null() {
             return None;
         }
+
         // SAFETY: the handle was just made.
         unsafe { required!(RedisModule_SetDisconnectCallback)(handle, Some(disconnected)) };
-        Some(Self(handle))
+        Some(Self { handle })
     }
 
     /// Unblocks the client. In the same event-loop iteration the server calls `answer`, and then `answered`.
     pub(crate) fn unblock(self) {
         // SAFETY: a handle is unblocked once. The private data is the handle itself, which is only compared.
-        unsafe { required!(RedisModule_UnblockClient)(self.0, self.0.cast::<c_void>()) };
+        unsafe { required!(RedisModule_UnblockClient)(self.handle, self.handle.cast::<c_void>()) };
     }
 
     /// Unblocks a client that is gone or has its answer. The server calls neither `answer` nor `answered`.
     pub(crate) fn unblock_silently(self) {
         // SAFETY: as in `unblock`; without private data `answered` is not called.
-        unsafe { required!(RedisModule_UnblockClient)(self.0, null_mut()) };
+        unsafe { required!(RedisModule_UnblockClient)(self.handle, null_mut()) };
     }
 }
 
@@ -48,14 +51,15 @@ unsafe extern "C" fn answer(
         let (ctx, data) =
             unsafe { (Ctx::from_raw(ctx), required!(RedisModule_GetBlockedClientPrivateData)(ctx)) };
         if !data.is_null() {
-            callbacks().answer(ctx, Blocked(data.cast()));
+            callbacks().answer(ctx, Blocked { handle: data.cast() });
         }
     });
+
     raw::REDISMODULE_OK as c_int
 }
 
 unsafe extern "C" fn answered(_ctx: *mut raw::RedisModuleCtx, data: *mut c_void) {
-    shield("end of a waiter", (), || callbacks().answered(Blocked(data.cast())));
+    shield("end of a waiter", (), || callbacks().answered(Blocked { handle: data.cast() }));
 }
 
 unsafe extern "C" fn unblocked(
@@ -67,8 +71,9 @@ unsafe extern "C" fn unblocked(
         // SAFETY: the server's context for this callback.
         let (ctx, handle) =
             unsafe { (Ctx::from_raw(ctx), required!(RedisModule_GetBlockedClientHandle)(ctx)) };
-        callbacks().unblocked(ctx, Blocked(handle));
+        callbacks().unblocked(ctx, Blocked { handle });
     });
+
     raw::REDISMODULE_OK as c_int
 }
 
@@ -76,5 +81,5 @@ unsafe extern "C" fn disconnected(
     _ctx: *mut raw::RedisModuleCtx,
     handle: *mut raw::RedisModuleBlockedClient,
 ) {
-    shield("disconnect", (), || callbacks().disconnected(Blocked(handle)));
+    shield("disconnect", (), || callbacks().disconnected(Blocked { handle }));
 }

@@ -1,8 +1,7 @@
 //! All calls from the server to the module. The module implements them, so this folder need not import it.
 
-use super::command_filter::Filtered;
 use super::context::Ctx;
-use super::info::Field;
+use super::filtered::Filtered;
 use super::string::Str;
 use once_cell::sync::OnceCell;
 use redis_module::raw;
@@ -12,7 +11,9 @@ use std::ffi::CStr;
 
 /// The handle of a blocked client. After the client is unblocked, it is only compared with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Blocked(pub(super) *mut raw::RedisModuleBlockedClient);
+pub(crate) struct Blocked {
+    pub(super) handle: *mut raw::RedisModuleBlockedClient,
+}
 
 /// What a timer is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub(crate) trait Callbacks: Sync {
 
     /// A keyspace event: a command for keys of every type, an expiry or an eviction.
     fn key_event(&self, ctx: Ctx<'_>, event: &[u8], key: Str<'_>);
-    /// What a keyspace event told of is over, and the next command has not begun. Only called after
+    /// The command, expiry or eviction behind a keyspace event is over, and the next command has not begun. Only called after
     /// [`follow_up`](super::events::follow_up).
     fn after_event(&self, ctx: Ctx<'_>);
     /// A lock will be removed from its key: deleted, expired, evicted, overwritten, moved or renamed. The database is
@@ -73,9 +74,9 @@ pub(crate) trait Callbacks: Sync {
 
     /// This server has become the primary, or a replica.
     fn role_changed(&self, ctx: Ctx<'_>, is_primary: bool);
-    /// A replica of this server has everything and gets the changes from now on, or it has left.
+    /// A replica of this server has finished its sync and is online, or it has disconnected.
     fn replica_changed(&self, ctx: Ctx<'_>, is_online: bool);
-    /// This replica has everything, and gets the changes of its primary from now on.
+    /// This replica has finished its sync, and its link to the primary is up.
     fn linked(&self);
     /// The module's fields of INFO.
     fn info(&self) -> Vec<(&'static CStr, Field)>;
@@ -90,8 +91,16 @@ pub(crate) trait Callbacks: Sync {
     fn rewrite(&self, lock: &Lock) -> Vec<Vec<u8>>;
     /// What a dump must have beside the keys.
     fn aux_data(&self) -> AuxData;
-    /// Takes that from a dump.
+    /// Loads that from a dump.
     fn load_aux_data(&self, aux_data: AuxData) -> Result<(), DecodeError>;
+}
+
+/// The value of a field of INFO.
+pub(crate) enum Field {
+    Number(u64),
+    Text(&'static CStr),
+    /// Named values on one line.
+    Parts(Vec<(String, String)>),
 }
 
 /// What a dump has beside the keys.

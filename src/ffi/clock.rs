@@ -24,6 +24,7 @@ pub(crate) fn micros(source: Source) -> io::Result<i64> {
         Source::Wall => libc::CLOCK_REALTIME,
         Source::Uptime => UPTIME,
     };
+
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
 
     // SAFETY: the call writes to the struct, and to nothing else.

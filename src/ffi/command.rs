@@ -46,23 +46,30 @@ pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec, lookup: KeyLookup) -
     if spec.keys.are_movable() && lookup == KeyLookup::Callback {
         flags.extend_from_slice(b" getkeys-api");
     }
+
     let flags = CString::new(flags).unwrap_or_default();
 
     let (name, flags) = (spec.name.as_ptr(), flags.as_ptr());
+
     // SAFETY: a living context; the texts are copied.
     let status = unsafe {
         required!(RedisModule_CreateCommand)(ctx.raw(), name, Some(entry::<C>), flags, first, last, step)
     };
+
     if !is_ok(status) {
         return false;
     }
+
     let Some(get) = optional!(RedisModule_GetCommand) else { return true };
+
     // SAFETY: a living context; the command was just made.
     let command = unsafe { get(ctx.raw(), name) };
+
     // Redis 7.2 knows categories for the commands of modules, but none that a module has added.
     let own = if optional!(RedisModule_AddACLCategory).is_some() { REDISLOCK_CATEGORY } else { c"" };
     let categories = [own.to_bytes(), spec.categories.as_bytes()].join(&b' ');
     let categories = CString::new(categories.trim_ascii_start()).unwrap_or_default();
+
     // SAFETY: the server copies what it is given.
     let categorized = optional!(RedisModule_SetCommandACLCategories)
         .is_none_or(|set| is_ok(unsafe { set(command, categories.as_ptr()) }));
@@ -83,6 +90,7 @@ unsafe extern "C" fn entry<C: Handler>(
     }) {
         ctx.reply_error("ERR redislock: internal error, see the server's log");
     }
+
     raw::REDISMODULE_OK as c_int
 }
 
@@ -111,6 +119,7 @@ fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec, lookup: KeyLooku
         key_specs: keys.as_mut_ptr(),
         args: arguments.list(spec.usage, ' '),
     };
+
     // SAFETY: the server copies all of it; the lists end with zeros.
     is_ok(unsafe { set(command, &raw const info) })
 }
@@ -188,9 +197,11 @@ struct Arguments {
 const NUMBERS: [&str; 9] = ["numkeys", "numowners", "id", "cursor", "ttl", "timeout", "n", "token", "fence"];
 
 impl Arguments {
-    /// What stands in a usage text between these separators, as a list that ends with zeros.
+    /// Converts the parts of a usage text between these separators into a list that ends with zeros.
     fn list(&mut self, usage: &str, separator: char) -> *mut raw::RedisModuleCommandArg {
-        let (mut list, mut last) = (Vec::new(), "");
+        let mut list = Vec::new();
+        let mut last = "";
+
         for part in split(usage, separator) {
             let inner = part.strip_prefix('[').and_then(|part| part.strip_suffix(']'));
             let repeated = inner.and_then(|inner| inner.strip_suffix(" ..."));
@@ -198,17 +209,21 @@ impl Arguments {
             if text != last {
                 list.push(self.argument(text));
             }
+
             let is_optional = inner.is_some() && text != last;
             let flags = [
                 (is_optional, raw::REDISMODULE_CMD_ARG_OPTIONAL),
                 (repeated.is_some(), raw::REDISMODULE_CMD_ARG_MULTIPLE),
             ];
+
             if let Some(argument) = list.last_mut() {
                 argument.flags =
                     flags.iter().map(|(is_set, flag)| c_int::from(*is_set) * *flag as c_int).sum();
             }
+
             last = text;
         }
+
         // SAFETY: an argument of zeros is valid.
         list.push(unsafe { std::mem::zeroed() });
         let start = list.as_mut_ptr();
@@ -224,6 +239,7 @@ impl Arguments {
             None if is_fixed(usage) => (Some(usage), usage),
             _ => (None, usage),
         };
+
         // SAFETY: as above.
         let mut argument: raw::RedisModuleCommandArg = unsafe { std::mem::zeroed() };
         (argument.type_, argument.subargs) = match name {
@@ -242,6 +258,7 @@ impl Arguments {
             }
             _ => (raw::RedisModuleCommandArgType_REDISMODULE_ARG_TYPE_STRING, null_mut()),
         };
+
         argument.name = self.text(name.split(' ').next().unwrap_or(name).to_ascii_lowercase());
         argument.token = token.map_or(null(), |token| self.text(token.to_owned()));
         argument.key_spec_index = if name == "key" { 0 } else { -1 };
@@ -261,5 +278,6 @@ fn split(usage: &str, separator: char) -> impl Iterator<Item = &str> {
         depth += i32::from(letter == '[') - i32::from(letter == ']');
         letter == separator && depth == 0
     });
+
     parts.map(str::trim).filter(|part| !part.is_empty())
 }

@@ -34,8 +34,10 @@ impl Spec {
                 }
                 _ => {}
             }
+
             index += 1;
         }
+
         (least, is_minimum)
     }
 

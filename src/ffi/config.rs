@@ -61,10 +61,12 @@ pub(crate) fn register(ctx: Ctx<'_>, settings: &[&'static Setting]) -> bool {
     ) else {
         return true;
     };
+
     let (ctx, flags) = (ctx.raw(), raw::REDISMODULE_CONFIG_DEFAULT);
     let add = |setting: &&'static Setting| {
         let data = std::ptr::from_ref(*setting).cast_mut().cast::<c_void>();
         let (name, now) = (setting.name.as_ptr(), setting.get().cast_signed());
+
         // SAFETY: a living context; the name is copied; the data is static.
         is_ok(unsafe {
             match setting.kind {
@@ -77,6 +79,7 @@ pub(crate) fn register(ctx: Ctx<'_>, settings: &[&'static Setting]) -> bool {
             }
         })
     };
+
     // SAFETY: a living context.
     settings.iter().all(add) && is_ok(unsafe { load(ctx) })
 }
@@ -114,6 +117,7 @@ unsafe extern "C" fn apply(
         unsafe {
             *error = required!(RedisModule_CreateString)(std::ptr::null_mut(), why.as_ptr().cast(), why.len())
         };
+
         raw::REDISMODULE_ERR as c_int
     })
 }

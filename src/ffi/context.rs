@@ -19,14 +19,16 @@ pub(crate) struct Ctx<'a> {
 
 /// Facts about the server and the caller.
 #[derive(Clone, Copy)]
-pub(crate) struct Flags(c_int);
+pub(crate) struct Flags {
+    bits: c_int,
+}
 
 macro_rules! flags {
     ($($(#[$doc:meta])* $name:ident = $($flag:ident)|+;)*) => {
         impl Flags {$(
             $(#[$doc])*
             pub(crate) fn $name(self) -> bool {
-                self.0 & ($(raw::$flag)|+) as c_int != 0
+                self.bits & ($(raw::$flag)|+) as c_int != 0
             }
         )*}
     };
@@ -69,7 +71,7 @@ impl<'a> Ctx<'a> {
 
     pub(crate) fn flags(self) -> Flags {
         // SAFETY: a living context.
-        Flags(unsafe { required!(RedisModule_GetContextFlags)(self.raw) })
+        Flags { bits: unsafe { required!(RedisModule_GetContextFlags)(self.raw) } }
     }
 
     /// The id of the caller, which may be no connected client: a script, for instance.
@@ -103,21 +105,25 @@ impl<'a> Ctx<'a> {
     pub(crate) fn user(self) -> User {
         let mut hasher = DefaultHasher::new();
         let id = self.caller();
+
         // SAFETY: a living context.
         hasher.write(&self.take_text(unsafe { required!(RedisModule_GetClientUserNameById)(self.raw, id) }));
         User(hasher.finish())
     }
 
-    /// Who is behind a connection; `None` when it has closed.
+    /// Address, name and user of a connection; `None` when it has closed.
     pub(crate) fn client_info(self, client: Client) -> Option<ClientInfo> {
         let id = Some(client.id()).filter(|id| self.is_connected(*id))?;
+
         // SAFETY: a living context. The server fills in the struct of this version, and its address ends with NUL.
         unsafe {
             let mut info: raw::RedisModuleClientInfo = std::mem::zeroed();
             info.version = raw::REDISMODULE_CLIENTINFO_VERSION.into();
+
             if !is_ok(required!(RedisModule_GetClientInfoById)((&raw mut info).cast(), id)) {
                 return None;
             }
+
             let address = CStr::from_ptr(info.addr.as_ptr()).to_string_lossy();
             let name =
                 optional!(RedisModule_GetClientNameById).map(|name| self.take_text(name(self.raw, id)));
@@ -126,11 +132,12 @@ impl<'a> Ctx<'a> {
         }
     }
 
-    /// The bytes of a string that the server gave away, or none for null.
+    /// Copies and frees a string that the server has returned. Null gives no bytes.
     fn take_text(self, text: *mut raw::RedisModuleString) -> Box<[u8]> {
         if text.is_null() {
             return Box::default();
         }
+
         // SAFETY: a living context and string, which is freed once.
         unsafe {
             let bytes = Str::from_raw(text).as_bytes().into();

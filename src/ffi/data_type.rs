@@ -67,6 +67,7 @@ pub(crate) fn register(ctx: Ctx<'_>) -> bool {
         copy2: None,
         aux_save2: Some(aux_save2),
     };
+
     // SAFETY: the name is copied, and so are the methods.
     let handle = unsafe {
         required!(RedisModule_CreateDataType)(
@@ -76,6 +77,7 @@ pub(crate) fn register(ctx: Ctx<'_>) -> bool {
             &raw mut methods,
         )
     };
+
     HANDLE.store(handle, Ordering::Relaxed);
     !handle.is_null()
 }
@@ -105,6 +107,7 @@ fn is_too_new(io: *mut raw::RedisModuleIO, encoding: c_int) -> bool {
             ),
         );
     }
+
     encoding > newest
 }
 
@@ -114,6 +117,7 @@ unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: c_int) -> *
             callbacks().too_new(key_of(io));
             return null_mut();
         }
+
         let Some(bytes) = load_bytes(io) else { return null_mut() };
         match callbacks().load(key_of(io), &bytes) {
             Ok(lock) => {
@@ -184,6 +188,7 @@ unsafe extern "C" fn digest(md: *mut raw::RedisModuleDigest, value: *mut c_void)
                 Mode::Exclusive => -1,
                 Mode::Shared(limit) => limit.get().map_or(0, i64::from),
             };
+
             // SAFETY: a living digest; the bytes are copied.
             unsafe {
                 let bytes = owner.as_bytes();
@@ -224,6 +229,7 @@ unsafe extern "C" fn unlink2(key: *mut raw::RedisModuleKeyOptCtx, value: *const 
         else {
             return;
         };
+
         // SAFETY: the server's context for this callback; the key's name and the value live as long.
         let (db, name, lock) = unsafe { (db(key), Str::from_raw(name(key).cast_mut()), lock(value)) };
         callbacks().unlinked(u32::try_from(db).ok().map(Db), name, lock);
@@ -238,6 +244,7 @@ unsafe extern "C" fn defrag(
 ) -> c_int {
     shield("defrag", 0, || {
         let Some(alloc) = optional!(RedisModule_DefragAlloc) else { return 0 };
+
         // SAFETY: the value is one allocation. The server copies it, frees the old one and returns the new one, or null
         // if nothing moves. The module keeps no pointer to the value while no key is open.
         unsafe {
@@ -246,11 +253,13 @@ unsafe extern "C" fn defrag(
                 *value = moved;
             }
         }
+
         0
     })
 }
 
-/// After its keys, a dump has a mark. It is the only way to be called when the last key is there and the load still runs.
+/// The module writes a mark after the keys of a dump. Reading it is the only callback that comes after the last key, while
+/// the load still runs.
 const AFTER_KEYS: c_int = raw::REDISMODULE_AUX_AFTER_RDB as c_int;
 
 fn save_mark(io: *mut raw::RedisModuleIO) {
@@ -273,8 +282,10 @@ unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, when: c_int) {
             if count() > 0 {
                 save_mark(io);
             }
+
             return;
         }
+
         let aux_data = callbacks().aux_data();
         if aux_data != AuxData::default() {
             save_aux_data(io, &aux_data);
@@ -288,6 +299,7 @@ fn save_aux_data(io: *mut raw::RedisModuleIO, aux_data: &AuxData) {
     number(aux_data.fence);
     number(aux_data.quarantine);
     number(aux_data.missing.len() as u64);
+
     for (key, lock) in &aux_data.missing {
         number(key.db.0.into());
         save_bytes(io, &key.name);
@@ -306,10 +318,11 @@ unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: c_int, when
             callbacks().keys_read();
             return raw::REDISMODULE_OK as c_int;
         }
+
         match callbacks().load_aux_data(load_aux_data(io, encoding)) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(error) => {
-                log_io(io, &format!("redislock: what the dump remembers can't be read: {error}"));
+                log_io(io, &format!("redislock: the module's data in the dump can't be read: {error}"));
                 raw::REDISMODULE_ERR as c_int
             }
         }
@@ -320,15 +333,18 @@ fn load_aux_data(io: *mut raw::RedisModuleIO, encoding: c_int) -> AuxData {
     // SAFETY: a living io. From a broken one the server gives 0.
     let number = || unsafe { required!(RedisModule_LoadUnsigned)(io) };
     let fence = number();
+
     // SAFETY: the server's io for this load.
     if encoding == 1 && unsafe { lookahead::is_at_end(io) } == Some(true) {
         return AuxData { fence, ..AuxData::default() };
     }
+
     let (quarantine, count) = (number(), number());
     let missing = (0..count).map_while(|_| {
         let db = Db(u32::try_from(number()).ok()?);
         Some((KeyBuf { db, name: load_bytes(io)?.into() }, load_bytes(io)?))
     });
+
     AuxData { fence, quarantine, missing: missing.collect() }
 }
 
@@ -340,6 +356,7 @@ fn save_bytes(io: *mut raw::RedisModuleIO, bytes: &[u8]) {
 /// Reads a string of a dump; `None` if there is none.
 fn load_bytes(io: *mut raw::RedisModuleIO) -> Option<Vec<u8>> {
     let mut len = 0;
+
     // SAFETY: a living io. The buffer is freed after it was copied.
     unsafe {
         let buffer = NonNull::new(required!(RedisModule_LoadStringBuffer)(io, &raw mut len))?;

@@ -7,7 +7,9 @@ use std::ffi::{CString, c_int};
 use std::ptr::{NonNull, null_mut};
 
 /// A handle of the user, which the server never deletes.
-pub(crate) struct DefaultUser(NonNull<raw::RedisModuleUser>);
+pub(crate) struct DefaultUser {
+    raw: NonNull<raw::RedisModuleUser>,
+}
 
 /// Parts of a user's line in ACL LIST.
 pub(crate) struct Rules {
@@ -23,7 +25,7 @@ impl DefaultUser {
         let name = OwnedStr::new(b"default");
 
         // SAFETY: a living string, which the server only reads.
-        NonNull::new(unsafe { find(name.as_str().raw()) }).map(Self)
+        NonNull::new(unsafe { find(name.as_str().raw()) }).map(|raw| Self { raw })
     }
 
     /// Whether its rules allow this command. Whether it is on does not count.
@@ -34,7 +36,7 @@ impl DefaultUser {
 
         // SAFETY: a living user, and living strings that the call only reads.
         optional!(RedisModule_ACLCheckCommandPermissions)
-            .is_some_and(|check| is_ok(unsafe { check(self.0.as_ptr(), argv.as_mut_ptr(), count) }))
+            .is_some_and(|check| is_ok(unsafe { check(self.raw.as_ptr(), argv.as_mut_ptr(), count) }))
     }
 
     /// `None` before Redis 7.0.6.
@@ -43,7 +45,7 @@ impl DefaultUser {
 
         // SAFETY: a living user. The server gives a reference to the text, which is given back once.
         unsafe {
-            let line = NonNull::new(describe(self.0.as_ptr()))?;
+            let line = NonNull::new(describe(self.raw.as_ptr()))?;
             let rules = Rules::parse(Str::from_raw(line.as_ptr()).as_bytes());
             required!(RedisModule_FreeString)(null_mut(), line.as_ptr());
             Some(rules)
@@ -54,7 +56,7 @@ impl DefaultUser {
     pub(crate) fn apply(&self, rule: &[u8]) -> bool {
         CString::new(rule).is_ok_and(|rule| {
             // SAFETY: a living user; the server only reads the text.
-            is_ok(unsafe { required!(RedisModule_SetModuleUserACL)(self.0.as_ptr(), rule.as_ptr()) })
+            is_ok(unsafe { required!(RedisModule_SetModuleUserACL)(self.raw.as_ptr(), rule.as_ptr()) })
         })
     }
 }
@@ -62,7 +64,7 @@ impl DefaultUser {
 impl Drop for DefaultUser {
     fn drop(&mut self) {
         // SAFETY: freed once. This frees the handle, and not a user that the module has only looked up.
-        unsafe { required!(RedisModule_FreeModuleUser)(self.0.as_ptr()) };
+        unsafe { required!(RedisModule_FreeModuleUser)(self.raw.as_ptr()) };
     }
 }
 

@@ -11,6 +11,7 @@ static CONTEXT: MainThread<*mut raw::RedisModuleCtx> = MainThread::new(null_mut(
 /// Creates the context. Returns whether the server gave one.
 pub(crate) fn start(ctx: Ctx<'_>) -> bool {
     let Some(make) = optional!(RedisModule_GetDetachedThreadSafeContext) else { return false };
+
     // SAFETY: a living context. The new one is never freed, since the module is never unloaded.
     let context = unsafe { make(ctx.raw()) };
     *CONTEXT.borrow() = context;
@@ -21,6 +22,7 @@ pub(crate) fn start(ctx: Ctx<'_>) -> bool {
 pub(crate) fn with<T>(f: impl FnOnce(Ctx<'_>) -> T) -> T {
     let context = *CONTEXT.borrow();
     assert!(!context.is_null(), "created before anything is registered with the server");
+
     // SAFETY: the context is never freed, and all callbacks hold the server's global lock.
     f(unsafe { Ctx::from_raw(context) })
 }

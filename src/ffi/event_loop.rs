@@ -17,8 +17,8 @@ pub(crate) fn can_wake() -> bool {
     optional!(RedisModule_EventLoopAddOneShot).is_some()
 }
 
-/// Makes the event loop begin its next iteration at once. Some servers look up the next timer before the last callbacks of an
-/// iteration. If such a callback sets a timer, the loop would sleep too long.
+/// Makes the event loop begin its next iteration at once. Some servers look up the next timer before the last
+/// callbacks of an iteration. If such a callback sets a timer, the loop would sleep too long.
 pub(crate) fn wake() {
     if let Some(add) = optional!(RedisModule_EventLoopAddOneShot) {
         // SAFETY: the callback is a function, and needs no data.
@@ -31,7 +31,7 @@ unsafe extern "C" fn woken(_data: *mut c_void) {}
 /// From now on the server calls [`before_sleep`](super::Callbacks::before_sleep) and
 /// [`after_sleep`](super::Callbacks::after_sleep). Returns `false` if it can't.
 pub(crate) fn watch_iterations() -> bool {
-    subscribe(Some(turned))
+    subscribe(Some(iteration_event))
 }
 
 /// Ends [`watch_iterations`]. Don't call this from an event's callback.
@@ -46,7 +46,7 @@ fn subscribe(callback: raw::RedisModuleEventCallback) -> bool {
     }))
 }
 
-unsafe extern "C" fn turned(
+unsafe extern "C" fn iteration_event(
     ctx: *mut raw::RedisModuleCtx,
     _event: raw::RedisModuleEvent,
     sub: u64,

@@ -26,6 +26,7 @@ pub(crate) fn subscribe(ctx: Ctx<'_>) -> bool {
     ];
     let subscribe = |id| {
         let event = raw::RedisModuleEvent { id, dataver: 1 };
+
         // SAFETY: a living context; the callback is a function.
         is_ok(unsafe { required!(RedisModule_SubscribeToServerEvent)(ctx.raw(), event, Some(server_event)) })
     };
@@ -43,6 +44,7 @@ pub(super) fn subscribe_to_keys() {
     if DONE.swap(true, Ordering::Relaxed) {
         return;
     }
+
     // SAFETY: a living context; the callback is a function.
     detached::with(|ctx| unsafe {
         let class = raw::REDISMODULE_NOTIFY_GENERIC
@@ -63,11 +65,12 @@ unsafe extern "C" fn key_event(
         let (ctx, event, key) = unsafe { (Ctx::from_raw(ctx), CStr::from_ptr(event), Str::from_raw(key)) };
         callbacks().key_event(ctx, event.to_bytes(), key);
     });
+
     raw::REDISMODULE_OK as c_int
 }
 
-/// Has the server call [`after_event`](super::Callbacks::after_event) when the command, the expiry or the eviction is
-/// over that a keyspace event tells of now. Servers older than Redis 7.2 can't.
+/// Has the server call [`after_event`](super::Callbacks::after_event) when the command, the expiry or the eviction that
+/// has caused the current keyspace event is over. Servers older than Redis 7.2 can't.
 pub(crate) fn follow_up(ctx: Ctx<'_>) {
     if let Some(add) = optional!(RedisModule_AddPostNotificationJob) {
         // SAFETY: the context of the event's callback; the callback is a function, and needs no data.
@@ -115,6 +118,7 @@ unsafe extern "C" fn server_event(
                 callbacks().flushed(u32::try_from(db).ok().map(Db));
             })
         }
+
         (
             raw::REDISMODULE_EVENT_LOADING,
             raw::REDISMODULE_SUBEVENT_LOADING_ENDED | raw::REDISMODULE_SUBEVENT_LOADING_FAILED,

@@ -1,20 +1,13 @@
 //! The module's section of INFO.
 
 use super::api::{is_ok, required};
-use super::callbacks::callbacks;
+use super::callbacks::{Field, callbacks};
 use super::context::Ctx;
 use super::shield::shield;
 use redis_module::raw;
 use std::ffi::{CStr, CString, c_int};
 
-/// The value of a field.
-pub(crate) enum Field {
-    Number(u64),
-    Text(&'static CStr),
-    /// Named values on one line.
-    Parts(Vec<(String, String)>),
-}
-
+/// Registers the section. Returns whether the server accepted it.
 pub(crate) fn register(ctx: Ctx<'_>) -> bool {
     // SAFETY: a living context; the callback is a function.
     is_ok(unsafe { required!(RedisModule_RegisterInfoFunc)(ctx.raw(), Some(info)) })
@@ -25,6 +18,7 @@ unsafe extern "C" fn info(ctx: *mut raw::RedisModuleInfoCtx, for_crash_report: c
     if for_crash_report != 0 {
         return;
     }
+
     shield("INFO", (), || {
         // SAFETY: the server's context for this callback; the section has the module's own name.
         if is_ok(unsafe { required!(RedisModule_InfoAddSection)(ctx, std::ptr::null()) }) {
@@ -49,12 +43,15 @@ unsafe extern "C" fn info(ctx: *mut raw::RedisModuleInfoCtx, for_crash_report: c
 
 fn add_parts(ctx: *mut raw::RedisModuleInfoCtx, name: &CStr, parts: Vec<(String, String)>) {
     let text = |text: String| CString::new(text).unwrap_or_default();
+
     // SAFETY: the server's context for this callback; names and values are copied.
     unsafe {
         required!(RedisModule_InfoBeginDictField)(ctx, name.as_ptr());
+
         for (part, value) in parts {
             required!(RedisModule_InfoAddFieldCString)(ctx, text(part).as_ptr(), text(value).as_ptr());
         }
+
         required!(RedisModule_InfoEndDictField)(ctx);
     }
 }

@@ -12,7 +12,9 @@ use std::io;
 use std::ptr::{NonNull, null_mut};
 
 /// The reply to a command that the module has sent.
-pub(crate) struct CallReply(NonNull<raw::RedisModuleCallReply>);
+pub(crate) struct CallReply {
+    raw: NonNull<raw::RedisModuleCallReply>,
+}
 
 /// Sends a command. `None` if the server does not run it; then the last error of the system says why.
 macro_rules! call {
@@ -21,7 +23,8 @@ macro_rules! call {
         let reply = unsafe {
             required!(RedisModule_Call)($ctx.raw(), $name.as_ptr(), known($format).as_ptr(), $($arg),*)
         };
-        NonNull::new(reply).map(CallReply)
+
+        NonNull::new(reply).map(|raw| CallReply { raw })
     }};
 }
 
@@ -29,23 +32,26 @@ macro_rules! call {
 /// refuses a call. Redis 6.2 does not know the flag, and gives no reply for a refusal.
 fn known(format: &CStr) -> &CStr {
     debug_assert!(format.to_bytes().starts_with(b"E"));
+
     if can_run_as_caller() { format } else { &format[1..] }
 }
 
 impl CallReply {
     pub(super) fn raw(&self) -> *mut raw::RedisModuleCallReply {
-        self.0.as_ptr()
+        self.raw.as_ptr()
     }
 
     /// The text of the reply, or of its element at this index.
     fn text(&self, element: Option<usize>) -> Option<String> {
         let mut len = 0;
+
         // SAFETY: a living reply. Its elements and texts live as long, and null is checked.
         unsafe {
             let reply = match element {
-                Some(index) => required!(RedisModule_CallReplyArrayElement)(self.0.as_ptr(), index),
-                None => self.0.as_ptr(),
+                Some(index) => required!(RedisModule_CallReplyArrayElement)(self.raw.as_ptr(), index),
+                None => self.raw.as_ptr(),
             };
+
             let text = NonNull::new(reply)
                 .map(|reply| required!(RedisModule_CallReplyStringPtr)(reply.as_ptr(), &raw mut len))?;
             let text = NonNull::new(text.cast_mut())?.cast::<u8>();
@@ -55,7 +61,7 @@ impl CallReply {
 
     fn is_error(&self) -> bool {
         // SAFETY: a living reply.
-        let kind = unsafe { required!(RedisModule_CallReplyType)(self.0.as_ptr()) };
+        let kind = unsafe { required!(RedisModule_CallReplyType)(self.raw.as_ptr()) };
         kind == raw::REDISMODULE_REPLY_ERROR as c_int
     }
 
@@ -75,7 +81,7 @@ fn accepted(answer: Option<CallReply>) -> io::Result<CallReply> {
 impl Drop for CallReply {
     fn drop(&mut self) {
         // SAFETY: a living reply, freed once.
-        unsafe { required!(RedisModule_FreeCallReply)(self.0.as_ptr()) };
+        unsafe { required!(RedisModule_FreeCallReply)(self.raw.as_ptr()) };
     }
 }
 
@@ -156,11 +162,13 @@ fn non_admin() -> *mut raw::RedisModuleUser {
         // SAFETY: the texts are copied. The user is never freed, since the module is never unloaded.
         unsafe {
             *non_admin = required!(RedisModule_CreateModuleUser)(c"redislock-non-admin".as_ptr());
+
             for rule in [c"allkeys", c"allchannels", c"allcommands", c"-@admin"] {
                 required!(RedisModule_SetModuleUserACL)(*non_admin, rule.as_ptr());
             }
         }
     }
+
     *non_admin
 }
 
@@ -169,6 +177,7 @@ pub(crate) fn is_admin(args: Argv<'_>, first: usize) -> bool {
     let command = args.raw_from(first);
     let Ok(count) = c_int::try_from(command.len()) else { return false };
     let Some(check) = optional!(RedisModule_ACLCheckCommandPermissions) else { return false };
+
     // SAFETY: a living user, and arguments that the call only reads.
     let refused =
         unsafe { check(non_admin(), command.as_ptr().cast_mut(), count) } != raw::REDISMODULE_OK as c_int;
@@ -191,14 +200,16 @@ pub(crate) fn run_as_caller(ctx: Ctx<'_>, args: Argv<'_>, first: usize, as_scrip
         );
     } else {
         // SAFETY: a living context and reply.
-        unsafe { required!(RedisModule_ReplyWithCallReply)(ctx.raw(), answer.0.as_ptr()) };
+        unsafe { required!(RedisModule_ReplyWithCallReply)(ctx.raw(), answer.raw.as_ptr()) };
     }
+
     Ok(())
 }
 
 /// The keys of the guarded command that begins at `first`, and what it does to them.
 pub(crate) fn guarded_keys(ctx: Ctx<'_>, args: Argv<'_>, first: usize) -> Vec<KeyPosition> {
     let command = args.raw_from(first);
+
     // Redis 6.2 asks for keys before it checks the number of arguments.
     let Ok(count @ 1..) = c_int::try_from(command.len()) else { return Vec::new() };
     let argv = command.as_ptr().cast_mut();
@@ -218,6 +229,7 @@ pub(crate) fn guarded_keys(ctx: Ctx<'_>, args: Argv<'_>, first: usize) -> Vec<Ke
             index: first + usize::try_from(*positions.add(index)).unwrap_or(0),
             flags: (!flags.is_null()).then(|| *flags.add(index)),
         };
+
         let keys = (0..usize::try_from(found).unwrap_or(0)).map(key).collect();
 
         for list in [positions, flags] {

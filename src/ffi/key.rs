@@ -57,10 +57,10 @@ impl<'a> OpenKey<'a> {
     fn open(ctx: Ctx<'a>, name: Str<'_>, mode: u32) -> Self {
         // SAFETY: a living context and string. Reading a missing key gives null, which the API takes for an empty key.
         let raw = unsafe { required!(RedisModule_OpenKey)(ctx.raw(), name.raw(), mode as i32) };
-        Self { raw, content: Self::look(raw), _ctx: PhantomData }
+        Self { raw, content: Self::read_content(raw), _ctx: PhantomData }
     }
 
-    fn look(key: *mut raw::RedisModuleKey) -> Content<NonNull<Lock>> {
+    fn read_content(key: *mut raw::RedisModuleKey) -> Content<NonNull<Lock>> {
         // SAFETY: an open key, or null. A value of our type is what `put` made of a box.
         unsafe {
             let ours = data_type::handle();
@@ -68,6 +68,7 @@ impl<'a> OpenKey<'a> {
                 let value = required!(RedisModule_ModuleTypeGetValue)(key).cast::<Lock>();
                 return NonNull::new(value).map_or(Content::Other, Content::Lock);
             }
+
             match required!(RedisModule_KeyType)(key) as isize {
                 raw::REDISMODULE_KEYTYPE_EMPTY => Content::Empty,
                 _ => Content::Other,
@@ -96,15 +97,18 @@ impl<'a> OpenKey<'a> {
     pub(crate) fn put(&mut self, lock: Lock) {
         debug_assert!(matches!(self.content, Content::Empty), "a lock is put where nothing is");
         let value = data_type::value_of(lock);
+
         // SAFETY: a key open for writing. The server owns the value from now on, and passes it to `free`.
         unsafe {
             required!(RedisModule_ModuleTypeSetValue)(self.raw, data_type::handle(), value.as_ptr().cast())
         };
+
         self.content = Content::Lock(value);
     }
 
     pub(crate) fn remove(&mut self) {
         self.content = Content::Empty;
+
         // SAFETY: a key open for writing.
         unsafe { required!(RedisModule_DeleteKey)(self.raw) };
     }
@@ -123,6 +127,7 @@ impl<'a> OpenKey<'a> {
         if matches!(self.content, Content::Empty) {
             return None;
         }
+
         // SAFETY: an open key.
         unsafe {
             match optional!(RedisModule_GetAbsExpire) {
@@ -139,6 +144,7 @@ impl<'a> OpenKey<'a> {
             // Redis before 6.2.8 adds its own time, which is a little later. That must not overflow.
             None => (required!(RedisModule_SetExpire), wall.saturating_sub(wall_millis()).min(1 << 62)),
         };
+
         // SAFETY: a key open for writing.
         unsafe { set(self.raw, i64::try_from(time).unwrap_or(i64::MAX)) };
     }
@@ -156,6 +162,7 @@ impl<'a> OpenKey<'a> {
     /// Closes the key before the handle is dropped. After that the handle shows an empty key.
     pub(crate) fn close(&mut self) {
         self.content = Content::Empty;
+
         // SAFETY: opened by `open`, closed once; null is allowed.
         unsafe { required!(RedisModule_CloseKey)(std::mem::replace(&mut self.raw, null_mut())) };
     }

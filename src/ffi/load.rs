@@ -51,19 +51,24 @@ pub(crate) unsafe fn run(
             raw::REDISMODULE_APIVER_1 as c_int,
         )
     };
+
     if status as isize != raw::REDISMODULE_OK {
         return raw::REDISMODULE_ERR as c_int;
     }
+
     let refused = raw::REDISMODULE_ERR as c_int;
     shield("load", refused, || {
         main_thread::mark();
+
         if !api::is_complete() {
             log_detached("warning", "redislock is not loaded: it needs Redis 6.2.2 or later, or Valkey");
             return refused;
         }
+
         // SAFETY: the caller's promise.
         let (ctx, args) = unsafe { (Ctx::from_raw(ctx), Argv::from_raw(argv, argc)) };
         ctx.set_options(options(ctx));
+
         match load(ctx, args) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(why) => {

@@ -1,4 +1,4 @@
-//! Looks at the next byte of a dump without taking it.
+//! Peeks at the next byte of a dump.
 //!
 //! Two releases wrote encoding 1. Beside the keys, the first one stored one number, and the second one stored more. The
 //! server's API can't tell whether more follows, and a read past the end fails the whole load. So this file reads one
@@ -48,23 +48,27 @@ pub(super) unsafe fn is_at_end(io: *mut raw::RedisModuleIO) -> Option<bool> {
         if io.ctx != ctx || io.error != 0 {
             return None;
         }
+
         let (read, mut byte) = ((*io.stream).read, END);
         if read(io.stream, &raw mut byte, 1) == 0 {
             return None;
         }
+
         *AHEAD.borrow() = Some((byte, read));
         (*io.stream).read = read_with_saved_byte;
         Some(byte == END)
     }
 }
 
-/// Stands in for one read. The server adds the byte to its checksum now, as if nobody had read it before.
+/// Replaces the stream's function for one read, and returns the saved byte first. The server adds the byte to its checksum now, as if nobody had read it before.
 unsafe extern "C" fn read_with_saved_byte(stream: *mut Stream, buffer: *mut u8, length: usize) -> usize {
     let Some((byte, read)) = AHEAD.borrow().take() else { return 0 };
+
     // SAFETY: the server's stream, and its buffer of `length` bytes. It never asks for none.
     unsafe {
         (*stream).read = read;
         *buffer = byte;
+
         if length == 1 { 1 } else { read(stream, buffer.add(1), length - 1) }
     }
 }

@@ -30,7 +30,9 @@ pub(super) fn debug_assert_current() {
 
 /// State that the server's callbacks share. They hold the server's global lock, so two never run at the same time. But
 /// one may run inside another, and then the state may be borrowed already.
-pub(crate) struct MainThread<T>(RefCell<T>);
+pub(crate) struct MainThread<T> {
+    cell: RefCell<T>,
+}
 
 // SAFETY: only callbacks that hold the server's global lock use the value, as the list above shows.
 unsafe impl<T> Sync for MainThread<T> {}
@@ -39,19 +41,19 @@ unsafe impl<T> Send for MainThread<T> {}
 
 impl<T> MainThread<T> {
     pub(crate) const fn new(value: T) -> Self {
-        Self(RefCell::new(value))
+        Self { cell: RefCell::new(value) }
     }
 
     /// Borrows the value. This panics if an outer callback has borrowed it.
     pub(crate) fn borrow(&self) -> RefMut<'_, T> {
         debug_assert_current();
-        self.0.borrow_mut()
+        self.cell.borrow_mut()
     }
 
     /// Borrows the value; `None` if an outer callback has borrowed it.
     pub(crate) fn try_borrow(&self) -> Option<RefMut<'_, T>> {
         debug_assert_current();
-        self.0.try_borrow_mut().ok()
+        self.cell.try_borrow_mut().ok()
     }
 }
 

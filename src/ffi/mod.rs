@@ -5,6 +5,9 @@
 //!   [`main_thread`] lists the threads.
 //! - A panic never reaches the server: every callback runs in [`shield`].
 //! - The server's calls reach the module through [`callbacks`], so nothing here imports the modules above.
+//!
+//! Read `context.rs` first, which has the calls to the server, and then `callbacks.rs`, which has the calls from it. In
+//! SAFETY comments, a context or reply is *living* while the server has not freed it.
 
 pub(crate) mod api;
 pub(crate) mod blocked;
@@ -20,12 +23,14 @@ pub(crate) mod default_user;
 pub(crate) mod detached;
 pub(crate) mod event_loop;
 pub(crate) mod events;
+pub(crate) mod filtered;
 pub(crate) mod info;
 pub(crate) mod inner_call;
 pub(crate) mod key;
 pub(crate) mod load;
 mod lookahead;
 pub(crate) mod main_thread;
+mod names;
 pub(crate) mod replication;
 pub(crate) mod shield;
 pub(crate) mod string;
@@ -35,8 +40,3 @@ pub(crate) use callbacks::Callbacks;
 pub(crate) use context::Ctx;
 pub(crate) use key::OpenKey;
 pub(crate) use string::Str;
-
-/// The constants of `redislock.h`.
-pub(crate) mod names {
-    include!(concat!(env!("OUT_DIR"), "/redislock.rs"));
-}

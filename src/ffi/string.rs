@@ -17,11 +17,13 @@ impl<'a> Str<'a> {
     /// `raw` is a string that lives, unchanged, for `'a`.
     pub(super) unsafe fn from_raw(raw: *mut raw::RedisModuleString) -> Self {
         let mut len = 0;
+
         // SAFETY: the caller's promise.
         let bytes = unsafe {
             let pointer = required!(RedisModule_StringPtrLen)(raw, &raw mut len);
             slice::from_raw_parts(pointer.cast::<u8>(), len)
         };
+
         Self { raw, bytes }
     }
 
@@ -45,6 +47,7 @@ impl<'a> Argv<'a> {
     /// `argv` points to `argc` strings that live, unchanged, for `'a`.
     pub(super) unsafe fn from_raw(argv: *mut *mut raw::RedisModuleString, argc: std::ffi::c_int) -> Self {
         let argc = usize::try_from(argc).unwrap_or(0);
+
         // SAFETY: the caller's promise.
         let raw = if argc == 0 { &[][..] } else { unsafe { slice::from_raw_parts(argv, argc) } };
         Self { raw }
@@ -69,6 +72,7 @@ pub(crate) fn decimal(word: &[u8]) -> Option<u64> {
     if word.is_empty() || (word.len() > 1 && word[0] == b'0') {
         return None;
     }
+
     word.iter().try_fold(0_u64, |value, byte| {
         let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
         value.checked_mul(10)?.checked_add(digit)
@@ -76,36 +80,39 @@ pub(crate) fn decimal(word: &[u8]) -> Option<u64> {
 }
 
 /// A string that this module keeps alive.
-pub(crate) struct OwnedStr(Str<'static>);
+pub(crate) struct OwnedStr {
+    string: Str<'static>,
+}
 
 impl OwnedStr {
     /// A string of these bytes, which may contain NUL.
     pub(crate) fn new(bytes: &[u8]) -> Self {
         let (start, len) = (bytes.as_ptr().cast(), bytes.len());
+
         // SAFETY: the bytes are copied. Without a context, only `drop` frees the string. Nobody changes it.
-        Self(unsafe { Str::from_raw(required!(RedisModule_CreateString)(null_mut(), start, len)) })
+        Self { string: unsafe { Str::from_raw(required!(RedisModule_CreateString)(null_mut(), start, len)) } }
     }
 
     /// Keeps a string of the server alive, without a copy.
     pub(crate) fn hold(name: Str<'_>) -> Self {
-        // SAFETY: a living string. Without a context, only `drop` gives it back. Nobody changes it.
-        Self(unsafe { Str::from_raw(required!(RedisModule_HoldString)(null_mut(), name.raw)) })
+        // SAFETY: a living string. Without a context, only `drop` releases it. Nobody changes it.
+        Self { string: unsafe { Str::from_raw(required!(RedisModule_HoldString)(null_mut(), name.raw)) } }
     }
 
     /// Whether this is the same string in memory, not only one with the same bytes.
     pub(crate) fn is(&self, other: Str<'_>) -> bool {
-        self.0.raw == other.raw
+        self.string.raw == other.raw
     }
 
     pub(crate) fn as_str(&self) -> Str<'_> {
-        self.0
+        self.string
     }
 }
 
 impl Drop for OwnedStr {
     fn drop(&mut self) {
-        // SAFETY: created or held by this module, and given back once.
-        unsafe { required!(RedisModule_FreeString)(null_mut(), self.0.raw) };
+        // SAFETY: created or held by this module, and released once.
+        unsafe { required!(RedisModule_FreeString)(null_mut(), self.string.raw) };
     }
 }
 
@@ -117,6 +124,7 @@ mod tests {
     fn numbers_are_plain_decimals() {
         assert_eq!(decimal(b"0"), Some(0));
         assert_eq!(decimal(b"18446744073709551615"), Some(u64::MAX));
+
         for bad in ["", "-1", "+5", "05", " 5", "5 ", "1e3", "0x10", "1.0", "18446744073709551616", "\u{663}"]
         {
             assert_eq!(decimal(bad.as_bytes()), None, "{bad:?}");

@@ -10,7 +10,9 @@ use std::ptr::{null_mut, without_provenance_mut};
 
 /// A timer that has not fired yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Timer(raw::RedisModuleTimerID);
+pub(crate) struct Timer {
+    id: raw::RedisModuleTimerID,
+}
 
 /// The longest timer, in milliseconds. Some servers store the microseconds until the next timer in 32 bits. After about
 /// half an hour that overflows, and the event loop never sleeps. For longer times the module sets the timer again.
@@ -21,20 +23,22 @@ impl Timer {
     pub(crate) fn start(ctx: Ctx<'_>, purpose: Purpose, millis: u64) -> Self {
         let period = i64::try_from(millis).unwrap_or(LONGEST).min(LONGEST);
         let data = without_provenance_mut(purpose as usize);
+
         // SAFETY: a living context; the data is a number.
-        Self(unsafe { required!(RedisModule_CreateTimer)(ctx.raw(), period, Some(fired), data) })
+        Self { id: unsafe { required!(RedisModule_CreateTimer)(ctx.raw(), period, Some(fired), data) } }
     }
 
     /// Stops the timer. Don't call this from the timer's own callback.
     pub(crate) fn stop(self, ctx: Ctx<'_>) {
         // SAFETY: a living context. If the timer no longer exists, the call does nothing.
-        unsafe { required!(RedisModule_StopTimer)(ctx.raw(), self.0, null_mut()) };
+        unsafe { required!(RedisModule_StopTimer)(ctx.raw(), self.id, null_mut()) };
     }
 }
 
 unsafe extern "C" fn fired(ctx: *mut raw::RedisModuleCtx, data: *mut c_void) {
-    // In the order of their numbers, one of which is the data.
+    // The timer's data is an index into this list.
     let purposes = [Purpose::Deadline, Purpose::Iteration];
+
     // SAFETY: the server's context for this callback.
     shield("timer", (), || callbacks().timer(unsafe { Ctx::from_raw(ctx) }, purposes[data.addr()]));
 }

@@ -6,7 +6,7 @@
 
 use super::clock::Clock;
 use super::cluster;
-use crate::ffi::command_filter::Filtered;
+use crate::ffi::filtered::Filtered;
 use crate::ffi::replication::{self, NodeId};
 use crate::ffi::{Ctx, detached};
 use redislock_core::Millis;
