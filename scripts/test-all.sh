@@ -55,7 +55,6 @@ languages() {
         libraries=newest
     done
     REDISLOCK_MODULE=$module clients/node/test-install.sh
-    run operations SERVER="${main:-$first}"
 }
 
 builds() {

@@ -1,5 +1,6 @@
 //! The wall clock is stepped while some hold and others wait.
 
+use crate::support::assert_waits_after;
 use redislock_testkit::{Client, Clock, Server, cmd, every_server, holders};
 use std::time::{Duration, Instant};
 
@@ -75,7 +76,7 @@ every_server! {
         let mut gives_up = waiter(&server, "k", "G", 500);
         clock.step(HOUR);
         answer_after(&mut gives_up, began, 500).nil();
-        assert_eq!(b.read_timeout(Duration::from_millis(200)), None);
+        assert_waits_after(&mut b, 200);
         assert_eq!(holders(&mut control, "k"), ["A"]);
         let left = cmd!(control, "LOCK.INFO", "k").field("holders").array()[0].field("ttl").int();
         assert!(left > 3 * HOUR + HOUR / 2, "the lease has not shrunk: {left}");

@@ -180,6 +180,7 @@ every_server! {
         cluster.begin_migration(slot, from, to);
         for client in &mut queue {
             assert_eq!(client.read_timeout(Duration::from_millis(250)), None, "the lock is still here");
+            assert_eq!(cluster.node(from).info("lock_waiters"), "2");
         }
         assert_eq!(cluster.migrate_keys(slot, from, to), 1);
         for client in &mut queue {

@@ -14,55 +14,80 @@ fn fill(server: &Server, count: usize) {
     }
 }
 
-/// A lock that expires, and the client that waits for it.
-struct Turn {
-    ttl: i64,
-    /// When its lease began, as the server's clock has it, in microseconds.
-    since: i64,
+/// How much later than its deadline a lease may count as over, in microseconds: leases and timers are rounded up.
+const ROUNDING: i64 = 5_000;
+
+/// How many event-loop iterations the hand-offs may take after the server has been stalled.
+const ITERATIONS: usize = 50;
+
+/// A lock that expires, and the client that waits for it. Times are the server's, in microseconds.
+struct Expiry {
+    /// The lease ends between these two times.
+    earliest: i64,
+    latest: i64,
     next: Client,
 }
 
-impl Turn {
-    /// The leases begin when all wait, so that they end while nothing else goes on.
-    fn queue_up(server: &Server, count: usize) -> Vec<Turn> {
-        let mut control = server.connect();
-        let mut turns = Vec::new();
-        for n in 0..count {
-            cmd!(control, "LOCK.ACQUIRE", format!("k{n}"), "A", 600_000).int();
-            let mut next = server.connect();
-            send!(next, "LOCK.ACQUIRE", format!("k{n}"), "B", 60_000, "WAIT", 0);
-            turns.push(Turn { ttl: 0, since: 0, next });
-        }
-        until_blocked(server, count);
-        turns
+fn server_time(client: &mut Client) -> i64 {
+    let time = cmd!(client, "TIME");
+    let part = |index: usize| time.array()[index].text().parse::<i64>().expect("a number");
+
+    part(0) * 1_000_000 + part(1)
+}
+
+/// Queues a waiter at each of so many locks, and then lets their leases end within a second.
+fn begin_expiries(server: &Server, count: usize) -> Vec<Expiry> {
+    let mut control = server.connect();
+    let mut waiters = Vec::new();
+
+    for n in 0..count {
+        cmd!(control, "LOCK.ACQUIRE", format!("k{n}"), "A", 600_000).int();
+
+        let mut next = server.connect();
+        send!(next, "LOCK.ACQUIRE", format!("k{n}"), "B", 600_000, "WAIT", 0);
+        waiters.push(next);
     }
+    until_blocked(server, count);
+
+    let shorten = |(n, next)| {
+        let ttl = 200 + (n as i64 * 37 % 500);
+        let before = server_time(&mut control);
+        cmd!(control, "LOCK.RENEW", format!("k{n}"), "A", ttl).int();
+
+        Expiry { earliest: before + ttl * 1_000, latest: server_time(&mut control) + ttl * 1_000, next }
+    };
+    waiters.into_iter().enumerate().map(shorten).collect()
 }
 
 every_server! {
-    /// A thousand locks expire among many other volatile keys: none is handed off before its time, each once.
+    /// A thousand locks expire among many other volatile keys. None is handed off before its time, and none waits for the
+    /// server's own expiry or tick. Lateness is counted in event-loop iterations, so a stalled machine does not matter.
     fn b90_a_thousand_expiries(version) {
         let count = 1_000;
-        let server = Server::builder(version).config("maxclients", 4_000).start();
+        let builder = Server::builder(version).config("maxclients", 4_000);
+        let server = builder.config("hz", 1).config("dynamic-hz", "no").start();
         fill(&server, 50_000);
-        let mut turns = Turn::queue_up(&server, count);
+
+        let mut expiries = begin_expiries(&server, count);
         let mut control = server.connect();
-        for (n, turn) in turns.iter_mut().enumerate() {
-            turn.ttl = 200 + (n as i64 * 37 % 500);
-            let time = cmd!(control, "TIME");
-            let before = time.array()[0].text().parse::<i64>().expect("seconds") * 1_000_000
-                + time.array()[1].text().parse::<i64>().expect("microseconds");
-            assert!(cmd!(control, "LOCK.RENEW", format!("k{n}"), "A", turn.ttl).int() > 0);
-            turn.since = before;
+
+        // Neither TIME nor INFO makes the module hand off a lock. Each takes one iteration.
+        let mut due = 0;
+        while due < count {
+            let now = server_time(&mut control);
+            due = expiries.iter().filter(|expiry| expiry.latest + ROUNDING < now).count();
+
+            let mut handoffs = || control.info("lock_handoffs").unwrap().parse::<usize>().unwrap();
+            assert!((0..ITERATIONS).any(|_| handoffs() >= due), "fewer than {due} locks were handed off");
         }
-        let mut latest = 0;
-        for (n, turn) in turns.iter_mut().enumerate() {
-            let fence = turn.next.read().int();
-            let held = fence - turn.since;
-            // A millisecond is what the server's clock rounds away.
-            assert!(held >= turn.ttl * 1_000 - 1_000, "k{n} of {} ms was handed off after {held} us", turn.ttl);
-            latest = latest.max(held - turn.ttl * 1_000);
+
+        for (n, expiry) in expiries.iter_mut().enumerate() {
+            let early = expiry.earliest - expiry.next.read().int();
+
+            // The server's clock rounds a millisecond away.
+            assert!(early <= 1_000, "k{n} was handed off {early} us before its deadline");
         }
-        println!("the latest of {count}: {latest} us after its deadline");
+
         assert_eq!(server.info("lock_waiters"), "0");
         assert_eq!(server.info("lock_handoffs"), count.to_string());
         assert_eq!(server.info("lock_panics"), "0");
@@ -73,7 +98,7 @@ every_server! {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 50).int();
-        let mut line: Vec<Client> = (0..15)
+        let mut queue: Vec<Client> = (0..15)
             .map(|n| {
                 let mut client = server.connect();
                 send!(client, "LOCK.ACQUIRE", "k", format!("W{n}"), 50, "WAIT", 0);
@@ -81,7 +106,7 @@ every_server! {
             })
             .collect();
         // They came on connections of their own, in any order.
-        let mut fences: Vec<i64> = line.iter_mut().map(|client| client.read().int()).collect();
+        let mut fences: Vec<i64> = queue.iter_mut().map(|client| client.read().int()).collect();
         fences.sort_unstable();
         for next in fences {
             assert!(next - fence >= 49_000, "{} us", next - fence);
@@ -89,7 +114,7 @@ every_server! {
         }
     }
 
-    /// Shared leases that end one by one let a writer in with the last, and a place of a semaphore is free with the
+    /// Shared leases that end one by one let a writer in with the last, and a permit of a semaphore is free with the
     /// first.
     fn b18_each_reader_has_its_own_deadline(version) {
         let server = Server::start(version);
@@ -99,11 +124,10 @@ every_server! {
         let mut writer = server.connect();
         send!(writer, "LOCK.ACQUIRE", "k", "C", 60_000, "WAIT", 0);
         assert!(writer.read().int() - long >= 699_000, "one reader was left");
-        for (owner, ttl) in [("A", 60_000), ("B", 200)] {
-            cmd!(control, "LOCK.ACQUIRE", "s", owner, ttl, "SHARED", "LIMIT", 2).int();
-        }
+        cmd!(control, "LOCK.ACQUIRE", "s", "A", 600_000, "SHARED", "LIMIT", 2).int();
+        let short = cmd!(control, "LOCK.ACQUIRE", "s", "B", 200, "SHARED", "LIMIT", 2).int();
         let mut third = server.connect();
         send!(third, "LOCK.ACQUIRE", "s", "C", 60_000, "SHARED", "LIMIT", 2, "WAIT", 0);
-        assert!(third.read().int() > 0);
+        assert!(third.read().int() - short >= 199_000, "both permits were taken");
     }
 }

@@ -1,6 +1,6 @@
 //! Waiting without blocking: requests with VIA, and LOCK.NEXT.
 
-use crate::support::{SOON, at_once, is_silent, say, send_at_once, waiter};
+use crate::support::{SOON, at_once, say, send_at_once, waiter};
 use redislock_testkit::{
     Client, Cluster, Reply, Server, cmd, eventually, every_server, follow, holders, slot_of, until_blocked,
     waiters,
@@ -470,6 +470,6 @@ every_server! {
         send_at_once(&mut client, &["LOCK.NEXT NEW 0", "LOCK.NEXT NEW 0"]);
         assert_eq!(client.read().array().len(), 3);
         assert_eq!(client.read().error_code(), "QUEUEFULL");
-        is_silent(&mut client);
+        assert_eq!(say(&mut client, "PING").text(), "PONG", "the request has two replies");
     }
 }

@@ -1,6 +1,6 @@
 //! Locks that are deleted, moved, renamed, overwritten or reloaded while others wait for them.
 
-use crate::support::{SOON, ask, at_once, is_silent, say, short_native_ttl};
+use crate::support::{SOON, ask, assert_waits, at_once, say, short_native_ttl};
 use redislock_testkit::{
     Client, Server, Version, cmd, eventually, every_server, holders, send, until_blocked, waiters,
 };
@@ -42,7 +42,7 @@ fn is_revoked_by(server: &Server, revoke: impl FnOnce(&mut Client)) {
     cmd!(control, "LOCK.RENEW", "k", "A", 60_000).nil();
     cmd!(control, "LOCK.RELEASE", "k", "A").nil();
     assert_eq!(holders(&mut control, "k"), ["B"]);
-    is_silent(&mut c);
+    assert_waits(&mut c);
     cmd!(control, "LOCK.RELEASE", "k", "B").int();
     assert!(c.read().int() > 0);
     cmd!(control, "LOCK.RELEASE", "k", "C").int();
@@ -178,10 +178,10 @@ every_server! {
         cmd!(x, "LOCK.ACQUIRE", "k", "X", 60_000).int();
         let mut e = waiter(&server, "k", "E");
         cmd!(control, "SWAPDB", 0, 2).ok();
-        is_silent(&mut e);
+        assert_waits(&mut e);
         assert_eq!(waiters(&mut control, "k"), ["E"]);
         cmd!(control, "LOCK.RELEASE", "k", "D").nil();
-        is_silent(&mut e);
+        assert_waits(&mut e);
         assert_eq!(cmd!(control, "LOCK.RELEASE", "k", "X").int(), 0);
         assert!(e.read().int() > 0);
         // Deadlines as well: the lease that waited in database 3 ends here.
@@ -204,10 +204,10 @@ every_server! {
         let mut b = waiter(&server, "k", "B");
         let mut c = waiter(&server, "k2", "C");
         assert_eq!(cmd!(control, "RENAMENX", "k", "k2").int(), 0);
-        is_silent(&mut b);
+        assert_waits(&mut b);
         cmd!(control, "RENAME", "k", "k2").ok();
         assert!(b.read().int() > fence, "k is free");
-        is_silent(&mut c);
+        assert_waits(&mut c);
         cmd!(control, "LOCK.RENEW", "k2", "X", 60_000).nil();
         assert_eq!(cmd!(control, "LOCK.RENEW", "k2", "A", 60_000).int(), fence);
         cmd!(control, "LOCK.RELEASE", "k", "B").int();
@@ -215,7 +215,7 @@ every_server! {
         assert_eq!(cmd!(control, "RENAMENX", "k2", "k3").int(), 1);
         assert!(c.read().int() > 0);
         let mut d = waiter(&server, "k3", "D");
-        is_silent(&mut d);
+        assert_waits(&mut d);
         a.close();
         assert!(d.read().int() > 0, "the binding has followed twice");
         // The deadline as well.
@@ -236,7 +236,7 @@ every_server! {
         // Onto a key that is held: REPLACE revokes, and its queue waits for what came.
         assert_eq!(cmd!(control, "RESTORE", "k3", 0, &payload).error_code(), "BUSYKEY");
         cmd!(control, "RESTORE", "k3", 0, &payload, "REPLACE").ok();
-        is_silent(&mut c);
+        assert_waits(&mut c);
         cmd!(control, "LOCK.RENEW", "k3", "B0", 1_000).nil();
         assert_eq!(cmd!(control, "LOCK.RENEW", "k3", "A", 60_000).int(), fence);
         cmd!(control, "LOCK.RELEASE", "k3", "A").int();
@@ -290,7 +290,7 @@ every_server! {
         eventually(SOON, || cmd!(control, "PTTL", "k").int() > 30_000);
         assert_eq!(cmd!(control, "EXPIRE", "k", 600).int(), 1);
         eventually(SOON, || cmd!(control, "PTTL", "k").int() <= 60_000);
-        is_silent(&mut b);
+        assert_waits(&mut b);
         assert_eq!(holders(&mut control, "k"), ["A"]);
     }
 
@@ -303,7 +303,7 @@ every_server! {
         let mut c = waiter(&server, "k", "C");
         cmd!(control, "DEBUG", "RELOAD").ok();
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "A", 60_000).int(), fence);
-        is_silent(&mut b);
+        assert_waits(&mut b);
         cmd!(control, "LOCK.RELEASE", "k", "A").int();
         assert!(b.read().int() > fence);
         // A lease that ends by time after a reload is seen, too.

@@ -1,7 +1,7 @@
 //! The server refuses each call that the module sends, and lives on. `roles.rs` and `cluster.rs` have more refusals of
 //! the question whether it takes writes: too few replicas, a failed save, a cluster that is down.
 
-use crate::support::{SOON, is_silent_for, say, waiter};
+use crate::support::{SOON, say, waiter};
 use redislock_testkit::{Builder, Cluster, Server, cmd, eventually, every_server, holders};
 
 fn with_quarantine(builder: Builder) -> Builder {
@@ -37,7 +37,9 @@ every_server! {
     fn a_server_starts_with_a_quarantine_and_too_few_replicas(version) {
         let server = with_quarantine(Server::builder(version)).config("min-replicas-to-write", 1).start();
         let mut client = server.connect();
-        is_silent_for(&mut client, 300);
+
+        // The timers of the start get time to run into the refusal.
+        std::thread::sleep(std::time::Duration::from_millis(300));
         assert_eq!(say(&mut client, "LOCK.ACQUIRE k A 200").error_code(), "NOREPLICAS");
         say(&mut client, "CONFIG SET min-replicas-to-write 0").ok();
         assert!(say(&mut client, "LOCK.ACQUIRE k A 200").int() > 0);

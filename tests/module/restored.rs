@@ -1,6 +1,6 @@
 //! Locks that the server takes away while a lease in them runs come back, before anybody can see them free.
 
-use crate::support::{SOON, at_once, expire_early};
+use crate::support::{SOON, assert_waits_after, at_once, expire_early};
 use redislock_testkit::{
     Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, every_server,
     holders, now_ms, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
@@ -437,7 +437,7 @@ every_server! {
         replica.kill9();
         eventually(SOON, || cmd!(client, "SET", "data", "v").is_error());
         assert_eq!(cmd!(client, "SET", "data", "v").error_code(), "NOREPLICAS");
-        assert_eq!(waiter.read_timeout(Duration::from_millis(3_500)), None);
+        assert_waits_after(&mut waiter, 3_500);
         replica.restart();
         assert!(waiter.read().int() > 0);
     }

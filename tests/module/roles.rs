@@ -1,12 +1,12 @@
 //! Hand-offs while a server changes its role, or would take no write.
 
 use crate::stream::Stream;
-use crate::support::{SOON, ask, at_once, is_silent_for, send_at_once, waiter};
+use crate::support::{SOON, ask, assert_waits, assert_waits_after, at_once, send_at_once, waiter};
 use redislock_testkit::{
     Client, Fsync, Server, cmd, eventually, every_server, follow, holders, now_ms, promote, until_blocked,
     wait_in_sync,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Everything that may become due by itself: a lease that ends by time, one whose connection closes, one whose key is
 /// deleted by its native TTL; each with a waiter behind it. [`run_out`] lets the leases end.
@@ -40,10 +40,8 @@ impl Due {
 
     #[track_caller]
     fn nothing_is_handed_off(&mut self, millis: u64) {
-        let end = Instant::now() + Duration::from_millis(millis);
-        while Instant::now() < end {
-            self.queue.iter_mut().for_each(|client| is_silent_for(client, 5));
-        }
+        std::thread::sleep(Duration::from_millis(millis));
+        self.queue.iter_mut().for_each(assert_waits);
     }
 
     #[track_caller]
@@ -269,7 +267,7 @@ every_server! {
         at_once(&mut control, &["LOCK.RENEW k A 100", "CLIENT PAUSE 60000 WRITE"]);
         let cycles = server.connect().info("eventloop_cycles");
         b.read().nil();
-        is_silent_for(&mut c, 500);
+        assert_waits_after(&mut c, 500);
         if let Some(before) = cycles {
             let cycles = number(&server, "eventloop_cycles") - before.parse::<i64>().expect("a number");
             assert!(cycles < 5_000, "the server spins: {cycles} turns");

@@ -1,6 +1,6 @@
 //! Leases that end with a connection.
 
-use crate::support::{SOON, waiter};
+use crate::support::{SOON, assert_waits, waiter, waits};
 use redislock_testkit::{
     Client, Server, cmd, eventually, every_server, follow, holders, promote, send, until_waiting,
     wait_in_sync,
@@ -39,7 +39,7 @@ every_server! {
         let mut holder = Command::new("bash").args(["-c", &script]).stdin(Stdio::null()).spawn().expect("bash");
         eventually(SOON, || holders(&mut control, "k") == ["A"]);
         let mut next = waiter(&server, "k", "B");
-        assert_eq!(next.read_timeout(Duration::from_millis(60)), None);
+        assert_waits(&mut next);
         holder.kill().expect("it runs");
         holder.wait().expect("it has ended");
         assert!(next.read().int() > 0);
@@ -67,7 +67,7 @@ every_server! {
         assert_eq!(cmd!(control, "CLIENT", "KILL", "ID", id).int(), 1);
         queue.iter_mut().for_each(|next| assert!(next.read().int() > 0));
         for other in &mut others {
-            assert_eq!(other.read_timeout(Duration::from_millis(30)), None);
+            assert_waits(other);
         }
         assert_eq!(holders(&mut control, "shared"), ["Y"]);
         assert_eq!(holders(&mut control, "unbound"), ["X"]);
@@ -91,7 +91,7 @@ every_server! {
         assert_eq!(cmd!(holder, "RESET").text(), "RESET");
         cmd!(holder, "AUTH", "guest", "secret").ok();
         cmd!(holder, "SELECT", 3).ok();
-        assert_eq!(next.read_timeout(Duration::from_millis(60)), None);
+        assert_waits(&mut next);
         assert!(is_bound(&mut control, "k"));
         holder.close();
         assert!(next.read().int() > 0);
@@ -110,7 +110,7 @@ every_server! {
         let mut next = waiter(&server, "k", "B");
         cmd!(two, "LOCK.RENEW", "k", "A", 60_000, "SESSION").int();
         one.close();
-        assert_eq!(next.read_timeout(Duration::from_millis(60)), None, "the binding has moved");
+        assert!(waits(&mut next), "the binding has moved");
         two.close();
         assert!(next.read().int() > 0, "all holds end with the connection");
         let mut three = server.connect();

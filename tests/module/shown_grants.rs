@@ -1,7 +1,7 @@
 //! A grant that its client may have got is never undone, and a server in quarantine shows no grant that it may have
 //! taken from somebody else.
 
-use crate::support::{SOON, at_once, is_silent_for, say, send_at_once, waiter};
+use crate::support::{SOON, assert_waits_after, at_once, say, send_at_once, waiter};
 use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync};
 
 /// Lets B wait for the key k, with these bytes behind its request, and C behind B.
@@ -25,7 +25,7 @@ every_server! {
         cmd!(control, "LOCK.RELEASE", "k", "A").int();
         let token = first.read().int();
 
-        is_silent_for(&mut second, 200);
+        assert_waits_after(&mut second, 200);
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), token);
     }
 
@@ -39,7 +39,7 @@ every_server! {
         let kill = format!("CLIENT KILL ID {id}");
         let replies = at_once(&mut control, &["LOCK.RELEASE k A", "LOCK.REENTER k B 600000 HOLD 1", &kill]);
 
-        is_silent_for(&mut second, 200);
+        assert_waits_after(&mut second, 200);
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), replies[1].ints()[1]);
     }
 
@@ -66,7 +66,7 @@ every_server! {
 
         match reply {
             Ok(Some(Reply::Int(token))) => {
-                is_silent_for(&mut second, 200);
+                assert_waits_after(&mut second, 200);
                 assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), token);
             }
             // B was evicted first.

@@ -78,20 +78,36 @@ pub(crate) fn waiter(server: &Server, key: &str, owner: &str) -> Client {
     wait(server, key, &format!("LOCK.ACQUIRE {key} {owner} 60000 WAIT 0"))
 }
 
-/// Whether nothing is answered for a moment.
+/// Whether the server lists this connection's request in a queue. Silence would not show that: a stalled server is silent,
+/// too. This sends LOCK.BUSY, which shows the holders' grants.
+#[track_caller]
 pub(crate) fn waits(client: &mut Client) -> bool {
-    client.read_timeout(Duration::from_millis(30)).is_none()
+    let mut control = Client::connect(client.stream().peer_addr().unwrap().port());
+    let address = format!(" addr={} ", client.stream().local_addr().unwrap());
+
+    let connections = cmd!(control, "CLIENT", "LIST");
+    let Some(connection) = connections.text().lines().find(|line| line.contains(&address)) else {
+        return false;
+    };
+    let id: i64 = connection.split(' ').next().unwrap().trim_start_matches("id=").parse().unwrap();
+
+    cmd!(control, "LOCK.BUSY", "COUNT", 1_000).array().iter().any(|queue| {
+        cmd!(control, "SELECT", queue.field("db").int()).ok();
+
+        let waiters = cmd!(control, "LOCK.WAITERS", queue.field("key").bytes());
+        waiters.array().iter().any(|waiter| waiter.field("client").int() == id)
+    })
 }
 
-/// Asserts that nothing is answered for a while.
+/// Asserts that this connection's request still [waits].
 #[track_caller]
-pub(crate) fn is_silent(client: &mut Client) {
-    is_silent_for(client, 60);
+pub(crate) fn assert_waits(client: &mut Client) {
+    assert!(waits(client), "it has left its queue: {:?}", client.try_read_timeout(Duration::from_secs(1)));
 }
 
-/// Asserts that nothing is answered for so many milliseconds.
+/// Lets so many milliseconds pass, in which a timer may wrongly end the wait, and asserts that none has.
 #[track_caller]
-pub(crate) fn is_silent_for(client: &mut Client, millis: u64) {
-    let reply = client.read_timeout(Duration::from_millis(millis));
-    assert_eq!(reply, None, "a waiter that has no turn is answered");
+pub(crate) fn assert_waits_after(client: &mut Client, millis: u64) {
+    std::thread::sleep(Duration::from_millis(millis));
+    assert_waits(client);
 }

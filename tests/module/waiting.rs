@@ -1,6 +1,6 @@
 //! Requests that wait in the server: order, answers, ends.
 
-use crate::support::{SOON, at_once, is_silent};
+use crate::support::{SOON, assert_waits, at_once};
 use redislock_testkit::{
     Client, Proxy, Reply, Server, Version, cmd, eventually, every_server, holders, raw, send, until_blocked,
     until_waiting, waiters,
@@ -92,8 +92,8 @@ every_server! {
         }
         let mut endless = waiter(&server, "k", "C", 60_000, 0);
         let mut huge = waiter(&server, "k", "D", 60_000, longest);
-        is_silent(&mut endless);
-        is_silent(&mut huge);
+        assert_waits(&mut endless);
+        assert_waits(&mut huge);
         let queue = cmd!(control, "LOCK.WAITERS", "k");
         assert_eq!(queue.array()[0].field("timeout").int(), -1);
         let left = queue.array()[1].field("timeout").int();
@@ -172,7 +172,7 @@ every_server! {
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
         let mut gone = waiter(&server, "k", "B", 60_000, 50_000);
         let mut next = waiter(&server, "k", "C", 60_000, 50_000);
-        assert_eq!(gone.read_timeout(Duration::from_millis(100)), None);
+        assert_waits(&mut gone);
         gone.close();
         until_waiting(&server, "k", 1);
         until_blocked(&server, 1);
@@ -224,7 +224,7 @@ every_server! {
         assert!(new.read().int() > 0);
         let left = cmd!(control, "PTTL", "k").int();
         assert!((30_000..=44_000).contains(&left), "the newer request's ttl counts: {left}");
-        is_silent(&mut last);
+        assert_waits(&mut last);
     }
 
     /// As many wait as may wait; the others are told to come back.
@@ -266,7 +266,7 @@ every_server! {
         assert_eq!(told.error_code(), "DEADLOCK");
         let text = told.error();
         assert!(text.contains(r"le\xfft \r\n") && text.contains(r#"ri\"ght"#), "{text}");
-        is_silent(&mut waits);
+        assert_waits(&mut waits);
         cmd!(control, "LOCK.RELEASE", "y", &right);
         assert!(waits.read().int() > 0);
         assert_eq!(server.info("lock_deadlocks"), "1");
@@ -335,7 +335,7 @@ every_server! {
         let mut b = waiter(&server, "k", "B", 60_000, 0);
         assert_eq!(cmd!(control, "LOCK.BREAK", "k", "B").int(), 0);
         assert_eq!(cmd!(control, "LOCK.BREAK", "k", "A", fence + 1).int(), 0, "a changed holder is not touched");
-        is_silent(&mut b);
+        assert_waits(&mut b);
         assert_eq!(cmd!(control, "LOCK.BREAK", "k", "A", fence).int(), 1);
         assert!(b.read().int() > fence);
         cmd!(control, "LOCK.RENEW", "k", "A", 1_000).nil();
@@ -347,7 +347,7 @@ every_server! {
         }
         let mut w = waiter(&server, "s", "W", 60_000, 0);
         assert_eq!(cmd!(control, "LOCK.BREAK", "s", "R2").int(), 1);
-        is_silent(&mut w);
+        assert_waits(&mut w);
         assert_eq!(cmd!(control, "LOCK.BREAK", "s").int(), 2);
         assert!(w.read().int() > 0);
     }
@@ -360,7 +360,7 @@ every_server! {
         let mut b = waiter(&server, "k", "B", 60_000, 0);
         let mut c = waiter(&server, "k", "C", 60_000, 0);
         cmd!(control, "LOCK.RELEASE", "k", "B").nil();
-        is_silent(&mut b);
+        assert_waits(&mut b);
         cmd!(control, "LOCK.RELEASE", "k", "B", "ALL").nil();
         b.read().nil();
         assert_eq!(waiters(&mut control, "k"), ["C"]);
@@ -383,7 +383,7 @@ every_server! {
             assert_eq!(control.cmd(&words).error_code(), "WRONGTYPE", "{name}");
         }
         cmd!(control, "SET", "k", "v", "NX").nil();
-        is_silent(&mut b);
+        assert_waits(&mut b);
         cmd!(control, "SET", "k", "v").ok();
         assert_eq!(b.read().error_code(), "WRONGTYPE");
         assert_eq!(c.read().error_code(), "WRONGTYPE");
@@ -540,7 +540,8 @@ every_server! {
         until_waiting(&server, "k", 2);
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert_eq!(holders(&mut control, "k"), ["B"]);
-        is_silent(&mut off);
+        send!(off, "CLIENT", "REPLY", "ON");
+        off.read().ok();
         cmd!(control, "LOCK.RELEASE", "k", "B");
         assert_eq!(holders(&mut control, "k"), ["C"]);
         until_blocked(&server, 0);
@@ -680,9 +681,10 @@ every_server! {
         until_waiting(&server, "k", 1);
         cmd!(control, "SET", "cached", 1).ok();
         eventually(SOON, || {
-            is_silent(&mut b);
+            assert_eq!(b.read_timeout(Duration::from_millis(10)), None, "a push is no reply");
             format!("{:?}", b.take_pushes()).contains("cached")
         });
+        assert_waits(&mut b);
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(b.read().int() > 0);
         assert_eq!(cmd!(b, "PING").text(), "PONG");
@@ -708,10 +710,10 @@ every_server! {
         readers.iter_mut().for_each(|reader| assert!(reader.read().int() > 0));
         assert_eq!(holders(&mut control, "k"), ["R0", "R1", "R2"]);
         cmd!(control, "LOCK.ACQUIRE", "k", "R4", 60_000, "SHARED").nil();
-        is_silent(&mut w2);
+        assert_waits(&mut w2);
         (0..3).for_each(|n| assert_eq!(cmd!(control, "LOCK.RELEASE", "k", format!("R{n}")).int(), 0));
         assert!(w2.read().int() > 0);
-        is_silent(&mut late);
+        assert_waits(&mut late);
         cmd!(control, "LOCK.RELEASE", "k", "W2");
         assert!(late.read().int() > 0);
     }

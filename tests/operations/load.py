@@ -8,11 +8,11 @@ from subprocess import PIPE
 from typing import Any
 
 from groups import Deployment, key_in
-from nodes import BOUND, PASSWORD, Node, fields, until
+from nodes import BOUND, PASSWORD, fields, until
 from server import ServerError
 
 TTL = 30_000
-HOLDERS_PER_SHARD = 2
+HOLDERS_PER_SHARD = 3
 TRANSIENT = ("NOREPLICAS", "READONLY", "UNBLOCKED", "MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN")
 
 
@@ -26,8 +26,7 @@ class LongHolder:
 
     @classmethod
     async def start(cls, deployment: Deployment, key: str) -> "LongHolder":
-        options = ["--node-timeout", "5s", "--key", key, "--wait", f"{BOUND}s"]
-        command = [*deployment.tool(), "exec", *options, "sh", "-c", "echo held; exec cat"]
+        command = [*deployment.tool(), "exec", "--key", key, "--wait", f"{BOUND}s", "sh", "-c", "echo held; exec cat"]
         environment = os.environ | {"REDISCLI_AUTH": PASSWORD}
         process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
 
@@ -62,7 +61,7 @@ class LongHolder:
             least = min(least, left)
             return left > least + 1000
 
-        await until(f"{self._key} is renewed", has_renewed, pause=1)
+        await until(f"{self._key} is renewed", has_renewed, pause=0.5)
 
     async def finishes(self) -> None:
         """The tool exits with 0 only if it has held the lock all the time."""
@@ -79,36 +78,33 @@ class ShortLocks:
     def __init__(self, deployment: Deployment, key: str) -> None:
         self._deployment = deployment
         self._key = key
-        self._server: Node | None = None
         self.completed = 0
         self.quarantine_errors = 0
         self.faults: list[str] = []
 
     async def _send(self, command: str, *arguments: object) -> Any:
         """Repeats a command until it gets a reply that is no transient error."""
-        is_asking = False
+        redirected_to = None
 
         while True:
             try:
-                self._server = self._server or await self._deployment.primary_of(self._key)
-                return await self._server.ask(command, self._key, *arguments, is_asking=is_asking)
+                server = redirected_to or await self._deployment.primary_of(self._key)
+                return await server.ask(command, self._key, *arguments, is_asking=bool(redirected_to))
             except (OSError, EOFError):
-                self._server, is_asking = None, False
+                redirected_to = None
             except ServerError as error:
-                code, *_, address = str(error).split()
+                code = str(error).split()[0]
                 if code not in (*TRANSIENT, "ASK"):
                     raise
+                redirected_to = self._deployment.at(str(error).rpartition(":")[2]) if code == "ASK" else None
 
-                is_asking = code == "ASK"
-                self._server = self._deployment.at(address.rpartition(":")[2]) if is_asking else None
-
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.05)
 
     async def run(self) -> None:
         last_token = 0
 
         while True:
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.1)
 
             try:
                 # LOCK.REENTER with HOLD can be repeated after a lost reply.
