@@ -40,6 +40,26 @@ def end_first_quarantine(primary):
 
 
 @one_of_each
+def test_holders_reclaim_their_leases_after_the_only_replica_was_replaced(front):
+    with start_primary() as primary:
+        client = front.client(primary.port)
+        locks = [redislock.Lock(client, names, timeout=200, blocking_timeout=60) for names in ("a", ["b", "c"])]
+        with start_replica(primary.port):
+            end_first_quarantine(primary)
+            for lock in locks:
+                front.enter(lock)
+
+        with start_replica(primary.port):
+            until(lambda: refusal(primary) == "QUARANTINE")
+            for lock in locks:
+                assert front.do(lock.extend(400, replace_ttl=True))
+            assert min(primary.admin.pttl(key) for key in "abc") > 200_000
+
+            for lock in locks:
+                front.leave(lock)
+
+
+@one_of_each
 @pytest.mark.parametrize("pool", ["free", "exhausted"])
 def test_the_background_reclaims(front, proxy, one_server, pool):
     """If the pool is exhausted, it does so on a private connection."""
