@@ -32,7 +32,7 @@ run_classes() { # SERVER PATTERN
 run_classes "${servers[0]}" '.*'
 for server in "${servers[@]:1}"; do
     # What these classes test does not depend on the server's version.
-    run_classes "$server" '(?!.*(Failover|Listener|OldLibrary|Outage|Readme)Test).*'
+    run_classes "$server" '(?!.*(Burst|Failover|Listener|OldLibrary|Outage|Readme|Reply|Shutdown)Test).*'
 done
 
 wait "$installed" || status=$?

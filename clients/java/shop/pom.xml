@@ -18,6 +18,14 @@
         <boot.version>3.3.13</boot.version>
         <shedlock.version>5.16.0</shedlock.version>
       </properties>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-compiler-plugin</artifactId>
+            <configuration><testExcludes><exclude>**/Boot4Test.java</exclude></testExcludes></configuration>
+          </plugin>
+        </plugins>
+      </build>
     </profile>
     <profile>
       <id>newest</id>
@@ -52,6 +60,19 @@
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
       <version>${shedlock.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-actuator</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>com.baomidou</groupId>
+      <artifactId>lock4j-core</artifactId>
+      <version>2.2.7</version>
+      <!-- lock4j names a starter that Spring Boot 4 has renamed, and needs only spring-aop of it. -->
+      <exclusions>
+        <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>

@@ -17,13 +17,13 @@ import redislock.Node.Use;
  * Gets one lock. An attempt has three steps:
  *
  * <ol>
- *   <li>{@link #ask}: a free lock is granted at once.
+ *   <li>{@link #ask}: a free lock is granted at once. In a burst, the grant may arrive in the mailbox.
  *   <li>{@link #queue}: otherwise the request joins the server's queue, and its outcome arrives in the mailbox.
  *   <li>{@link #confirm}: a lease that is shorter than wanted, or must be bound to a connection, is renewed once.
  * </ol>
  *
- * <p>After a transient error another attempt follows, until the wait is over. That is always safe: the owner stays the
- * same, so the server returns the grant or the queue position that it already has.
+ * <p>After a transient error another attempt follows, until the wait is over; a try outlasts a short outage. That is
+ * always safe: the owner stays the same, so the server returns the grant or the queue position that it already has.
  */
 final class Acquisition {
     /** The longest lease to wait with, so that a waiter that dies at its grant does not block the key for hours. */
@@ -58,7 +58,7 @@ final class Acquisition {
         this.engine = engine;
         this.options = Objects.requireNonNull(options, "options");
         this.end = began + options.wait;
-        this.claim = new Claim(engine, keys, Origin.newOwner(), options.ttl);
+        this.claim = new Claim(engine, keys, Origin.newOwner(options.label), options.ttl);
     }
 
     /** Completes with a grant for {@link #toLease}. After an error nothing is held. */
@@ -89,7 +89,7 @@ final class Acquisition {
     Lease toLease(Grant grant) {
         var waited = Tasks.since(began);
         engine.log.tell(options.listener, listener -> listener.granted(claim.name(), waited));
-        return new Lease(engine, claim, options, grant);
+        return new Lease(engine, claim, options, grant, false);
     }
 
     /** Gives up, unless the lock was granted. */
@@ -131,17 +131,16 @@ final class Acquisition {
 
     /** Step 1. A program that never has to wait needs no mailbox. If there is one, this round trip can be saved. */
     private CompletableFuture<Grant> ask(Route route) {
-        long ttl = options.session ? waitingTtl() : options.ttl;
-        boolean queueAtOnce = foundHeld || (ttl == waitingTtl() && route.node().hasOpenMailbox());
-        if (queueAtOnce && Clock.now() < end) {
+        boolean savesTheTry =
+                !options.session && options.ttl == waitingTtl() && route.node().hasOpenMailbox();
+        if ((foundHeld || savesTheTry) && Clock.now() < end) {
             return queue(route);
         }
 
-        List<String> words = claim.requestWords(ttl, options.mode);
-        return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
-                .thenCompose(reply -> {
-                    if (reply.value() != null) {
-                        return completedFuture(grantIn(reply, ttl, route));
+        return tryOnce(route)
+                .thenCompose(grant -> {
+                    if (grant != null) {
+                        return completedFuture(grant);
                     }
                     if (Clock.now() >= end) {
                         throw refusal();
@@ -152,30 +151,63 @@ final class Acquisition {
                 .exceptionally(error -> grantIfHeld(error, route));
     }
 
+    /** Completes with null if the lock is held. Requests with VIA share a confirmation by the replicas. */
+    private CompletableFuture<@Nullable Grant> tryOnce(Route route) {
+        Node node = route.node();
+        if (options.session) {
+            return node.sessionRequests.run(() -> tryDirectly(route, waitingTtl()));
+        }
+        if (node.beginDirectRequest()) {
+            return tryDirectly(route, options.ttl).whenComplete((grant, error) -> node.endDirectRequest());
+        }
+
+        // A try needs no mailbox, so it also goes on if none can be opened.
+        Mailbox mailbox = node.mailbox();
+        return mailbox.whenOpen()
+                .exceptionally(error -> false)
+                .thenCompose(
+                        open -> open ? requestVia(route, mailbox, options.ttl, 0) : tryDirectly(route, options.ttl));
+    }
+
+    private CompletableFuture<@Nullable Grant> tryDirectly(Route route, long ttl) {
+        List<String> words = claim.requestWords(ttl, options.mode);
+        return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
+                .thenApply(reply -> grantIn(reply, ttl, route));
+    }
+
     /** Step 2. */
     private CompletableFuture<Grant> queue(Route route) {
         Mailbox mailbox = route.node().mailbox();
         return mailbox.whenOpen()
-                .thenCompose(open -> open ? waitInMailbox(route, mailbox) : waitOnOwnConnection(route))
+                .thenCompose(open ->
+                        open ? requestVia(route, mailbox, waitingTtl(), timeLeft()) : waitOnOwnConnection(route))
+                .thenApply(grant -> {
+                    if (grant == null) {
+                        throw refusal();
+                    }
+                    return grant;
+                })
                 .exceptionally(error -> grantIfHeld(error, route));
     }
 
-    private CompletableFuture<Grant> waitInMailbox(Route route, Mailbox mailbox) {
-        long ttl = waitingTtl();
-        double timeout = timeLeft();
+    /** With a timeout of zero the request does not join the queue. Completes with null if it is refused. */
+    private CompletableFuture<@Nullable Grant> requestVia(Route route, Mailbox mailbox, long ttl, double timeout) {
         Mailbox.Ticket ticket = mailbox.expect();
         stopWaiting = () -> ticket.outcome().cancel(false);
 
-        List<String> words = waitingWords(ttl, timeout);
+        List<String> words = claim.requestWords(ttl, options.mode);
         words.addAll(ticket.via());
-        words.addAll(options.holdingWords(claim.keys));
+        if (timeout > 0) {
+            words.addAll(waitWords(timeout));
+            words.addAll(options.holdingWords(claim.keys));
+        }
 
         return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
                 .thenCompose(reply -> {
                     if (!"PENDING".equals(reply.value())) {
                         return completedFuture(grantIn(reply, ttl, route));
                     }
-                    foundHeld = true;
+                    foundHeld |= timeout > 0;
                     return Tasks.within(timeout + Command.ANSWER_TIME, ticket.outcome())
                             .thenApply(outcome -> grantIn(outcome, ttl, route));
                 })
@@ -190,20 +222,17 @@ final class Acquisition {
     }
 
     /** The fallback for a server without mailboxes: the request blocks a connection, and step 3 confirms its grant. */
-    private CompletableFuture<Grant> waitOnOwnConnection(Route route) {
+    private CompletableFuture<@Nullable Grant> waitOnOwnConnection(Route route) {
         double timeout = timeLeft();
         Channel channel = route.node().openChannel();
         stopWaiting = channel::close;
 
-        List<String> words = waitingWords(Math.min(options.ttl, PROVISIONAL_TTL), timeout);
+        long ttl = Math.min(options.ttl, PROVISIONAL_TTL);
+        List<String> words = claim.requestWords(ttl, options.mode);
+        words.addAll(waitWords(timeout));
         return claim.request(words, timeout + Command.ANSWER_TIME, command -> route.send(channel, command))
                 .whenComplete((reply, error) -> channel.close())
-                .thenApply(reply -> {
-                    if (reply.value() == null) {
-                        throw refusal();
-                    }
-                    return Grant.unconfirmed(route.node());
-                });
+                .thenApply(reply -> grantIn(reply, ttl, route) == null ? null : Grant.unconfirmed(route.node()));
     }
 
     /** Step 3. Completes with null if the lease has ended meanwhile. */
@@ -212,23 +241,27 @@ final class Acquisition {
             return completedFuture(grant);
         }
 
-        Use use = options.session ? Use.SESSION : Use.COMMON;
-        return claim.renew(options.ttl, use, options.session, Command.ANSWER_TIME)
-                .whenComplete((renewed, error) -> {
-                    // A binding without an answer may run late, and end the next lease with its broken connection.
-                    boolean mayBindLate = options.session
-                            && error != null
-                            && LockException.of(error).isUnanswered();
-                    boolean mayHoldSomeKeys = error == null && renewed == null && claim.keys.size() > 1;
-                    if (mayBindLate || mayHoldSomeKeys) {
-                        changeOwner();
-                    }
-                });
+        return claim.confirm(options).handle((renewed, thrown) -> {
+            if (thrown != null) {
+                if (claim.mayBindLate()) {
+                    changeOwner();
+                }
+                throw LockException.of(thrown);
+            }
+
+            boolean hasLowerToken = renewed != null && renewed.fence() < grant.fence();
+            boolean mayHoldSomeKeys = renewed == null && claim.keys.size() > 1;
+            if (hasLowerToken || mayHoldSomeKeys) {
+                changeOwner();
+                return null;
+            }
+            return renewed;
+        });
     }
 
     private void changeOwner() {
         Claim former = claim;
-        claim = new Claim(engine, former.keys, Origin.newOwner(), options.ttl);
+        claim = new Claim(engine, former.keys, Origin.newOwner(options.label), options.ttl);
         former.abandon();
     }
 
@@ -276,7 +309,8 @@ final class Acquisition {
     }
 
     private void retryOrAbort(LockException error) {
-        if (!error.isTransient() || Clock.now() >= end) {
+        double lastAttempt = options.wait == 0 ? began + Retries.SHORT_OUTAGE : end;
+        if (!error.isTransient() || Clock.now() >= lastAttempt) {
             abort(error);
             return;
         }
@@ -294,26 +328,18 @@ final class Acquisition {
         return Math.max(1, Math.ceil(end - Clock.now()));
     }
 
-    private List<String> waitingWords(long ttl, double timeout) {
-        List<String> words = claim.requestWords(ttl, options.mode);
-        words.add("WAIT");
-        words.add(Double.isInfinite(timeout) ? "0" : Long.toString((long) timeout));
-        return words;
+    private static List<String> waitWords(double timeout) {
+        return List.of("WAIT", Double.isInfinite(timeout) ? "0" : Long.toString((long) timeout));
     }
 
-    /** LOCK.REENTER replies with the holds and the token, LOCK.MACQUIRE with the token alone. */
-    private Grant grantIn(Reply reply, long ttl, Route route) {
-        if (reply.value() == null) {
-            throw refusal();
-        }
-        Object fence = reply.value() instanceof List<?> pair ? pair.get(1) : reply.value();
-        return Grant.of((Long) fence, ttl, reply, route.node());
+    private @Nullable Grant grantIn(Reply reply, long ttl, Route route) {
+        return reply.value() == null ? null : Grant.of(claim.tokenOfGrant(reply.value()), ttl, reply, route.node());
     }
 
-    private Grant grantIn(Mailbox.@Nullable Granted outcome, long ttl, Route route) {
+    private @Nullable Grant grantIn(Mailbox.@Nullable Granted outcome, long ttl, Route route) {
         if (outcome == null) {
             claim.refused();
-            throw refusal();
+            return null;
         }
         return Grant.of(outcome, ttl, route.node());
     }

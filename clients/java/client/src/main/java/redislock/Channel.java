@@ -1,9 +1,9 @@
 package redislock;
 
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
@@ -23,6 +23,9 @@ final class Channel {
     /** Proxies close idle connections, and that would end the bound leases. */
     private static final int PING_TIME = 1000;
 
+    /** How often the commands without a reply are checked. One timer for all costs less than one for each. */
+    private static final int CHECK_TIME = 100;
+
     /** After these errors, a new connection to the same address may lead to a better server. */
     private static final Set<String> WRONG_SERVER = Set.of("READONLY", "MASTERDOWN", "NOMAILBOX");
 
@@ -32,6 +35,7 @@ final class Channel {
     private final CompletableFuture<Driver.Wire> connecting = new CompletableFuture<>();
     private final Gate<Driver.Wire> connected = new Gate<>();
     private final AtomicBoolean closed = new AtomicBoolean();
+    private final AtomicBoolean watching = new AtomicBoolean();
     private final CompletableFuture<Void> disconnected = new CompletableFuture<>();
     private final Set<Exchange> unanswered = ConcurrentHashMap.newKeySet();
     private final Set<Runnable> bound = ConcurrentHashMap.newKeySet();
@@ -77,7 +81,7 @@ final class Channel {
     CompletableFuture<Reply> sendAsking(Command command) {
         return connected.pass().thenCompose(wire -> {
             synchronized (this) {
-                wire.send(Command.of("ASKING").words(), new CompletableFuture<>());
+                wire.send(List.of("ASKING"), new CompletableFuture<>());
                 var exchange = new Exchange(command);
                 unanswered.add(exchange);
                 exchange.write(wire);
@@ -88,6 +92,26 @@ final class Channel {
 
     boolean isUsable() {
         return !retired && !closed.get();
+    }
+
+    void retire() {
+        retired = true;
+    }
+
+    private void watchForSilence() {
+        if (!watching.get() && watching.compareAndSet(false, true)) {
+            Tasks.later(CHECK_TIME, this::checkSilence);
+        }
+    }
+
+    private void checkSilence() {
+        watching.set(false);
+        double now = Clock.now();
+        unanswered.forEach(exchange -> exchange.checkSilence(now));
+
+        if (!unanswered.isEmpty()) {
+            watchForSilence();
+        }
     }
 
     /** Whether a command has waited for this many milliseconds, and nothing has arrived meanwhile. */
@@ -158,62 +182,55 @@ final class Channel {
         private final Command command;
         private final CompletableFuture<Reply> reply = new CompletableFuture<>();
         private final double created = Clock.now();
-        private volatile @Nullable Future<?> alarm;
+
+        /** The clock just before the write. */
+        private volatile double asked = Double.POSITIVE_INFINITY;
 
         Exchange(Command command) {
             this.command = command;
         }
 
         void write(Driver.Wire wire) {
-            if (closed.get()) {
-                fail(connectionEnded());
-                return;
-            }
-            if (!command.beforeWrite().getAsBoolean()) {
+            if (!closed.get() && !command.beginWrite()) {
                 fail(new LockException("", "the request was withdrawn", null));
                 return;
             }
 
-            double asked = Clock.now();
+            // This check comes last: a command that close() has failed as unwritten must stay unwritten.
+            if (closed.get()) {
+                fail(connectionEnded());
+                return;
+            }
+
             var answer = new CompletableFuture<@Nullable Object>();
             answer.whenComplete((value, error) -> {
                 lastReply = Clock.now();
                 if (error == null) {
-                    end();
+                    unanswered.remove(this);
                     reply.complete(new Reply(value, asked, Channel.this));
                 } else {
                     fail(LockException.of(error));
                 }
             });
 
-            alarm = Tasks.later(command.patience(), this::checkSilence);
-            wire.send(command.words(), answer);
+            asked = Clock.now();
+            wire.send(command.words, answer);
+            watchForSilence();
         }
 
         /** A connection that still delivers the replies to earlier commands is busy, not dead. */
-        private void checkSilence() {
-            double left = lastReply + command.patience() - Clock.now();
-            if (left <= 0) {
-                fail(LockException.silence(command.patience()));
-            } else if (!reply.isDone()) {
-                alarm = Tasks.later(left, this::checkSilence);
+        void checkSilence(double now) {
+            if (now >= Math.max(asked, lastReply) + command.patience) {
+                fail(LockException.silence(command.patience));
             }
         }
 
         void fail(LockException error) {
             if (error.isUnanswered() || WRONG_SERVER.contains(error.code())) {
-                retired = true;
+                retire();
             }
-            end();
-            reply.completeExceptionally(error);
-        }
-
-        private void end() {
             unanswered.remove(this);
-            Future<?> pending = alarm;
-            if (pending != null) {
-                pending.cancel(false);
-            }
+            reply.completeExceptionally(error);
         }
     }
 }

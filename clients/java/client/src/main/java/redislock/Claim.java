@@ -34,6 +34,8 @@ final class Claim {
     /** Whether a request got no answer. It may still reach the server, and take the lock for nobody. */
     private volatile boolean mayArriveLate;
 
+    private volatile boolean mayBindLate;
+
     Claim(Engine engine, List<String> keys, String owner, long ttl) {
         this.engine = engine;
         this.keys = keys;
@@ -78,16 +80,12 @@ final class Claim {
     /** Sends a request by means of {@code send}, unless the claim is abandoned before it is written. */
     CompletableFuture<Reply> request(
             List<String> words, double patience, Function<Command, CompletableFuture<Reply>> send) {
-        var written = new AtomicBoolean();
         var answered = new CompletableFuture<Void>();
         lastRequest = answered;
 
-        var command = new Command(words, patience, () -> {
-            written.set(openRequest());
-            return written.get();
-        });
+        var command = new Command(words, patience, this::openRequest);
         return Tasks.attempt(() -> send.apply(command)).whenComplete((reply, thrown) -> {
-            if (written.get()) {
+            if (command.wasWritten()) {
                 account(reply, thrown);
             }
             answered.complete(null);
@@ -114,29 +112,45 @@ final class Claim {
         openRequests--;
     }
 
-    /** Gives the lease a new ttl, and binds it to the connection if asked to. Completes with null if it is lost. */
-    CompletableFuture<@Nullable Grant> renew(long leaseTime, Use use, boolean bind, double patience) {
+    /** LOCK.REENTER replies with the holds and the token, LOCK.MACQUIRE with the token alone. */
+    long tokenOfGrant(Object reply) {
+        return Replies.token(keys.size() == 1 ? Replies.array(reply, 2).get(1) : reply);
+    }
+
+    /** The words of a renewal. Options may be added. */
+    List<String> renewalWords(long leaseTime, boolean bind) {
         List<String> words = words("LOCK.RENEW", "LOCK.MRENEW");
         words.add(Long.toString(leaseTime));
         if (bind) {
             words.add("SESSION");
         }
-
-        var command = new Command(words, patience);
-        return engine.link.at(
-                key(),
-                route -> route.send(use, command).thenApply(reply -> {
-                    Long fence = forAllKeys(reply.value());
-                    return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
-                }));
+        return words;
     }
 
-    /** The number in a reply; null if any key has none. */
-    private static @Nullable Long forAllKeys(@Nullable Object reply) {
-        if (reply instanceof List<?> perKey) {
-            return perKey.stream().allMatch(Long.class::isInstance) ? (Long) perKey.get(0) : null;
-        }
-        return (Long) reply;
+    /** Gives a lease its first full ttl, and binds it to the connection if the options say so. */
+    CompletableFuture<@Nullable Grant> confirm(LockOptions options) {
+        var command = new Command(renewalWords(options.ttl, options.session), Command.ANSWER_TIME);
+        Use use = options.session ? Use.SESSION : Use.COMMON;
+        return renew(engine.link, use, command, options.ttl).whenComplete((grant, thrown) -> {
+            if (options.session && thrown != null && command.mayHaveRun(LockException.of(thrown))) {
+                mayBindLate = true;
+            }
+        });
+    }
+
+    /** Whether a binding got no answer. It may run late, and then end the lease with its broken connection. */
+    boolean mayBindLate() {
+        return mayBindLate;
+    }
+
+    /** Sends a renewal. Completes with the lowest token of the keys, or with null if any of them is lost. */
+    CompletableFuture<@Nullable Grant> renew(Link link, Use use, Command renewal, long leaseTime) {
+        return link.at(
+                key(),
+                route -> route.send(use, renewal).thenApply(reply -> {
+                    Long fence = Replies.lowest(reply.value(), keys.size(), Replies::token);
+                    return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
+                }));
     }
 
     /** Leaves neither a position in the queue nor a grant behind. It does not wait for the server. */
@@ -152,9 +166,9 @@ final class Claim {
         // A release can overtake a request that is still on its way, so another one follows the answer.
         CompletableFuture<Void> request = lastRequest;
         if (!request.isDone()) {
-            engine.registerRelease(request.thenCompose(answered -> withdraw(1000)));
+            engine.runRelease(() -> request.thenCompose(answered -> withdraw(1000)));
         }
-        engine.registerRelease(withdraw(1000));
+        engine.runRelease(() -> withdraw(1000));
     }
 
     /** Releases a lease. False if the server says that it was not held; a release that was sent twice can't tell. */
@@ -164,19 +178,18 @@ final class Claim {
             words.add("ALL");
         }
 
-        CompletableFuture<Boolean> release = deliver(words, Clock.now() + ttl, 0, false);
+        CompletableFuture<Boolean> release = engine.runRelease(() -> deliver(words));
         if (mayArriveLate) {
             release.thenRun(() -> withdrawLater(1000));
         }
-        return engine.registerRelease(release);
+        return release;
     }
 
     /** Ends a wait, and releases a grant that came at the same moment. LOCK.MRELEASE alone would end no wait. */
     private CompletableFuture<?> withdraw(long nextPause) {
-        double until = Clock.now() + ttl;
-        CompletableFuture<?> done = deliver(List.of("LOCK.RELEASE", key(), owner, "ALL"), until, 0, false);
+        CompletableFuture<?> done = deliver(List.of("LOCK.RELEASE", key(), owner, "ALL"));
         if (keys.size() > 1) {
-            done = done.thenCompose(held -> deliver(words("LOCK.RELEASE", "LOCK.MRELEASE"), until, 0, false));
+            done = done.thenCompose(held -> deliver(words("LOCK.RELEASE", "LOCK.MRELEASE")));
         }
 
         if (mayArriveLate) {
@@ -188,34 +201,41 @@ final class Claim {
     /** Catches a request that arrives after its release: after 1, 2, 4 s and so on, up to the ttl. */
     private void withdrawLater(long pause) {
         if (pause < ttl) {
-            Tasks.later(pause, () -> withdraw(2 * pause));
+            Tasks.later(pause, () -> {
+                if (engine.shutdown() == null) {
+                    withdraw(2 * pause);
+                }
+            });
         }
     }
 
-    /** Sends a release until the server has answered it. */
-    private CompletableFuture<Boolean> deliver(List<String> words, double until, int failures, boolean mayHaveRun) {
-        var written = new AtomicBoolean();
-        var command = new Command(words, Command.ANSWER_TIME, () -> {
-            written.set(true);
-            return true;
+    /** Sends a release until the server has answered it. After a shutdown it gives up sooner. */
+    private CompletableFuture<Boolean> deliver(List<String> words) {
+        var mayHaveRun = new AtomicBoolean();
+        return engine.forHolder(link -> {
+            double time = link.temporary ? Retries.SHORT_OUTAGE : ttl;
+            return Retries.repeat(time, error -> true, () -> sendRelease(link, words, mayHaveRun));
         });
+    }
 
-        return engine.link
-                .send(key(), Use.COMMON, command)
-                .thenApply(reply -> mayHaveRun || forAllKeys(reply.value()) != null)
-                .exceptionallyCompose(thrown -> {
-                    var error = LockException.of(thrown);
-                    if (error.meansLost()) {
-                        return completedFuture(mayHaveRun);
-                    }
+    private CompletableFuture<Boolean> sendRelease(Link link, List<String> words, AtomicBoolean mayHaveRun) {
+        var command = new Command(words, Command.ANSWER_TIME);
+        return link.send(key(), Use.COMMON, command).handle((reply, thrown) -> {
+            if (thrown == null) {
+                int keyCount = words.get(0).equals("LOCK.RELEASE") ? 1 : keys.size();
+                return Replies.lowest(reply.value(), keyCount, Replies::count) != null || mayHaveRun.get();
+            }
 
-                    engine.log.trouble("release", error, () -> "could not release " + name());
-                    if (!error.isTransient() || Clock.now() > until) {
-                        throw error;
-                    }
+            var error = LockException.of(thrown);
+            if (error.meansLost()) {
+                return mayHaveRun.get();
+            }
+            if (command.mayHaveRun(error)) {
+                mayHaveRun.set(true);
+            }
 
-                    boolean unsure = mayHaveRun || (written.get() && error.isUnanswered());
-                    return Tasks.backoff(failures).thenCompose(over -> deliver(words, until, failures + 1, unsure));
-                });
+            engine.log.trouble("release", error, () -> "could not release " + name());
+            throw error;
+        });
     }
 }

@@ -62,6 +62,15 @@ final class ClusterTopology implements Topology {
         return survey("").answered.pass().thenApply(node -> lookUp(key));
     }
 
+    @Override
+    public CompletableFuture<List<String>> servers() {
+        return survey("").answered.pass().thenApply(this::primariesOr);
+    }
+
+    private synchronized List<String> primariesOr(String node) {
+        return knownPrimaries.isEmpty() ? List.of(node) : List.copyOf(knownPrimaries);
+    }
+
     private String lookUp(String key) {
         String primary = primaries.get(slotOf.applyAsInt(key));
         return primary != null ? primary : guide;

@@ -3,16 +3,26 @@ package redislock;
 import java.util.List;
 import java.util.function.BooleanSupplier;
 
-/**
- * A command on its way to a server.
- *
- * @param words its name and arguments
- * @param patience for how many milliseconds the connection may be silent before the command fails
- * @param beforeWrite runs just before the command is written to a socket, and can prevent that by returning false
- */
-record Command(List<String> words, double patience, BooleanSupplier beforeWrite) {
+/** A command on its way to a server. */
+final class Command {
     /** How long the server may take for a command that does not wait, in milliseconds. */
     static final int ANSWER_TIME = 5000;
+
+    /** The name and the arguments. */
+    final List<String> words;
+
+    /** For how many milliseconds the connection may be silent before the command fails. */
+    final double patience;
+
+    private final BooleanSupplier isWanted;
+    private volatile boolean written;
+
+    /** Calls {@code isWanted} just before the command is written to a socket. False prevents the write. */
+    Command(List<String> words, double patience, BooleanSupplier isWanted) {
+        this.words = words;
+        this.patience = patience;
+        this.isWanted = isWanted;
+    }
 
     Command(List<String> words, double patience) {
         this(words, patience, () -> true);
@@ -20,5 +30,25 @@ record Command(List<String> words, double patience, BooleanSupplier beforeWrite)
 
     static Command of(String... words) {
         return new Command(List.of(words), ANSWER_TIME);
+    }
+
+    /** Returns false if the command must not be written. */
+    boolean beginWrite() {
+        if (!isWanted.getAsBoolean()) {
+            return false;
+        }
+
+        written = true;
+        return true;
+    }
+
+    /** A command that was never written has certainly not run. */
+    boolean wasWritten() {
+        return written;
+    }
+
+    /** Whether the server may have run this command, or may still run it, although it has failed with this error. */
+    boolean mayHaveRun(LockException error) {
+        return written && error.isUnanswered();
     }
 }

@@ -23,7 +23,7 @@ interface Driver {
     Topology topology(Consumer<String> replaced);
 
     /**
-     * Opens a socket with the settings of the program's client, and blocks.
+     * Opens a socket with the settings of the program's client, and blocks. It also works when that client is closed.
      *
      * @param address one that the {@link #topology} has named
      * @param ended runs when the socket ends
@@ -32,6 +32,11 @@ interface Driver {
 
     /** Whether the program has closed its client. */
     boolean isClosed();
+
+    /** Whether the program has also closed all that its client depends on. Only holders may then send commands. */
+    default boolean isDisposed() {
+        return isClosed();
+    }
 
     /** Tells the server's errors from those of the connection. */
     LockException translate(Throwable error);

@@ -6,6 +6,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /** What all locks of one {@link Locks} share: the link to the servers, and the work that is under way. */
 final class Engine implements Link.Observer {
@@ -13,16 +16,22 @@ final class Engine implements Link.Observer {
     final Retries retries = new Retries();
     final Link link;
 
-    private final Driver driver;
     private final Set<Consumer<LockException>> waits = ConcurrentHashMap.newKeySet();
     private final Set<Consumer<String>> failoverWatchers = ConcurrentHashMap.newKeySet();
     private final Set<CompletableFuture<?>> releases = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean clientClosed = new AtomicBoolean();
     private volatile boolean closing;
 
-    Engine(Driver driver) {
-        this.driver = driver;
-        this.link = new Link(driver, log, this);
+    /** Set when the waits have ended. The link then only finishes the releases that are under way. */
+    private volatile boolean closed;
+
+    /** The link of holders that outlive this object or the program's client. It exists only while they use it. */
+    private @Nullable Link temporary;
+
+    private int temporaryUsers;
+
+    Engine(Supplier<Driver> drivers) {
+        this.link = new Link(drivers, log, this, false);
     }
 
     /** Lets {@code abort} end a wait if this object or the program's client is closed before the wait is over. */
@@ -35,15 +44,46 @@ final class Engine implements Link.Observer {
         }
     }
 
-    /** Makes {@link #close} wait for a release. */
-    <T> CompletableFuture<T> registerRelease(CompletableFuture<T> release) {
+    /** Starts a release, and makes {@link #close} wait for it. */
+    <T> CompletableFuture<T> runRelease(Supplier<CompletableFuture<T>> work) {
+        var release = new CompletableFuture<T>();
         releases.add(release);
-        release.whenComplete((held, error) -> releases.remove(release));
+        Tasks.forward(work.get().whenComplete((held, error) -> releases.remove(release)), release);
         return release;
     }
 
-    boolean isClosing() {
-        return closing;
+    /** Runs a release or a renewal. A job may end after the shutdown, and must still be able to give its lock back. */
+    <T> CompletableFuture<T> forHolder(Function<Link, CompletableFuture<T>> work) {
+        if (!closed && !link.isClientDisposed()) {
+            return work.apply(link);
+        }
+
+        Link borrowed = borrowTemporaryLink();
+        return Tasks.attempt(() -> work.apply(borrowed)).whenComplete((value, error) -> returnTemporaryLink());
+    }
+
+    private synchronized Link borrowTemporaryLink() {
+        if (temporaryUsers++ == 0) {
+            Driver last = link.driver();
+            temporary = new Link(() -> last, log, this, true);
+        }
+        return temporary;
+    }
+
+    private synchronized void returnTemporaryLink() {
+        if (--temporaryUsers == 0) {
+            Tasks.WORKERS.execute(temporary::close);
+            temporary = null;
+        }
+    }
+
+    /** Says why nothing may be sent in the background any more. Returns null while all is open. */
+    @Nullable
+    LockException shutdown() {
+        if (closing) {
+            return LockException.locksClosed();
+        }
+        return link.isClientDisposed() ? LockException.clientClosed() : null;
     }
 
     void watchFailovers(Consumer<String> watcher) {
@@ -70,7 +110,7 @@ final class Engine implements Link.Observer {
     }
 
     private void noticeClosedClient() {
-        if (!clientClosed.get() && driver.isClosed() && !clientClosed.getAndSet(true)) {
+        if (!clientClosed.get() && link.driver().isClosed() && !clientClosed.getAndSet(true)) {
             waits.forEach(abort -> abort.accept(LockException.clientClosed()));
         }
     }
@@ -79,13 +119,10 @@ final class Engine implements Link.Observer {
     void close() {
         closing = true;
         waits.forEach(abort -> abort.accept(LockException.locksClosed()));
-        awaitBriefly(Tasks.all(List.copyOf(releases)));
+        closed = true;
+        Tasks.await(Command.ANSWER_TIME, Tasks.all(List.copyOf(releases)));
 
         // The program closes its client next, and Lettuce warns of connections that are still closing.
-        awaitBriefly(link.close());
-    }
-
-    private static void awaitBriefly(CompletableFuture<Void> work) {
-        Tasks.within(Command.ANSWER_TIME, work).exceptionally(error -> null).join();
+        Tasks.await(Command.ANSWER_TIME, link.close());
     }
 }

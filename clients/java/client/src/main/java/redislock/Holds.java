@@ -1,6 +1,9 @@
 package redislock;
 
 import java.util.ArrayList;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -37,6 +40,7 @@ final class Holds {
         }
     }
 
+    /** The holds of each thread, in the order in which it took them. */
     private final Map<Thread, Map<String, Hold>> threads = new ConcurrentHashMap<>();
 
     /** Lost holds stay, so that unlock can say why. Many programs never unlock them, so only the newest stay. */
@@ -81,19 +85,22 @@ final class Holds {
         return true;
     }
 
-    /** The leases that the current thread can't release while it waits; as many as the server takes. */
+    /** The leases that the current thread can't release while it waits: the newest, as many as the server takes. */
     List<Lease> leasesOfThread() {
         Map<String, Hold> own = threads.get(Thread.currentThread());
         if (own == null) {
             return List.of();
         }
 
-        return own.values().stream()
-                .map(hold -> hold.lease)
-                .filter(Lease::isHeld)
-                .distinct()
-                .limit(LockOptions.MAX_HOLDING)
-                .toList();
+        var oldestFirst = new ArrayList<>(own.values());
+        var leases = new LinkedHashSet<Lease>();
+        for (int i = oldestFirst.size() - 1; i >= 0 && leases.size() < LockOptions.MAX_HOLDING; i--) {
+            Lease lease = oldestFirst.get(i).lease;
+            if (lease.isHeld()) {
+                leases.add(lease);
+            }
+        }
+        return List.copyOf(leases);
     }
 
     /** The leases of all threads for a key. */
@@ -107,7 +114,8 @@ final class Holds {
 
     private void put(Hold hold) {
         threads.compute(hold.thread, (thread, known) -> {
-            Map<String, Hold> own = known != null ? known : new ConcurrentHashMap<>(4);
+            Map<String, Hold> own = known != null ? known : Collections.synchronizedMap(new LinkedHashMap<>(4));
+            own.remove(hold.key);
             own.put(hold.key, hold);
             return own;
         });

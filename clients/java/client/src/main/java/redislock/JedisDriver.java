@@ -3,7 +3,6 @@ package redislock;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.util.Collection;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -11,6 +10,7 @@ import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import redis.clients.jedis.Connection;
+import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.exceptions.JedisDataException;
 import redis.clients.jedis.exceptions.JedisException;
@@ -31,17 +31,23 @@ final class JedisDriver implements Driver {
     private final Object source;
 
     /** The pool of the only server or the current primary; null for a cluster. */
-    private final @Nullable Supplier<Object> currentPool;
+    private final @Nullable Supplier<?> currentPool;
 
     private final AtomicBoolean askingForNodes = new AtomicBoolean();
-    private volatile List<String> knownNodes = List.of();
+
+    /** The pools of a cluster. Jedis forgets them when it is closed, but holders still need their factories. */
+    private volatile Map<String, ? extends Pool<?>> knownPools = Map.of();
+
+    private volatile boolean clusterClosed;
 
     JedisDriver(Object client) {
         if (!Reflection.hasMethod(Pool.class, "getFactory")) {
             throw new IllegalArgumentException("this Jedis is too old: redislock needs Jedis 5.0 or later");
         }
 
-        source = client instanceof Pool<?> ? client : Reflection.read(client, "provider");
+        JedisWire.checkLibrary();
+
+        source = client instanceof Pool<?> ? client : Reflection.read(client, "provider", Object.class);
         if (source == null) {
             throw new IllegalArgumentException(client.getClass().getName() + " has no pool: pass Jedis's RedisClient");
         }
@@ -50,9 +56,9 @@ final class JedisDriver implements Driver {
             currentPool = () -> source;
         } else if (source instanceof ClusterConnectionProvider) {
             currentPool = null;
-            knownNodes = List.copyOf(clusterPools().keySet());
+            readClusterPools();
         } else {
-            currentPool = Reflection.reader(source, "pool");
+            currentPool = Reflection.reader(source, "pool", Pool.class);
         }
     }
 
@@ -65,22 +71,18 @@ final class JedisDriver implements Driver {
 
         if (Reflection.hasMethod(source.getClass(), "getCurrentHostMaster")) {
             // A JedisSentinelPool stays the same pool, and gets another address.
-            Supplier<Object> primary = Reflection.reader(source, "currentHostMaster");
+            Supplier<?> primary = Reflection.reader(source, "currentHostMaster", HostAndPort.class);
             return new Follower(primary, primary, replaced);
         }
         if (Reflection.hasMethod(source.getClass(), "getCurrentMaster")) {
             // A provider names the new primary a moment before it has a pool for it.
             return new Follower(currentPool, () -> Reflection.call(source, "getCurrentMaster"), replaced);
         }
-        return Topology.single();
+        return Topology.SINGLE;
     }
 
     @Override
     public Wire connect(String address, Runnable ended) throws Exception {
-        if (isClosed()) {
-            throw LockException.clientClosed();
-        }
-
         Pool<?> pool = currentPool != null ? (Pool<?>) currentPool.get() : clusterPool(address);
         Object made = pool.getFactory().makeObject().getObject();
         Connection connection = made instanceof Jedis jedis ? jedis.getConnection() : (Connection) made;
@@ -88,36 +90,48 @@ final class JedisDriver implements Driver {
     }
 
     private Pool<?> clusterPool(String address) {
-        if (!clusterPools().containsKey(address)) {
+        readClusterPools();
+        if (!knownPools.containsKey(address) && !clusterClosed) {
             ((ClusterConnectionProvider) source).renewSlotCache();
+            readClusterPools();
         }
 
-        Pool<?> pool = clusterPools().get(address);
+        Pool<?> pool = knownPools.get(address);
         if (pool == null) {
             throw LockException.noAnswer("Jedis does not know the node " + address + " yet", null);
         }
         return pool;
     }
 
-    private Map<String, ? extends Pool<?>> clusterPools() {
-        return ((ClusterConnectionProvider) source).getNodes();
+    private void readClusterPools() {
+        Map<String, ? extends Pool<?>> pools = ((ClusterConnectionProvider) source).getNodes();
+        clusterClosed = pools.isEmpty();
+        if (!pools.isEmpty()) {
+            knownPools = Map.copyOf(pools);
+        }
     }
 
-    /** The nodes that Jedis knew when it was last asked. Asking blocks while it waits for a node, so a worker does. */
+    /** The nodes that Jedis knew when it was last asked. */
     private Collection<String> clusterNodes() {
+        readClusterPoolsSoon();
+        return knownPools.keySet();
+    }
+
+    /** Reading blocks while Jedis waits for a node, so a worker does it. */
+    private void readClusterPoolsSoon() {
         if (askingForNodes.compareAndSet(false, true)) {
             Tasks.WORKERS.execute(() -> {
-                knownNodes = List.copyOf(clusterPools().keySet());
+                readClusterPools();
                 Tasks.later(NODES_TIME, () -> askingForNodes.set(false));
             });
         }
-        return knownNodes;
     }
 
     @Override
     public boolean isClosed() {
         if (currentPool == null) {
-            return clusterNodes().isEmpty();
+            readClusterPoolsSoon();
+            return clusterClosed;
         }
 
         // In a failover, Jedis closes the old pool after it has replaced it.
@@ -141,13 +155,13 @@ final class JedisDriver implements Driver {
         private record Primary(Object mark, String address) {}
 
         /** Gives another object when new connections go to another server. */
-        private final Supplier<Object> mark;
+        private final Supplier<?> mark;
 
-        private final Supplier<Object> address;
+        private final Supplier<?> address;
         private final Consumer<String> replaced;
         private volatile Primary primary;
 
-        Follower(Supplier<Object> mark, Supplier<Object> address, Consumer<String> replaced) {
+        Follower(Supplier<?> mark, Supplier<?> address, Consumer<String> replaced) {
             this.mark = mark;
             this.address = address;
             this.replaced = replaced;

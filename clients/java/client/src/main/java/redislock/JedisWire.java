@@ -40,6 +40,11 @@ final class JedisWire implements Driver.Wire {
         this.ended = ended;
     }
 
+    /** Fails if this Jedis lacks what {@link #disconnect} needs. */
+    static void checkLibrary() {
+        Reflection.field(Connection.class, "socket", Socket.class);
+    }
+
     static JedisWire start(Connection connection, Runnable ended) {
         connection.setTimeoutInfinite();
         var wire = new JedisWire(connection, ended);
@@ -137,7 +142,7 @@ final class JedisWire implements Driver.Wire {
         try {
             if (writeIsStuck) {
                 // disconnect() would flush first, and Jedis 5 has no forceDisconnect().
-                ((Socket) Reflection.read(connection, "socket")).close();
+                Reflection.read(connection, "socket", Socket.class).close();
             } else {
                 connection.disconnect();
             }

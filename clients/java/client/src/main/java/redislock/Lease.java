@@ -28,12 +28,16 @@ public final class Lease implements AutoCloseable {
 
     final Term term;
     final Claim claim;
+    final double granted = Clock.now();
 
     private final Engine engine;
     private final long fence;
-    private final double granted = Clock.now();
     private final @Nullable LockListener listener;
     private final @Nullable Channel session;
+
+    /** Whether this holder can know that its lease has not ended: nobody else uses the owner, and it has no session. */
+    private final boolean mayReclaim;
+
     private final Runnable onDisconnect;
     private final Consumer<String> onFailover = this::checkAfterFailover;
     private final AtomicBoolean closed = new AtomicBoolean();
@@ -51,7 +55,7 @@ public final class Lease implements AutoCloseable {
     /** Whether a failover has happened, and the new primary has not yet said if it has this lease. */
     private volatile boolean inDoubt;
 
-    Lease(Engine engine, Claim claim, LockOptions options, Grant grant) {
+    Lease(Engine engine, Claim claim, LockOptions options, Grant grant, boolean takenOver) {
         this.engine = engine;
         this.claim = claim;
         this.options = options.holding(List.of());
@@ -60,6 +64,7 @@ public final class Lease implements AutoCloseable {
         this.server = grant.server();
         this.term = new Term(claim.name(), grant.deadline(), grant.began() + options.maxHold);
         this.session = options.session ? grant.channel() : null;
+        this.mayReclaim = !takenOver && !options.session;
         this.onDisconnect = () -> term.lose("its connection ended");
 
         if (session != null) {
@@ -84,7 +89,7 @@ public final class Lease implements AutoCloseable {
     /**
      * Returns the name of this holder in the server.
      *
-     * @return host, process, program and a random part, as LOCK.INFO shows them
+     * @return host, process, program, a random part and the label, as LOCK.INFO shows them
      */
     public String owner() {
         return claim.owner;
@@ -136,7 +141,7 @@ public final class Lease implements AutoCloseable {
     }
 
     /**
-     * Lets the lease run for its ttl from now.
+     * Lets the lease run for its ttl from now. Transient errors are repeated for 5 s.
      *
      * @throws LockLostException if the lease is lost
      * @throws LockException if the renewal fails; the lease then runs to its old deadline
@@ -156,8 +161,12 @@ public final class Lease implements AutoCloseable {
     public void renew(Duration ttl) {
         LockOptions wanted = options.ttl(ttl);
         check();
-        Tasks.join(inTurn(() -> sendRenewal(wanted, wanted.ttl, Command.ANSWER_TIME)));
+        renewNow(wanted);
         check();
+    }
+
+    private void renewNow(LockOptions wanted) {
+        Tasks.join(Retries.briefly(() -> inOrder(() -> sendRenewal(wanted, wanted.ttl, Command.ANSWER_TIME))));
     }
 
     /** A nested hold gets at least what it asks for. */
@@ -167,9 +176,9 @@ public final class Lease implements AutoCloseable {
         }
 
         if (nested.ttl > term.left()) {
-            Tasks.join(inTurn(() -> sendRenewal(nested, nested.ttl, Command.ANSWER_TIME)));
+            renewNow(nested);
         } else if (nested.renew) {
-            Tasks.join(inTurn(() -> renewNearTheEnd(nested)));
+            Tasks.join(inOrder(() -> renewNearTheEnd(nested)));
         }
 
         if (options.renew) {
@@ -189,7 +198,7 @@ public final class Lease implements AutoCloseable {
     }
 
     /** Renewals go one after the other, since the last one decides the deadline. */
-    private CompletableFuture<Void> inTurn(Supplier<CompletableFuture<Void>> renewal) {
+    private CompletableFuture<Void> inOrder(Supplier<CompletableFuture<Void>> renewal) {
         var done = new CompletableFuture<Void>();
         lastRenewal.getAndSet(done).whenComplete((before, error) -> Tasks.forward(renewal.get(), done));
         return done;
@@ -197,20 +206,20 @@ public final class Lease implements AutoCloseable {
 
     private CompletableFuture<Void> sendRenewal(LockOptions wanted, long ttl, double patience) {
         term.shortenTo(Clock.deadline(Clock.now(), ttl));
+        term.watch();
         if (!isHeld()) {
             return completedFuture(null);
         }
 
-        Use use = session == null ? Use.COMMON : Use.SESSION;
-        return claim.renew(ttl, use, false, patience).handle((grant, thrown) -> {
+        return engine.forHolder(link -> renewOrReclaim(link, ttl, patience)).handle((grant, thrown) -> {
             LockException error = thrown == null ? null : LockException.of(thrown);
-            term.trouble = error;
             long sureTtl = Math.min(ttl, unansweredTtl);
+            if (!isHeld()) {
+                return null;
+            }
 
+            term.trouble = error;
             if (error != null && !error.meansLost()) {
-                if (error.isUnanswered()) {
-                    unansweredTtl = sureTtl;
-                }
                 engine.log.trouble("renewal", error, () -> "could not renew " + claim.name());
 
                 double pause = Math.min(options.ttl, sureTtl) / 10.0;
@@ -219,7 +228,9 @@ public final class Lease implements AutoCloseable {
             }
 
             if (grant == null) {
-                term.lose(NOT_HELD);
+                loseInServer(NOT_HELD);
+            } else if (grant.fence() < fence) {
+                loseInServer("the server has only an earlier grant of this owner");
             } else {
                 options = wanted;
                 server = grant.server();
@@ -232,22 +243,65 @@ public final class Lease implements AutoCloseable {
         });
     }
 
+    /** A server in quarantine refuses a plain renewal, but takes the holder's word that its lease has not ended. */
+    private CompletableFuture<@Nullable Grant> renewOrReclaim(Link link, long ttl, double patience) {
+        List<String> words = claim.renewalWords(ttl, false);
+        return send(link, new Command(words, patience), ttl).exceptionallyCompose(thrown -> {
+            var refusal = LockException.of(thrown);
+            if (!mayReclaim || !refusal.code().equals(LockException.QUARANTINE)) {
+                throw refusal;
+            }
+
+            var reclaim = new ArrayList<>(words);
+            reclaim.addAll(List.of("RECLAIM", Long.toString(fence)));
+
+            // The lease stops being held before its release is sent, so no reclaim follows a release.
+            return send(link, new Command(reclaim, patience, this::isHeld), ttl).exceptionally(failure -> {
+                var error = LockException.of(failure);
+                throw error.getMessage().startsWith("ERR unknown option") ? refusal : error;
+            });
+        });
+    }
+
+    private CompletableFuture<@Nullable Grant> send(Link link, Command renewal, long ttl) {
+        Use use = session == null ? Use.COMMON : Use.SESSION;
+        return claim.renew(link, use, renewal, ttl).whenComplete((grant, thrown) -> {
+            if (thrown != null && renewal.mayHaveRun(LockException.of(thrown))) {
+                unansweredTtl = Math.min(ttl, unansweredTtl);
+            }
+        });
+    }
+
+    /** The server has said that a key is lost. The holder is told first, and then the other keys are released. */
+    void loseInServer(String why) {
+        term.lose(why);
+        if (claim.keys.size() > 1 && !closed.get()) {
+            claim.release();
+        }
+    }
+
+    /** Most leases are released before their first renewal, so they need only one timer. */
     private void renewAt(double time) {
         timer.cancel(false);
-        if ((options.renew || bridgeUntil != 0) && isHeld()) {
+        boolean renews = (options.renew || bridgeUntil != 0) && isHeld();
+        if (renews) {
             timer = Tasks.later(time - Clock.now(), this::renewInBackground);
+        }
+        if (!renews || term.endsBefore(time)) {
+            term.watch();
         }
     }
 
     /** A silent connection is given up while there is still time to renew on another one. */
     private void renewInBackground() {
-        if (engine.isClosing()) {
-            // No renewal can succeed any more, and the tries would delay those of other Locks objects.
-            term.trouble = LockException.locksClosed();
+        term.watch();
+        LockException shutdown = engine.shutdown();
+        if (shutdown != null) {
+            term.trouble = shutdown;
             return;
         }
 
-        inTurn(() -> {
+        inOrder(() -> {
             long ttl = options.renew ? options.ttl : (long) (bridgeUntil - Clock.now());
             if (!options.renew && (bridgeUntil == 0 || ttl <= term.left())) {
                 return completedFuture(null);
@@ -273,11 +327,17 @@ public final class Lease implements AutoCloseable {
             Tasks.later(options.ttl, () -> session.unbind(onDisconnect));
         }
 
-        try {
-            term.throwIfLost();
-        } catch (LockLostException loss) {
-            reportLoss(loss);
+        if (wasLeftToExpire()) {
+            Duration held = Tasks.since(granted);
+            engine.log.tell(listener, it -> it.expired(claim.name(), held));
+        } else {
+            reportLoss(term.loss());
         }
+    }
+
+    /** A fixed lease that expires is nothing unusual: many programs never release one. */
+    private boolean wasLeftToExpire() {
+        return !options.renew && term.hasSimplyExpired();
     }
 
     private void reportLoss(LockLostException loss) {
@@ -304,11 +364,10 @@ public final class Lease implements AutoCloseable {
         check();
 
         try {
-            var reply = engine.link.send(claim.key(), Use.SESSION, new Command(words, Command.ANSWER_TIME));
-            return Tasks.join(reply).value();
+            return engine.link.sendOnce(claim.key(), Use.SESSION, new Command(words, Command.ANSWER_TIME));
         } catch (LockException error) {
             if (error.code().equals("NOTHELD")) {
-                term.lose(NOT_HELD);
+                loseInServer(NOT_HELD);
                 check();
             }
             throw error;
@@ -342,7 +401,10 @@ public final class Lease implements AutoCloseable {
      */
     @Override
     public void close() {
-        Tasks.join(release());
+        if (stop()) {
+            Duration held = Tasks.since(granted);
+            Tasks.join(afterRelease(Tasks.await(Command.ANSWER_TIME, claim.release()), held));
+        }
     }
 
     /**
@@ -351,18 +413,22 @@ public final class Lease implements AutoCloseable {
      * @return a future that completes on a background thread, where callbacks may block
      */
     public CompletableFuture<Void> closeAsync() {
-        return release().whenCompleteAsync((done, error) -> {}, Tasks.CALLBACKS);
+        CompletableFuture<Void> release = completedFuture(null);
+        if (stop()) {
+            Duration held = Tasks.since(granted);
+            release = afterRelease(Tasks.within(Command.ANSWER_TIME, claim.release()), held);
+        }
+        return release.whenCompleteAsync((done, error) -> {}, Tasks.CALLBACKS);
     }
 
-    private CompletableFuture<Void> release() {
-        if (!stop()) {
-            return completedFuture(null);
-        }
-
-        Duration held = Tasks.since(granted);
-        return Tasks.within(Command.ANSWER_TIME, claim.release()).handle((wasHeld, thrown) -> {
+    private CompletableFuture<Void> afterRelease(CompletableFuture<Boolean> release, Duration held) {
+        return release.handle((wasHeld, thrown) -> {
             if (session != null) {
                 session.unbind(onDisconnect);
+            }
+            if (wasLeftToExpire()) {
+                // The holder has worked for longer than its lease.
+                engine.log.warn(term.loss().getMessage());
             }
             term.throwIfLost();
 

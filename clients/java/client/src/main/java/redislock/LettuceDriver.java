@@ -12,6 +12,7 @@ import io.lettuce.core.api.StatefulConnection;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.SlotHash;
 import io.lettuce.core.pubsub.RedisPubSubAdapter;
+import io.lettuce.core.resource.ClientResources;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -21,6 +22,7 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /** Connects with the settings of Lettuce's RedisClient or RedisClusterClient. */
 final class LettuceDriver implements Driver {
@@ -39,15 +41,25 @@ final class LettuceDriver implements Driver {
         }
 
         // Lettuce has no getters for these.
-        shutDown = (AtomicBoolean) Reflection.read(client, "shutdown");
+        shutDown = Reflection.read(client, "shutdown", AtomicBoolean.class);
         if (client instanceof RedisClusterClient) {
-            ((Iterable<?>) Reflection.read(client, "initialUris")).forEach(uri -> uris.add((RedisURI) uri));
+            Iterable<?> seeds = Reflection.read(client, "initialUris", Iterable.class);
+            seeds.forEach(uri -> uris.add((RedisURI) uri));
         } else {
-            uris.add((RedisURI) Reflection.read(client, "redisURI"));
+            uris.add(requireAddress(Reflection.read(client, "redisURI", RedisURI.class)));
             for (RedisURI sentinel : uris.get(0).getSentinels()) {
                 sentinels.put("Sentinel " + address(sentinel), sentinel);
             }
         }
+    }
+
+    private static RedisURI requireAddress(RedisURI uri) {
+        if (uri.getHost() == null
+                && uri.getSocket() == null
+                && uri.getSentinels().isEmpty()) {
+            throw new IllegalArgumentException("this RedisClient has no address: make it with RedisClient.create(uri)");
+        }
+        return uri;
     }
 
     private static String address(RedisURI uri) {
@@ -61,7 +73,7 @@ final class LettuceDriver implements Driver {
             return new ClusterTopology(this, () -> seeds, key -> SlotHash.getSlot(key.getBytes(UTF_8)), replaced);
         }
         if (sentinels.isEmpty()) {
-            return Topology.single();
+            return Topology.SINGLE;
         }
 
         String name = uris.get(0).getSentinelMasterId();
@@ -71,38 +83,23 @@ final class LettuceDriver implements Driver {
     @Override
     public Wire connect(String address, Runnable ended) {
         RedisURI uri = uri(address);
-        if (client instanceof RedisClient own && !isClosed()) {
+        if (client instanceof RedisClient own && !isClosed() && !isDisposed()) {
             return new LettuceWire(uri == uris.get(0) ? own.connect() : own.connect(uri), this::translate, ended);
         }
 
-        RedisClient standIn = standIn();
+        var standIn = new StandIn();
         try {
-            var connection = standIn.connect(uri);
+            var connection = standIn.redis.connect(uri);
             return new LettuceWire(connection, this::translate, ended) {
                 @Override
                 public CompletableFuture<?> close() {
-                    return super.close().whenCompleteAsync((done, error) -> standIn.shutdownAsync(), Tasks.WORKERS);
+                    return super.close().whenCompleteAsync((done, error) -> standIn.shutDown(), Tasks.WORKERS);
                 }
             };
         } catch (RuntimeException error) {
-            standIn.shutdownAsync();
+            standIn.shutDown();
             throw error;
         }
-    }
-
-    /**
-     * A client with the same options and threads. A connection of a cluster client would open several sockets, and move
-     * commands between them. And Spring shuts its client down while jobs still run, whose leases must be renewed and
-     * released. That works for as long as the ClientResources live.
-     */
-    private RedisClient standIn() {
-        if (client.getResources().eventExecutorGroup().isShuttingDown()) {
-            throw LockException.clientClosed();
-        }
-
-        RedisClient standIn = RedisClient.create(client.getResources());
-        standIn.setOptions(client.getOptions());
-        return standIn;
     }
 
     private RedisURI uri(String address) {
@@ -122,9 +119,9 @@ final class LettuceDriver implements Driver {
     }
 
     private Runnable subscribe(String sentinel, Runnable onEvent, String... events) {
-        RedisClient standIn = standIn();
+        var standIn = new StandIn();
         try {
-            var connection = standIn.connectPubSub(uri(sentinel));
+            var connection = standIn.redis.connectPubSub(uri(sentinel));
             connection.addListener(new RedisPubSubAdapter<>() {
                 @Override
                 public void subscribed(String channel, long count) {
@@ -138,9 +135,9 @@ final class LettuceDriver implements Driver {
                 }
             });
             connection.async().subscribe(events);
-            return standIn::shutdownAsync;
+            return standIn::shutDown;
         } catch (RuntimeException error) {
-            standIn.shutdownAsync();
+            standIn.shutDown();
             throw error;
         }
     }
@@ -148,6 +145,12 @@ final class LettuceDriver implements Driver {
     @Override
     public boolean isClosed() {
         return shutDown.get();
+    }
+
+    /** Spring shuts its client down while jobs still run. Their locks work for as long as the ClientResources live. */
+    @Override
+    public boolean isDisposed() {
+        return client.getResources().eventExecutorGroup().isShuttingDown();
     }
 
     @Override
@@ -162,5 +165,38 @@ final class LettuceDriver implements Driver {
             return LockException.noAnswer(error.toString(), error);
         }
         return LockException.of(error);
+    }
+
+    /**
+     * A client with the options of the program's client, for one connection. It serves when that client is shut down,
+     * and for a cluster, whose own connection would open several sockets and move commands between them.
+     */
+    private final class StandIn {
+        final RedisClient redis;
+
+        /** Null as long as the threads of the program's client can be used. */
+        private final @Nullable ClientResources ownResources;
+
+        StandIn() {
+            ClientResources given = client.getResources();
+            ownResources = isDisposed() ? withNewThreads(given) : null;
+            redis = RedisClient.create(ownResources != null ? ownResources : given);
+            redis.setOptions(client.getOptions());
+        }
+
+        private static ClientResources withNewThreads(ClientResources given) {
+            return ClientResources.builder()
+                    .socketAddressResolver(given.socketAddressResolver())
+                    .nettyCustomizer(given.nettyCustomizer())
+                    .build();
+        }
+
+        void shutDown() {
+            redis.shutdownAsync().whenComplete((done, error) -> {
+                if (ownResources != null) {
+                    ownResources.shutdown();
+                }
+            });
+        }
     }
 }

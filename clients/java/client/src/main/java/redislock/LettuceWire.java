@@ -112,7 +112,8 @@ class LettuceWire implements Driver.Wire {
         private final Deque<Array> unfinished = new ArrayDeque<>(2);
 
         Output() {
-            super(StringCodec.UTF8, null);
+            // Lettuce passes on every reply but the status QUEUED, which must not look like Null.
+            super(StringCodec.UTF8, "QUEUED");
         }
 
         @Override

@@ -7,6 +7,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
 import redislock.Node.Use;
 
@@ -40,28 +42,67 @@ final class Link {
         void tick();
     }
 
+    /** A driver, and the servers that its client knows. */
+    private record Target(Driver driver, Topology topology) {}
+
     private static final int REDIRECTIONS = 5;
     private static final int MAINTENANCE_TIME = 200;
 
-    private final Driver driver;
+    /** Whether this link serves holders after a shutdown. It then ignores that the program's client is closed. */
+    final boolean temporary;
+
+    private final Supplier<Driver> drivers;
     private final Log log;
     private final Observer observer;
-    private final Topology topology;
     private final Map<String, Node> nodes = new ConcurrentHashMap<>();
     private final AtomicBoolean maintained = new AtomicBoolean();
+    private volatile Target target;
     private volatile boolean used;
     private volatile boolean closed;
 
-    Link(Driver driver, Log log, Observer observer) {
-        this.driver = driver;
+    Link(Supplier<Driver> drivers, Log log, Observer observer, boolean temporary) {
+        this.drivers = drivers;
         this.log = log;
         this.observer = observer;
-        this.topology = driver.topology(this::replace);
+        this.temporary = temporary;
+        this.target = targetOf(drivers.get());
     }
 
-    /** Sends a command whose second word is its key. */
-    CompletableFuture<Reply> send(String... words) {
-        return send(words[1], Use.COMMON, Command.of(words));
+    private Target targetOf(Driver driver) {
+        return new Target(driver, driver.topology(this::replace));
+    }
+
+    /** The driver that the last command has used. */
+    Driver driver() {
+        return target.driver();
+    }
+
+    boolean isClientDisposed() {
+        return driver().isDisposed();
+    }
+
+    /** Sends a command that is safe to repeat, and whose second word is its key. It outlasts a short outage. */
+    @Nullable
+    Object ask(String... words) {
+        return Tasks.join(Retries.briefly(() -> send(words[1], Use.COMMON, Command.of(words))))
+                .value();
+    }
+
+    /** Sends a command that must not run twice. It outlasts a short outage only if that precedes the write. */
+    @Nullable
+    Object sendOnce(String key, Use use, Command command) {
+        var reply = Retries.repeat(Retries.SHORT_OUTAGE, error -> !command.wasWritten(), () -> send(key, use, command));
+        return Tasks.join(reply).value();
+    }
+
+    /** Runs the work at each primary. */
+    CompletableFuture<Void> atEach(Function<Route, CompletableFuture<Reply>> work) {
+        return Tasks.attempt(() -> topology().servers()).thenCompose(addresses -> {
+            noteUse();
+            return Tasks.all(addresses.stream()
+                    .map(address -> follow(new Route(addNode(address), false), work, 0))
+                    .toList());
+        });
     }
 
     CompletableFuture<Reply> send(String key, Use use, Command command) {
@@ -70,11 +111,7 @@ final class Link {
 
     /** Runs the work at the server of the key, and again wherever a cluster redirects it. */
     <T> CompletableFuture<T> at(String key, Function<Route, CompletableFuture<T>> work) {
-        if (closed) {
-            return CompletableFuture.failedFuture(LockException.locksClosed());
-        }
-
-        return Tasks.attempt(() -> topology.serverOf(key)).thenCompose(address -> {
+        return Tasks.attempt(() -> topology().serverOf(key)).thenCompose(address -> {
             Node node = nodes.get(address);
             if (node != null) {
                 noteUse();
@@ -87,6 +124,38 @@ final class Link {
         });
     }
 
+    /** The topology for a new command. */
+    private Topology topology() {
+        if (closed) {
+            throw LockException.locksClosed();
+        }
+
+        if (drivers.get() != driver()) {
+            changeClient();
+        }
+        if (!temporary && isClientDisposed()) {
+            throw LockException.clientClosed();
+        }
+        return target.topology();
+    }
+
+    /** The program's new client may have another login or another server, so no old connection is used again. */
+    private void changeClient() {
+        Target former;
+        synchronized (this) {
+            Driver driver = drivers.get();
+            former = target;
+            if (closed || driver == former.driver()) {
+                return;
+            }
+            target = targetOf(driver);
+        }
+
+        nodes.values().forEach(Node::retireConnections);
+        former.topology().close();
+        nodes.keySet().forEach(observer::failedOver);
+    }
+
     private <T> CompletableFuture<T> follow(Route route, Function<Route, CompletableFuture<T>> work, int redirections) {
         String address = route.node().address;
         return Tasks.attempt(() -> work.apply(route)).exceptionallyCompose(thrown -> {
@@ -94,18 +163,18 @@ final class Link {
             boolean moved = error.code().equals("MOVED");
             if (redirections == 0 || !(moved || error.code().equals("ASK"))) {
                 if (error.isTransient() && !closed) {
-                    topology.suspect(address);
+                    target.topology().suspect(address);
                 }
                 throw error;
             }
 
             // MOVED slot host:port
             String[] words = error.getMessage().split(" ");
-            String target = ClusterTopology.resolve(address, words[2]);
+            String next = ClusterTopology.resolve(address, words[2]);
             if (moved) {
-                topology.moved(Integer.parseInt(words[1]), target);
+                target.topology().moved(Integer.parseInt(words[1]), next);
             }
-            return follow(new Route(addNode(target), !moved), work, redirections - 1);
+            return follow(new Route(addNode(next), !moved), work, redirections - 1);
         });
     }
 
@@ -113,7 +182,7 @@ final class Link {
         if (closed) {
             throw LockException.locksClosed();
         }
-        return nodes.computeIfAbsent(address, unknown -> new Node(driver, log, address));
+        return nodes.computeIfAbsent(address, unknown -> new Node(this::driver, log, address));
     }
 
     /** A former primary may go on granting locks, so nothing that it still says may count. */
@@ -146,6 +215,7 @@ final class Link {
         maintained.set(false);
         boolean needed = used || observer.awaitsFailovers();
         used = false;
+        Topology topology = target.topology();
 
         for (Node node : nodes.values()) {
             needed |= node.maintain();
@@ -168,7 +238,7 @@ final class Link {
             closed = true;
         }
 
-        topology.close();
+        target.topology().close();
         List<CompletableFuture<?>> ends = new ArrayList<>();
         nodes.values().forEach(node -> ends.add(node.close()));
         return Tasks.all(ends);

@@ -8,6 +8,7 @@ import org.jspecify.annotations.Nullable;
 public class LockException extends RuntimeException {
     static final String NO_MAILBOX = "NOMAILBOX";
     static final String DEADLOCK = "DEADLOCK";
+    static final String QUARANTINE = "QUARANTINE";
 
     private static final long serialVersionUID = 1;
     private static final String NO_ANSWER = "NOANSWER";
@@ -26,7 +27,7 @@ public class LockException extends RuntimeException {
             "MOVED",
             "NOREPLICAS",
             "OOM",
-            "QUARANTINE",
+            QUARANTINE,
             "QUEUEFULL",
             "READONLY",
             "REPLACED",
@@ -97,8 +98,12 @@ public class LockException extends RuntimeException {
         return code.equals(NO_ANSWER);
     }
 
-    /** Whether the same request may succeed later. */
-    boolean isTransient() {
+    /**
+     * Says whether the same call may succeed later.
+     *
+     * @return true for a lost connection, a restart, a failover, a server that is out of memory, and the like
+     */
+    public boolean isTransient() {
         return TRANSIENT.contains(code);
     }
 

@@ -11,7 +11,7 @@ import java.time.Duration;
  */
 public interface LockListener {
     /**
-     * A lock was granted. Either {@link #released} or {@link #lost} follows, unless the lease is handed over.
+     * A lock was granted. One of the last three events follows, unless the lease is handed over.
      *
      * @param name the key
      * @param waited the time from the call to the grant
@@ -33,6 +33,16 @@ public interface LockListener {
      * @param held the time from the grant until the holder knew of the loss
      */
     default void lost(String name, Duration held) {}
+
+    /**
+     * A lease without renewals reached the end of its ttl. By default this counts as {@link #lost}.
+     *
+     * @param name the key
+     * @param held the time from the grant to the end of the lease
+     */
+    default void expired(String name, Duration held) {
+        lost(name, held);
+    }
 
     /**
      * A holder released its lock.

@@ -1,10 +1,13 @@
 package redislock;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Consumer;
@@ -18,6 +21,8 @@ public final class LockOptions {
     /** The most owners that the server takes after HOLDING. */
     static final int MAX_HOLDING = 64;
 
+    private static final int LONGEST_LABEL = 256;
+
     // Times are milliseconds.
     final long ttl;
     final double wait;
@@ -28,6 +33,7 @@ public final class LockOptions {
     /** The words for a shared lock; none for an exclusive one. */
     final List<String> mode;
 
+    final String label;
     final List<Lease> holding;
     final @Nullable LockListener listener;
 
@@ -39,6 +45,7 @@ public final class LockOptions {
         boolean renew = true;
         boolean session;
         List<String> mode = List.of();
+        String label = "";
         List<Lease> holding = List.of();
 
         @Nullable
@@ -52,6 +59,7 @@ public final class LockOptions {
         renew = draft.renew;
         session = draft.session;
         mode = draft.mode;
+        label = draft.label;
         holding = draft.holding;
         listener = draft.listener;
     }
@@ -64,6 +72,7 @@ public final class LockOptions {
         draft.renew = renew;
         draft.session = session;
         draft.mode = mode;
+        draft.label = label;
         draft.holding = holding;
         draft.listener = listener;
 
@@ -160,9 +169,27 @@ public final class LockOptions {
     }
 
     /**
+     * Says who asks for the lock, or why. The label becomes part of the owner, and {@link Locks#holders} shows it.
+     *
+     * @param label text of at most 256 bytes in UTF-8; empty for none
+     * @return the new options
+     */
+    public LockOptions label(String label) {
+        if (!UTF_8.newEncoder().canEncode(Objects.requireNonNull(label, "label"))) {
+            throw new IllegalArgumentException("label must be valid Unicode text, but has an unpaired surrogate");
+        }
+
+        int size = label.getBytes(UTF_8).length;
+        if (size > LONGEST_LABEL) {
+            throw new IllegalArgumentException("label may have at most " + LONGEST_LABEL + " bytes, but has " + size);
+        }
+        return with(draft -> draft.label = label);
+    }
+
+    /**
      * Lets the server detect a deadlock. A {@link ServerLock} does this by itself.
      *
-     * @param leases those that the caller can't release before this wait has ended; the first 64 count
+     * @param leases those that the caller can't release before this wait has ended; the newest 64 count
      * @return the new options
      */
     public LockOptions holding(Collection<Lease> leases) {
@@ -184,17 +211,24 @@ public final class LockOptions {
 
     /** The words that name the caller's other leases. Waiting for one's own lease to expire is no deadlock. */
     List<String> holdingWords(List<String> wantedKeys) {
-        var owners = new ArrayList<String>();
-        for (Lease lease : holding) {
-            if (owners.size() < MAX_HOLDING && lease.isHeld() && Collections.disjoint(lease.claim.keys, wantedKeys)) {
-                owners.add(lease.owner());
-            }
+        if (holding.isEmpty()) {
+            return List.of();
         }
 
-        if (!owners.isEmpty()) {
-            owners.addAll(0, List.of("HOLDING", Integer.toString(owners.size())));
+        List<String> owners = holding.stream()
+                .filter(lease -> lease.isHeld() && Collections.disjoint(lease.claim.keys, wantedKeys))
+                .sorted(Comparator.comparingDouble((Lease lease) -> lease.granted)
+                        .reversed())
+                .limit(MAX_HOLDING)
+                .map(Lease::owner)
+                .toList();
+        if (owners.isEmpty()) {
+            return owners;
         }
-        return owners;
+
+        var words = new ArrayList<>(List.of("HOLDING", Integer.toString(owners.size())));
+        words.addAll(owners);
+        return words;
     }
 
     private static double millis(String name, Duration time, int least) {

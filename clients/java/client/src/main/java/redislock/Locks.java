@@ -17,13 +17,17 @@ public final class Locks implements AutoCloseable {
     private final LockOptions options;
     private final Holds holds = new Holds();
 
-    private Locks(Driver driver, LockOptions options) {
+    private Locks(Drivers drivers, LockOptions options) {
         this.options = Objects.requireNonNull(options, "options");
-        this.engine = new Engine(driver);
+        this.engine = new Engine(drivers);
     }
 
     /**
      * Makes the locks for the program's client. They open connections with its settings when they need them.
+     *
+     * <p>For a primary and its replicas without Sentinel, pass a {@link List} with a client for each server. If the
+     * program replaces its client, for example to change the login, pass a {@link java.util.function.Supplier} of the
+     * current one. It is called for each command, and must return the same object until the settings change.
      *
      * @param client Lettuce's RedisClient or RedisClusterClient, or a client or pool of Jedis
      * @return locks with the {@link LockOptions#defaults default options}
@@ -42,21 +46,7 @@ public final class Locks implements AutoCloseable {
      */
     public static Locks of(Object client, LockOptions options) {
         Objects.requireNonNull(client, "client");
-
-        // With an overload for each library, javac and Spring would need both libraries to read this class.
-        for (Class<?> type = client.getClass(); type != null; type = type.getSuperclass()) {
-            switch (type.getName()) {
-                case "io.lettuce.core.RedisClient", "io.lettuce.core.cluster.RedisClusterClient":
-                    return new Locks(new LettuceDriver(client), options);
-                case "redis.clients.jedis.UnifiedJedis", "redis.clients.jedis.util.Pool":
-                    return new Locks(new JedisDriver(client), options);
-                default:
-            }
-        }
-        throw new IllegalArgumentException("Locks can't open connections with a "
-                + client.getClass().getName()
-                + ": pass the RedisClient or RedisClusterClient of Lettuce or Jedis, or a JedisPool."
-                + " For a connection factory of Spring, use redislock-spring");
+        return new Locks(new Drivers(client), options);
     }
 
     /**
@@ -166,6 +156,17 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
+     * The same as {@link #acquire(String, LockOptions)}, but an interrupt does not end the wait.
+     *
+     * @param key the key in the server
+     * @param options how to ask
+     * @return the lease, to be closed
+     */
+    public Lease acquireUninterruptibly(String key, LockOptions options) {
+        return new Acquisition(engine, one(key), options).await();
+    }
+
+    /**
      * The same as {@link #acquire(String, LockOptions)} for several keys: all or none, holding none while it waits.
      *
      * @param keys up to 1,024 keys; in a cluster, of one slot
@@ -251,22 +252,54 @@ public final class Locks implements AutoCloseable {
      * @param options the ttl, and whether to renew
      * @return the lease, to be closed
      * @throws LockLostException if that owner does not hold the lock
+     * @throws IllegalArgumentException if the options set a label of their own: the owner keeps the one that it has
      */
     public Lease takeOver(String key, String owner, LockOptions options) {
         Objects.requireNonNull(options, "options");
         var claim = new Claim(engine, one(key), owner, options.ttl);
-        Use use = options.session ? Use.SESSION : Use.COMMON;
+        if (!List.of("", this.options.label, Origin.of(owner).label()).contains(options.label)) {
+            throw new IllegalArgumentException("takeOver can't set a label: it is part of the owner");
+        }
 
-        Grant grant = Tasks.join(claim.renew(options.ttl, use, options.session, Command.ANSWER_TIME));
+        Grant grant = Tasks.join(
+                Retries.repeat(Retries.SHORT_OUTAGE, error -> !claim.mayBindLate(), () -> claim.confirm(options)));
         if (grant == null) {
             throw new LockLostException(key, Instant.now(), Lease.NOT_HELD, null);
         }
-        return new Lease(engine, claim, options, grant);
+        return new Lease(engine, claim, options, grant, true);
+    }
+
+    /**
+     * Asks the server who holds a lock.
+     *
+     * @param key the key in the server
+     * @return the holders, the oldest first; an empty list if the lock is free
+     * @throws LockException if the server can't be reached for 5 s, or replies with an error
+     */
+    public List<Holder> holders(String key) {
+        return Holder.allIn(engine.link.ask("LOCK.INFO", Objects.requireNonNull(key, "key")));
+    }
+
+    /**
+     * Checks that each primary answers and has the module. It asks once, and changes nothing.
+     *
+     * @throws LockException if one does not
+     */
+    public void ping() {
+        Tasks.join(engine.link.atEach(route -> route.send(Use.COMMON, Command.of("LOCK.HELP"))
+                .exceptionally(thrown -> {
+                    // The server checks the rights only for a command that it knows.
+                    if (!LockException.of(thrown).code().equals("NOPERM")) {
+                        throw LockException.of(thrown);
+                    }
+                    return null;
+                })));
     }
 
     /**
      * Ends all waits with a {@link LockException}, gives releases that are under way up to 5 s, and closes its own
-     * connections. Leases that are still held are not renewed any more. The program's client stays open.
+     * connections. Leases that are still held are not renewed in the background any more, but their holders can still
+     * renew and close them. The program's client stays open.
      */
     @Override
     public void close() {

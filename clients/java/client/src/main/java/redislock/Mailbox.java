@@ -59,9 +59,9 @@ final class Mailbox {
     }
 
     void open() {
-        send(Command.of("LOCK.NEXT", "NEW", "0")).whenComplete((reply, thrown) -> {
+        send(Command.of("LOCK.NEXT", "NEW", "0")).thenApply(Mailbox::nameIn).whenComplete((given, thrown) -> {
             if (thrown == null) {
-                name = (String) ((List<?>) reply.value()).get(0);
+                name = given;
                 read(0, 0);
                 opened.open(true);
                 return;
@@ -80,9 +80,18 @@ final class Mailbox {
         });
     }
 
+    private static String nameIn(Reply reply) {
+        return Replies.text(Replies.array(reply.value(), 3).get(0));
+    }
+
     /** True when the mailbox takes requests; false if the module is too old or the user lacks the right. */
     CompletableFuture<Boolean> whenOpen() {
         return opened.pass();
+    }
+
+    /** Whether it is open, or being opened. */
+    boolean isAlive() {
+        return end == null;
     }
 
     boolean isOpen() {
@@ -129,13 +138,9 @@ final class Mailbox {
         }
 
         var words = List.of("LOCK.NEXT", name, Long.toString(cursor), "WAIT", Integer.toString(READ_TIME));
-        send(new Command(words, READ_PATIENCE)).whenComplete((reply, thrown) -> {
+        send(new Command(words, READ_PATIENCE)).thenApply(this::deliverAll).whenComplete((next, thrown) -> {
             if (thrown == null) {
-                List<?> parts = (List<?>) reply.value();
-                for (Object outcome : (List<?>) parts.get(2)) {
-                    deliver((List<?>) outcome, reply.asked());
-                }
-                read((Long) parts.get(1), 0);
+                read(next, 0);
                 return;
             }
 
@@ -160,20 +165,33 @@ final class Mailbox {
         });
     }
 
-    /** An outcome is the id of its request, a word, and the details of that word. */
-    private void deliver(List<?> outcome, double asked) {
-        var waiter = forget((Long) outcome.get(0));
-        if (waiter == null) {
-            // The request was withdrawn, and that has released its grant.
-            return;
-        }
+    /** Returns the next cursor. */
+    private long deliverAll(Reply reply) {
+        List<?> parts = Replies.array(reply.value(), 3);
+        for (Object item : Replies.array(parts.get(2))) {
+            List<?> outcome = Replies.array(item);
+            var waiter = forget(Replies.number(outcome.get(0)));
 
-        switch ((String) outcome.get(1)) {
-            case "granted" -> waiter.complete(new Granted((Long) outcome.get(2), asked, (Long) outcome.get(4)));
-            case "refused" -> waiter.complete(null);
-            case "error" -> waiter.completeExceptionally(LockException.ofServer((String) outcome.get(2)));
-            default -> waiter.completeExceptionally(new LockException("", "unknown outcome " + outcome, null));
+            // Without a waiter the request was withdrawn, and that has released its grant.
+            if (waiter != null) {
+                try {
+                    waiter.complete(grantIn(outcome, reply.asked()));
+                } catch (RuntimeException error) {
+                    waiter.completeExceptionally(error);
+                }
+            }
         }
+        return Replies.count(parts.get(1));
+    }
+
+    /** An outcome is the id of its request, a word, and the details of that word. */
+    private static @Nullable Granted grantIn(List<?> outcome, double asked) {
+        return switch (Replies.text(outcome.get(1))) {
+            case "granted" -> new Granted(Replies.token(outcome.get(2)), asked, Replies.count(outcome.get(4)));
+            case "refused" -> null;
+            case "error" -> throw LockException.ofServer(Replies.text(outcome.get(2)));
+            default -> throw Replies.unexpected("an outcome", outcome);
+        };
     }
 
     private synchronized boolean endIfIdle() {

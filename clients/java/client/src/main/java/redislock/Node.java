@@ -6,6 +6,8 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** The connections to one server, and the mailbox there. What happens to one node does not affect the others. */
@@ -26,17 +28,29 @@ final class Node {
     /** A node is suspected after this many milliseconds of silence, long before its commands fail. */
     private static final int SUSPICIOUS_SILENCE = 1000;
 
+    /** With the setting {@code replicas}, each request without VIA blocks its connection until they confirm it. */
+    private static final int DIRECT_REQUESTS = 2;
+
+    private static final int SESSION_REQUESTS = 16;
+
     final String address;
 
-    private final Driver driver;
+    /**
+     * Paces the requests for SESSION locks. The renewal that binds such a lease can't share a confirmation, so in a
+     * burst most of the short first leases would expire before it.
+     */
+    final Throttle sessionRequests = new Throttle(SESSION_REQUESTS);
+
+    private final AtomicInteger directRequests = new AtomicInteger();
+    private final Supplier<Driver> drivers;
     private final Log log;
     private final Set<Channel> channels = ConcurrentHashMap.newKeySet();
     private final Map<Use, Channel> shared = new EnumMap<>(Use.class);
     private volatile @Nullable Mailbox mailbox;
     private boolean closed;
 
-    Node(Driver driver, Log log, String address) {
-        this.driver = driver;
+    Node(Supplier<Driver> drivers, Log log, String address) {
+        this.drivers = drivers;
         this.log = log;
         this.address = address;
     }
@@ -56,10 +70,23 @@ final class Node {
             throw LockException.noAnswer("the connections to " + address + " were closed", null);
         }
 
-        var channel = new Channel(driver, address);
+        var channel = new Channel(drivers.get(), address);
         channels.add(channel);
         channel.disconnected().thenRun(() -> channels.remove(channel));
         return channel;
+    }
+
+    /** Counts a request without VIA. Returns false if it should use the mailbox, because requests pile up. */
+    boolean beginDirectRequest() {
+        Mailbox current = mailbox;
+        if (current != null && current.isAlive()) {
+            return false;
+        }
+        return directRequests.getAndUpdate(count -> Math.min(count + 1, DIRECT_REQUESTS)) < DIRECT_REQUESTS;
+    }
+
+    void endDirectRequest() {
+        directRequests.decrementAndGet();
     }
 
     boolean hasOpenMailbox() {
@@ -92,6 +119,16 @@ final class Node {
     synchronized boolean isSilent() {
         return shared.values().stream().anyMatch(channel -> channel.isSilentFor(SUSPICIOUS_SILENCE))
                 || (mailbox != null && mailbox.isOverdueBy(SUSPICIOUS_SILENCE));
+    }
+
+    /** Lets new commands and the waiters move to new connections. Bound leases keep theirs. */
+    void retireConnections() {
+        channels.forEach(Channel::retire);
+
+        Mailbox current = mailbox;
+        if (current != null) {
+            current.abandon(LockException.noAnswer("the program has replaced its client", null));
+        }
     }
 
     /** Fails all commands and waits at this server. Completes when the sockets are closed. */

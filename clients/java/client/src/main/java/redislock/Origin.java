@@ -5,22 +5,45 @@ import java.net.InetAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
 
-/** Names that tell an operator who holds a lock. */
-final class Origin {
-    /** Host, process and program: web-7/4121/shop.jar. */
-    static final String NAME = readable(host()) + "/" + ProcessHandle.current().pid() + "/" + readable(program());
+/**
+ * What an owner tells an operator about its holder. An owner is {@code host/process/program/random}, and then a space
+ * and the label, if there is one.
+ */
+record Origin(@Nullable String host, @Nullable Long process, String label) {
+    private static final Pattern OWNER =
+            Pattern.compile("(?<host>[^/ ]+)/(?<process>\\d{1,18})/[^/ ]+/[^/ ]+( (?<label>.*))?", Pattern.DOTALL);
 
-    private Origin() {}
+    /** For example, web-7/4121/shop.jar/. */
+    private static final String PREFIX =
+            readable(hostName()) + "/" + ProcessHandle.current().pid() + "/" + readable(program()) + "/";
 
-    static String newOwner() {
-        return NAME + "/" + UUID.randomUUID();
+    static String newOwner(String label) {
+        String owner = PREFIX.concat(UUID.randomUUID().toString());
+        return label.isEmpty() ? owner : owner + " " + label;
     }
 
-    private static String host() {
+    /** An owner of another form has no host, process or label. */
+    static Origin of(String owner) {
+        Matcher parts = OWNER.matcher(owner);
+        if (!parts.matches()) {
+            return new Origin(null, null, "");
+        }
+
+        String label = parts.group("label");
+        return new Origin(parts.group("host"), Long.valueOf(parts.group("process")), label == null ? "" : label);
+    }
+
+    private static String hostName() {
         try {
-            Path name = Path.of("/proc/sys/kernel/hostname"); // InetAddress asks the DNS, which may take seconds
-            return Files.exists(name) ? Files.readAllLines(name).get(0) : InetAddress.getLocalHost().getHostName();
+            // InetAddress asks the DNS, which may take seconds.
+            Path name = Path.of("/proc/sys/kernel/hostname");
+            return Files.exists(name)
+                    ? Files.readAllLines(name).get(0)
+                    : InetAddress.getLocalHost().getHostName();
         } catch (IOException unknown) {
             return "";
         }

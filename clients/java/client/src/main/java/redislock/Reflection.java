@@ -22,40 +22,41 @@ final class Reflection {
         } catch (InvocationTargetException failed) {
             throw failed.getCause() instanceof RuntimeException error ? error : new IllegalStateException(failed);
         } catch (ReflectiveOperationException error) {
-            throw unsupported(target, name, error);
+            throw unsupported(target.getClass(), name, error);
         }
     }
 
-    static Object read(Object target, String name) {
-        return reader(target, name).get();
+    static <T> T read(Object target, String name, Class<T> type) {
+        return reader(target, name, type).get();
     }
 
     /** Looks a field up once, and gives its current value at each call. */
-    static Supplier<Object> reader(Object target, String name) {
-        Field field = find(target, name);
-        field.setAccessible(true);
+    static <T> Supplier<T> reader(Object target, String name, Class<T> type) {
+        Field field = field(target.getClass(), name, type);
         return () -> {
             try {
-                return field.get(target);
+                return type.cast(field.get(target));
             } catch (IllegalAccessException error) {
-                throw unsupported(target, name, error);
+                throw unsupported(target.getClass(), name, error);
             }
         };
     }
 
-    private static Field find(Object target, String name) {
-        for (Class<?> type = target.getClass(); type != null; type = type.getSuperclass()) {
-            for (Field field : type.getDeclaredFields()) {
-                if (field.getName().equals(name)) {
+    /** Fails unless the class has a field of this name and type. */
+    static Field field(Class<?> owner, String name, Class<?> type) {
+        for (Class<?> ancestor = owner; ancestor != null; ancestor = ancestor.getSuperclass()) {
+            for (Field field : ancestor.getDeclaredFields()) {
+                if (field.getName().equals(name) && type.isAssignableFrom(field.getType())) {
+                    field.setAccessible(true);
                     return field;
                 }
             }
         }
-        throw unsupported(target, name, null);
+        throw unsupported(owner, "the field " + type.getSimpleName() + " " + name, null);
     }
 
-    private static IllegalArgumentException unsupported(Object target, String member, @Nullable Throwable cause) {
-        String type = target.getClass().getName();
-        return new IllegalArgumentException("redislock can't use this " + type + ": it lacks " + member, cause);
+    private static IllegalArgumentException unsupported(Class<?> owner, String member, @Nullable Throwable cause) {
+        String message = "redislock can't use this " + owner.getName() + ": it lacks " + member;
+        return new IllegalArgumentException(message, cause);
     }
 }

@@ -64,7 +64,7 @@ final class SentinelTopology implements Topology {
 
     private synchronized CompletableFuture<String> awaitFirstAnswer() {
         if (closed) {
-            throw LockException.locksClosed();
+            throw closedError();
         }
 
         maintain();
@@ -150,7 +150,12 @@ final class SentinelTopology implements Topology {
             stopWatching();
             waiting = firstAnswer;
         }
-        waiting.fail(LockException.locksClosed());
+        waiting.fail(closedError());
+    }
+
+    /** The error is transient, because the program may have replaced its client. */
+    private static LockException closedError() {
+        return LockException.noAnswer("the connections to the Sentinels were closed", null);
     }
 
     /** The connections to one Sentinel: one to ask it, and one for its events. */

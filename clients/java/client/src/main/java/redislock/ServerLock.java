@@ -11,15 +11,16 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReadWriteLock;
-import org.jspecify.annotations.Nullable;
 import redislock.Holds.Hold;
+import redislock.Node.Use;
 
 /**
  * A fair, reentrant lock that belongs to the thread that took it, with the methods of Redisson's RLock. All objects
  * that one {@link Locks} gives for a key are the same lock.
  *
  * <p>A wait that would be a deadlock ends at once: {@code tryLock} returns false, and {@code lock} throws a {@link
- * LockException} with the code DEADLOCK. Each method that asks the server throws a LockException if that fails.
+ * LockException} with the code DEADLOCK. A method that does not wait for the lock repeats transient errors for 5 s.
+ * Each method that asks the server throws a LockException if that fails.
  */
 public final class ServerLock implements Lock {
     /**
@@ -168,8 +169,8 @@ public final class ServerLock implements Lock {
         }
 
         if (!missing.isEmpty()) {
-            var request = new Acquisition(engine, missing, wanted.holding(holds.leasesOfThread()));
-            Lease lease = waiter.await(request);
+            LockOptions named = wanted.wait > 0 ? wanted.holding(holds.leasesOfThread()) : wanted;
+            Lease lease = waiter.await(new Acquisition(engine, missing, named));
 
             if (!areAllHeld(taken)) {
                 lease.closeAsync().exceptionally(error -> null).join();
@@ -236,8 +237,9 @@ public final class ServerLock implements Lock {
         boolean becomesReader = hold.exclusive && hold.writes == 0 && hold.reads > 0;
         if (becomesReader && hold.lease.isHeld()) {
             hold.exclusive = false;
-            if (ask("LOCK.DOWNGRADE", hold.key, hold.lease.owner()) == null) {
-                hold.lease.term.lose(Lease.NOT_HELD);
+            Object token = engine.link.ask("LOCK.DOWNGRADE", hold.key, hold.lease.owner());
+            if (token == null || Replies.token(token) < hold.lease.fence()) {
+                hold.lease.loseInServer(Lease.NOT_HELD);
             }
         }
         hold.lease.check();
@@ -322,7 +324,9 @@ public final class ServerLock implements Lock {
         long least = Long.MAX_VALUE;
         for (String key : keys) {
             Hold hold = holds.get(key);
-            long left = held && hold != null ? hold.lease.remaining().toMillis() : (Long) ask("PTTL", key);
+            long left = held && hold != null
+                    ? hold.lease.remaining().toMillis()
+                    : Replies.number(engine.link.ask("PTTL", key));
             least = Math.min(least, left);
         }
         return least;
@@ -353,22 +357,24 @@ public final class ServerLock implements Lock {
 
     private boolean removeAll(String key) {
         List<Lease> local = holds.leasesOfKey(key);
-        boolean removed = (Long) ask("LOCK.BREAK", key) > 0;
+
+        // A second LOCK.BREAK would remove the next holder.
+        boolean removed = Replies.count(engine.link.sendOnce(key, Use.COMMON, Command.of("LOCK.BREAK", key))) > 0;
         local.forEach(ServerLock::takeAway);
         return removed;
     }
 
     private boolean removeOwnMode(String key) {
         boolean removed = false;
-        for (Object holder : holdersInOwnMode(key)) {
-            if (!(field(holder, "owner") instanceof String owner)) {
+        for (Holder holder : holdersInOwnMode(key)) {
+            String owner = holder.owner();
+            if (owner.isEmpty()) {
                 // Another library's lock has no owner. The server's error says what to do.
                 return removeAll(key);
             }
 
             // With owner and token, a holder that came after LOCK.INFO is safe.
-            String fence = String.valueOf(field(holder, "fence"));
-            removed |= (Long) ask("LOCK.BREAK", key, owner, fence) > 0;
+            removed |= Replies.count(engine.link.ask("LOCK.BREAK", key, owner, Long.toString(holder.fence()))) > 0;
             holds.leasesOfKey(key).stream()
                     .filter(lease -> lease.owner().equals(owner))
                     .forEach(ServerLock::takeAway);
@@ -380,23 +386,10 @@ public final class ServerLock implements Lock {
         lease.term.lose("forceUnlock() took it away");
     }
 
-    private List<?> holdersInOwnMode(String key) {
-        Object info = ask("LOCK.INFO", key);
-        Object mode = field(info, "mode");
-        boolean matches = shared ? "shared".equals(mode) : "exclusive".equals(mode) || "foreign".equals(mode);
-        return matches ? (List<?>) field(info, "holders") : List.of();
-    }
-
-    /** Looks a name up in a map of the server, which arrives as a flat list. */
-    private static @Nullable Object field(@Nullable Object map, String name) {
-        if (map instanceof List<?> items) {
-            for (int i = 0; i < items.size(); i += 2) {
-                if (name.equals(items.get(i))) {
-                    return items.get(i + 1);
-                }
-            }
-        }
-        return null;
+    private List<Holder> holdersInOwnMode(String key) {
+        return Holder.allIn(engine.link.ask("LOCK.INFO", key)).stream()
+                .filter(holder -> holder.shared() == shared)
+                .toList();
     }
 
     /**
@@ -416,9 +409,5 @@ public final class ServerLock implements Lock {
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("a ServerLock has no conditions");
-    }
-
-    private @Nullable Object ask(String... command) {
-        return Tasks.join(engine.link.send(command)).value();
     }
 }

@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.Collection;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -14,6 +15,7 @@ import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 
 /** The background threads. They never keep the process alive, and they end when they have no work. */
@@ -72,6 +74,27 @@ final class Tasks {
         var timer = later(ms, () -> outcome.completeExceptionally(LockException.silence(ms)));
         work.whenComplete((value, error) -> timer.cancel(false));
         return outcome;
+    }
+
+    /** The same as {@link #within}, but it blocks and needs no timer. It keeps an interrupt for the caller. */
+    static <T> CompletableFuture<T> await(double ms, CompletableFuture<T> work) {
+        long end = System.nanoTime() + (long) (ms * 1e6);
+        boolean interrupted = false;
+
+        while (!work.isDone()) {
+            try {
+                work.get(end - System.nanoTime(), TimeUnit.NANOSECONDS);
+            } catch (InterruptedException interrupt) {
+                interrupted = true;
+            } catch (ExecutionException | TimeoutException over) {
+                break;
+            }
+        }
+
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
+        return work.isDone() ? work : CompletableFuture.failedFuture(LockException.silence(ms));
     }
 
     /** Starts the work. If that throws, the exception becomes the outcome. */

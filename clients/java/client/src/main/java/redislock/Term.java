@@ -1,7 +1,5 @@
 package redislock;
 
-import static java.util.concurrent.CompletableFuture.completedFuture;
-
 import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -9,53 +7,83 @@ import org.jspecify.annotations.Nullable;
 
 /** How long a holder may rely on its lease, and why it no longer may. It never asks the server. */
 final class Term {
+    private static final String EXPIRED = "its lease ended without a renewal";
+
     private record Loss(Instant when, String why, @Nullable Throwable cause) {}
 
-    private final String key;
-    /** The end of the longest hold. */
-    private final double last;
-    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
-    private double deadline;
-    private Future<?> alarm = completedFuture(null);
-    private boolean over;
     /** Why the last renewal failed. */
     volatile @Nullable Throwable trouble;
+
+    private final String key;
+
+    /** The end of the longest hold. */
+    private final double last;
+
+    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
+    private double deadline;
+    private @Nullable Future<?> alarm;
+    private boolean over;
 
     Term(String key, double deadline, double last) {
         this.key = key;
         this.last = last;
-        watch(deadline);
+        this.deadline = Math.min(deadline, last);
     }
 
-    private synchronized void watch(double time) {
-        deadline = Math.min(time, last);
-        alarm.cancel(false);
-        alarm = Tasks.later(deadline - Clock.now() + 0.01, this::left);
+    /** Sets a timer, so that the end of the lease is reported even if nobody calls {@link #left}. */
+    synchronized void watch() {
+        if (alarm == null && !over) {
+            alarm = Tasks.later(deadline - Clock.now() + 0.01, this::left);
+        }
+    }
+
+    private void cancelAlarm() {
+        if (alarm != null) {
+            alarm.cancel(false);
+            alarm = null;
+        }
+    }
+
+    synchronized boolean endsBefore(double time) {
+        return deadline < time;
     }
 
     /** Asks the clock, since the alarm is late when the process was stopped. Zero when the lease is over. */
     synchronized double left() {
         double left = deadline - Clock.now();
-        if (left <= 0) lose(deadline == last ? "maxHold was reached" : "its lease ended without a renewal", -left);
+        if (left <= 0) {
+            lose(deadline == last ? "maxHold was reached" : EXPIRED, -left);
+        }
         return over ? 0 : left;
     }
 
     synchronized void moveTo(double time) {
-        if (left() > 0) watch(time);
+        if (left() > 0) {
+            deadline = Math.min(time, last);
+            cancelAlarm();
+            watch();
+        }
     }
 
     synchronized void shortenTo(double time) {
-        if (time < deadline) moveTo(time);
+        if (time < deadline) {
+            moveTo(time);
+        }
     }
 
     synchronized void lose(String why) {
-        if (left() > 0) lose(why, 0);
+        if (left() > 0) {
+            lose(why, 0);
+        }
     }
 
     private void lose(String why, double ago) {
-        if (over) return;
+        if (over) {
+            return;
+        }
+
         over = true;
-        alarm.cancel(false);
+        cancelAlarm();
         loss.complete(new Loss(Instant.now().minusMillis((long) ago), why, trouble));
     }
 
@@ -63,7 +91,7 @@ final class Term {
     synchronized void end() {
         left();
         over = true;
-        alarm.cancel(false);
+        cancelAlarm();
     }
 
     /** The action must not block. */
@@ -71,10 +99,24 @@ final class Term {
         loss.thenRun(action);
     }
 
-    void throwIfLost() {
+    /** Whether the lease has reached its deadline, and no renewal had failed. */
+    boolean hasSimplyExpired() {
+        Loss lost = loss.getNow(null);
+        return lost != null && lost.why.equals(EXPIRED) && lost.cause == null;
+    }
+
+    /** Each call makes a new exception, because try-with-resources can't suppress an exception by itself. */
+    @Nullable
+    LockLostException loss() {
         left();
         Loss lost = loss.getNow(null);
-        // Each is a new exception: try-with-resources can't suppress an exception by itself.
-        if (lost != null) throw new LockLostException(key, lost.when, lost.why, lost.cause);
+        return lost == null ? null : new LockLostException(key, lost.when, lost.why, lost.cause);
+    }
+
+    void throwIfLost() {
+        LockLostException lost = loss();
+        if (lost != null) {
+            throw lost;
+        }
     }
 }

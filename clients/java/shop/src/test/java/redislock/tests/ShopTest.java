@@ -8,21 +8,16 @@ import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
-import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.Lifecycle;
-import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -31,32 +26,9 @@ import redislock.LockListener;
 import redislock.Locks;
 import shop.Reports.Report;
 import shop.Shipping;
-import shop.Shop;
 
 @SuppressWarnings({"rawtypes", "unchecked"}) // LockRegistry has no type parameter in Spring Integration 6
-class ShopTest {
-    private static final String JOB = "job-lock:prod:reports";
-
-    private final Server server = new Server(Server.MODULE);
-    private final SpringApplicationBuilder shop = new SpringApplicationBuilder(Shop.class);
-
-    @AfterEach
-    void stopServer() {
-        server.close();
-    }
-
-    private GenericApplicationContext run(String... properties) {
-        var arguments = new ArrayList<>(List.of("spring.data.redis.host=127.0.0.1"));
-        arguments.add("spring.data.redis.port=" + server.port);
-        arguments.addAll(List.of(properties));
-        return (GenericApplicationContext)
-                shop.run(arguments.stream().map(property -> "--" + property).toArray(String[]::new));
-    }
-
-    private <T> void addBean(Class<T> type, T bean) {
-        shop.initializers(context -> ((GenericApplicationContext) context).registerBean(type, () -> bean));
-    }
-
+class ShopTest extends ShopFixture {
     @ParameterizedTest
     @ValueSource(strings = {"lettuce", "jedis", "hand-made"})
     void locksWorkUntilTheLastJobHasEnded(String client) throws Exception {
@@ -96,9 +68,10 @@ class ShopTest {
     }
 
     @Test
-    void runsWithoutJedisAndSpringIntegration() throws Exception {
+    void runsWithoutTheOptionalLibraries() throws Exception {
         String classpath = Stream.of(System.getProperty("java.class.path").split(":"))
                 .filter(entry -> !entry.matches(".*/(jedis|spring-integration|test-classes)[^/]*"))
+                .filter(entry -> !entry.matches(".*/[^/]*(actuator|health|micrometer-(core|jakarta|metrics))[^/]*"))
                 .collect(Collectors.joining(":"));
         var command = new ProcessBuilder(
                 System.getProperty("java.home") + "/bin/java",
@@ -135,11 +108,13 @@ class ShopTest {
                 "spring.data.redis.username=anna",
                 "spring.data.redis.password=secret",
                 "spring.data.redis.database=3",
+                "redislock.label=the shop",
                 "redislock.ttl=2h")) {
             Lease lease = context.getBean(Locks.class).acquire("k");
             assertTrue(lease.remaining().toMinutes() > 60);
             assertTrue(server.says("INFO keyspace", "db3:"));
             assertFalse(server.has("k"));
+            assertTrue(lease.owner().endsWith(" the shop"));
             heard.get();
         }
     }

@@ -1,7 +1,9 @@
 package redislock.spring;
 
+import io.micrometer.core.instrument.binder.MeterBinder;
 import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.function.Supplier;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
@@ -19,13 +21,14 @@ import org.springframework.context.annotation.Lazy;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.scheduling.TaskScheduler;
+import org.springframework.util.ClassUtils;
 import redislock.LockListener;
 import redislock.LockOptions;
 import redislock.Locks;
 
 /**
  * Gives a Spring Boot application the bean {@link Locks} for the server of {@code spring.data.redis.*}, a provider for
- * ShedLock, and a registry for Spring Integration. Each is left out if the application has its own.
+ * ShedLock, a registry for Spring Integration, and meters. Each is left out if the application has its own.
  */
 @AutoConfiguration(
         afterName = {
@@ -37,6 +40,9 @@ public final class RedisLockAutoConfiguration {
     private static final String INTEGRATION = "org.springframework.integration.support.locks.LockRegistry";
     private static final String INTEGRATION_7 = "org.springframework.integration.support.locks.DistributedLock";
 
+    /** {@code @EnableSchedulerLock} defines a bean of this type. */
+    private static final String SHEDLOCK_IN_USE = "net.javacrumbs.shedlock.spring.ExtendedLockConfigurationExtractor";
+
     RedisLockAutoConfiguration() {}
 
     /**
@@ -47,13 +53,17 @@ public final class RedisLockAutoConfiguration {
     SmartInitializingSingleton redislockShutdownOrder(ConfigurableListableBeanFactory beans) {
         return () -> {
             for (String locks : beans.getBeanNamesForType(Locks.class, false, false)) {
-                for (Class<?> type : List.of(Executor.class, TaskScheduler.class)) {
-                    for (String executor : beans.getBeanNamesForType(type, false, false)) {
-                        beans.registerDependentBean(locks, executor);
-                    }
-                }
+                destroyAfterExecutors(beans, locks);
             }
         };
+    }
+
+    private static void destroyAfterExecutors(ConfigurableListableBeanFactory beans, String bean) {
+        for (Class<?> type : List.of(Executor.class, TaskScheduler.class)) {
+            for (String executor : beans.getBeanNamesForType(type, false, false)) {
+                beans.registerDependentBean(bean, executor);
+            }
+        }
     }
 
     /** The beans are lazy, so an application that asks for none of them is not affected. */
@@ -71,20 +81,38 @@ public final class RedisLockAutoConfiguration {
         @Bean
         @Lazy
         Locks redislockLocks(
-                PrivateClient connection, RedisLockProperties properties, ObjectProvider<LockListener> listeners) {
-            LockOptions options = LockOptions.defaults();
-            if (properties.ttl() != null) {
-                options = options.ttl(properties.ttl());
-            }
-            if (properties.waitFor() != null) {
-                options = options.waitFor(properties.waitFor());
-            }
-            if (properties.maxHold() != null) {
-                options = options.maxHold(properties.maxHold());
+                PrivateClient connection,
+                RedisLockProperties properties,
+                ObjectProvider<LockListener> listeners,
+                ObjectProvider<ListenerDecorator> meters) {
+            LockListener listener = listeners.getIfAvailable();
+            for (ListenerDecorator decorator : meters) {
+                listener = decorator.decorate(listener != null ? listener : new LockListener() {});
             }
 
-            LockListener listener = listeners.getIfAvailable();
-            return Locks.of(connection.client, listener == null ? options : options.listener(listener));
+            LockOptions options = properties.options();
+            Supplier<Object> clients = connection::client;
+            return Locks.of(clients, listener == null ? options : options.listener(listener));
+        }
+    }
+
+    /** Adds the meters to the application's listener, without naming a class that needs Micrometer. */
+    interface ListenerDecorator {
+        LockListener decorate(LockListener listener);
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(MeterBinder.class)
+    static class Micrometer {
+        @Bean
+        @ConditionalOnMissingBean
+        LockMetrics redislockMetrics() {
+            return new LockMetrics();
+        }
+
+        @Bean
+        ListenerDecorator redislockMetricsListener(LockMetrics metrics) {
+            return metrics::listenerBefore;
         }
     }
 
@@ -97,6 +125,20 @@ public final class RedisLockAutoConfiguration {
         ServerLockProvider redislockProvider(Locks locks, RedisLockProperties properties) {
             var settings = properties.shedlock();
             return new ServerLockProvider(locks, settings.environment(), settings.keyPrefix());
+        }
+
+        /** ShedLock asks for its provider only at the first job, but unusable settings must fail at start-up. */
+        @Bean
+        SmartInitializingSingleton redislockProviderCheck(ConfigurableListableBeanFactory beans) {
+            return () -> {
+                if (ClassUtils.isPresent(SHEDLOCK_IN_USE, beans.getBeanClassLoader())) {
+                    Class<?> marker = ClassUtils.resolveClassName(SHEDLOCK_IN_USE, beans.getBeanClassLoader());
+                    if (beans.getBeanNamesForType(marker, false, false).length > 0) {
+                        beans.getBean("redislockProvider");
+                    }
+                }
+                destroyAfterExecutors(beans, "redislockProvider");
+            };
         }
     }
 

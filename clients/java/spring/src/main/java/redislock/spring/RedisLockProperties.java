@@ -4,14 +4,17 @@ import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
+import redislock.LockOptions;
 import redislock.Locks;
 
 /**
- * The properties {@code redislock.*}. The server and the login are those of {@code spring.data.redis.*}.
+ * The properties {@code redislock.*}. The server and the login are those of {@code spring.data.redis.*}. Editors
+ * read their descriptions from META-INF/spring-configuration-metadata.json.
  *
  * @param ttl the default length of a lease
  * @param waitFor the default limit on a wait
  * @param maxHold the default limit on renewals
+ * @param label the default label
  * @param registry for Spring Integration
  * @param shedlock for ShedLock
  */
@@ -20,8 +23,26 @@ record RedisLockProperties(
         @Nullable Duration ttl,
         @Nullable Duration waitFor,
         @Nullable Duration maxHold,
+        @Nullable String label,
         @DefaultValue Registry registry,
         @DefaultValue ShedLock shedlock) {
+    LockOptions options() {
+        LockOptions options = LockOptions.defaults();
+        if (ttl != null) {
+            options = options.ttl(ttl);
+        }
+        if (waitFor != null) {
+            options = options.waitFor(waitFor);
+        }
+        if (maxHold != null) {
+            options = options.maxHold(maxHold);
+        }
+        if (label != null) {
+            options = options.label(label);
+        }
+        return options;
+    }
+
     record Registry(
             @Nullable String key, @DefaultValue("60s") Duration expireAfter, boolean renew) {
         ThreadLocks locksOn(Locks locks) {

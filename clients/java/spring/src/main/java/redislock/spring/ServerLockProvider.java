@@ -5,23 +5,37 @@ import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CompletionException;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import redislock.Lease;
+import redislock.LockException;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
 import redislock.LockOptions;
 import redislock.Locks;
 
 /** Replaces ShedLock's RedisLockProvider, with the same keys. A job that ends late never frees the next job's lock. */
-public final class ServerLockProvider implements ExtensibleLockProvider {
+public final class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before the reply to its renewal arrives. */
     private static final long SHORTEST_TTL = 20;
 
+    /** For how long an extension repeats transient errors. ShedLock's own provider has Lettuce's default timeout. */
+    private static final Duration EXTENSION_PATIENCE = Duration.ofMinutes(1);
+
+    /** How long a shutdown waits for jobs that are still running. */
+    private static final Duration SHUTDOWN_PATIENCE = Duration.ofSeconds(5);
+
+    /** A job that has not ended yet. */
+    private record Run(Thread thread, CompletableFuture<Void> ended) {}
+
+    private final Set<Run> running = ConcurrentHashMap.newKeySet();
     private final Locks locks;
     private final String prefix;
     private final LockOptions once;
@@ -66,16 +80,40 @@ public final class ServerLockProvider implements ExtensibleLockProvider {
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration job) {
-        var request = locks.acquireAsync(prefix + job.getName(), once.ttl(ttlUntil(job.getLockAtMostUntil())));
         try {
-            return Optional.of(new JobLock(request.join(), job));
-        } catch (CompletionException failed) {
-            Throwable error = failed.getCause();
-            if (error instanceof LockNotGrantedException) {
-                return Optional.empty();
-            }
+            LockOptions options = once.ttl(ttlUntil(job.getLockAtMostUntil()));
+            Lease lease = locks.acquireUninterruptibly(prefix + job.getName(), options);
+            return Optional.of(new JobLock(lease, job, beginRun(lease)));
+        } catch (LockNotGrantedException refusal) {
+            return Optional.empty();
+        } catch (LockException error) {
             throw new net.javacrumbs.shedlock.support.LockException(error.getMessage(), error);
         }
+    }
+
+    private Run beginRun(Lease lease) {
+        var run = new Run(Thread.currentThread(), new CompletableFuture<>());
+        running.add(run);
+        run.ended().thenRun(() -> running.remove(run));
+        lease.onLost(() -> run.ended().complete(null));
+        return run;
+    }
+
+    /**
+     * Gives the jobs of other threads up to 5 s to end. Spring does not wait for a job on a virtual thread, and the
+     * process may exit next. A job that ends even later still releases its lock, if the process lives.
+     */
+    @Override
+    public void close() {
+        CompletableFuture<?>[] ends = running.stream()
+                .filter(run ->
+                        run.thread() != Thread.currentThread() && run.thread().isAlive())
+                .map(Run::ended)
+                .toArray(CompletableFuture<?>[]::new);
+
+        CompletableFuture.allOf(ends)
+                .completeOnTimeout(null, SHUTDOWN_PATIENCE.toMillis(), TimeUnit.MILLISECONDS)
+                .join();
     }
 
     private static Duration ttlUntil(Instant end) {
@@ -84,10 +122,12 @@ public final class ServerLockProvider implements ExtensibleLockProvider {
 
     private static final class JobLock extends AbstractSimpleLock {
         private final Lease lease;
+        private final Run run;
 
-        JobLock(Lease lease, LockConfiguration job) {
+        JobLock(Lease lease, LockConfiguration job, Run run) {
             super(job);
             this.lease = lease;
+            this.run = run;
         }
 
         @Override
@@ -104,16 +144,26 @@ public final class ServerLockProvider implements ExtensibleLockProvider {
             } catch (LockLostException lost) {
                 // ShedLock unlocks in a finally block, where an exception would replace the job's result.
                 // The lease has logged its loss.
+            } finally {
+                run.ended().complete(null);
             }
         }
 
+        /** KeepAliveLockProvider never extends a lock again after an exception, so this outlasts a longer outage. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration longer) {
-            try {
-                lease.renew(ttlUntil(longer.getLockAtMostUntil()));
-                return Optional.of(new JobLock(lease, longer));
-            } catch (LockLostException lost) {
-                return Optional.empty();
+            long end = System.nanoTime() + EXTENSION_PATIENCE.toNanos();
+            while (true) {
+                try {
+                    lease.renew(ttlUntil(longer.getLockAtMostUntil()));
+                    return Optional.of(new JobLock(lease, longer, run));
+                } catch (LockLostException lost) {
+                    return Optional.empty();
+                } catch (LockException error) {
+                    if (!error.isTransient() || System.nanoTime() - end > 0) {
+                        throw error;
+                    }
+                }
             }
         }
     }

@@ -1,12 +1,12 @@
 package redislock.spring;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.ConcurrentModificationException;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.CannotAcquireLockException;
@@ -58,7 +58,7 @@ final class ThreadLocks {
 
     private final Locks locks;
     private final String prefix;
-    private final ThreadLocal<Map<String, Hold>> holds = ThreadLocal.withInitial(HashMap::new);
+    private final ThreadLocal<Map<String, Hold>> holds = ThreadLocal.withInitial(LinkedHashMap::new);
     private final Map<String, Lease> leases = new ConcurrentHashMap<>();
     private volatile boolean renews;
 
@@ -83,13 +83,7 @@ final class ThreadLocks {
     }
 
     boolean take(String key, Duration wait, Duration ttl) {
-        return take(key, wait, ttl, (name, options) -> {
-            try {
-                return locks.acquireAsync(name, options).join();
-            } catch (CompletionException failed) {
-                throw failed.getCause() instanceof RuntimeException error ? error : failed;
-            }
-        });
+        return take(key, wait, ttl, locks::acquireUninterruptibly);
     }
 
     boolean takeInterruptibly(String key, Duration wait, Duration ttl) throws InterruptedException {
@@ -154,30 +148,35 @@ final class ThreadLocks {
         leases.put(key, lease);
         lease.onLost(() -> leases.remove(key, lease));
 
-        Hold hold = lost != null ? lost : add(key, lease);
+        Hold hold = lost != null ? lost : new Hold(lease);
+        addAsNewest(key, hold);
         hold.lease = lease;
         hold.lostCount -= outerHolds;
         hold.count = outerHolds + 1;
         hold.hasGap = outerHolds > 0;
     }
 
-    private Hold add(String key, Lease lease) {
+    private void addAsNewest(String key, Hold hold) {
         Map<String, Hold> own = holds.get();
         if (own.size() % HOLDS_BEFORE_SWEEP == HOLDS_BEFORE_SWEEP - 1) {
-            own.values().removeIf(hold -> !hold.lease.isHeld());
+            own.values().removeIf(other -> !other.lease.isHeld());
         }
 
-        var hold = new Hold(lease);
+        own.remove(key);
         own.put(key, hold);
-        return hold;
     }
 
+    /** The newest leases of this thread. */
     private List<Lease> leasesOfThread() {
-        return holds.get().values().stream()
-                .map(hold -> hold.lease)
-                .filter(Lease::isHeld)
-                .limit(NAMED_LEASES)
-                .toList();
+        var oldestFirst = new ArrayList<>(holds.get().values());
+        var named = new ArrayList<Lease>();
+        for (int i = oldestFirst.size() - 1; i >= 0 && named.size() < NAMED_LEASES; i--) {
+            Lease lease = oldestFirst.get(i).lease;
+            if (lease.isHeld()) {
+                named.add(lease);
+            }
+        }
+        return named;
     }
 
     void unlock(String key) {

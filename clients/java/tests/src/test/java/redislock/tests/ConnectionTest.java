@@ -40,6 +40,12 @@ class ConnectionTest extends Fixture {
     }
 
     @Test
+    void aClientWithoutAnAddressIsRefusedAtOnce() {
+        var client = keep(RedisClient.create(Library.NETTY));
+        assertSays(IllegalArgumentException.class, "has no address", () -> Locks.of(client));
+    }
+
+    @Test
     void usesTheUserAndDatabaseOfTheClient() throws Exception {
         server.call("ACL SETUSER anna +select" + RIGHTS);
         var anna = connect("redis://anna:secret@127.0.0.1:" + server.port + "/3");

@@ -47,6 +47,22 @@ class DeadlockTest extends Fixture {
     }
 
     @Test
+    void aThreadWithManyLocksNamesTheNewest() throws Exception {
+        for (int i = 0; i < 300; i++) {
+            locks.getLock("earlier:" + i).lock();
+        }
+        lock.lock();
+        var rival = rivalWaits();
+
+        assertEquals(
+                "DEADLOCK",
+                assertThrowsExactly(LockException.class, locks.getLock("b")::lock)
+                        .code());
+        lock.unlock();
+        assertTrue(rival.get());
+    }
+
+    @Test
     void aWaitWithALimitEndsAsAtItsTimeout() throws Exception {
         var log = keep(new LogLines());
         lock.lock();

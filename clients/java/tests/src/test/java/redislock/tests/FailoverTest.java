@@ -150,6 +150,39 @@ class FailoverTest extends Fixture {
     }
 
     @Test
+    void theFirstTryAfterAFailoverFindsTheNewPrimary() throws Exception {
+        Cluster cluster = cluster();
+        Locks idle = locksOf(library.clusterClient(null, null, cluster.low.port));
+        idle.acquire(Cluster.HIGH_KEY + "before").close();
+        idle.ping();
+
+        cluster.high.kill();
+        cluster.replica.call("CLUSTER FAILOVER TAKEOVER");
+        until(() ->
+                cluster.low.call("CLUSTER SLOTS").toString().contains("16383, [127.0.0.1, " + cluster.replica.port));
+
+        assertTrue(idle.getLock(Cluster.HIGH_KEY).tryLock());
+        assertEquals(1L, cluster.replica.call("EXISTS " + Cluster.HIGH_KEY));
+    }
+
+    @Test
+    void aListOfServersFollowsItsPrimary() throws Exception {
+        server.call("CONFIG SET repl-diskless-sync-delay 0");
+        var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
+        var clients = List.of(keep(library.client(replica.url())), keep(library.client(server.url())));
+        Locks group = keep(Locks.of(clients, Support.LONG));
+
+        Lease lease = group.acquire("k");
+        until(() -> replica.has("k"));
+        server.kill();
+        replica.call("REPLICAOF NO ONE");
+
+        lease.renew();
+        lease.close();
+        assertFalse(replica.has("k"));
+    }
+
+    @Test
     void aNodeThatHangsAffectsOnlyItsOwnKeys() throws Exception {
         Cluster cluster = cluster();
         int[] ports = {cluster.replica.port, cluster.high.port, cluster.low.port};

@@ -69,8 +69,8 @@ class LeaseTest extends Fixture {
         var proxy = keep(new Proxy(server));
         var shorter = proxy.keepRequest("LOCK.RENEW");
         Lease lease = connect(proxy.url()).acquire("k");
-        assertThrows(LockException.class, () -> lease.renew(Duration.ofMinutes(10)));
-        lease.renew();
+        lease.renew(Duration.ofMinutes(10));
+        lease.renew(Duration.ofHours(1));
         assertEquals(lease.fence(), server.call(shorter.get()));
         assertTrue(server.ttl("k") > lease.remaining().toMillis() && lease.isHeld());
     }

@@ -76,6 +76,20 @@ class ListenerTest extends Fixture {
     }
 
     @Test
+    void aFixedLeaseThatExpiresIsLoggedOnlyIfItsHolderOverruns() throws Exception {
+        var log = keep(new LogLines());
+        var recorder = new Recorder();
+        var fixed = locks.options().ttl(Duration.ofSeconds(1)).renew(false).listener(recorder);
+        locks.acquire("left-to-expire", fixed);
+        Lease overrun = locks.acquire("overrun", fixed);
+        until(() -> recorder.events.containsAll(List.of("lost left-to-expire", "lost overrun")));
+
+        assertThrows(LockLostException.class, overrun::close);
+        log.await("overrun was lost");
+        assertEquals(0, log.count("left-to-expire"));
+    }
+
+    @Test
     void aListenerAndALoggerThatBlockStopNoRenewal() throws Exception {
         var blocked = new CompletableFuture<Void>();
         keep(() -> blocked.complete(null));

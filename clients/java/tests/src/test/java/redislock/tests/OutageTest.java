@@ -8,7 +8,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
 import java.util.concurrent.CompletionException;
+import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
@@ -17,6 +20,7 @@ import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
+import redislock.Locks;
 
 /** What a program sees of a server that grants nothing. */
 @ParameterizedClass
@@ -31,34 +35,44 @@ class OutageTest extends Fixture {
         locks.acquire("held");
         assertThrowsExactly(LockNotGrantedException.class, () -> locks.acquire("held", Duration.ofMillis(50)));
 
-        server.call("CONFIG SET maxmemory 1");
-        assertFails("OOM");
-        server.call("CONFIG SET maxmemory 0");
+        // Each try repeats its error for some seconds, so the four outages run side by side.
+        var outages = new LinkedHashMap<String, Locks>();
+        outages.put("OOM", locksAfter(it -> it.call("CONFIG SET maxmemory 1")));
+        outages.put("NOREPLICAS", locksAfter(it -> it.call("CONFIG SET min-replicas-to-write 1")));
+        outages.put("READONLY", locksAfter(it -> it.call("REPLICAOF 127.0.0.1 " + server.port)));
+        outages.put("NOANSWER", locksAfter(Server::kill));
 
-        server.call("CONFIG SET min-replicas-to-write 1");
-        assertFails("NOREPLICAS");
-        server.call("CONFIG SET min-replicas-to-write 0");
-        locks.acquire("k").close();
-
-        server.call("REPLICAOF 127.0.0.1 " + keep(new Server(Server.MODULE)).port);
-        assertFails("READONLY");
-
-        server.kill();
-        assertFails("NOANSWER");
+        var checks = new ArrayList<Support.Running<Void>>();
+        for (var outage : outages.entrySet()) {
+            checks.add(Support.start(() -> assertFails(outage.getValue(), outage.getKey())));
+        }
+        for (var check : checks) {
+            check.result().get();
+        }
     }
 
-    private void assertFails(String code) {
+    private Locks locksAfter(Consumer<Server> trouble) throws Exception {
+        Server own = keep(new Server(Server.MODULE));
+        Locks troubled = connect(own.url());
+        troubled.acquire("k").close();
+
+        trouble.accept(own);
+        return troubled;
+    }
+
+    private static Void assertFails(Locks troubled, String code) {
         for (Duration wait : new Duration[] {Duration.ZERO, Duration.ofMillis(100)}) {
-            var error = assertThrowsExactly(LockException.class, () -> locks.acquire("k", wait));
+            var error = assertThrowsExactly(LockException.class, () -> troubled.acquire("k", wait));
             assertEquals(code, error.code());
         }
+        return null;
     }
 
     @Test
     void requestsThatWereNeverSentAreNotReleased() throws Exception {
         server.kill();
-        var once = locks.options().waitFor(Duration.ZERO);
-        var requests = IntStream.range(0, 100).mapToObj(i -> locks.acquireAsync("k" + i, once));
+        var brief = locks.options().waitFor(Duration.ofMillis(1));
+        var requests = IntStream.range(0, 100).mapToObj(i -> locks.acquireAsync("k" + i, brief));
         requests.toList().forEach(request -> assertThrows(CompletionException.class, request::join));
         locks.acquireAsync("cancelled").cancel(false);
 
@@ -75,7 +89,7 @@ class OutageTest extends Fixture {
         var proxy = keep(new Proxy(server));
         proxy.keepRequest("LOCK.RENEW");
         Lease lease = connect(proxy.url()).acquire("k", locks.options().renew(false));
-        assertThrows(LockException.class, () -> lease.renew(Duration.ofSeconds(6)));
+        lease.renew(Duration.ofSeconds(6));
 
         lease.renew(Duration.ofHours(1));
         Thread.sleep(6000);

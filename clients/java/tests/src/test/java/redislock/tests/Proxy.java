@@ -9,13 +9,22 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.util.List;
 import java.util.Queue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.regex.Pattern;
 
-/** Passes requests to a server, and can delay them or drop the replies. */
+/** Passes requests to a server, and can delay them, or drop or replace the replies. */
 final class Proxy implements AutoCloseable {
     volatile boolean dropsReplies;
     volatile int delay;
+    /** If set, the client gets this text of the protocol in place of each reply. */
+    volatile String forgedReply;
+    /** All that the clients have sent. */
+    final StringBuffer requests = new StringBuffer();
+    private volatile boolean away;
+    private final AtomicInteger turnedAway = new AtomicInteger();
     private volatile String wordToKeep;
     private final CompletableFuture<String> kept = new CompletableFuture<>();
     private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
@@ -27,6 +36,11 @@ final class Proxy implements AutoCloseable {
         start(() -> {
             while (true) {
                 Socket client = listener.accept();
+                if (away) {
+                    client.close();
+                    turnedAway.incrementAndGet();
+                    continue;
+                }
                 var upstream = new Socket("127.0.0.1", server.port);
                 sockets.add(client);
                 start(() -> copy(client, upstream, false));
@@ -41,6 +55,14 @@ final class Proxy implements AutoCloseable {
             for (int count; (count = from.getInputStream().read(bytes)) > 0; ) {
                 String words = new String(bytes, 0, count, UTF_8).replaceAll("(\r\n|[*$]\\d+)+", " ").trim();
                 if (wordToKeep != null && words.contains(wordToKeep) && kept.complete(words)) break;
+                if (!replies) {
+                    requests.append(new String(bytes, 0, count, UTF_8));
+                }
+                String forged = forgedReply;
+                if (replies && forged != null) {
+                    to.getOutputStream().write(forged.getBytes(UTF_8));
+                    continue;
+                }
                 Thread.sleep(delay);
                 if (silent.contains(from)) {
                     continue;
@@ -61,6 +83,22 @@ final class Proxy implements AutoCloseable {
     /** Drops the requests on the present connections, and leaves them open. New connections work. */
     void silencePresentConnections() {
         silent.addAll(sockets);
+    }
+
+    /** Ends all connections, runs the action, and accepts connections again when the client has failed to connect. */
+    <T> T duringAnOutage(Callable<T> action) throws Exception {
+        away = true;
+        turnedAway.set(0);
+        reset();
+
+        T result = action.call();
+        Support.until(() -> turnedAway.get() > 0);
+        away = false;
+        return result;
+    }
+
+    long countRequests(String word) {
+        return Pattern.compile(word, Pattern.LITERAL).matcher(requests.toString()).results().count();
     }
 
     String url() {

@@ -75,9 +75,11 @@ class ReadmeTest {
                         %s
                         locks.acquire("measured", measured).close();
                         %s
+                        %s
                         return %s.block();
                     }
-                }""".formatted(block("new LockListener"), block("acquireAll(List"), block("Mono.usingWhen"));
+                }""".formatted(
+                block("new LockListener"), block("acquireAll(List"), block("locks.holders"), block("Mono.usingWhen"));
         compile("Snippets", code, CLASSPATH);
 
         try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()});

@@ -3,18 +3,22 @@ package redislock.tests;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import io.lettuce.core.RedisClient;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import redis.clients.jedis.UnifiedJedis;
+import redislock.Holder;
 import redislock.Lease;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
@@ -68,6 +72,7 @@ final class SuiteDriver {
         return switch (order.verb()) {
             case "acquire" -> acquire(order);
             case "watch" -> watch(order);
+            case "holders" -> CompletableFuture.supplyAsync(() -> holders(order), threads);
             default -> CompletableFuture.runAsync(() -> run(order), threads).thenApply(done -> "ok");
         };
     }
@@ -80,7 +85,8 @@ final class SuiteDriver {
                 .waitFor(Duration.ofMillis(Long.parseLong(order.arguments().get(2))))
                 .renew(flags.contains("renew"))
                 .session(flags.contains("session"))
-                .shared(flags.contains("shared"));
+                .shared(flags.contains("shared"))
+                .label(order.option("label").orElse(""));
         var options = order.option("limit")
                 .map(limit -> plain.limit(Integer.parseInt(limit)))
                 .orElse(plain);
@@ -101,11 +107,31 @@ final class SuiteDriver {
         });
     }
 
+    private String holders(Order order) {
+        Locks locks = connections.get(order.target()).locks();
+        List<Holder> holders = locks.holders(order.arguments().get(0));
+        if (holders.isEmpty()) {
+            return "free";
+        }
+
+        Holder first = holders.get(0);
+        return "held %d %s %s %d %d %s"
+                .formatted(
+                        first.fence(),
+                        Objects.toString(first.host(), "-"),
+                        Objects.toString(first.process(), "-"),
+                        first.age().toMillis(),
+                        first.remaining().toMillis(),
+                        first.label().isEmpty() ? "-" : first.label());
+    }
+
     private void run(Order order) {
         CompletableFuture<Lease> lease = leases.get(order.target());
         switch (order.verb()) {
             case "connect" -> connect(order);
             case "close" -> close(connections.get(order.target()));
+            case "get" ->
+                get(connections.get(order.target()).client(), order.arguments().get(0));
             case "cancel" -> lease.cancel(false);
             case "renew" -> lease.join().renew();
             case "release" -> lease.join().close();
@@ -131,6 +157,17 @@ final class SuiteDriver {
 
         // The first command loads the library, which must not count against the times of a scenario.
         locks.getLock("connect").remainTimeToLive();
+    }
+
+    private static void get(AutoCloseable client, String key) {
+        if (client instanceof UnifiedJedis jedis) {
+            jedis.get(key);
+            return;
+        }
+
+        try (var connection = ((RedisClient) client).connect()) {
+            connection.sync().get(key);
+        }
     }
 
     private static void close(Connection connection) {

@@ -1,0 +1,74 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
+import redislock.Lease;
+import redislock.LockOptions;
+import redislock.Locks;
+
+/** With the setting replicas, each renewal and each request without VIA costs a round trip to the replicas. */
+@ParameterizedClass
+@EnumSource(Library.class)
+class BurstTest extends Fixture {
+    private static final int BURST = 500;
+
+    private final Proxy proxy;
+    private final Locks far;
+
+    BurstTest(Library library) throws Exception {
+        super(library);
+        proxy = keep(new Proxy(server));
+        far = connect(proxy.url());
+    }
+
+    /** All requests are made before the connection is open, so they pile up on any machine. */
+    private List<Lease> burst(int size, LockOptions options) throws Exception {
+        server.suspend();
+        var requests = IntStream.range(0, size)
+                .mapToObj(i -> far.acquireAsync("k" + i, options))
+                .toList();
+        server.resume();
+        return requests.stream().map(CompletableFuture::join).toList();
+    }
+
+    private void assertFewRounds(LockOptions options) throws Exception {
+        burst(BURST, options);
+
+        assertEquals((long) BURST, server.call("DBSIZE"));
+        assertTrue(server.ttl("k" + (BURST - 1)) > 60_000);
+        assertTrue(proxy.countRequests("LOCK.REENTER") - proxy.countRequests("VIA") < 10);
+        assertEquals(0, proxy.countRequests("LOCK.RENEW"));
+    }
+
+    @Test
+    void triesShareTheirConfirmations() throws Exception {
+        assertFewRounds(far.options().waitFor(Duration.ZERO));
+    }
+
+    @Test
+    void waitsForLongLeasesShareTheirConfirmations() throws Exception {
+        assertFewRounds(far.options());
+    }
+
+    @Test
+    void aLoneTryOpensNoMailbox() throws Exception {
+        for (int i = 0; i < 10; i++) {
+            far.acquire("k", Duration.ZERO).close();
+        }
+        assertEquals(0, proxy.countRequests("LOCK.NEXT"));
+    }
+
+    @Test
+    void aBurstOfSessionLocksIsGranted() throws Exception {
+        burst(100, far.options().session(true)).forEach(Lease::close);
+        assertEquals(0, proxy.countRequests("VIA"));
+    }
+}

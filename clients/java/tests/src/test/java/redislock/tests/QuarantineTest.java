@@ -1,0 +1,100 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.start;
+import static redislock.tests.Support.until;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import org.junit.jupiter.api.Test;
+import redis.clients.jedis.exceptions.JedisDataException;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.Locks;
+import redislock.ServerLock;
+import redislock.spring.ServerLockProvider;
+import redislock.spring.ServerLockRegistry;
+
+/** Locks on a primary with the setting replicas. */
+class QuarantineTest extends Fixture {
+    private final List<Server> replicas = new ArrayList<>();
+
+    QuarantineTest() {
+        super(Library.LETTUCE);
+    }
+
+    private Server primaryWithTwoReplicas(int quarantineTime) throws Exception {
+        String module = Server.MODULE + " replicas 2 quarantine-time " + quarantineTime;
+        Server primary = keep(new Server(module, "repl-diskless-sync-delay 0"));
+        for (int i = 0; i < 2; i++) {
+            replicas.add(keep(new Server(module, "replicaof 127.0.0.1 " + primary.port)));
+        }
+
+        until(() -> primary.call("INFO replication").toString().split("state=online").length == 3);
+        until(() -> grantsAfterItsFirstQuarantine(primary));
+        return primary;
+    }
+
+    private static boolean grantsAfterItsFirstQuarantine(Server primary) {
+        try {
+            primary.call("LOCK.QUARANTINE END");
+            return primary.call("LOCK.REENTER first test 1000") != null;
+        } catch (JedisDataException notYet) {
+            return false;
+        }
+    }
+
+    @Test
+    void aJobMayHaveALongerLeaseThanTheQuarantine() throws Exception {
+        Server primary = primaryWithTwoReplicas(30_000);
+        var provider = new ServerLockProvider(connect(primary.url()), "prod");
+        var tenMinutes = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(10), Duration.ZERO);
+
+        var job = provider.lock(tenMinutes).orElseThrow();
+        assertTrue(primary.ttl(SpringTest.JOB) > 300_000);
+        assertTrue(provider.lock(tenMinutes).isEmpty());
+
+        job.unlock();
+        assertFalse(primary.has(SpringTest.JOB));
+    }
+
+    @Test
+    void holdersReclaimTheirLeasesUnlessTheyCannotKnowThatTheyRun() throws Exception {
+        Server primary = primaryWithTwoReplicas(600_000);
+        Locks own = connect(primary.url());
+        ServerLock both = own.getMultiLock("a", "b");
+        both.lock();
+        var registry = new ServerLockRegistry(own, "orders", Duration.ofHours(1));
+        registry.obtain("42").lock();
+        var job = new ServerLockProvider(own, "prod").lock(SpringTest.job(0)).orElseThrow();
+        Lease session = own.acquire("session", own.options().session(true));
+        Lease takenOver = own.takeOver("taken", own.acquire("taken").handOver(), own.options());
+
+        // Replicas that all need a full sync can't prove that the primary has every grant.
+        replicas.forEach(Server::kill);
+        for (Server replica : replicas) {
+            replica.restart();
+        }
+        until(() -> !primary.says("INFO everything", "lock_quarantine:0")
+                && primary.says("INFO everything", "lock_majority:1"));
+
+        both.lease().renew(Duration.ofHours(2));
+        registry.renewLock("42", Duration.ofHours(2));
+        assertTrue(job.extend(Duration.ofHours(2), Duration.ZERO).isPresent());
+        for (String key : List.of("a", "b", "orders:42", SpringTest.JOB)) {
+            assertTrue(primary.ttl(key) > 3_600_000, key);
+        }
+
+        var ofSession = start(() -> assertThrows(LockException.class, session::renew));
+        assertEquals(
+                "QUARANTINE",
+                assertThrows(LockException.class, takenOver::renew).code());
+        assertEquals("QUARANTINE", ofSession.result().get().code());
+    }
+}
