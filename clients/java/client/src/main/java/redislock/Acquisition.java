@@ -160,9 +160,12 @@ final class Acquisition {
         if (node.beginDirectRequest()) {
             return tryDirectly(route, options.ttl).whenComplete((grant, error) -> node.endDirectRequest());
         }
+        return node.mailboxTries.run(() -> tryVia(route));
+    }
 
-        // A try needs no mailbox, so it also goes on if none can be opened.
-        Mailbox mailbox = node.mailbox();
+    /** A try needs no mailbox, so it also goes on if none can be opened. */
+    private CompletableFuture<@Nullable Grant> tryVia(Route route) {
+        Mailbox mailbox = route.node().mailbox();
         return mailbox.whenOpen()
                 .exceptionally(error -> false)
                 .thenCompose(

@@ -14,13 +14,14 @@ final class Clock {
 
     static double now() {
         // nanoTime stands still while Linux sleeps. A jump of the wall clock is the hint, and the uptime decides.
-        double offset = System.currentTimeMillis() - monotonic();
+        double monotonic = monotonic();
+        double offset = System.currentTimeMillis() - monotonic;
         if (Math.abs(offset - wall) > 500) {
             double gap = uptime() - monotonic() - BOOT;
             if (gap > slept) slept = gap;
             wall = offset;
         }
-        return monotonic() + slept;
+        return monotonic + slept;
     }
 
     /** The end of a lease, less the drift allowance. It counts from the request: the time of the grant is unknown. */

@@ -32,6 +32,7 @@ final class Node {
     private static final int DIRECT_REQUESTS = 2;
 
     private static final int SESSION_REQUESTS = 16;
+    private static final int MAILBOX_TRIES = 250;
 
     final String address;
 
@@ -40,6 +41,9 @@ final class Node {
      * burst most of the short first leases would expire before it.
      */
     final Throttle sessionRequests = new Throttle(SESSION_REQUESTS);
+
+    /** Paces the tries with VIA. Renewals get ahead of a burst, and the replicas can confirm each batch in time. */
+    final Throttle mailboxTries = new Throttle(MAILBOX_TRIES);
 
     private final AtomicInteger directRequests = new AtomicInteger();
     private final Supplier<Driver> drivers;
