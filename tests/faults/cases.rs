@@ -38,6 +38,7 @@ fn event(line: &str) -> Event {
         "release" => (Verb::Release, Mode::Exclusive),
         "guard" => (Verb::Guard, Mode::Exclusive),
         "info" => (Verb::Info, Mode::Exclusive),
+        "receipts" => (Verb::Receipts, Mode::Exclusive),
         "waiters" => (Verb::Waiters, Mode::Exclusive),
         other => panic!("{other}"),
     };
@@ -50,6 +51,7 @@ fn event(line: &str) -> Event {
         mode,
         wait: number(5),
         session: words[3] == "binding",
+        reclaim: None,
     };
     let at = |index| Duration::from_millis(number(index).expect("a time"));
     Event {
@@ -74,6 +76,7 @@ fn answer(verb: Verb, reply: &str) -> Option<Reply> {
         (_, "null") => Reply::Nil,
         (_, "lost" | "silence") => return None,
         (Verb::Waiters, _) => owners(),
+        (Verb::Receipts, _) => Reply::Array(reply.split_whitespace().map(text).collect()),
         (Verb::Info, _) => {
             let fields =
                 [text("mode"), text("exclusive"), text("waiters"), Reply::Int(0), text("holders"), owners()];
@@ -198,4 +201,30 @@ fn a_lease_may_grow_by_the_delay_of_a_transfer_and_no_more() {
     check(&late, "a lease that had ended");
     check_with(promises, &late, "");
     check_with(promises, &later, "a lease that had ended");
+}
+
+#[test]
+fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine() {
+    let promises = Promises {
+        keeps: false,
+        one_primary: false,
+        quarantine_time: Duration::from_millis(100),
+        ..Promises::ALL
+    };
+    let check = |lines: &[&str], expected| check_with(promises, lines, expected);
+    let (grant, renewal) = ("0 1 A acquire 300 = 5", "200 201 A renew 300 = 5");
+
+    // The server of B has the grant, or lacks it.
+    check(&[grant, "148 149 B receipts = A 0", "150 151 B acquire 10 = 6"], "hold it together");
+    check(&[grant, "148 149 B receipts = C 0", "150 151 B acquire 10 = 6"], "");
+    check(&[grant, "48 49 B receipts = C 0", "50 51 B acquire 10 = 6"], "hold it together");
+
+    // The same for a renewal, whose receipt is in microseconds.
+    check(&[grant, renewal, "348 349 B receipts = A 200000", "350 351 B acquire 10 = 6"], "hold it together");
+    check(&[grant, renewal, "348 349 B receipts = A 0", "350 351 B acquire 10 = 6"], "");
+    check(&[grant, renewal, "288 289 B receipts = C 0", "290 291 B acquire 10 = 6"], "hold it together");
+
+    // A short lease has no exception, not even after its deadline.
+    let late = ["0 1 A acquire 100 = 5", "150 151 B acquire 10 = 6", "200 201 A renew 100 = 5"];
+    check(&late, "hold it together");
 }

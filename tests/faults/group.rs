@@ -25,8 +25,10 @@ pub(crate) struct Group {
     pub(crate) manager: Manager,
     /// The first one begins as the primary.
     pub(crate) members: Vec<Server>,
-    /// The Sentinel, or the other primaries of the cluster, which only vote.
+    /// The Sentinel, or another primary of the cluster, which only votes.
     voters: Vec<Server>,
+    /// A primary with the same settings, and its replicas. They are one server short of a majority.
+    other_group: Vec<Server>,
 }
 
 /// Sends an order; `None` if the server does not answer.
@@ -40,16 +42,38 @@ fn says(server: &Server, question: &[&str], text: &str) -> bool {
     order(server, question).is_some_and(|reply| !reply.is_error() && reply.text().contains(text))
 }
 
+/// A field of INFO; `None` if the server does not answer, or has no such field.
+fn field(server: &Server, name: &str) -> Option<String> {
+    let info = order(server, &["INFO", "everything"]).filter(|reply| !reply.is_error())?;
+    info.text().lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
+}
+
+/// Starts a primary and its replicas.
+fn start_replicated(settings: Vec<Builder>) -> Vec<Server> {
+    let mut servers: Vec<Server> = Vec::new();
+    for builder in settings {
+        let builder = if let Some(primary) = servers.first() { builder.replica_of(primary) } else { builder };
+        servers.push(builder.start());
+    }
+
+    servers
+}
+
 pub(crate) fn is_primary(server: &Server) -> bool {
     says(server, &["INFO", "replication"], "role:master")
 }
 
 impl Group {
-    /// Starts one server with each of these settings, and waits until the primary grants.
-    pub(crate) fn start(manager: Manager, version: Version, settings: Vec<Builder>) -> Self {
+    /// Starts one server with each of these settings, and waits until the primary grants. `other` has the settings
+    /// of the group that newcomers come from.
+    pub(crate) fn start(manager: Manager, version: Version, settings: Vec<Builder>, other: &Builder) -> Self {
         let mut group = match manager {
-            Manager::Cluster => Self::start_cluster(version, settings),
-            Manager::Person | Manager::Sentinel => Self::start_replicated(manager, settings),
+            Manager::Cluster => Self::start_cluster(version, settings, other),
+            Manager::Person | Manager::Sentinel => {
+                let others = if manager == Manager::Person { settings.len() / 2 } else { 0 };
+                let other_group = start_replicated(vec![other.clone(); others]);
+                Self { manager, members: start_replicated(settings), voters: Vec::new(), other_group }
+            }
         };
 
         let primary = &group.members[0];
@@ -72,19 +96,8 @@ impl Group {
         group
     }
 
-    fn start_replicated(manager: Manager, settings: Vec<Builder>) -> Self {
-        let mut members: Vec<Server> = Vec::new();
-        for builder in settings {
-            let builder =
-                if let Some(primary) = members.first() { builder.replica_of(primary) } else { builder };
-            members.push(builder.start());
-        }
-
-        Self { manager, members, voters: Vec::new() }
-    }
-
     /// The group serves all slots but two, which make voters of two more primaries.
-    fn start_cluster(version: Version, settings: Vec<Builder>) -> Self {
+    fn start_cluster(version: Version, settings: Vec<Builder>, other: &Builder) -> Self {
         let start = |builder: Builder| {
             let builder = builder.cluster().config("cluster-node-timeout", 600);
             let builder = builder.config("cluster-replica-validity-factor", 0);
@@ -94,9 +107,10 @@ impl Group {
                 .start()
         };
         let members: Vec<Server> = settings.into_iter().map(start).collect();
-        let voters: Vec<Server> = (0..2).map(|_| start(Server::builder(version))).collect();
+        let voters = vec![start(Server::builder(version))];
+        let other_group = vec![start(other.clone())];
 
-        let owners = [(&voters[0], 0..1), (&voters[1], 1..2), (&members[0], 2..16_384)];
+        let owners = [(&voters[0], 0..1), (&other_group[0], 1..2), (&members[0], 2..16_384)];
         for (epoch, (owner, slots)) in owners.into_iter().enumerate() {
             let mut words = vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()];
             words.extend(slots.map(|slot: u16| slot.to_string()));
@@ -105,7 +119,7 @@ impl Group {
             owner.connect().cmd(&words).ok();
         }
 
-        let all = || members.iter().chain(&voters);
+        let all = || members.iter().chain(&voters).chain(&other_group);
         for (index, node) in all().enumerate() {
             for peer in all().take(index) {
                 cmd!(node.connect(), "CLUSTER", "MEET", "127.0.0.1", peer.port()).ok();
@@ -119,7 +133,7 @@ impl Group {
         }
         wait_until_members_agree(&members[0]);
 
-        Self { manager: Manager::Cluster, members, voters }
+        Self { manager: Manager::Cluster, members, voters, other_group }
     }
 
     /// The member that counts as the primary. A person goes by what it has ordered last.
@@ -158,6 +172,54 @@ impl Group {
         let port = self.members[primary].port().to_string();
         let target = if member == primary { ["NO", "ONE"] } else { ["127.0.0.1", &port] };
         order(&self.members[member], &["REPLICAOF", target[0], target[1]]);
+    }
+
+    /// Makes a replica follow the other group. It is not promoted there.
+    pub(crate) fn send_away(&self, member: usize) {
+        self.allow_failover(member, false);
+        self.replicate(member, &self.other_group[0]);
+    }
+
+    /// Whether this member has the other group's data and beacon, and could take over there without a quarantine.
+    pub(crate) fn is_ready_elsewhere(&self, member: usize) -> bool {
+        order(&self.other_group[0], &["LOCK.QUARANTINE", "END"]);
+
+        let port = self.other_group[0].port().to_string();
+        let wanted = [
+            ("master_port", port.as_str()),
+            ("master_link_status", "up"),
+            ("lock_failover_ready", "1"),
+            ("lock_quarantine", "0"),
+        ];
+
+        // Without the setting `replicas`, INFO lacks the module's fields.
+        wanted.iter().all(|(name, value)| field(&self.members[member], name).is_none_or(|it| it == *value))
+    }
+
+    /// Points a member that was sent away to this one. Returns whether it has accepted that.
+    pub(crate) fn bring_back(&self, member: usize, primary: usize) -> bool {
+        let is_back = self.replicate(member, &self.members[primary]);
+        self.allow_failover(member, is_back);
+
+        is_back
+    }
+
+    fn replicate(&self, member: usize, primary: &Server) -> bool {
+        let server = &self.members[member];
+
+        let reply = if self.manager == Manager::Cluster {
+            let id = order(primary, &["CLUSTER", "MYID"]);
+            id.filter(|id| !id.is_error()).and_then(|id| order(server, &["CLUSTER", "REPLICATE", id.text()]))
+        } else {
+            order(server, &["REPLICAOF", "127.0.0.1", &primary.port().to_string()])
+        };
+
+        reply.is_some_and(|reply| !reply.is_error())
+    }
+
+    fn allow_failover(&self, member: usize, is_allowed: bool) {
+        let is_forbidden = if is_allowed { "no" } else { "yes" };
+        order(&self.members[member], &["CONFIG", "SET", "cluster-replica-no-failover", is_forbidden]);
     }
 
     /// Points all members to this one.

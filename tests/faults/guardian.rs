@@ -85,6 +85,7 @@ impl<'s> Guardian<'s> {
             mode: Mode::Exclusive,
             wait: None,
             session: false,
+            reclaim: None,
         };
         let reply = Some(Reply::Int(i64::try_from(fence).expect("below 2^53")));
         self.events.push(Event { client: self.index, request, sent, ended, reply, ignored: false });

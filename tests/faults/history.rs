@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use redislock_testkit::Reply;
 
+use crate::receipts;
+
 /// Time since the run began, on one monotonic clock.
 pub(crate) type At = Duration;
 
@@ -25,6 +27,8 @@ pub(crate) enum Verb {
     Info,
     /// LOCK.WAITERS.
     Waiters,
+    /// A read of the key's [`receipts`].
+    Receipts,
     /// ECHO of the owner's name: whether answers still belong to their questions.
     Echo,
     /// The end of the connection, by whichever side.
@@ -49,6 +53,8 @@ pub(crate) struct Request {
     pub(crate) mode: Mode,
     pub(crate) wait: Option<u64>,
     pub(crate) session: bool,
+    /// The token that a renewal names after RECLAIM.
+    pub(crate) reclaim: Option<i64>,
 }
 
 impl Request {
@@ -63,6 +69,7 @@ impl Request {
             Verb::Guard => return self.guarded_write(),
             Verb::Info => ("LOCK.INFO", false, false),
             Verb::Waiters => ("LOCK.WAITERS", false, false),
+            Verb::Receipts => return receipts::read(self),
             Verb::Echo => return vec!["ECHO".to_owned(), self.owner.clone()],
             Verb::Close => return Vec::new(),
         };
@@ -104,6 +111,9 @@ impl Request {
         }
         if self.session && (self.takes() || self.verb == Verb::Renew) {
             push("SESSION", None);
+        }
+        if let Some(token) = self.reclaim {
+            push("RECLAIM", Some(token.to_string()));
         }
     }
 
@@ -166,7 +176,9 @@ impl Event {
                 }
                 _ => None,
             },
-            (Reply::Array(_) | Reply::Map(_), Verb::Info | Verb::Waiters) => Some(Outcome::No),
+            (Reply::Array(_) | Reply::Map(_), Verb::Info | Verb::Waiters | Verb::Receipts) => {
+                Some(Outcome::No)
+            }
             (Reply::Bulk(text), Verb::Echo) if *text == self.request.owner.as_bytes() => Some(Outcome::No),
             _ => None,
         }
@@ -205,9 +217,18 @@ pub(crate) struct History {
 impl History {
     /// How many requests for a lock were granted.
     pub(crate) fn grants(&self) -> usize {
-        let is_grant =
-            |event: &&Event| event.request.takes() && matches!(event.outcome(0), Some(Outcome::Held(_)));
-        self.events.iter().filter(is_grant).count()
+        self.successes().filter(|request| request.takes()).count()
+    }
+
+    /// How many reclaims succeeded.
+    pub(crate) fn reclaims(&self) -> usize {
+        self.successes().filter(|request| request.reclaim.is_some()).count()
+    }
+
+    /// The requests that were answered with a token.
+    fn successes(&self) -> impl Iterator<Item = &Request> {
+        let is_held = |event: &&Event| matches!(event.outcome(0), Some(Outcome::Held(_)));
+        self.events.iter().filter(is_held).map(|event| &event.request)
     }
 
     /// Whether a slot was on the move at some time of this request.

@@ -27,6 +27,8 @@ pub(crate) struct Hold {
     /// From when to when the owner may rely on it: empty when its answer came too late.
     pub(crate) from: At,
     pub(crate) until: At,
+    /// The longest lease that it was given.
+    pub(crate) longest_ttl: Duration,
     /// When the server has forgotten it at the latest.
     pub(crate) last: At,
     /// Whether it ends with the connection, of which it is known that it was there at `alive`.
@@ -89,7 +91,7 @@ impl Holds {
         let ttl = Duration::from_millis(event.request.ttl);
         let wait = Duration::from_millis(event.request.wait.unwrap_or(0));
         match (event.request.verb, outcome) {
-            (Verb::Info | Verb::Waiters | Verb::Echo, _) | (_, Outcome::Error) => return,
+            (Verb::Info | Verb::Waiters | Verb::Receipts | Verb::Echo, _) | (_, Outcome::Error) => return,
             (_, Outcome::Held(fence)) => {
                 self.held(track, key, event, fence, promises.transfer_delay);
             }
@@ -143,6 +145,7 @@ impl Holds {
             // It has been held all along, whatever the owner could be sure of meanwhile.
             (hold.until, hold.last) =
                 if renews { (until, last) } else { (hold.until.max(until), hold.last.max(last)) };
+            hold.longest_ttl = hold.longest_ttl.max(ttl);
             hold.session |= event.request.session;
             return;
         }
@@ -160,6 +163,7 @@ impl Holds {
             asked,
             from: event.ended,
             until,
+            longest_ttl: ttl,
             last,
             session: event.request.session,
             alive: event.sent,

@@ -7,6 +7,7 @@ use redislock_testkit::{LockInfo, Reply};
 
 use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::holds::{Hold, Holds, ROUNDING};
+use crate::receipts::may_overlap;
 
 /// For how long a lock may lie free before its waiters. A fault may last a third of it.
 const HANDED_OFF: Duration = Duration::from_secs(5);
@@ -20,13 +21,15 @@ pub(crate) struct Promises {
     pub(crate) shows: bool,
     /// Tokens rise from key to key, not only from grant to grant of one key: all come from one counter.
     pub(crate) one_counter: bool,
-    /// Tokens of one key rise. After a quarantine that needs clocks which differ by less than `max-ttl`.
+    /// Tokens of one key rise. After a quarantine that needs clocks which differ by less than its length.
     pub(crate) tokens_rise: bool,
     /// There is one primary at a time, and it knows of every release. Otherwise a lock can outlast its holder, and only
     /// two holders and falling tokens are faults.
     pub(crate) one_primary: bool,
     /// By how much a lease may grow on its way to a replica or to another shard.
     pub(crate) transfer_delay: Duration,
+    /// For how long a lease is protected at least, if a failover loses it.
+    pub(crate) quarantine_time: Duration,
 }
 
 impl Promises {
@@ -38,6 +41,7 @@ impl Promises {
         tokens_rise: true,
         one_primary: true,
         transfer_delay: Duration::ZERO,
+        quarantine_time: Duration::MAX,
     };
 }
 
@@ -78,7 +82,7 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
     }
     for (name, mut key) in keys {
         key.holds.sort_by_key(|hold| hold.from);
-        let mut wrong = key.together();
+        let mut wrong = key.together(promises.quarantine_time);
         if promises.one_primary {
             wrong.extend(key.refused());
             wrong.extend(key.passed(history));
@@ -98,6 +102,12 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
     }
     found.sort_by_key(|violation| violation.at);
     found
+}
+
+/// How many grants overlap a long lease. In a history without violations, failovers have lost those leases.
+pub(crate) fn allowed_overlaps(history: &History, promises: Promises) -> usize {
+    let overlaps = |promises| judge(history, promises).len();
+    overlaps(Promises { quarantine_time: Duration::MAX, ..promises }) - overlaps(promises)
 }
 
 /// An answer that never came, or one that no working server gives.
@@ -148,18 +158,22 @@ struct OneKey<'h> {
 
 impl OneKey<'_> {
     /// Holders that could not stand together, each sure of its lease.
-    fn together(&self) -> Wrong {
+    fn together(&self, quarantine_time: Duration) -> Wrong {
         let mut wrong = Vec::new();
         let mut now: Vec<&Hold> = Vec::new();
         for hold in self.holds.iter().filter(|hold| hold.from < hold.until) {
             now.retain(|before| before.until > hold.from);
+
+            let is_protected = |before: &&Hold| !may_overlap(before, hold, &self.events, quarantine_time);
+            let holders: Vec<&Hold> = now.iter().copied().filter(is_protected).chain([*hold]).collect();
             now.push(hold);
-            let room = now.iter().map(|hold| match hold.mode {
+
+            let room = holders.iter().map(|hold| match hold.mode {
                 Mode::Exclusive => 1,
                 Mode::Shared(limit) => limit.map_or(usize::MAX, |limit| limit as usize),
             });
-            if room.min().is_some_and(|room| now.len() > room) {
-                let all: Vec<_> = now.iter().map(ToString::to_string).collect();
+            if room.min().is_some_and(|room| holders.len() > room) {
+                let all: Vec<_> = holders.iter().map(ToString::to_string).collect();
                 wrong.push((hold.from, format!("these hold it together: {}", all.join(", "))));
             }
         }

@@ -10,6 +10,7 @@ mod holds;
 mod judge;
 mod mailbox;
 mod plan;
+mod receipts;
 mod run;
 mod stage;
 mod trouble;
@@ -133,6 +134,12 @@ mod planted {
         // The whole fault is that the setting is missing.
         let settings = |builder: Builder| builder;
         find(&World { settings, ..world::one_server_that_forgets() }, SHORT);
+    }
+
+    #[test]
+    fn a_client_reclaims_too_late() {
+        let kinds = &[Kind::PromoteLagging];
+        find(&World { kinds, reclaims_too_late: true, ..world::replicas_promoted_by_hand() }, SHORT);
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub(crate) enum Kind {
     RestartFromOldDump,
     /// The planned failover that the group's manager offers.
     Switch,
+    /// A replica is replaced by one that has another group's state. The primary may crash before that one has synced.
+    Newcomer,
 }
 
 impl Kind {

@@ -8,15 +8,19 @@ use redislock_testkit::{Client, Reply, Version, cmd};
 
 use crate::guardian::Guardian;
 use crate::history::History;
-use crate::judge::{Violation, judge};
+use crate::judge::{Violation, allowed_overlaps, judge};
 use crate::plan::{self, Fault};
 use crate::stage::Stage;
 use crate::upheaval;
+use crate::user::keeper::Keeper;
 use crate::user::{KEYS, User};
 use crate::world::{Shape, World};
 
 const USERS: usize = 48;
 const WATCHERS: usize = 2;
+
+/// Only a group has keepers.
+const KEEPERS: usize = 12;
 
 /// Where a majority decides, more users would only take votes from one another.
 const GUARDIANS: usize = 10;
@@ -77,6 +81,14 @@ fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(),
     let (requests, grants) = (history.events.len(), history.grants());
     let (name, version) = (world.name, version_for(seed));
     println!("{name}, seed {seed}, {version}: {requests} requests, {grants} grants, {} faults", plan.len());
+    if matches!(world.shape, Shape::Group { .. }) {
+        let (reclaims, overlaps) = (history.reclaims(), allowed_overlaps(&history, world.promises));
+        let newcomers = history.faults.iter().filter(|(_, note)| note == "Newcomer: over").count();
+        println!(
+            "  {reclaims} reclaims, {newcomers} newcomers, {overlaps} grants beside a long lease that was lost"
+        );
+    }
+
     let reports: Vec<_> = violations.iter().take(2).map(|violation| violation.report(&history)).collect();
     if reports.is_empty() {
         return Ok(());
@@ -111,17 +123,22 @@ fn version_for(seed: u64) -> Version {
 
 fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History, Vec<Violation>) {
     let (servers, clocks) = world.start(version_for(seed), seed);
-    let stage = Stage::new(servers, clocks, length);
+    let stage = Stage::new(servers, clocks, world.max_ttl(seed), length);
     let (small, others): (Vec<_>, Vec<_>) = plan.iter().partition(|fault| fault.kind.is_small());
     let mut events = Vec::new();
     thread::scope(|scope| {
         let stage = &stage;
-        let count = if matches!(world.shape, Shape::Voting(_)) { GUARDIANS } else { USERS + WATCHERS };
+        let count = match world.shape {
+            Shape::Voting(_) => GUARDIANS,
+            Shape::Group { .. } => USERS + WATCHERS + KEEPERS,
+            _ => USERS + WATCHERS,
+        };
         let begin = |index| {
             scope.spawn(move || match world.shape {
                 Shape::Voting(_) => Guardian::new(stage, index, seed).live(),
                 _ if index < USERS => User::new(stage, index, seed).live(),
-                _ => User::new(stage, index, seed).watch(),
+                _ if index < USERS + WATCHERS => User::new(stage, index, seed).watch(),
+                _ => Keeper::new(User::new(stage, index, seed), world.reclaims_too_late).live(),
             })
         };
         let users: Vec<_> = (0..count).map(begin).collect();

@@ -34,6 +34,8 @@ pub(crate) struct Stage {
     pub(crate) links: Vec<Proxy>,
     /// The wall clock of each server.
     pub(crate) clocks: Vec<Clock>,
+    /// The longest lease that the servers allow, in milliseconds.
+    pub(crate) max_ttl: u64,
     /// Held by whoever sets what the main server evicts.
     policy: Mutex<()>,
     began: Instant,
@@ -49,10 +51,10 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Stage {
-    pub(crate) fn new(servers: Servers, clocks: Vec<Clock>, length: Duration) -> Self {
+    pub(crate) fn new(servers: Servers, clocks: Vec<Clock>, max_ttl: u64, length: Duration) -> Self {
         let (links, policy, homes, main, log) = Default::default();
         let mut stage =
-            Self { servers, links, clocks, policy, began: Instant::now(), length, homes, main, log };
+            Self { servers, links, clocks, max_ttl, policy, began: Instant::now(), length, homes, main, log };
         stage.links = stage.servers().iter().map(|server| Proxy::new(server.addr())).collect();
         stage
     }

@@ -81,6 +81,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         | Kind::UndoPromotion
         | Kind::RestartEmpty
         | Kind::RestartFromOldDump
+        | Kind::Newcomer
         | Kind::Switch => upheaval::cause(stage, stage.group().expect("a fault of a group"), fault),
     }
 }

@@ -101,6 +101,8 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
 
         Kind::Switch => switch(stage, group, primary, replica),
 
+        Kind::Newcomer => newcomer(stage, group, fault, replica),
+
         Kind::Freeze => {
             group.members[primary].stop_signal();
             replace(stage, group, primary, replica);
@@ -144,6 +146,27 @@ fn replace(stage: &Stage, group: &Group, primary: usize, replica: usize) {
 fn await_successor(stage: &Stage, group: &Group, primary: usize) -> usize {
     wait_for(stage, ELECTION, || group.primary(stage.main()) != primary);
     group.primary(stage.main())
+}
+
+/// Replaces a replica by a server of another group. The same process plays both, so that the users know its address.
+fn newcomer(stage: &Stage, group: &Group, fault: &Fault, replica: usize) {
+    group.send_away(replica);
+    wait_for(stage, ELECTION, || group.is_ready_elsewhere(replica));
+
+    let primary = group.primary(stage.main());
+    let is_sync_late = fault.pick(3, 3) > 0;
+    let does_primary_crash = fault.pick(4, 4) > 0;
+    let without_sync = if is_sync_late { vec![&group.members[replica]] } else { Vec::new() };
+
+    without_link(&without_sync, || {
+        if group.bring_back(replica, primary) && does_primary_crash {
+            group.members[primary].kill9();
+            group.promote(replica);
+            replace(stage, group, primary, replica);
+            thread::sleep(fault.lasts);
+            restart(&group.members[primary], None);
+        }
+    });
 }
 
 /// A planned failover.

@@ -1,5 +1,7 @@
 //! What users do with locks, one thread each, over a plain connection.
 
+pub(crate) mod keeper;
+
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -14,8 +16,9 @@ use crate::stage::Stage;
 /// The longest lease that anybody asks for, in milliseconds.
 pub(crate) const MAX_TTL: u64 = 600;
 
-/// The same in a group. A lease that a failover has lost must still run when the next primary could grant.
-pub(crate) const MAX_TTL_IN_GROUP: u64 = 4_000;
+/// The length of a group's quarantine, and the longest lease at its [`KEYS`]. A lease that a failover has lost must
+/// still run when the next primary could grant.
+pub(crate) const QUARANTINE_TIME: u64 = 4_000;
 
 /// The keys that all users fight for. Those of a pair are in one slot of a cluster.
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "{p}x", "{p}y"];
@@ -83,7 +86,16 @@ impl<'s> User<'s> {
 
     fn request(&self, verb: Verb, keys: &[&str]) -> Request {
         let (keys, owner) = (keys.iter().map(|key| (*key).to_owned()).collect(), self.name());
-        Request { verb, keys, owner, ttl: 0, mode: Mode::Exclusive, wait: None, session: false }
+        Request {
+            verb,
+            keys,
+            owner,
+            ttl: 0,
+            mode: Mode::Exclusive,
+            wait: None,
+            session: false,
+            reclaim: None,
+        }
     }
 
     fn name(&self) -> String {
@@ -99,7 +111,7 @@ impl<'s> User<'s> {
         let mut take = self.request(Verb::Acquire, keys);
         take.ttl = if self.rng.bool() { self.rng.u64(20..100) } else { self.rng.u64(100..=MAX_TTL) };
         if self.stage.group().is_some() && self.rng.u8(..8) == 0 {
-            take.ttl = self.rng.u64(MAX_TTL..=MAX_TTL_IN_GROUP);
+            take.ttl = self.rng.u64(MAX_TTL..=QUARANTINE_TIME);
         }
         take.wait = self.rng.bool().then(|| self.stage.wait(self.rng.u64(20..6_000)));
         take.session = self.rng.u8(..5) == 0;

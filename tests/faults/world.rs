@@ -9,7 +9,7 @@ use crate::holds::LINGER;
 use crate::judge::Promises;
 use crate::plan::Kind::{self, Clock as Step, *};
 use crate::stage::Servers;
-use crate::user::MAX_TTL_IN_GROUP;
+use crate::user::{MAX_TTL, QUARANTINE_TIME};
 
 /// How the servers of a world stand to each other.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +39,8 @@ pub(crate) struct World {
     pub(crate) planted: Option<&'static str>,
     /// Whether the members of a group have the setting `replicas`.
     pub(crate) has_setting: bool,
+    /// A fault that is built into the users of a group, for the judge to find.
+    pub(crate) reclaims_too_late: bool,
 }
 
 const ALL: Promises = Promises::ALL;
@@ -53,6 +55,7 @@ pub(crate) fn one_server_that_lasts() -> World {
         promises: ALL,
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -66,6 +69,7 @@ pub(crate) fn one_server_that_syncs() -> World {
         promises: ALL,
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -79,6 +83,7 @@ pub(crate) fn one_server_that_forgets() -> World {
         promises: Promises { keeps: false, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -93,6 +98,7 @@ pub(crate) fn failover() -> World {
         promises: Promises { shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -106,6 +112,7 @@ pub(crate) fn promotion() -> World {
         promises: Promises { keeps: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -119,6 +126,7 @@ pub(crate) fn cluster() -> World {
         promises: Promises { one_counter: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -132,6 +140,7 @@ pub(crate) fn majority_that_forgets() -> World {
         promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
 
@@ -150,8 +159,25 @@ pub(crate) fn majority_without_a_common_clock() -> World {
         promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
+        reclaims_too_late: false,
     }
 }
+
+/// What happens to a group. [`Newcomer`] is the first, so that a world can leave it out.
+const GROUP_FAULTS: &[Kind] = &[
+    Newcomer,
+    Crash,
+    Freeze,
+    PromoteLagging,
+    UndoPromotion,
+    RestartEmpty,
+    RestartFromOldDump,
+    Switch,
+    Lag,
+    Cut,
+    Slow,
+    HalfOpen,
+];
 
 /// A primary and two replicas with the setting `replicas`, which somebody promotes without looking.
 pub(crate) fn replicas_promoted_by_hand() -> World {
@@ -159,22 +185,17 @@ pub(crate) fn replicas_promoted_by_hand() -> World {
         name: "replicas_promoted_by_hand",
         shape: Shape::Group { manager: Manager::Person, replicas: 2, skew: 1_500 },
         settings: |builder| builder,
-        kinds: &[
-            Crash,
-            Freeze,
-            PromoteLagging,
-            UndoPromotion,
-            RestartEmpty,
-            RestartFromOldDump,
-            Switch,
-            Lag,
-            Cut,
-            Slow,
-            HalfOpen,
-        ],
-        promises: Promises { keeps: false, shows: false, one_primary: false, ..ALL },
+        kinds: GROUP_FAULTS,
+        promises: Promises {
+            keeps: false,
+            shows: false,
+            one_primary: false,
+            quarantine_time: Duration::from_millis(QUARANTINE_TIME),
+            ..ALL
+        },
         planted: None,
         has_setting: true,
+        reclaims_too_late: false,
     }
 }
 
@@ -199,7 +220,10 @@ pub(crate) fn replicas_four_without_a_common_clock() -> World {
 /// Two replicas, and a Sentinel that promotes them.
 pub(crate) fn replicas_under_sentinel() -> World {
     let shape = Shape::Group { manager: Manager::Sentinel, replicas: 2, skew: 1_500 };
-    World { name: "replicas_under_sentinel", shape, ..replicas_promoted_by_hand() }
+
+    // The Sentinel could promote a replica that is away in the other group, which the guarantee rules out.
+    let kinds = &GROUP_FAULTS[1..];
+    World { name: "replicas_under_sentinel", shape, kinds, ..replicas_promoted_by_hand() }
 }
 
 /// A shard of a cluster, with two replicas. Its nodes compare wall times when they gossip, so their clocks are closer.
@@ -212,6 +236,28 @@ impl World {
     /// How long a run of this world takes, where others take `length`. A failover and its quarantine take seconds.
     pub(crate) fn stretch(&self, length: Duration) -> Duration {
         if matches!(self.shape, Shape::Group { .. }) { 3 * length } else { length }
+    }
+
+    /// The longest lease of a run. Most groups allow leases that are longer than their `quarantine-time`.
+    pub(crate) fn max_ttl(&self, seed: u64) -> u64 {
+        match self.shape {
+            Shape::Group { .. } if seed.is_multiple_of(5) => QUARANTINE_TIME,
+            Shape::Group { .. } => 3 * QUARANTINE_TIME,
+            _ => MAX_TTL,
+        }
+    }
+
+    /// The module's arguments for the members of a group. Without `quarantine-time`, a quarantine lasts for `max-ttl`.
+    fn group_arguments(&self, replicas: usize, seed: u64) -> Vec<String> {
+        let count = if self.has_setting { replicas } else { 0 };
+        let max_ttl = self.max_ttl(seed);
+
+        let mut arguments = format!("replicas {count} max-ttl {max_ttl}");
+        if max_ttl > QUARANTINE_TIME {
+            arguments = format!("{arguments} quarantine-time {QUARANTINE_TIME}");
+        }
+
+        arguments.split(' ').map(str::to_owned).collect()
     }
 
     /// Starts its servers, and the clocks that they run on.
@@ -242,13 +288,12 @@ impl World {
                 let mut rng = fastrand::Rng::with_seed(seed);
                 clocks.iter().for_each(|clock| clock.set(rng.i64(-skew..=skew)));
 
-                let count = if self.has_setting { replicas } else { 0 };
-                let arguments = ["replicas", &count.to_string(), "max-ttl", &MAX_TTL_IN_GROUP.to_string()];
                 // Their faults cut a replica off by changing its login.
-                let members =
-                    clocks.iter().map(|clock| start(clock).default_user_on().module_args(arguments));
+                let arguments = self.group_arguments(replicas, seed);
+                let member = settings(Server::builder(version)).default_user_on().module_args(arguments);
+                let members = clocks.iter().map(|clock| member.clone().clock(clock)).collect();
 
-                Servers::Grouped(Group::start(manager, version, members.collect()))
+                Servers::Grouped(Group::start(manager, version, members, &member))
             }
             Shape::Cluster => Servers::Clustered(Cluster::start_with(version, clocks.len(), settings)),
         };
