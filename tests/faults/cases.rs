@@ -228,3 +228,26 @@ fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine(
     let late = ["0 1 A acquire 100 = 5", "150 151 B acquire 10 = 6", "200 201 A renew 100 = 5"];
     check(&late, "hold it together");
 }
+
+#[test]
+fn a_nested_hold_may_be_missing_only_where_servers_forget() {
+    let lines = ["0 1 A acquire 100 = 5", "50 51 A nest 100 = ERR HOLD does not fit"];
+
+    check(&lines, "an error");
+    check_with(Promises { keeps: false, ..Promises::ALL }, &lines, "");
+}
+
+#[test]
+fn a_promoted_replica_may_renew_a_lease_whose_end_it_lacks() {
+    let promises = Promises { keeps: false, transfer_delay: Duration::from_secs(1), ..Promises::ALL };
+    let is_broken = |lines: [&str; 4], promoted_at| {
+        let faults = vec![(Duration::from_millis(promoted_at), "Promote: over".to_owned())];
+        !judge(&History { events: lines.map(event).into(), faults }, promises).is_empty()
+    };
+    let (a, b, late) = ("0 1 A acquire 500 = 5", "50 51 B acquire 100 = 6", "80 81 A renew 100 = 5");
+    let (shortened, running) = ("10 11 A renew 20 = 5", "10 11 A renew 500 = 5");
+
+    assert!(!is_broken([a, shortened, b, late], 60));
+    assert!(is_broken([a, shortened, b, late], 5));
+    assert!(is_broken([a, running, b, late], 60));
+}

@@ -233,9 +233,19 @@ impl History {
 
     /// Whether a slot was on the move at some time of this request.
     pub(crate) fn moves_slot_during(&self, event: &Event) -> bool {
-        let notes = self.faults.iter().filter(|(_, note)| note.starts_with("MoveSlot"));
-        let last = notes.take_while(|(at, _)| *at <= event.ended).last();
-        last.is_some_and(|(at, note)| note.ends_with("begins") || *at >= event.sent)
+        self.has_fault(&["MoveSlot"], event.sent, event.ended)
+    }
+
+    /// Whether a replica took the place of a dead primary at some time in this stretch.
+    pub(crate) fn promotes_between(&self, from: At, until: At) -> bool {
+        self.has_fault(&["Promote", "Sentinel"], from, until)
+    }
+
+    fn has_fault(&self, kinds: &[&str], from: At, until: At) -> bool {
+        let notes = self.faults.iter().filter(|(_, note)| kinds.iter().any(|kind| note.starts_with(kind)));
+        let last = notes.take_while(|(at, _)| *at <= until).last();
+
+        last.is_some_and(|(at, note)| note.ends_with("begins") || *at >= from)
     }
 
     /// What concerns a key in a stretch of time, and every fault in it, one a line.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::history::{At, Event, Mode, Outcome, Verb};
+use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::judge::Promises;
 
 /// How long after its client gave up a request may still be carried out: it lies in a frozen link, or before a stopped
@@ -34,6 +34,8 @@ pub(crate) struct Hold {
     /// Whether it ends with the connection, of which it is known that it was there at `alive`.
     session: bool,
     alive: At,
+    /// The latest `until`, whatever the owner is told afterwards.
+    limit: At,
 }
 
 impl fmt::Display for Hold {
@@ -67,10 +69,10 @@ pub(crate) struct Holds {
 
 impl Holds {
     /// Reads them out of a history.
-    pub(crate) fn of(events: &[Event], promises: Promises) -> Self {
+    pub(crate) fn of(history: &History, promises: Promises) -> Self {
         let mut found = Self::default();
         let mut tracks: BTreeMap<(&str, &str), Track> = BTreeMap::new();
-        for event in events {
+        for event in &history.events {
             for (nth, key) in event.request.keys.iter().enumerate() {
                 let Some(outcome) = event.outcome(nth) else {
                     let what = format!("this is no answer to such a request: {event}");
@@ -78,6 +80,17 @@ impl Holds {
                     continue;
                 };
                 let track = tracks.entry((&event.request.owner, key)).or_default();
+
+                // The promoted replica may lack the end of a lease, and `quarantine yes` lets its holder renew and
+                // release. So that shows nothing about a lease that has ended for the owner.
+                if let Some(hold) = &mut track.hold
+                    && promises.one_primary
+                    && hold.until < event.ended
+                    && history.promotes_between(hold.until, event.ended)
+                {
+                    hold.limit = hold.limit.min(hold.until);
+                }
+
                 found.follow(track, key, event, outcome, promises);
             }
         }
@@ -167,6 +180,7 @@ impl Holds {
             last,
             session: event.request.session,
             alive: event.sent,
+            limit: At::MAX,
         });
     }
 
@@ -219,6 +233,7 @@ impl Holds {
             self.doubts.push((key.to_owned(), first, last));
         }
         if let Some(mut hold) = track.hold.take() {
+            hold.until = hold.until.min(hold.limit);
             if hold.session {
                 hold.until = hold.until.min(hold.alive);
             }

@@ -64,7 +64,7 @@ impl Violation {
 
 /// Everything that is wrong with a history, earliest first.
 pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
-    let Holds { holds, doubts, wrong } = Holds::of(&history.events, promises);
+    let Holds { holds, doubts, wrong } = Holds::of(history, promises);
     let wrong = if promises.one_primary { wrong } else { Vec::new() };
     let mut found: Vec<_> = wrong.into_iter().map(|(key, at, what)| Violation { key, at, what }).collect();
     let mut keys: BTreeMap<&str, OneKey<'_>> = BTreeMap::new();
@@ -78,7 +78,7 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
         for key in &event.request.keys {
             keys.entry(key).or_default().events.push(event);
         }
-        found.extend(bad_answer(event));
+        found.extend(bad_answer(event, promises));
     }
     for (name, mut key) in keys {
         key.holds.sort_by_key(|hold| hold.from);
@@ -111,8 +111,12 @@ pub(crate) fn allowed_overlaps(history: &History, promises: Promises) -> usize {
 }
 
 /// An answer that never came, or one that no working server gives.
-fn bad_answer(event: &Event) -> Option<Violation> {
-    let is_mistake = matches!(&event.reply, Some(Reply::Error(text)) if text.starts_with("ERR "));
+fn bad_answer(event: &Event, promises: Promises) -> Option<Violation> {
+    // A promoted replica may have the lease, but lack a nested hold.
+    let is_explained = |text: &str| !promises.keeps && text.starts_with("ERR HOLD does not fit");
+    let is_mistake =
+        matches!(&event.reply, Some(Reply::Error(text)) if text.starts_with("ERR ") && !is_explained(text));
+
     let what = match event.ignored {
         true => "no answer",
         false if is_mistake => "an error that nothing explains",
