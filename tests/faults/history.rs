@@ -248,13 +248,13 @@ impl History {
         last.is_some_and(|(at, note)| note.ends_with("begins") || *at >= from)
     }
 
-    /// What concerns a key in a stretch of time, and every fault in it, one a line.
+    /// What concerns a key in a stretch of time, and every fault until its end, one a line.
     pub(crate) fn excerpt(&self, key: &str, from: At, until: At) -> String {
         let near = |event: &&Event| {
             event.sent <= until && event.ended >= from && event.request.keys.iter().any(|name| name == key)
         };
         let events = self.events.iter().filter(near).map(|event| (event.sent, event.to_string()));
-        let faults = self.faults.iter().filter(|(at, _)| (from..=until).contains(at));
+        let faults = self.faults.iter().filter(|(at, _)| *at <= until);
         let faults =
             faults.map(|(at, what)| (*at, format!("{:>10.2} ms  ==== {what}", at.as_secs_f64() * 1e3)));
         let mut lines: Vec<_> = events.chain(faults).collect();
