@@ -251,3 +251,14 @@ fn a_promoted_replica_may_renew_a_lease_whose_end_it_lacks() {
     assert!(is_broken([a, shortened, b, late], 5));
     assert!(is_broken([a, running, b, late], 60));
 }
+
+#[test]
+fn a_server_must_answer_unless_it_is_still_stopped() {
+    for (resumed_at, is_broken) in [(4_000, true), (13_000, false)] {
+        let notes = [(0, "SIGSTOP: begins"), (resumed_at, "SIGSTOP: over")];
+        let faults = notes.map(|(at, note)| (Duration::from_millis(at), note.to_owned())).into();
+        let history = History { events: vec![event("5 12005 A acquire 100 = silence")], faults };
+
+        assert_eq!(!judge(&history, Promises::ALL).is_empty(), is_broken, "resumed at {resumed_at}");
+    }
+}

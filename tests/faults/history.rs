@@ -241,6 +241,11 @@ impl History {
         self.has_fault(&["Promote", "Sentinel"], from, until)
     }
 
+    /// Whether a primary was still stopped shortly before the client gave up. On a busy machine that can take so long.
+    pub(crate) fn is_stopped_at_end_of(&self, event: &Event) -> bool {
+        self.has_fault(&["SIGSTOP"], event.ended.saturating_sub(Duration::from_secs(1)), event.ended)
+    }
+
     fn has_fault(&self, kinds: &[&str], from: At, until: At) -> bool {
         let notes = self.faults.iter().filter(|(_, note)| kinds.iter().any(|kind| note.starts_with(kind)));
         let last = notes.take_while(|(at, _)| *at <= until).last();

@@ -78,7 +78,7 @@ pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
         for key in &event.request.keys {
             keys.entry(key).or_default().events.push(event);
         }
-        found.extend(bad_answer(event, promises));
+        found.extend(bad_answer(event, history, promises));
     }
     for (name, mut key) in keys {
         key.holds.sort_by_key(|hold| hold.from);
@@ -111,13 +111,13 @@ pub(crate) fn allowed_overlaps(history: &History, promises: Promises) -> usize {
 }
 
 /// An answer that never came, or one that no working server gives.
-fn bad_answer(event: &Event, promises: Promises) -> Option<Violation> {
+fn bad_answer(event: &Event, history: &History, promises: Promises) -> Option<Violation> {
     // A promoted replica may have the lease, but lack a nested hold.
     let is_explained = |text: &str| !promises.keeps && text.starts_with("ERR HOLD does not fit");
     let is_mistake =
         matches!(&event.reply, Some(Reply::Error(text)) if text.starts_with("ERR ") && !is_explained(text));
 
-    let what = match event.ignored {
+    let what = match event.ignored && !history.is_stopped_at_end_of(event) {
         true => "no answer",
         false if is_mistake => "an error that nothing explains",
         false => return None,

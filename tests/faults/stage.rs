@@ -149,7 +149,8 @@ impl Stage {
         }
     }
 
-    fn note(&self, what: String) {
+    /// Writes into the log of faults.
+    pub(crate) fn note(&self, what: String) {
         locked(&self.log).push((self.now(), what));
     }
 

@@ -104,10 +104,12 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
         Kind::Newcomer => newcomer(stage, group, fault, replica),
 
         Kind::Freeze => {
+            stage.note("SIGSTOP: begins".to_owned());
             group.members[primary].stop_signal();
             replace(stage, group, primary, replica);
             rest();
             group.members[primary].resume();
+            stage.note("SIGSTOP: over".to_owned());
             rest();
         }
 
