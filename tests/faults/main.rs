@@ -37,7 +37,7 @@ macro_rules! worlds {
     };
 }
 
-// The seed decides on which version of the server a world runs, too.
+// The seed decides on which version of the server a world runs, too. Seed 95 begins with a newcomer.
 worlds! {
     one_server_that_lasts 1
     one_server_that_syncs 2
@@ -49,7 +49,7 @@ worlds! {
     majority_of_five_that_forgets 9
     majority_without_a_common_clock 8
     replicas_promoted_by_hand 10
-    replicas_only_one 11
+    replicas_only_one 95
     replicas_four_without_a_common_clock 12
     replicas_under_sentinel 13
     replicas_in_a_cluster 14
