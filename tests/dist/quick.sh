@@ -12,9 +12,10 @@ cd "$(dirname "$0")/../.."
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 unoptimized=(--config profile.dev.package.redislock-core.opt-level=0)
 
+# The module is chosen alone, as in its build below. So cargo builds bindgen only once.
 for apple in aarch64-apple-darwin x86_64-apple-darwin; do
-    scripts/cross.sh check "$apple" --quiet "${unoptimized[@]}" --package redislock --package redislock-client \
-        --features redislock-client/blocking,redislock-client/tls
+    scripts/cross.sh check "$apple" --quiet "${unoptimized[@]}" --package redislock
+    scripts/cross.sh check "$apple" --quiet --package redislock-client --features blocking,tls
 done
 
 platform=arm64-glibc
