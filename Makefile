@@ -141,7 +141,7 @@ lint-workflows: ## check the GitHub workflows
 	actionlint .github/workflows/*.yml
 
 .PHONY: lint
-lint: lint-scripts ## check format, lints and pictures
+lint: lint-scripts version-check ## check format, lints, pictures and versions
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	scripts/pictures.py --check

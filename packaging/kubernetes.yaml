@@ -126,7 +126,7 @@ spec:
                 matchLabels: {app: locks}
       containers:
         - name: server
-          image: redislock:0.3.0 # in your registry
+          image: redislock:0.4.0 # in your registry
           command: [sh, /config/start-server.sh]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -190,7 +190,7 @@ spec:
                 matchLabels: {app: locks-sentinel}
       containers:
         - name: sentinel
-          image: redislock:0.3.0 # in your registry
+          image: redislock:0.4.0 # in your registry
           command: [sh, /config/start-sentinel.sh]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -3,7 +3,7 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>redislock-client</artifactId>
   <description>Locks in a Redis or Valkey server that loads the redislock module, on Lettuce or Jedis</description>

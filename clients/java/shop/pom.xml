@@ -50,7 +50,7 @@
     <dependency>
       <groupId>redislock</groupId>
       <artifactId>redislock-spring</artifactId>
-      <version>0.3.0</version>
+      <version>0.4.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.integration</groupId>

@@ -3,7 +3,7 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>redislock-spring</artifactId>
   <description>The Spring Boot starter of redislock, with beans for Spring Integration and ShedLock</description>

@@ -3,7 +3,7 @@
   <parent>
     <groupId>redislock</groupId>
     <artifactId>redislock-parent</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>redislock-tests</artifactId>
   <description>Tests of both jars, with real servers and the locks that they replace</description>
