@@ -54,8 +54,8 @@ unsafe extern "C" fn iteration_event(
 ) {
     match sub {
         raw::REDISMODULE_SUBEVENT_EVENTLOOP_BEFORE_SLEEP => {
-            // SAFETY: the server's context for this callback.
             shield("end of an event-loop iteration", (), || {
+                // SAFETY: the server's context for this callback.
                 callbacks().before_sleep(unsafe { Ctx::from_raw(ctx) })
             });
         }
