@@ -1,7 +1,5 @@
 //! Whatever is sent, in whatever number and of whatever bytes: an answer, and a server that lives on.
 
-use std::time::Duration;
-
 use crate::support::SOON;
 use redislock_testkit::{
     Client, Fsync, Holder, LockInfo, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync,
@@ -239,7 +237,6 @@ every_server! {
     fn b99_random_words_are_answered(version) {
         let server = Server::start(version);
         let mut client = server.connect();
-        client.set_patience(Duration::from_secs(10));
         let names: Vec<Vec<u8>> = SHAPES.iter().map(|shape| words(shape)[0].as_bytes().to_vec()).collect();
         let mut others: Vec<Vec<u8>> =
             ["k", "k2", "A", "B", "1", "2", "1000", "SHARED", "LIMIT", "SESSION", "HOLD", "ALL", "COUNT", "GET", "SET", "DEL", "EXPIRE", "LOCK.RELEASE", "LOCK.BREAK", "0", "-1"]
@@ -252,11 +249,23 @@ every_server! {
             usize::try_from(state >> 33).unwrap() % of
         };
         cmd!(client, "SET", "k2", "v").ok();
-        for _ in 0..6000 {
-            let mut line = vec![names[pick(names.len())].clone()];
-            line.extend((0..pick(8)).map(|_| others[pick(others.len())].clone()));
-            let reply = client.try_cmd(&line);
-            assert!(reply.is_ok(), "{line:?}: {reply:?}");
+
+        // In pipelines: on a busy machine, Valkey's spinning I/O threads make each round trip very slow.
+        for _ in 0..120 {
+            let mut batch = Vec::new();
+
+            for _ in 0..50 {
+                let mut command = vec![names[pick(names.len())].clone()];
+                command.extend((0..pick(8)).map(|_| others[pick(others.len())].clone()));
+
+                client.send(&command);
+                batch.push(command);
+            }
+
+            for command in batch {
+                let reply = client.try_read();
+                assert!(reply.is_ok(), "{command:?}: {reply:?}");
+            }
         }
         lives(&mut client);
     }
