@@ -211,6 +211,11 @@ python-versions: debug ## test the package for Python with its oldest libraries,
 recipes monitoring containers: debug ## test this part of the manual with real programs
 	$(ON_SERVERS) tests/$@/run.sh
 
+.PHONY: operations
+operations: debug ## run the procedures of docs/failover.md under load, with the stop hook (SERVER, TEST; needs `make variants`)
+	tests/operations/lint.sh
+	$(ON_SERVERS) tests/operations/run.sh $(TEST)
+
 .PHONY: clients
 clients: debug ## hold the clients to the rules of docs/clients.md (LANGUAGES="python node" for some)
 	$(ON_SERVERS) tests/clients/run.sh $(LANGUAGES)

@@ -10,7 +10,7 @@
 #   REDISLOCK_USER, REDISCLI_AUTH    the login, which must work on all servers of the group (none)
 #   REDISLOCK_CLI                    the client program (redis-cli, or else valkey-cli)
 #   REDISLOCK_CLI_OPTIONS            its options for every connection, such as "--tls --cacert /tls/ca.crt" (none)
-#   REDISLOCK_SENTINELS              the Sentinels, as "host:port host:port", where the port may be left out (26379).
+#   REDISLOCK_SENTINELS              all Sentinels, as "host:port host:port", where the port may be left out (26379).
 #                                    A cluster needs none. The hook finds the name of the group by itself
 #   REDISLOCK_SENTINEL_USER, REDISLOCK_SENTINEL_AUTH   the login of the Sentinels (none)
 #   REDISLOCK_WAIT                   for how many seconds it waits for missing replicas before it goes on (20)
@@ -69,9 +69,12 @@ at() (
         -h "$other_host" -p "$other_port" "$@" 2>/dev/null
 )
 
-# at_sentinel HOST:PORT COMMAND...: sends a command with the login of the Sentinels.
+# at_sentinel HOST[:PORT] COMMAND...: sends a command with the login of the Sentinels.
 at_sentinel() (
-    address=$1
+    case $1 in
+    *:*) address=$1 ;;
+    *) address=$1:26379 ;;
+    esac
     shift
 
     REDISLOCK_USER=${REDISLOCK_SENTINEL_USER:-}
@@ -133,17 +136,18 @@ now() {
     here TIME | { read -r seconds && printf '%s\n' "$seconds"; }
 }
 
-# wait_for SECONDS CONDITION...: fails if the condition does not hold in time, or if this server is gone.
+# wait_for SECONDS INTERVAL CONDITION...: fails if the condition does not hold in time, or if this server is gone.
 wait_for() {
     start=$(now)
     deadline=$((${start:-0} + $1))
-    shift
+    interval=$2
+    shift 2
 
     until "$@"; do
         [ "$(now)" -le "$deadline" ] 2>/dev/null || return 1
 
         # The client program waits after the reply. POSIX has no sleep for less than a second.
-        here -r 1 -i 0.1 PING >/dev/null
+        here -r 1 -i "$interval" PING >/dev/null
     done
 }
 
@@ -181,8 +185,6 @@ have_replicas_caught_up() {
 # Sets `sentinel` and `group` to the first Sentinel that takes this server for a primary, and to its name for the group.
 find_sentinel() {
     for sentinel in $sentinels; do
-        case $sentinel in *:*) ;; *) sentinel=$sentinel:26379 ;; esac
-
         group=$(at_sentinel "$sentinel" SENTINEL MASTERS | while IFS= read -r name && IFS= read -r value; do
             [ "$name" != name ] || candidate=$value
             [ "$name:$value" != "runid:$run_id" ] || printf '%s\n' "$candidate"
@@ -193,15 +195,28 @@ find_sentinel() {
     return 1
 }
 
-# A Sentinel does nothing in TILT mode or during another failover. And it neither promotes nor repoints a replica that
-# it takes for down, as it does shortly after a restart.
-is_sentinel_ready() {
+# sees_all_replicas SENTINEL: whether its view of the replicas is up to date, which can take ten seconds. It does not
+# repoint a replica that it takes for down. And it undoes the promotion of one that it last saw as a primary.
+sees_all_replicas() {
+    known=$(at_sentinel "$1" SENTINEL REPLICAS "$group") || return 0
+
+    healthy=$(printf '%s\n' "$known" | while IFS= read -r name && IFS= read -r value; do
+        [ "$name" != flags ] || flags=$value
+        [ "$name" != role-reported ] || printf '%s %s\n' "$flags" "$value"
+    done | count 'slave slave')
+
+    [ "$healthy" -ge "$(replicas | count '*')" ]
+}
+
+# A Sentinel does nothing in TILT mode, or during another failover.
+are_sentinels_ready() {
     find_sentinel || return 1
     [ "$(at_sentinel "$sentinel" INFO sentinel | field sentinel_tilt)" != 1 ] || return 1
     [ "$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)" = master ] || return 1
 
-    healthy=$(at_sentinel "$sentinel" SENTINEL REPLICAS "$group" | values flags | count slave)
-    [ "$healthy" -ge "$(replicas | count '*')" ]
+    for other in $sentinels; do
+        sees_all_replicas "$other" || return 1
+    done
 }
 
 primary_by_sentinel() {
@@ -264,11 +279,11 @@ switch_by_sentinel() {
     [ -n "$old_primary" ] || fail "the Sentinel $sentinel does not name the primary of $group"
 
     pause
-    wait_for "$CATCH_UP_SECONDS" have_replicas_caught_up || say "a replica lags behind"
+    wait_for "$CATCH_UP_SECONDS" 0.1 have_replicas_caught_up || say "a replica lags behind"
 
     new_primary=
     reply=$(at_sentinel "$sentinel" SENTINEL FAILOVER "$group")
-    wait_for "$SWITCH_SECONDS" has_failover_ended
+    wait_for "$SWITCH_SECONDS" 0.1 has_failover_ended
     [ -n "$new_primary" ] || fail "the Sentinel $sentinel has promoted no replica. Its reply was: $reply"
 
     # Sentinel would do this only ten seconds later, and the pause must not end while this server can write.
@@ -311,7 +326,7 @@ switch_in_cluster() {
     for replica in $(replicas | while read -r address _; do printf '%s\n' "$address"; done); do
         reply=$(at "$replica" CLUSTER FAILOVER)
 
-        if [ "$reply" = OK ] && wait_for "$SWITCH_SECONDS" is_replica; then
+        if [ "$reply" = OK ] && wait_for "$SWITCH_SECONDS" 0.2 is_replica; then
             return
         fi
         say "$replica has not taken over. Its reply was: $reply"
@@ -337,7 +352,7 @@ is_ready_to_switch() {
     elif [ "$is_cluster" = 1 ]; then
         is_cluster_ready
     elif [ -n "$sentinels" ]; then
-        is_sentinel_ready
+        are_sentinels_ready
     fi
 }
 
@@ -372,7 +387,7 @@ if [ "$is_cluster" = 1 ] && ! is_replica && ! has_slots; then
     exit 0
 fi
 
-wait_for "$wait_seconds" is_ready_to_switch
+wait_for "$wait_seconds" 1 is_ready_to_switch
 was_ready=$?
 
 if is_replica; then
@@ -395,5 +410,5 @@ else
     switch_by_sentinel
 fi
 
-wait_for "$SETTLE_SECONDS" has_settled || fail "$(primary) has taken over, but not all replicas and Sentinels follow it"
+wait_for "$SETTLE_SECONDS" 0.5 has_settled || fail "$(primary) has taken over, but not all replicas and Sentinels follow it"
 say "$(primary) has taken over, and this server can stop"

@@ -33,6 +33,7 @@ for_server() {
 for_test() {
     has redis-cli && has redis-benchmark || echo redis-tools
     has ps || echo procps
+    has openssl || echo openssl
     has shellcheck || echo shellcheck
     for_python_and_node
 }

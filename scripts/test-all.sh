@@ -55,6 +55,7 @@ languages() {
         libraries=newest
     done
     REDISLOCK_MODULE=$module clients/node/test-install.sh
+    run operations SERVER="${main:-$first}"
 }
 
 builds() {

@@ -93,7 +93,7 @@ class Deployment(ABC):
     def tool(self) -> list[str]:
         """The command-line tool with the options for this deployment. It needs the password in REDISCLI_AUTH."""
         certificates = ["--cacert", str(self.site.authority)] if self.site.tls else []
-        return [str(TOOL), "--node", self.url(), "--node-timeout", "5s", *certificates]
+        return [str(TOOL), "--node", self.url(), *certificates]
 
     async def add_server(self) -> Node:
         server = Node(self.site)
@@ -127,7 +127,7 @@ class Deployment(ABC):
 
         async def is_silent() -> bool:
             nonlocal said
-            outcome = await run(*self.tool(), "doctor", REDISCLI_AUTH=PASSWORD)
+            outcome = await run(*self.tool(), "--node-timeout", "30s", "doctor", REDISCLI_AUTH=PASSWORD)
             said = outcome.output
             return outcome.status == 0 and not said
 

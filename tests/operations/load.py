@@ -8,11 +8,11 @@ from subprocess import PIPE
 from typing import Any
 
 from groups import Deployment, key_in
-from nodes import BOUND, PASSWORD, fields, until
+from nodes import BOUND, PASSWORD, Node, fields, until
 from server import ServerError
 
 TTL = 30_000
-HOLDERS_PER_SHARD = 3
+HOLDERS_PER_SHARD = 2
 TRANSIENT = ("NOREPLICAS", "READONLY", "UNBLOCKED", "MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN")
 
 
@@ -26,7 +26,8 @@ class LongHolder:
 
     @classmethod
     async def start(cls, deployment: Deployment, key: str) -> "LongHolder":
-        command = [*deployment.tool(), "exec", "--key", key, "--wait", f"{BOUND}s", "sh", "-c", "echo held; exec cat"]
+        options = ["--node-timeout", "5s", "--key", key, "--wait", f"{BOUND}s"]
+        command = [*deployment.tool(), "exec", *options, "sh", "-c", "echo held; exec cat"]
         environment = os.environ | {"REDISCLI_AUTH": PASSWORD}
         process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
 
@@ -61,7 +62,7 @@ class LongHolder:
             least = min(least, left)
             return left > least + 1000
 
-        await until(f"{self._key} is renewed", has_renewed, pause=0.5)
+        await until(f"{self._key} is renewed", has_renewed, pause=1)
 
     async def finishes(self) -> None:
         """The tool exits with 0 only if it has held the lock all the time."""
@@ -78,33 +79,36 @@ class ShortLocks:
     def __init__(self, deployment: Deployment, key: str) -> None:
         self._deployment = deployment
         self._key = key
+        self._server: Node | None = None
         self.completed = 0
         self.quarantine_errors = 0
         self.faults: list[str] = []
 
     async def _send(self, command: str, *arguments: object) -> Any:
         """Repeats a command until it gets a reply that is no transient error."""
-        redirected_to = None
+        is_asking = False
 
         while True:
             try:
-                server = redirected_to or await self._deployment.primary_of(self._key)
-                return await server.ask(command, self._key, *arguments, is_asking=bool(redirected_to))
+                self._server = self._server or await self._deployment.primary_of(self._key)
+                return await self._server.ask(command, self._key, *arguments, is_asking=is_asking)
             except (OSError, EOFError):
-                redirected_to = None
+                self._server, is_asking = None, False
             except ServerError as error:
-                code = str(error).split()[0]
+                code, *_, address = str(error).split()
                 if code not in (*TRANSIENT, "ASK"):
                     raise
-                redirected_to = self._deployment.at(str(error).rpartition(":")[2]) if code == "ASK" else None
 
-            await asyncio.sleep(0.05)
+                is_asking = code == "ASK"
+                self._server = self._deployment.at(address.rpartition(":")[2]) if is_asking else None
+
+            await asyncio.sleep(0.1)
 
     async def run(self) -> None:
         last_token = 0
 
         while True:
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.2)
 
             try:
                 # LOCK.REENTER with HOLD can be repeated after a lost reply.

@@ -1,4 +1,4 @@
-"""Runs the procedures side by side, on each server of REDISLOCK_SERVERS."""
+"""Runs the procedures side by side, on the servers of REDISLOCK_SERVERS."""
 
 import asyncio
 import os
@@ -10,10 +10,10 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from nodes import BOUND, Site
-from procedures import PROCEDURES, Procedure
+from procedures import ON_EVERY_SERVER, PROCEDURES, Procedure
 
 # Each procedure has six to nine servers, which mostly wait.
-RUNNING = asyncio.Semaphore(9)
+RUNNING = asyncio.Semaphore(11)
 # All these servers sync their files to the disk. In memory, that does not stall them or other tests.
 MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
@@ -38,9 +38,13 @@ async def passes(procedure: Procedure, server: str) -> bool:
 async def main(word: str = "") -> bool:
     procedures = [procedure for procedure in PROCEDURES if word in procedure.__name__]
     assert procedures, f"no procedure has '{word}' in its name"
-    servers = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
+    first, *further = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 
-    return all(await asyncio.gather(*(passes(procedure, server) for procedure in procedures for server in servers)))
+    runs = [passes(procedure, first) for procedure in procedures]
+    runs += [
+        passes(procedure, server) for procedure in procedures if procedure in ON_EVERY_SERVER for server in further
+    ]
+    return all(await asyncio.gather(*runs))
 
 
 if __name__ == "__main__":

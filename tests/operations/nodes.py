@@ -28,7 +28,7 @@ NO_ANSWER = (OSError, EOFError, ServerError)
 CERTIFICATES = {"cert": "server.crt", "key": "server.key", "ca-cert": "ca.crt"}
 
 
-async def until(what: str, condition: Callable[[], Awaitable[object]], pause: float = 0.2) -> None:
+async def until(what: str, condition: Callable[[], Awaitable[object]], pause: float = 0.5) -> None:
     """Waits until the condition holds. A server that is down or gives an error does not fulfil it."""
     deadline = time.monotonic() + BOUND
 
@@ -164,7 +164,7 @@ class Node:
         self._process = await asyncio.create_subprocess_exec(
             program, self.file, *options, cwd=self.folder, start_new_session=True
         )
-        await until(f"{self.address} starts", lambda: self.ask("PING"), pause=0.05)
+        await until(f"{self.address} starts", lambda: self.ask("PING"), pause=0.1)
 
         if self.is_sentinel:
             with suppress(ServerError):

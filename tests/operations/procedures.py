@@ -12,10 +12,17 @@ from server import encode, read
 
 Procedure = Callable[[Site], Awaitable[None]]
 PROCEDURES: list[Procedure] = []
+ON_EVERY_SERVER: list[Procedure] = []
 
 
 def procedure(test: Procedure) -> Procedure:
     PROCEDURES.append(test)
+    return test
+
+
+def on_every_server(test: Procedure) -> Procedure:
+    """For a procedure in which servers behave differently. The others run on the first server."""
+    ON_EVERY_SERVER.append(test)
     return test
 
 
@@ -65,6 +72,7 @@ async def upgrade_primaries_first(deployment: Deployment) -> None:
 
 
 @procedure
+@on_every_server
 async def sentinel_rolling_restart_over_tls(site: Site) -> None:
     await site.use_tls()
     group = SentinelGroup(site)
@@ -80,6 +88,23 @@ async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
 
 
 @procedure
+async def sentinel_switches_in_quick_succession(site: Site) -> None:
+    """Each switch goes back to a server that the Sentinels have just seen as a primary."""
+    group = SentinelGroup(site)
+    await group.start()
+    first, second, third = group.servers
+    await third.ask("CONFIG", "SET", "replica-priority", 0)
+    await until("the Sentinel knows that", lambda: would_promote(group.sentinels[0], second))
+
+    async with under_load(group):
+        for primary in (first, second, first):
+            hook = await primary.script("stop-hook.sh")
+            assert hook.status == 0, hook
+            assert not await primary.is_primary()
+
+
+@procedure
+@on_every_server
 async def cluster_rolling_restart(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
@@ -94,6 +119,7 @@ async def cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
 
 
 @procedure
+@on_every_server
 async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
@@ -105,7 +131,8 @@ async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
         promoted, other = group.servers[1:]
         await other.ask("CONFIG", "SET", "replica-priority", 0)
         await other.ask("ACL", "SETUSER", "default", "-slaveof", "-replicaof")
-        await until("Sentinel begins a failover", lambda: fails_over_to(group.sentinels[0], promoted))
+        await until("the Sentinel knows that", lambda: would_promote(group.sentinels[0], promoted))
+        await until("the failover begins", lambda: group.sentinels[0].ask("SENTINEL", "FAILOVER", "locks"))
 
         await promoted.shows(role="master")
         await old.ask("LOCK.ACQUIRE", "lost", "owner", 1000)
@@ -118,12 +145,12 @@ async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
     assert int((await promoted.info())["lock_reclaims"]) > 0
 
 
-async def fails_over_to(sentinel: Node, replica: Node) -> bool:
-    """Sends SENTINEL FAILOVER, as soon as the Sentinel would choose this replica."""
+async def would_promote(sentinel: Node, replica: Node) -> bool:
+    """Whether this is the only replica that the Sentinel may choose."""
     replicas = map(fields, await sentinel.ask("SENTINEL", "REPLICAS", "locks"))
     candidates = [int(known["port"]) for known in replicas if known["slave-priority"] != "0"]
 
-    return candidates == [replica.port] and bool(await sentinel.ask("SENTINEL", "FAILOVER", "locks"))
+    return candidates == [replica.port]
 
 
 async def set_replicas(group: SentinelGroup, count: int) -> None:
@@ -147,6 +174,7 @@ async def set_replicas(group: SentinelGroup, count: int) -> None:
 
 
 @procedure
+@on_every_server
 async def more_and_fewer_replicas(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
@@ -172,6 +200,7 @@ async def more_and_fewer_replicas(site: Site) -> None:
 
 
 @procedure
+@on_every_server
 async def adding_and_removing_a_shard(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()

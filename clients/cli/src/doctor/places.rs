@@ -58,7 +58,7 @@ impl Place {
         Client::open(self.info.clone())?.get_multiplexed_async_connection_with_config(&limits).await
     }
 
-    pub(super) async fn ask(&self, limit: Duration, command: Cmd) -> RedisResult<Value> {
+    async fn ask(&self, limit: Duration, command: Cmd) -> RedisResult<Value> {
         self.connect(limit).await?.send_packed_command(&command).await?.extract_error()
     }
 

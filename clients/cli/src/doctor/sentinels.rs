@@ -20,8 +20,10 @@ pub(super) async fn examine(
 }
 
 async fn ask(sentinel: &Place, service: &str, limit: Duration) -> RedisResult<Option<Finding>> {
-    let send =
-        async |subcommand| sentinel.ask(limit, cmd("SENTINEL").arg(subcommand).arg(service).take()).await;
+    let mut connection = sentinel.connect(limit).await?;
+    let mut send = async |subcommand: &str| {
+        connection.send_packed_command(cmd("SENTINEL").arg(subcommand).arg(service)).await?.extract_error()
+    };
     let finding = |rule, problem: String, why: &str| {
         Some(Finding { rule, server: sentinel.name(), problem, why: why.to_owned(), commands: Vec::new() })
     };
