@@ -75,7 +75,7 @@ rm -rf "$folder"
 mkdir -p "$folder"
 cd "$folder"
 
-write_script run "${emulator[@]}"
+write_script run env "${emulator[@]}"
 "with_${platform#*-}"
 rm -rf apt source redis_*
 ./redis-server --version
