@@ -1,7 +1,7 @@
 //! Replies, and the texts of errors. Released clients match the beginnings of some texts: `docs/commands.md` lists them.
 
 use crate::ffi::Ctx;
-use redislock_core::{AcquireKind, Completion, Fault, Fence, Grant, HOLDS_MAX, Outcome, Owner};
+use redislock_core::{AcquireKind, Completion, Fault, Fence, FullOf, Grant, HOLDS_MAX, Outcome, Owner};
 use std::borrow::Cow;
 
 #[derive(Debug)]
@@ -148,7 +148,20 @@ pub(crate) fn explain(fault: Fault) -> String {
         Fault::ClusterDown => "CLUSTERDOWN The cluster is down".to_owned(),
         Fault::Waits => "ERR this owner waits for the key already, with a different request".to_owned(),
         Fault::Deadlock(cycle) => describe(&cycle),
-        Fault::QueueFull => "QUEUEFULL the queues have as many waiters as max-waiters allows".to_owned(),
+        Fault::QueueFull(FullOf::Waiters) => {
+            "QUEUEFULL the queues have as many waiters as max-waiters allows".to_owned()
+        }
+        Fault::QueueFull(FullOf::OwnOutcomes(count)) => format!(
+            "QUEUEFULL this mailbox has {count} unacknowledged outcomes, which count against max-waiters: \
+             send LOCK.NEXT with the cursor of its last reply"
+        ),
+        Fault::QueueFull(FullOf::Outcomes(count)) => format!(
+            "QUEUEFULL the mailboxes have {count} unacknowledged outcomes, which count against max-waiters: \
+             INFO lock names the reader of the fullest mailbox"
+        ),
+        Fault::QueueFull(FullOf::Mailboxes) => {
+            "QUEUEFULL there are as many mailboxes as max-waiters allows".to_owned()
+        }
         Fault::Ahead(most) => {
             format!("ERR token must be at most {}, a day ahead of this server's clock", most.get())
         }

@@ -48,12 +48,12 @@ pub use key::{Db, Key, KeyBuf};
 pub use keyspace::{Event, Found, KeyId, Keyspace};
 pub use lock::{Change, HOLDS_MAX, Holds, Lease, Limit, Lock, Mode};
 pub use log::{BreakCause, ClientInfo, CycleMember, Entry, Incident, IncidentKind, Late, Log};
-pub use mailbox::{Address, MailboxId, Mailboxes, READ_MAX, Read, RequestId};
+pub use mailbox::{MailboxUsage, Mailboxes, READ_MAX, Read};
 pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queues, Waiter};
 pub use request::{
-    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
-    WaiterId,
+    AcquireKind, AcquireResult, Address, Ask, Caller, Completion, Fault, FullOf, Grant, MailboxId, Outcome,
+    ReleaseScope, RequestId, User, Wait, WaiterId,
 };
 pub use session::Client;
 pub use time::{Millis, Now, Offset, Ttl};

@@ -7,6 +7,7 @@ use crate::time::{Millis, Ttl};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::num::NonZeroU32;
+use core::ops::Bound;
 
 /// The greatest hold count, and the greatest limit.
 pub const HOLDS_MAX: u32 = i32::MAX as u32;
@@ -46,6 +47,9 @@ impl Limit {
     /// Any number: SHARED without LIMIT.
     pub const NONE: Self = Self(NonZeroU32::MAX);
 
+    /// The limit of an exclusive holder.
+    pub(crate) const ONE: Self = Self(NonZeroU32::MIN);
+
     /// At most this many; `None` when out of range.
     pub fn new(count: u32) -> Option<Self> {
         NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(Self)
@@ -75,7 +79,7 @@ impl Mode {
     /// How many holders there may be: only one for an exclusive holder.
     pub(crate) fn limit(self) -> Limit {
         match self {
-            Self::Exclusive => Limit(NonZeroU32::MIN),
+            Self::Exclusive => Limit::ONE,
             Self::Shared(limit) => limit,
         }
     }
@@ -213,6 +217,17 @@ impl Lock {
             Holders::Many(many) => (None, Some(many.leases.iter())),
         };
         one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    /// The holder that follows `after` in the order of owners, or the first holder for `None`.
+    pub(crate) fn next_holder(&self, after: Option<&Owner>) -> Option<(&Owner, &Lease)> {
+        match &self.0 {
+            Holders::One(owner, lease) => (Some(owner) > after).then_some((owner, lease)),
+            Holders::Many(many) => {
+                let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+                many.leases.range::<Owner, _>((start, Bound::Unbounded)).next()
+            }
+        }
     }
 
     /// The holder, if there is only one.

@@ -15,7 +15,7 @@
 //!
 //! Outcomes are numbered from 1. A cursor is the number of the last outcome that the client has processed.
 
-use crate::request::{Completion, Fault, User, WaiterId};
+use crate::request::{Address, Completion, Fault, MailboxId, RequestId, User, WaiterId};
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,25 +37,6 @@ pub(crate) const OUTCOMES_MAX: usize = 1_000;
 /// How many acknowledged request ids a mailbox remembers, to recognize a late repeat.
 const REMEMBERED_IDS: usize = 256;
 
-/// The number of a mailbox. A server uses each number once, and never uses 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MailboxId(pub u64);
-
-/// The id that a client gives a request. The outcome carries it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RequestId(pub u64);
-
-/// Where the outcome of a request goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Address {
-    /// The mailbox.
-    pub mailbox: MailboxId,
-    /// The id of the request.
-    pub request: RequestId,
-    /// The user that sent the request. The mailboxes of other users don't exist for it.
-    pub user: User,
-}
-
 /// One read of a mailbox, from its arrival to its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Read {
@@ -76,14 +57,33 @@ pub(crate) struct PostedOutcome {
     pub(crate) completion: Completion,
 }
 
-/// What a mailbox leaves behind.
-pub(crate) struct Remains {
-    /// The requests that still wait.
-    pub(crate) waiters: Vec<WaiterId>,
-    /// The outcomes that were sent, but not acknowledged.
-    pub(crate) sent: Vec<PostedOutcome>,
-    /// The outcomes that no read has sent.
-    pub(crate) unsent: Vec<PostedOutcome>,
+/// A request of a mailbox that has ended. The engine must clean it up.
+pub(crate) enum AbandonedRequest {
+    /// It still waits, and must leave its queues.
+    Waiting(WaiterId),
+    /// No read has sent its outcome. If that is a grant, it must be undone.
+    Unsent(Completion),
+    /// Its outcome is handled separately.
+    Completed,
+}
+
+/// What is left to clean up of a mailbox that has ended.
+#[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
+struct EndedMailbox {
+    requests: BTreeMap<RequestId, Option<WaiterId>>,
+    unsent: VecDeque<PostedOutcome>,
+}
+
+/// The unacknowledged outcomes of one mailbox.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MailboxUsage {
+    /// How many there are.
+    pub outcomes: usize,
+    /// The connection of the latest read; `None` if it has closed.
+    pub reader: Option<Client>,
+    /// Whether the latest read left outcomes unacknowledged that it had been sent before.
+    pub(crate) is_behind: bool,
 }
 
 #[derive(Debug)]
@@ -98,6 +98,8 @@ struct Mailbox {
     acknowledged: u64,
     /// How many of the letters a read has sent.
     sent: usize,
+    /// Whether the latest read left outcomes unacknowledged that had been sent before.
+    is_behind: bool,
     acknowledged_ids: VecDeque<RequestId>,
     /// The number of the latest read.
     reads: u64,
@@ -120,6 +122,7 @@ pub struct Mailboxes {
     woken: Vec<Read>,
     /// The number of unacknowledged outcomes in all mailboxes.
     entries: usize,
+    ended: Vec<EndedMailbox>,
     last_id: u64,
 }
 
@@ -137,7 +140,32 @@ impl Mailboxes {
 
     /// When the next read times out or the next mailbox expires.
     pub fn next_due(&self) -> Option<Millis> {
+        if !self.ended.is_empty() {
+            return Some(Millis(0));
+        }
+
         self.by_due.first().map(|(due, _)| *due)
+    }
+
+    /// The mailbox with the most unacknowledged outcomes. This scans all mailboxes.
+    pub fn fullest(&self) -> MailboxUsage {
+        let usages = self.all.values().map(Mailbox::usage).filter(|usage| usage.outcomes > 0);
+
+        usages.max_by_key(|usage| usage.outcomes).unwrap_or_default()
+    }
+
+    pub(crate) fn usage(&self, id: MailboxId) -> MailboxUsage {
+        self.all.get(&id).map(Mailbox::usage).unwrap_or_default()
+    }
+
+    /// The mailbox that gets the outcome of a waiter; `None` if the waiter blocks its connection.
+    pub(crate) fn mailbox_of(&self, waiter: WaiterId) -> Option<MailboxId> {
+        self.addresses.get(&waiter).map(|address| address.mailbox)
+    }
+
+    /// Whether the mailbox of a waiter has ended. Such a waiter is never granted, even while it is still queued.
+    pub fn is_abandoned(&self, waiter: WaiterId) -> bool {
+        !self.ended.is_empty() && self.mailbox_of(waiter).is_some_and(|id| !self.all.contains_key(&id))
     }
 
     /// Whether this user has this mailbox.
@@ -199,6 +227,7 @@ impl Mailboxes {
             entries: VecDeque::new(),
             acknowledged: 0,
             sent: 0,
+            is_behind: false,
             acknowledged_ids: VecDeque::new(),
             reads: 0,
             connection: None,
@@ -236,6 +265,7 @@ impl Mailboxes {
             self.entries -= 1;
         }
 
+        mailbox.is_behind = mailbox.sent > 0;
         mailbox.reads += 1;
         let read = Read { mailbox: id, cursor, number: mailbox.reads, arrived: now };
 
@@ -330,24 +360,43 @@ impl Mailboxes {
         self.all.keys().copied().collect()
     }
 
-    /// Removes a mailbox. A read that is blocked on it is woken, and finds no mailbox.
-    pub(crate) fn remove(&mut self, id: MailboxId) -> Option<Remains> {
+    /// Removes a mailbox, and returns the outcomes that were sent but not acknowledged. A read that is blocked on it is
+    /// woken, and finds no mailbox. [`next_abandoned`](Self::next_abandoned) returns its other requests.
+    pub(crate) fn remove(&mut self, id: MailboxId) -> Vec<PostedOutcome> {
         self.set_connection(id, None);
+        let Some(mut mailbox) = self.all.remove(&id) else { return Vec::new() };
 
-        let mailbox = self.all.remove(&id)?;
         self.by_due.remove(&(mailbox.due, id));
         self.woken.extend(mailbox.blocked);
         self.entries -= mailbox.entries.len();
 
-        let waiters: Vec<WaiterId> = mailbox.requests.into_values().flatten().collect();
-        for waiter in &waiters {
-            self.addresses.remove(waiter);
+        let sent = mailbox.entries.drain(..mailbox.sent).collect();
+        self.ended.push(EndedMailbox { requests: mailbox.requests, unsent: mailbox.entries });
+        sent
+    }
+
+    /// Takes out one request of the mailbox that has ended last.
+    pub(crate) fn next_abandoned(&mut self) -> Option<AbandonedRequest> {
+        let ended = self.ended.last_mut()?;
+
+        let request = if let Some(outcome) = ended.unsent.pop_front() {
+            ended.requests.remove(&outcome.request);
+            AbandonedRequest::Unsent(outcome.completion)
+        } else if let Some((_, Some(waiter))) = ended.requests.pop_first() {
+            self.addresses.remove(&waiter);
+            AbandonedRequest::Waiting(waiter)
+        } else {
+            AbandonedRequest::Completed
+        };
+
+        if ended.requests.is_empty() && ended.unsent.is_empty() {
+            self.ended.pop();
+        }
+        if self.ended.is_empty() {
+            self.ended = Vec::new();
         }
 
-        let mut sent = Vec::from(mailbox.entries);
-        let unsent = sent.split_off(mailbox.sent);
-
-        Some(Remains { waiters, sent, unsent })
+        Some(request)
     }
 
     fn set_connection(&mut self, id: MailboxId, connection: Option<Client>) {
@@ -367,12 +416,16 @@ impl Mailboxes {
         let Some(mailbox) = self.all.get_mut(&id) else { return };
 
         self.by_due.remove(&(mailbox.due, id));
-        mailbox.due = Millis(now.0.saturating_add(millis));
+        mailbox.due = now.plus(millis);
         self.by_due.insert((mailbox.due, id));
     }
 }
 
 impl Mailbox {
+    fn usage(&self) -> MailboxUsage {
+        MailboxUsage { outcomes: self.entries.len(), reader: self.connection, is_behind: self.is_behind }
+    }
+
     fn acknowledge_oldest(&mut self) {
         self.acknowledged += 1;
         self.sent -= 1;
@@ -386,8 +439,8 @@ impl Mailbox {
         self.acknowledged_ids.push_back(entry.request);
 
         // A burst of outcomes must not keep its memory for as long as the mailbox lives.
-        if self.entries.is_empty() {
-            self.entries.shrink_to(8);
+        if self.entries.len() < self.entries.capacity() / 4 {
+            self.entries.shrink_to(8.max(2 * self.entries.len()));
         }
     }
 }
@@ -416,7 +469,7 @@ impl Mailboxes {
         let connected = self.all.values().filter(|mailbox| mailbox.connection.is_some());
         assert_eq!(self.by_connection.len(), connected.count());
         assert_eq!(self.by_due.len(), self.all.len());
-        assert_eq!(self.addresses.len(), waiting);
+        assert!(self.addresses.len() == waiting || !self.ended.is_empty());
         assert_eq!(self.entries, self.all.values().map(|mailbox| mailbox.entries.len()).sum::<usize>());
     }
 }

@@ -3,7 +3,6 @@
 use crate::fence::Fence;
 use crate::key::KeyBuf;
 use crate::lock::{Holds, Limit, Mode};
-use crate::mailbox::Address;
 use crate::owner::Owner;
 use crate::session::Client;
 use crate::time::{Millis, Ttl};
@@ -52,8 +51,27 @@ pub struct Caller<'a> {
     pub holding: &'a [&'a [u8]],
 }
 
+/// The number of a mailbox. A server uses each number once, and never uses 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MailboxId(pub u64);
+
+/// The id that a client gives a request. The outcome carries it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId(pub u64);
+
+/// Where the outcome of a request goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Address {
+    /// The mailbox.
+    pub mailbox: MailboxId,
+    /// The id of the request.
+    pub request: RequestId,
+    /// The user that sent the request. The mailboxes of other users don't exist for it.
+    pub user: User,
+}
+
 /// A number for an ACL user of the server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct User(pub u64);
 
 /// What a holder gives back.
@@ -70,9 +88,15 @@ pub enum ReleaseScope {
 /// The id of a waiter. If the same owner asks again, the new request has a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaiterId {
-    pub(crate) index: u32,
+    /// The number of the request that first had this position in the queues.
+    pub(crate) arrival: Arrival,
+    /// The number of this request. Later requests have higher numbers.
     pub(crate) number: u64,
 }
+
+/// Identifies a wait, also after another request has taken over its position. Later waits have higher numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Arrival(pub(crate) u64);
 
 /// The answer to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,8 +155,8 @@ pub enum Fault {
     /// These owners would wait for one another: each for the next, and the last for the first, which has sent the
     /// request.
     Deadlock(Vec<Owner>),
-    /// All queues together have no place left.
-    QueueFull,
+    /// The setting `max-waiters` leaves no room for the request.
+    QueueFull(FullOf),
     /// The token is too far ahead of the clock. This is the greatest allowed one.
     Ahead(Fence),
     /// No fencing tokens are left.
@@ -146,6 +170,19 @@ pub enum Fault {
     },
     /// The request was granted, but the lease ended before a read fetched the outcome.
     LeaseEnded,
+}
+
+/// What has used up the room that `max-waiters` allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FullOf {
+    /// The positions in all queues.
+    Waiters,
+    /// This many unacknowledged outcomes in the request's own mailbox.
+    OwnOutcomes(usize),
+    /// This many unacknowledged outcomes in all mailboxes.
+    Outcomes(usize),
+    /// The mailboxes themselves.
+    Mailboxes,
 }
 
 /// The answer to a waiter.

@@ -1,15 +1,18 @@
 //! Requests to hold: one key, or several at once.
 
 use super::admission::{Admission, GrantKind};
+use super::state::Engine;
 use super::transaction::Transaction;
-use crate::deadlock::{self, Asker};
+use crate::deadlock::View;
 use crate::key::Key;
 use crate::keyspace::{KeyId, Keyspace};
 use crate::lock::Mode;
 use crate::log::CycleMember;
 use crate::owner::Owner;
+use crate::queue::Queues;
 use crate::request::{AcquireResult, Ask, Caller, Fault, Outcome, Wait, WaiterId};
 use alloc::vec;
+use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 impl<K: Keyspace> Transaction<'_, K> {
@@ -48,6 +51,10 @@ impl<K: Keyspace> Transaction<'_, K> {
 
         // Opening a key may hand off another one of them, so all are opened first.
         let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_off_and_open(*name)).collect();
+        if self.work_left == 0 && wait.is_none() {
+            self.finish_hand_offs(&keys, ask.mode);
+        }
+
         for key in &keys {
             self.show_to_owner(*key, owner);
         }
@@ -61,8 +68,10 @@ impl<K: Keyspace> Transaction<'_, K> {
                     return Err(Fault::NoMailbox);
                 }
 
-                let asker = Asker { owner, user: wait.user, holding: caller.holding, names, mode: ask.mode };
-                let waiter = self.enqueue(asker, &keys, ask, wait)?;
+                let waiter = match self.own_request(names, owner, ask.mode)? {
+                    Some(old) => self.take_over(old, caller, ask, wait)?,
+                    None => self.enqueue(caller, names, &keys, owner, ask, wait)?,
+                };
 
                 if let Some(address) = caller.address {
                     self.engine.mailboxes.expect(waiter, address);
@@ -86,7 +95,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     ) -> Result<Admission, Fault> {
         let mut all = Admission::Grant(GrantKind::New);
         for (name, key) in names.iter().zip(keys) {
-            let mut one = self.judge_key(*key, owner, ask)?;
+            let mut one = self.admission_at(*key, owner, ask)?;
             if one == Admission::Grant(GrantKind::New) && self.engine.queues.queue_of(*name).is_some() {
                 one = Admission::Wait;
             }
@@ -97,90 +106,103 @@ impl<K: Keyspace> Transaction<'_, K> {
         Ok(all)
     }
 
-    fn enqueue(
+    /// The waiting request of this owner for the same keys in the same mode. A different request is an error.
+    fn own_request(
         &mut self,
-        asker: Asker<'_>,
-        keys: &[KeyId],
+        names: &[Key<'_>],
+        owner: &[u8],
+        mode: Mode,
+    ) -> Result<Option<WaiterId>, Fault> {
+        let own = |queues: &Queues, name: &Key<'_>| queues.own(owner, queues.queue_of(*name)?);
+
+        for name in names {
+            let queues = &self.engine.queues;
+            let Some(waiter) = own(queues, name).and_then(|id| queues.get(id)) else { continue };
+            let id = waiter.id;
+
+            // A wait that is over has no position to take over.
+            if self.engine.is_over(waiter, self.now.at) {
+                self.engine.dismiss(id, Outcome::Refused, self.now.at);
+                continue;
+            }
+
+            let has_same_keys = waiter.queues().len() == names.len()
+                && names.iter().all(|name| own(queues, name) == Some(id));
+            return if has_same_keys && waiter.ask.mode == mode { Ok(Some(id)) } else { Err(Fault::Waits) };
+        }
+
+        Ok(None)
+    }
+
+    /// Gives the position of the owner's old request to its new one.
+    fn take_over(
+        &mut self,
+        old: WaiterId,
+        caller: Caller<'_>,
         ask: &Ask,
         wait: Wait,
     ) -> Result<WaiterId, Fault> {
-        let Asker { names, owner, .. } = asker;
-        let own_request = self.own_request(names, owner, ask.mode)?;
+        self.engine.check_room_for_takeover(old)?;
 
-        // A request that takes over a position needs no new one. But each takeover may leave an outcome in a mailbox,
-        // so those count, too.
-        let outcomes = self.engine.mailboxes.outcomes();
-        let needed = match own_request {
-            Some(_) => outcomes,
-            None => outcomes + self.engine.queues.places() + names.len(),
-        };
-        if needed > self.engine.max_waiters {
-            return Err(Fault::QueueFull);
+        let has_same_task = self.engine.queues.get(old).is_some_and(|old| {
+            old.wait.user == wait.user
+                && old.holding().iter().map(Owner::as_bytes).eq(caller.holding.iter().copied())
+        });
+
+        self.engine.decide(old, Outcome::Replaced);
+        let new = self.engine.queues.take_over(old, *ask, wait);
+        self.engine.queues.set_holding(new, caller.holding);
+
+        // Other owners in HOLDING can close a cycle.
+        if !has_same_task {
+            self.engine.deadlocks.defer(new.arrival);
         }
 
-        if let Some(own) = own_request {
-            self.engine.decide(own, Outcome::Replaced);
-            let new = self.engine.queues.replace(own, *ask, wait);
-            let has_other_task = self.engine.queues.set_holding(new, asker.holding);
+        Ok(new)
+    }
 
-            // The search for a cycle may still be to come, and other owners of the task need a new one.
-            if let Some(unsearched) = self.engine.unsearched.iter_mut().find(|id| **id == own) {
-                *unsearched = new;
-            } else if has_other_task {
-                self.engine.unsearched.push_back(new);
-            }
-            return Ok(new);
-        }
+    /// Adds a request to the queues of its keys, unless it would close a cycle.
+    fn enqueue(
+        &mut self,
+        caller: Caller<'_>,
+        names: &[Key<'_>],
+        keys: &[KeyId],
+        owner: &[u8],
+        ask: &Ask,
+        wait: Wait,
+    ) -> Result<WaiterId, Fault> {
+        self.engine.check_room_for_wait(names.len(), caller.address.map(|address| address.mailbox))?;
 
         let is_upgrade = self.lease_at(keys[0], owner)?.is_some();
-        let is_hidden = self.check_cycle(asker, ask, is_upgrade)?;
+        if is_upgrade && let Some(cycle) = self.rival_upgrade(names[0], owner, ask) {
+            return Err(self.report_deadlock(cycle));
+        }
 
         let id = self.engine.queues.push(names, owner, *ask, is_upgrade, self.now.at, wait);
-        self.engine.queues.set_holding(id, asker.holding);
-        if is_hidden {
-            self.engine.unsearched.push_back(id);
-        }
+        self.engine.queues.set_holding(id, caller.holding);
+
         for (name, key) in names.iter().zip(keys) {
             if let Some(queue) = self.engine.queues.queue_of(*name) {
                 self.begin_watch(queue, *key);
             }
         }
-        Ok(id)
-    }
 
-    /// The waiting request of this owner for the same keys in the same mode. A different one is an error.
-    fn own_request(&self, names: &[Key<'_>], owner: &[u8], mode: Mode) -> Result<Option<WaiterId>, Fault> {
-        let queues = &self.engine.queues;
-        let own = |name: &Key<'_>| queues.own(owner, queues.queue_of(*name)?);
-        let Some(id) = names.iter().find_map(own) else { return Ok(None) };
-        let same_keys =
-            queues.keys(id).count() == names.len() && names.iter().all(|name| own(name) == Some(id));
-        let same_mode = queues.get(id).is_some_and(|waiter| waiter.ask.mode == mode);
-        if same_keys && same_mode { Ok(Some(id)) } else { Err(Fault::Waits) }
-    }
-
-    /// Refuses a wait that would close a cycle. Returns whether there may be one at keys that are out of reach.
-    fn check_cycle(&mut self, asker: Asker<'_>, ask: &Ask, is_upgrade: bool) -> Result<bool, Fault> {
-        let Asker { names, owner, .. } = asker;
-        let queues = &self.engine.queues;
-        let first = queues.waiters(names[0]).next().map(|(_, first)| first);
-        let found = match first.filter(|first| is_upgrade && first.is_upgrade()) {
-            // Two shared holders that both wait for an upgrade wait for each other, whoever their users are.
-            Some(rival) => {
-                let wants = names[0].to_buf();
-                let stuck = |owner, client| CycleMember {
-                    owner,
-                    client,
-                    holds: Some(wants.clone()),
-                    wants: wants.clone(),
-                };
-                Err(vec![
-                    stuck(Owner::checked(owner), ask.client),
-                    stuck(rival.owner.clone(), rival.ask.client),
-                ])
-            }
-            None => deadlock::search(queues, self.keys, self.now.at, asker),
+        let Engine { queues, mailboxes, deadlocks, .. } = &mut *self.engine;
+        let mut view = View { queues, mailboxes, keys: self.keys, now: self.now.at };
+        let Some(deadlock) = queues.get(id).and_then(|waiter| deadlocks.check(&mut view, waiter)) else {
+            return Ok(id);
         };
-        found.map_err(|cycle| self.deadlock(cycle, ask.client))
+
+        queues.remove(id);
+        Err(self.report_deadlock(deadlock.cycle))
+    }
+
+    /// The cycle with another holder that waits for an upgrade. It needs no search, and it exists whoever their users are.
+    fn rival_upgrade(&self, name: Key<'_>, owner: &[u8], ask: &Ask) -> Option<Vec<CycleMember>> {
+        let (_, rival) = self.engine.queues.waiters(name).next().filter(|(_, first)| first.is_upgrade())?;
+        let member =
+            |owner, client| CycleMember { owner, client, holds: Some(name.to_buf()), wants: name.to_buf() };
+
+        Some(vec![member(Owner::checked(owner), ask.client), member(rival.owner.clone(), rival.ask.client)])
     }
 }

@@ -24,7 +24,7 @@ pub(super) enum GrantKind {
 }
 
 /// Judges a request by the holders alone. All their leases must run. Who waits for the key does not matter here.
-pub(super) fn judge(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
+pub(super) fn admission(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
     if let Some(lock) = lock
         && let Some(lease) = lock.get(owner)
     {

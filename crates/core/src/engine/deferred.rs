@@ -1,14 +1,15 @@
 //! Events that come when nothing may be written: a key is deleted, a connection closes. They leave a note, and the next
 //! transaction works the notes off in their order.
 
-use super::state::{DeferredEvent, Engine};
+use super::events::DeferredEvent;
+use super::state::{Engine, SLICE};
 use super::transaction::Transaction;
-use crate::deadlock::{self, Asker};
 use crate::key::{Db, Key, KeyBuf};
-use crate::keyspace::{Event, Keyspace};
+use crate::keyspace::{Event, KeyId, Keyspace};
 use crate::lock::Change;
 use crate::log::{Incident, IncidentKind};
-use crate::request::{Grant, Outcome, WaiterId};
+use crate::owner::Owner;
+use crate::request::Grant;
 use crate::session::Client;
 use alloc::vec::Vec;
 
@@ -18,19 +19,19 @@ impl Engine {
         match event {
             DeferredEvent::Key(key) => {
                 if let Some(queue) = self.queues.queue_of(key.as_key()) {
-                    self.queues.free(queue);
+                    self.queues.mark(queue);
                 }
                 if self.bindings.of_key(&key).next().is_some() {
                     self.deferred_events.push_back(DeferredEvent::Key(key));
                 }
             }
             DeferredEvent::Name(name) => {
-                self.queues.free_name(&name);
+                self.queues.mark_name(&name);
                 self.deferred_events
                     .extend(self.bindings.keys_named(&name).into_iter().map(DeferredEvent::Key));
             }
             DeferredEvent::Database(db) => {
-                self.queues.free_all(db);
+                self.queues.mark_all(db);
                 self.deferred_events.extend(self.bindings.keys_in(db).into_iter().map(DeferredEvent::Key));
             }
             DeferredEvent::Arrived { key, bindings } => {
@@ -75,8 +76,8 @@ impl Engine {
                 _ => {}
             }
         }
-        self.queues.free_all(Some(one));
-        self.queues.free_all(Some(other));
+        self.queues.mark_all(Some(one));
+        self.queues.mark_all(Some(other));
     }
 }
 
@@ -92,12 +93,10 @@ impl<K: Keyspace> Transaction<'_, K> {
             }
         }
 
-        // A command that reaches only one slot would search in vain, once for each request of a burst.
-        while self.keys.reaches_all()
-            && let Some(id) = self.engine.unsearched.pop_front()
-        {
-            self.break_cycle(id);
-        }
+        self.end_closed_sessions();
+
+        // A burst of events must not keep its memory.
+        self.engine.deferred_events.shrink_to(16);
     }
 
     /// Works off one note. Returns `false` if some of its keys are out of reach.
@@ -115,7 +114,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             }
             DeferredEvent::Key(key) => self.check_bindings(key),
             DeferredEvent::Mirror(key) => self.mirror(key.as_key()),
-            DeferredEvent::Closed(session) => return self.close(*session),
+            DeferredEvent::Closed(session) => _ = self.engine.closed_sessions.insert(*session),
             DeferredEvent::Undelivered { keys, owner, grant } => {
                 for key in keys {
                     self.undo_grant(key.as_key(), owner.as_bytes(), *grant);
@@ -157,37 +156,47 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Ends the leases that are bound to a connection. Returns `false` if some are out of reach.
-    fn close(&mut self, session: Client) -> bool {
-        let bindings: Vec<_> = self.engine.bindings.of_session(session).cloned().collect();
-        for (_, name, owner) in bindings {
-            if !self.keys.reaches(name.as_key()) {
-                continue;
+    /// Ends one slice of the leases whose connections have closed.
+    pub(super) fn end_closed_sessions(&mut self) {
+        let Engine { bindings, closed_sessions, .. } = &*self.engine;
+        let leases = closed_sessions.iter().flat_map(|session| bindings.of_session(*session));
+        let leases: Vec<_> = leases.take(SLICE).cloned().collect();
+
+        for (session, name, owner) in leases {
+            if self.keys.reaches(name.as_key()) {
+                let key = self.keys.open(name.as_key());
+                self.end_bound_lease(key, &owner, session);
             }
-            let key = self.keys.open(name.as_key());
-            let lease = self.lease_at(key, owner.as_bytes()).ok().flatten();
-            if let Some(lease) = lease.filter(|lease| lease.client == Some(session)) {
-                self.write(key, owner.as_bytes(), Change::Removed, Event::Closed);
-                let kind = IncidentKind::Closed { held: self.now.at.since(lease.since) };
-                let incident = Incident::of_lease(name.as_key(), &owner, &lease, kind);
-                self.engine.log.add(self.now.at, incident);
-            }
-            self.engine.bindings.unbind(name.as_key(), owner.as_bytes());
         }
-        self.engine.bindings.of_session(session).next().is_none()
+
+        let Engine { bindings, closed_sessions, .. } = &mut *self.engine;
+        closed_sessions.retain(|session| bindings.of_session(*session).next().is_some());
     }
 
-    /// Refuses a wait that has closed a cycle.
-    fn break_cycle(&mut self, id: WaiterId) {
-        let queues = &self.engine.queues;
-        let Some(waiter) = queues.get(id) else { return };
-        let client = waiter.ask.client;
+    /// Ends the leases at one key whose connections have closed, so that no request can use them before their slice.
+    pub(super) fn end_closed_sessions_at(&mut self, key: KeyId) {
+        let name = self.keys.name(key).to_buf();
+        let closed = self.engine.bindings.of_key(&name);
+        let closed = closed.filter(|(_, session)| self.engine.closed_sessions.contains(session));
+        let leases: Vec<_> = closed.map(|(owner, session)| (owner.clone(), session)).collect();
 
-        let found = deadlock::search(queues, self.keys, self.now.at, Asker::queued(waiter));
-        let Err(cycle) = found else { return };
+        for (owner, session) in leases {
+            self.end_bound_lease(key, &owner, session);
+        }
+    }
 
-        let fault = self.deadlock(cycle, client);
-        self.engine.dismiss(id, Outcome::Fault(fault), self.now.at);
+    fn end_bound_lease(&mut self, key: KeyId, owner: &Owner, session: Client) {
+        let lease = self.lease_at(key, owner.as_bytes()).ok().flatten();
+
+        if let Some(lease) = lease.filter(|lease| lease.client == Some(session)) {
+            self.write(key, owner.as_bytes(), Change::Removed, Event::Closed);
+
+            let kind = IncidentKind::Closed { held: self.now.at.since(lease.since) };
+            let incident = Incident::of_lease(self.keys.name(key), owner, &lease, kind);
+            self.engine.log.add(self.now.at, incident);
+        }
+
+        self.engine.bindings.unbind(self.keys.name(key), owner.as_bytes());
     }
 
     /// Undoes a grant, if the lease still has its token: takes one hold back, and after an upgrade the exclusive mode.

@@ -3,7 +3,11 @@
 mod acquire;
 mod admission;
 mod apply;
+mod capacity;
 mod deferred;
+mod events;
+mod grant;
+mod hand_off;
 mod holder;
 mod pending;
 mod provisional;
@@ -18,11 +22,12 @@ mod unshown;
 mod tests;
 
 pub use apply::Applied;
+pub use events::{DeferredEvent, Shortening};
 pub use pending::PendingChanges;
-pub use provisional::{Acquired, Provisional, Shortening};
+pub use provisional::{Acquired, Provisional};
 pub use reads::{DeliveredOutcome, Delivery, Leases};
 pub use renewal::Renewal;
-pub use state::{DeferredEvent, Engine, Stats};
+pub use state::{Engine, Stats};
 #[cfg(any(test, feature = "model"))]
 pub use tests::Life;
 pub use transaction::Transaction;

@@ -1,6 +1,7 @@
 //! What deferred work will do to leases, for commands that only look and so can't do that work first.
 
-use super::state::{DeferredEvent, Engine};
+use super::events::DeferredEvent;
+use super::state::Engine;
 use crate::fence::Fence;
 use crate::lock::{Lease, Mode};
 use crate::request::Grant;
@@ -17,7 +18,7 @@ pub struct PendingChanges {
 impl Engine {
     /// The changes of leases that wait for the next transaction.
     pub fn pending_changes(&self) -> PendingChanges {
-        let mut pending = PendingChanges::default();
+        let mut pending = PendingChanges { closed: self.closed_sessions.clone(), undone: BTreeMap::new() };
 
         for event in &self.deferred_events {
             match event {

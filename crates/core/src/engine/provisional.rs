@@ -4,8 +4,9 @@
 //! earlier than its holder believes: a renewal shortens its lease only when it is confirmed, and a failure unbinds the
 //! leases that the request has bound to its connection. A longer lease harms nobody, and stays.
 
+use super::events::{DeferredEvent, Shortening};
 use super::reads::{Leases, shortest_lease};
-use super::state::{DeferredEvent, Engine};
+use super::state::Engine;
 use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::key::{Key, KeyBuf};
@@ -39,14 +40,6 @@ impl Provisional {
     }
 }
 
-/// The end that a renewal has asked for, while the lease keeps its later one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shortening {
-    renewal: WaiterId,
-    fence: Fence,
-    deadline: Millis,
-}
-
 /// The answer to a request for a lock, on a primary that waits for its replicas.
 #[derive(Debug)]
 pub enum Acquired {
@@ -74,9 +67,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             if !self.engine.mailboxes.exists(address.mailbox, address.user) {
                 return Err(Fault::NoMailbox);
             }
-            if self.engine.mailboxes.outcomes() >= self.engine.max_waiters {
-                return Err(Fault::QueueFull);
-            }
+            self.engine.check_room_for_outcome(address.mailbox)?;
         }
 
         // Only LOCK.REENTER can change a lease that exists, and it has one key.
@@ -206,7 +197,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 impl Engine {
     /// An id for a request that is in no queue, and whose answer comes later.
     pub fn new_waiter_id(&mut self) -> WaiterId {
-        self.queues.unqueued_id()
+        self.queues.new_waiter_id()
     }
 
     /// Makes the answer to a waiter provisional. `None` if it tells of no lock, and may be sent at once.

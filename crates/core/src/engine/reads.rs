@@ -1,12 +1,12 @@
 //! What mailboxes do to locks and queues: a read checks grants against their leases, and a mailbox that ends withdraws
 //! its requests. None of this writes to a key, so it is allowed at any time.
 
-use super::state::Engine;
+use super::state::{Engine, SLICE};
 use crate::fence::Fence;
 use crate::key::Key;
 use crate::lock::{Holds, Lease};
-use crate::mailbox::{MailboxId, Mailboxes, PostedOutcome, Read, RequestId};
-use crate::request::{Completion, Fault, Grant, Outcome, User};
+use crate::mailbox::{AbandonedRequest, Mailboxes, PostedOutcome, Read};
+use crate::request::{Completion, Fault, FullOf, Grant, MailboxId, Outcome, RequestId, User};
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::vec::Vec;
@@ -67,7 +67,7 @@ impl Engine {
         now: Millis,
     ) -> Result<MailboxId, Fault> {
         if self.mailboxes.count() >= self.max_waiters {
-            return Err(Fault::QueueFull);
+            return Err(Fault::QueueFull(FullOf::Mailboxes));
         }
 
         Ok(self.mailboxes.open(user, connection, now))
@@ -92,34 +92,46 @@ impl Engine {
     /// Ends the mailbox of a read that has just begun. The reply has the outcomes that an earlier read has sent, since
     /// only the client may give those grants back.
     pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl Leases) -> Delivery {
-        let sent = self.end_mailbox(read.mailbox, now);
+        let sent = self.mailboxes.remove(read.mailbox);
+        self.clean_up_mailboxes(now, SLICE);
+
         let outcomes = self.outcomes(sent, read, now, leases);
 
         Delivery { cursor: read.cursor, outcomes }
     }
 
-    /// Wakes the reads that have timed out, and ends the mailboxes that nobody reads any more.
+    /// Wakes the reads that have timed out, ends the mailboxes that nobody reads any more, and removes one slice of their
+    /// requests. [`next_due`](Self::next_due) says when to call this again.
     pub fn expire_mailboxes(&mut self, now: Millis) {
-        while let Some(id) = self.mailboxes.next_expired(now) {
-            self.end_mailbox(id, now);
+        for _ in 0..SLICE {
+            let Some(id) = self.mailboxes.next_expired(now) else { break };
+            self.mailboxes.remove(id);
         }
+
+        self.clean_up_mailboxes(now, SLICE);
     }
 
-    /// Removes the requests of a mailbox from their queues, and undoes the grants that no reply has shown. All requests
-    /// leave before a lock is handed off, so none of them gets it. Returns the outcomes that were sent.
-    pub(super) fn end_mailbox(&mut self, id: MailboxId, now: Millis) -> Vec<PostedOutcome> {
-        let Some(remains) = self.mailboxes.remove(id) else {
-            return Vec::new();
-        };
+    /// Removes the requests of ended mailboxes from their queues, and undoes their grants that no reply has shown.
+    pub(super) fn clean_up_mailboxes(&mut self, now: Millis, mut work: usize) {
+        while work > 0
+            && let Some(request) = self.mailboxes.next_abandoned()
+        {
+            let cost = match request {
+                AbandonedRequest::Waiting(waiter) => {
+                    let keys = self.key_count(waiter);
+                    self.forget(waiter, now);
+                    keys
+                }
+                AbandonedRequest::Unsent(completion) => {
+                    let keys = completion.granted.as_ref().map_or(1, |(_, keys)| keys.len());
+                    self.undo_unless_shown(completion);
+                    keys
+                }
+                AbandonedRequest::Completed => 1,
+            };
 
-        for waiter in remains.waiters {
-            self.forget(waiter, now);
+            work = work.saturating_sub(cost);
         }
-        for entry in remains.unsent {
-            self.undo_unless_shown(entry.completion);
-        }
-
-        remains.sent
     }
 
     fn outcomes(

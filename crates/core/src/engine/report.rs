@@ -8,7 +8,6 @@ use crate::lock::Lock;
 use crate::log::{BreakCause, CycleMember, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::Fault;
-use crate::session::Client;
 use crate::time::Millis;
 use alloc::vec::Vec;
 
@@ -62,16 +61,16 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Counts and logs a cycle of owners. The first one has sent the request on this connection, or waits.
-    pub(super) fn deadlock(&mut self, mut cycle: Vec<CycleMember>, client: Option<Client>) -> Fault {
+    /// Counts and logs a cycle. Returns the error for its first owner, whose wait is refused.
+    pub(super) fn report_deadlock(&mut self, cycle: Vec<CycleMember>) -> Fault {
         self.engine.stats.deadlocks += 1;
-        let owners = cycle.iter().map(|stuck| stuck.owner.clone()).collect();
-        if let Some(asker) = cycle.first_mut() {
-            asker.client = client;
-            let (key, owner) = (asker.wants.clone(), asker.owner.clone());
-            let incident = Incident { key, owner, fence: None, client, kind: IncidentKind::Deadlock(cycle) };
-            self.engine.log.add(self.now.at, incident);
+        let owners = cycle.iter().map(|member| member.owner.clone()).collect();
+
+        if let Some(CycleMember { owner, client, wants, .. }) = cycle.first().cloned() {
+            let kind = IncidentKind::Deadlock(cycle);
+            self.engine.log.add(self.now.at, Incident { key: wants, owner, fence: None, client, kind });
         }
+
         Fault::Deadlock(owners)
     }
 }

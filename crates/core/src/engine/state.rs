@@ -1,21 +1,25 @@
 //! The state of a server's locks that is not in their keys.
 
-use super::provisional::Shortening;
+use super::events::{DeferredEvent, Shortening};
+use crate::deadlock::Detector;
 use crate::durations::Durations;
 use crate::fence::{Counter, Fence};
-use crate::key::{Db, Key, KeyBuf};
+use crate::key::{Key, KeyBuf};
 use crate::keyspace::Event;
 use crate::lock::{Change, Lease};
 use crate::log::{Incident, IncidentKind, Late, Log};
 use crate::mailbox::Mailboxes;
 use crate::owner::Owner;
-use crate::queue::Queues;
-use crate::request::{Completion, Grant, Outcome, WaiterId};
+use crate::queue::{Queues, Waiter};
+use crate::request::{Completion, Outcome, WaiterId};
 use crate::session::{Bindings, Client};
 use crate::time::Millis;
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+
+/// How much work one call does before it lets the server serve other clients: a few milliseconds. The unit is one key of
+/// one waiter or lease.
+pub(super) const SLICE: usize = 512;
 
 /// Counts since the module was loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,56 +60,6 @@ impl Stats {
     }
 }
 
-/// An event that a transaction still has to deal with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DeferredEvent {
-    /// Another command may have changed what lies at this key.
-    Key(KeyBuf),
-    /// The same, in an unknown database.
-    Name(Box<[u8]>),
-    /// The same for all keys of a database, or of all databases.
-    Database(Option<Db>),
-    /// A lock was moved to this key.
-    Arrived {
-        /// Where it is now.
-        key: KeyBuf,
-        /// The leases that name a connection.
-        bindings: Vec<(Owner, Client)>,
-    },
-    /// Another command has changed the native TTL of this lock.
-    Mirror(KeyBuf),
-    /// A connection has closed.
-    Closed(Client),
-    /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has
-    /// shown it.
-    Undelivered {
-        /// The keys.
-        keys: Vec<KeyBuf>,
-        /// The owner that got them.
-        owner: Owner,
-        /// The grant.
-        grant: Grant,
-    },
-    /// The replicas have not confirmed this grant, and its client gets an error. It must be undone.
-    Unconfirmed {
-        /// The keys.
-        keys: Vec<KeyBuf>,
-        /// The owner that got them.
-        owner: Owner,
-        /// The grant.
-        grant: Grant,
-    },
-    /// The replicas have confirmed a renewal that shortens this lease.
-    Shorten {
-        /// The key.
-        key: KeyBuf,
-        /// The holder.
-        owner: Owner,
-        /// The new end.
-        shortening: Shortening,
-    },
-}
-
 /// The waiters, the bindings between leases and connections, the last fencing token, and what is still to be done.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
@@ -133,8 +87,9 @@ pub struct Engine {
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) bindings: Bindings,
     pub(super) deferred_events: VecDeque<DeferredEvent>,
-    /// The waits that may have closed a cycle through keys that were out of reach, oldest first.
-    pub(super) unsearched: VecDeque<WaiterId>,
+    /// Closed connections whose leases have not all been ended yet.
+    pub(super) closed_sessions: BTreeSet<Client>,
+    pub(super) deadlocks: Detector,
     pub(super) completions: Vec<Completion>,
     /// Renewals and releases by owners that held nothing, and when they came.
     pub(super) late: Vec<(KeyBuf, Owner, Late, Millis)>,
@@ -169,19 +124,41 @@ impl Engine {
     /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed queue, or
     /// a lease that is over and has waiters behind it.
     pub fn has_work(&self, now: Millis) -> bool {
-        !self.deferred_events.is_empty() || !self.unsearched.is_empty() || self.queues.has_open(now)
+        !self.deferred_events.is_empty()
+            || !self.closed_sessions.is_empty()
+            || self.deadlocks.due().is_some_and(|due| due <= now)
+            || self.queues.must_examine_any(now)
     }
 
     /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
     pub fn next_due(&self) -> Option<Millis> {
-        self.queues.next_due().into_iter().chain(self.mailboxes.next_due()).min()
+        if self.queues.is_empty() && self.deadlocks.due().is_none() {
+            return self.mailboxes.next_due();
+        }
+
+        [self.queues.next_due(), self.mailboxes.next_due(), self.deadlocks.due()].into_iter().flatten().min()
     }
 
-    /// Ends every wait whose time is over.
-    pub(super) fn end_waits(&mut self, now: Millis) {
-        while let Some(id) = self.queues.timed_out(now) {
+    /// Refuses waits whose timeout is before `limit`, until it has done `work` units. Returns the unused units.
+    pub(super) fn time_out_waits(&mut self, limit: Millis, now: Millis, mut work: usize) -> usize {
+        while work > 0
+            && let Some(id) = self.queues.timed_out_before(limit)
+        {
+            work = work.saturating_sub(self.key_count(id));
             self.dismiss(id, Outcome::Refused, now);
         }
+
+        work
+    }
+
+    /// Whether a waiter has timed out or lost its mailbox, and is only queued because no slice has removed it yet.
+    pub fn is_over(&self, waiter: &Waiter, now: Millis) -> bool {
+        self.queues.has_timed_out(waiter, now) || self.mailboxes.is_abandoned(waiter.id)
+    }
+
+    /// For how many keys a waiter waits.
+    pub(super) fn key_count(&self, id: WaiterId) -> usize {
+        self.queues.get(id).map_or(1, |waiter| waiter.queues().len())
     }
 
     /// Ends one wait with this answer.
@@ -209,7 +186,10 @@ impl Engine {
             let kind = IncidentKind::Waited { waited, is_granted };
             self.log.add(now, Incident { key, owner, fence: None, client, kind });
         }
-        self.queues.remove(id)
+
+        self.deadlocks.forget(id.arrival);
+        self.queues.remove(id);
+        true
     }
 
     /// Decides the answer of a waiter that is not granted. It stays in the queue.
@@ -230,14 +210,16 @@ impl Engine {
     /// on.
     pub fn step_down(&mut self, outcome: &Outcome, now: Millis) {
         for mailbox in self.mailboxes.ids() {
-            self.end_mailbox(mailbox, now);
+            self.mailboxes.remove(mailbox);
         }
+        self.clean_up_mailboxes(now, usize::MAX);
         self.dismiss_all(outcome, now);
 
         self.unshown.clear();
         self.shortenings.clear();
         self.deferred_events.clear();
-        self.unsearched.clear();
+        self.closed_sessions.clear();
+        self.deadlocks.clear();
         self.bindings.clear();
     }
 

@@ -4,7 +4,8 @@
 //! only while it is certain that no client knows of the grant. Once any reply has had its token, the lease runs to its
 //! end, even if that reply was lost.
 
-use super::state::{DeferredEvent, Engine};
+use super::events::DeferredEvent;
+use super::state::Engine;
 use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::keyspace::{KeyId, Keyspace};

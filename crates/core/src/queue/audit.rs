@@ -1,53 +1,77 @@
-//! Checks that every part of the queue says the same.
+//! For tests: checks that the indexes of the queues agree with the waiters.
 
-use super::{Positions, Queues};
+use super::positions::Positions;
+use super::queues::{Holders, Queues};
 use crate::owner::Owner;
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 impl Queues {
     pub(crate) fn audit(&self) {
-        let mut places_of: BTreeMap<&Owner, usize> = BTreeMap::new();
-        for (index, waiter) in &self.waiters {
-            *places_of.entry(&waiter.owner).or_default() += waiter.queue_ids.len();
-            assert!(waiter.stopped < waiter.queue_ids.len());
-            assert!(waiter.wait.until.is_none_or(|until| self.timeouts.contains(&(until, index))));
-            for queue in &waiter.queue_ids {
-                assert!(self.all[*queue].waiters.contains(&(waiter.place, index)));
-                assert_eq!(self.by_owner[&waiter.owner].get(*queue), Some(index));
+        self.audit_waiters();
+        self.audit_queues();
+        self.audit_schedule();
+    }
+
+    fn audit_waiters(&self) {
+        let mut timeouts = BTreeSet::new();
+        let mut by_holding = BTreeSet::new();
+        let mut positions = 0;
+
+        for (arrival, waiter) in &self.waiters {
+            assert_eq!(waiter.id.arrival, *arrival);
+            assert!(waiter.blocked_at < waiter.queues.len());
+
+            for queue in &waiter.queues {
+                assert!(self.all[queue].waiters.contains(&waiter.position()));
+                assert_eq!(self.by_owner[&waiter.owner].get(*queue), Some(*arrival));
+            }
+
+            timeouts.extend(waiter.wait.until.map(|until| (until, *arrival)));
+            by_holding.extend(waiter.holding.iter().map(|owner| (owner.clone(), waiter.wait.user, *arrival)));
+            positions += waiter.queues.len();
+        }
+
+        assert_eq!(self.timeouts, timeouts);
+        assert_eq!(self.by_holding, by_holding);
+        assert_eq!(self.positions, positions);
+        assert_eq!(self.by_owner.values().map(Positions::len).sum::<usize>(), positions);
+        assert!(self.by_owner.values().all(|positions| positions.len() > 0));
+    }
+
+    fn audit_queues(&self) {
+        for (id, queue) in &self.all {
+            assert_eq!(self.queue_of(queue.key.as_key()), Some(*id));
+            assert!(!queue.waiters.is_empty(), "a queue without waiters");
+
+            let arrivals = queue.waiters.iter().map(|position| position.arrival);
+            let elsewhere = arrivals.filter(|arrival| self.by_owner[&self.waiters[arrival].owner].len() > 1);
+            assert_eq!(queue.waiting_elsewhere, elsewhere.collect());
+        }
+
+        assert_eq!(self.all.values().map(|queue| queue.waiters.len()).sum::<usize>(), self.positions);
+        assert_eq!(self.by_key.values().map(BTreeMap::len).sum::<usize>(), self.all.len());
+    }
+
+    fn audit_schedule(&self) {
+        let mut by_due = BTreeSet::new();
+        let mut by_mark = BTreeMap::new();
+        let mut shared = BTreeSet::new();
+        let mut sole_holders: BTreeMap<Owner, usize> = BTreeMap::new();
+
+        for (id, queue) in &self.all {
+            by_due.extend(queue.due.map(|due| (due, *id)));
+            by_mark.extend(queue.mark.map(|mark| (mark, *id)));
+
+            match &queue.holders {
+                Holders::Nobody => {}
+                Holders::One { owner, .. } => *sole_holders.entry(owner.clone()).or_default() += 1,
+                Holders::Several => _ = shared.insert(*id),
             }
         }
-        let mut places = 0;
-        for (index, queue) in &self.all {
-            assert_eq!(self.queue_of(queue.key.as_key()), Some(index));
-            let standing: Vec<_> = self.waiters(queue.key.as_key()).map(|(_, waiter)| waiter).collect();
-            assert!(!standing.is_empty(), "a queue without waiters");
-            let waiting_elsewhere = standing.iter().filter(|waiter| places_of[&waiter.owner] > 1).count();
-            assert_eq!(queue.waiting_elsewhere.len(), waiting_elsewhere);
-            assert!(queue.waiting_elsewhere.iter().all(|index| places_of[&self.waiters[*index].owner] > 1));
-            assert!(queue.due.is_none_or(|due| self.by_next_check.contains(&(due, index))));
-            assert!(queue.freed.is_none_or(|number| self.freed.contains(&(number, index))));
-            assert!(queue.holder.as_ref().is_none_or(|holder| self.by_holder[holder].contains(&index)));
-            places += standing.len();
-        }
-        let queue_ids =
-            |has: &dyn Fn(&super::Queue) -> bool| self.all.iter().filter(|(_, queue)| has(queue)).count();
-        let holding = self
-            .waiters
-            .iter()
-            .flat_map(|(index, waiter)| waiter.holding.iter().map(move |owner| (owner.clone(), index)));
-        assert_eq!(self.by_holding, holding.collect());
-        assert_eq!(places, self.places);
-        assert_eq!(places, self.by_owner.values().map(Positions::len).sum::<usize>());
-        assert!(self.by_owner.values().all(|positions| positions.len() > 0));
-        assert_eq!(self.by_key.values().map(BTreeMap::len).sum::<usize>(), self.all.len());
-        assert_eq!(self.by_next_check.len(), queue_ids(&|queue| queue.due.is_some()));
-        assert_eq!(self.freed.len(), queue_ids(&|queue| queue.freed.is_some()));
-        assert_eq!(
-            self.by_holder.values().map(BTreeSet::len).sum::<usize>(),
-            queue_ids(&|queue| queue.holder.is_some())
-        );
-        assert!(self.by_holder.values().all(|queue_ids| !queue_ids.is_empty()));
-        assert_eq!(self.timeouts.len(), self.waiters.iter().filter(|(_, w)| w.wait.until.is_some()).count());
+
+        assert_eq!(self.by_due, by_due);
+        assert_eq!(self.by_mark, by_mark);
+        assert_eq!(self.shared, shared);
+        assert_eq!(self.sole_holders, sole_holders);
     }
 }

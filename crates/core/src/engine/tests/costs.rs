@@ -204,7 +204,10 @@ fn waits_that_end_by_their_timeout() {
     }
     server.now.at = Millis(10);
     assert!(!server.engine.has_work(server.now.at));
-    assert_eq!(server.cost(|server| server.engine.hand_off_due(&mut server.memory, server.now)), [0; 4]);
+
+    while !server.engine.queues().is_empty() {
+        assert_eq!(server.cost(|server| server.engine.hand_off_due(&mut server.memory, server.now)), [0; 4]);
+    }
     assert_eq!(server.engine.take_completions().len(), 2_000);
 }
 
@@ -221,7 +224,10 @@ fn a_request_while_leases_at_other_keys_are_over() {
         server.now.at = Millis(10);
         let cost = server.cost(|server| server.renew("A", 0..1));
         assert!(server.engine.take_completions().is_empty());
-        server.engine.hand_off_due(&mut server.memory, server.now);
+
+        while server.engine.has_work(server.now.at) {
+            server.engine.hand_off_due(&mut server.memory, server.now);
+        }
         assert_eq!(server.engine.take_completions().len(), others);
         cost
     });

@@ -4,7 +4,9 @@ use super::memory::{Memory, transact};
 use crate::engine::Engine;
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
-use crate::request::{AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait};
+use crate::request::{
+    AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+};
 use crate::time::{Millis, Now, Ttl};
 use std::format;
 use std::string::String;
@@ -45,6 +47,19 @@ impl Crowd {
             step.release(KEY, owner.as_bytes(), ReleaseScope::One)
         })
         .unwrap()
+    }
+
+    /// Runs the deferred searches to their end. Returns the waits that they refuse.
+    fn deferred_victims(&mut self) -> Vec<WaiterId> {
+        while let Some(due) = self.engine.deadlocks.due() {
+            self.now.at = self.now.at.max(due);
+            self.engine.hand_off_due(&mut self.memory, self.now);
+        }
+
+        let completions = self.engine.take_completions().into_iter();
+        let victims =
+            completions.filter(|completion| matches!(completion.outcome, Outcome::Fault(Fault::Deadlock(_))));
+        victims.map(|completion| completion.waiter).collect()
     }
 
     /// What one step costs: how often a key was looked up, and how many records went out.
@@ -139,7 +154,9 @@ fn ten_thousand_holders_end_one_by_one() {
         assert_eq!(told, 1);
     }
     crowd.now.at.0 += TTL;
-    crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
+    while crowd.engine.has_work(crowd.now.at) {
+        crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
+    }
     let effects = crowd.engine.take_completions();
     assert!(matches!(effects[..], [Completion { outcome: Outcome::Granted(_), .. }]));
     assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);
@@ -330,7 +347,7 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
 }
 
 /// Two owners that wait for each other, one of them at the end of so long a queue: what the closing one is told.
-fn close_a_cycle_through(waiters: usize) -> Result<AcquireResult, Fault> {
+fn close_a_cycle_through(waiters: usize) -> (Crowd, Result<AcquireResult, Fault>) {
     let mut crowd = Crowd::new();
     let other = Key { db: Db(0), name: b"other" };
     let ask = |crowd: &mut Crowd, owner: &str, key, wait: bool| {
@@ -347,18 +364,19 @@ fn close_a_cycle_through(waiters: usize) -> Result<AcquireResult, Fault> {
         assert!(matches!(ask(&mut crowd, &name(number), KEY, true), Ok(AcquireResult::Queued(_))));
     }
     assert!(matches!(ask(&mut crowd, "B", KEY, true), Ok(AcquireResult::Queued(_))));
-    ask(&mut crowd, "A", other, true)
+
+    let closing = ask(&mut crowd, "A", other, true);
+    (crowd, closing)
 }
 
 #[test]
 fn a_deadlock_is_found_through_a_queue_of_thousands() {
-    let closing = close_a_cycle_through(9_000);
+    let (_, closing) = close_a_cycle_through(5_000);
     let Err(Fault::Deadlock(cycle)) = closing else { panic!("{closing:?}") };
     let names: Vec<_> = cycle.iter().map(|owner| format!("{owner:?}")).collect();
     assert_eq!(names, ["A", "B"]);
 }
 
-/// The holders of a lock and its waiters are looked at once, so that one lock is never too much.
 #[test]
 fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
     let mut crowd = semaphore(9_000);
@@ -376,11 +394,16 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
     for number in 9_000..18_000 {
         assert!(matches!(take(&name(number), KEY, wait), Ok(AcquireResult::Queued(_))));
     }
-    assert!(matches!(take("A", KEY, wait), Err(Fault::Deadlock(_))));
+
+    let Ok(AcquireResult::Queued(closer)) = take("A", KEY, wait) else { panic!("too many for one request") };
+    assert_eq!(crowd.deferred_victims(), [closer]);
 }
 
-/// Beyond its bound a search gives up, and the wait is left to its timeout.
+/// The search of one request has a bound. The deferred work has none, but takes many slices.
 #[test]
-fn the_search_for_deadlocks_is_bounded() {
-    assert!(matches!(close_a_cycle_through(20_001), Ok(AcquireResult::Queued(_))));
+fn a_deadlock_through_a_queue_of_any_length_is_found_later() {
+    let (mut crowd, closing) = close_a_cycle_through(50_000);
+    let Ok(AcquireResult::Queued(closer)) = closing else { panic!("{closing:?}") };
+
+    assert_eq!(crowd.deferred_victims(), [closer]);
 }

@@ -4,6 +4,7 @@
 use super::memory::{Memory, transact};
 use super::model::{Model, Said, Why};
 use super::op::{ANY, Kind, Part, Wish};
+use super::random::Random;
 use super::world::{depth, key, mode};
 use crate::engine::Engine;
 use crate::key::Key;
@@ -16,35 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::println;
 use std::vec;
 use std::vec::Vec;
-
-/// SplitMix64: each history follows from its number.
-struct Chance(u64);
-
-impl Chance {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: u8) -> u8 {
-        (self.next() % u64::from(bound)) as u8
-    }
-
-    fn one_in(&mut self, many: u8) -> bool {
-        self.below(many) == 0
-    }
-
-    fn order(&mut self, count: u8) -> Vec<u8> {
-        let mut order: Vec<u8> = (0..count).collect();
-        for last in (1..order.len()).rev() {
-            order.swap(last, usize::from(self.below(last as u8 + 1)));
-        }
-        order
-    }
-}
 
 const NOW: Now = Now { at: Millis(1), wall_micros: 1 };
 
@@ -151,13 +123,13 @@ impl History {
     }
 
     /// Everyone who runs gives back what it has, until nobody waits.
-    fn end(mut self, chance: &mut Chance) -> Vec<usize> {
+    fn end(mut self, random: &mut Random) -> Vec<usize> {
         while !self.waiters.is_empty() {
             let free = (0..8).filter(|owner| !self.is_waiting(*owner));
             let free: Vec<u8> =
                 free.filter(|owner| self.model.holders.iter().any(|h| h.owner == *owner)).collect();
             assert!(!free.is_empty(), "everybody waits");
-            self.release_all(free[usize::from(chance.below(free.len() as u8))]);
+            self.release_all(free[usize::from(random.below(free.len() as u8))]);
         }
         self.cycles
     }
@@ -189,27 +161,27 @@ enum Style {
     Rich,
 }
 
-fn wish(chance: &mut Chance, style: Style, owner: u8, keys: u8) -> Wish {
+fn wish(random: &mut Random, style: Style, owner: u8, keys: u8) -> Wish {
     let mut kind = Kind::Alone;
-    let mut names = vec![chance.below(keys)];
+    let mut names = vec![random.below(keys)];
     let mut nests = None;
     if style == Style::Rich {
         kind = [Kind::Alone, Kind::Alone, Kind::Together(ANY), Kind::Together(2), Kind::Together(3)]
-            [usize::from(chance.below(5))];
-        nests = chance.one_in(2).then_some(None);
-        if chance.one_in(4) {
-            names = chance.order(keys);
-            names.truncate(usize::from(2 + chance.below(2)));
+            [usize::from(random.below(5))];
+        nests = random.one_in(2).then_some(None);
+        if random.one_in(4) {
+            names = random.order(keys);
+            names.truncate(usize::from(2 + random.below(2)));
             (kind, nests) = (Kind::Alone, None);
         }
     }
-    let wait = (!chance.one_in(6)).then_some(None);
+    let wait = (!random.one_in(6)).then_some(None);
     Wish { owner, keys: names, kind, ttl: 1_000, wait, session: None, nests }
 }
 
 fn live(number: u64, style: Style) -> Vec<usize> {
-    let mut chance = Chance(number);
-    let (owners, mut keys) = (2 + chance.below(4), 2 + chance.below(4));
+    let mut random = Random::new(number);
+    let (owners, mut keys) = (2 + random.below(4), 2 + random.below(4));
     // Every third is about as many keys as owners, each begins with its own, and mostly asks for the next one's:
     // so long cycles come about.
     let ring = number.is_multiple_of(3);
@@ -218,26 +190,26 @@ fn live(number: u64, style: Style) -> Vec<usize> {
     }
     let mut history = History::new();
     for owner in (0..owners).filter(|_| ring) {
-        let own = Wish { wait: None, keys: vec![owner], ..wish(&mut chance, Style::Plain, owner, keys) };
+        let own = Wish { wait: None, keys: vec![owner], ..wish(&mut random, Style::Plain, owner, keys) };
         history.ask(&own);
     }
     for _ in 0..24 {
-        let owner = chance.below(owners);
+        let owner = random.below(owners);
         // One thread of work, except that now and then one has a second connection.
-        if history.is_waiting(owner) && !(style == Style::Rich && chance.one_in(4)) {
+        if history.is_waiting(owner) && !(style == Style::Rich && random.one_in(4)) {
             continue;
         }
-        if chance.one_in(6) {
+        if random.one_in(6) {
             history.release_all(owner);
         } else {
-            let mut wish = wish(&mut chance, style, owner, keys);
-            if ring && wish.keys.len() == 1 && !chance.one_in(4) {
+            let mut wish = wish(&mut random, style, owner, keys);
+            if ring && wish.keys.len() == 1 && !random.one_in(4) {
                 wish.keys = vec![(owner + 1) % keys];
             }
             history.ask(&wish);
         }
     }
-    history.end(&mut chance)
+    history.end(&mut random)
 }
 
 fn live_many(style: Style, histories: u64) {
@@ -267,8 +239,8 @@ fn ten_thousand_histories_with_modes_limits_upgrades_and_several_keys() {
 #[test]
 fn whoever_closes_a_cycle_is_told_and_nobody_else() {
     for number in 0..1_000 {
-        let mut chance = Chance(number);
-        let count = 2 + chance.below(4);
+        let mut random = Random::new(number);
+        let count = 2 + random.below(4);
         let mut history = History::new();
         let hold = |owner: u8, key: u8| Wish {
             owner,
@@ -282,13 +254,13 @@ fn whoever_closes_a_cycle_is_told_and_nobody_else() {
         for owner in 0..count {
             history.ask(&hold(owner, owner));
         }
-        let order = chance.order(count);
+        let order = random.order(count);
         for (asked, owner) in order.iter().enumerate() {
             assert_eq!(history.cycles, [], "told too early");
             history.ask(&hold(*owner, (owner + 1) % count));
             assert_eq!(history.waiters.len(), (asked + 1).min(order.len() - 1));
         }
         assert_eq!(history.cycles, [usize::from(count)]);
-        history.end(&mut chance);
+        history.end(&mut random);
     }
 }

@@ -8,10 +8,11 @@ use super::world::depth;
 use crate::engine::{DeliveredOutcome, Delivery, Engine};
 use crate::key::{Db, Key};
 use crate::lock::{Holds, Lease, Mode};
-use crate::mailbox::{
-    Address, DISCONNECTED_MAX, IDLE_MAX, MailboxId, OUTCOMES_MAX, READ_MAX, Read, RequestId,
+use crate::mailbox::{DISCONNECTED_MAX, IDLE_MAX, OUTCOMES_MAX, READ_MAX, Read};
+use crate::request::{
+    AcquireKind, AcquireResult, Address, Ask, Caller, Fault, FullOf, MailboxId, ReleaseScope, RequestId,
+    User, Wait,
 };
-use crate::request::{AcquireKind, AcquireResult, Ask, Caller, Fault, ReleaseScope, User, Wait};
 use crate::session::Client;
 use crate::time::{Millis, Now};
 use proptest::prelude::*;
@@ -229,12 +230,54 @@ fn outcomes_that_nobody_acknowledges_count_against_the_limit() {
     // Each takeover leaves the outcome REPLACED.
     let answers: Vec<_> =
         (10..15).map(|request| server.ask("B", Mode::Exclusive, mailbox, request)).collect();
-    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull)));
-    assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull));
+    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::Outcomes(1)))));
+    assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull(FullOf::OwnOutcomes(1))));
+    assert_eq!(server.engine.queues().places() + server.engine.mailboxes().outcomes(), 3);
 
     let cursor = server.read(mailbox, 0).unwrap().cursor;
     server.read(mailbox, cursor).unwrap();
     assert!(matches!(server.ask("D", Mode::Exclusive, mailbox, 20), Ok(AcquireResult::Queued(_))));
+}
+
+#[test]
+fn readers_that_never_acknowledge_leave_room_for_the_others() {
+    let mut server = Server::new();
+    server.engine.max_waiters = 10;
+    let healthy = server.open();
+    server.ask("A", Mode::Exclusive, healthy, 0).unwrap();
+
+    for _ in 0..5 {
+        let faulty = server.open();
+        let mut request = 0;
+
+        while server.ask("B", Mode::Exclusive, faulty, request).is_ok() {
+            request += 1;
+            server.release("B");
+            server.read(faulty, 0).unwrap();
+        }
+    }
+
+    assert_eq!(server.engine.mailboxes().fullest().outcomes, 10);
+    assert!(server.engine.mailboxes().outcomes() < 20);
+    assert!(matches!(server.ask("C", Mode::Exclusive, healthy, 1), Ok(AcquireResult::Queued(_))));
+}
+
+#[test]
+fn mailboxes_that_nobody_reads_stop_at_twice_the_limit() {
+    let mut server = Server::new();
+    server.engine.max_waiters = 10;
+    let first = server.open();
+    server.ask("A", Mode::Exclusive, first, 0).unwrap();
+
+    for _ in 0..5 {
+        let unread = server.open();
+        for request in 0..10 {
+            _ = server.ask("B", Mode::Exclusive, unread, request);
+            server.release("B");
+        }
+    }
+
+    assert_eq!(server.ask("C", Mode::Exclusive, first, 1), Err(Fault::QueueFull(FullOf::Outcomes(20))));
 }
 
 /// A message on its way. `sent` is when the client sent the request or the read.

@@ -23,7 +23,13 @@ mod mailboxes;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
+mod random;
+#[cfg(test)]
 mod replay;
+#[cfg(test)]
+mod scenes;
+#[cfg(test)]
+mod slices;
 #[cfg(test)]
 mod small_worlds;
 #[cfg(test)]

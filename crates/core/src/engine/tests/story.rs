@@ -101,7 +101,7 @@ fn fault(fault: &Fault) -> String {
             let owners = cycle.iter().map(|owner| format!("{owner:?}")).collect::<Vec<_>>();
             format!("DEADLOCK {}", owners.join(" "))
         }
-        Fault::QueueFull => "QUEUEFULL".into(),
+        Fault::QueueFull(_) => "QUEUEFULL".into(),
         Fault::Ahead(ceiling) => format!("AHEAD of {}", fence(*ceiling)),
         Fault::Exhausted => "EXHAUSTED".into(),
         Fault::NoMajority | Fault::TooManyReplicas => "NOREPLICAS".into(),

@@ -103,7 +103,7 @@ proptest! {
             later.memory.slots.retain(|_, content| *content != Content::Foreign);
             later.pass(5);
             later.engine.take_completions();
-            later.engine.queues.free_all(None);
+            later.engine.queues.mark_all(None);
             later.engine.hand_off_due(&mut later.memory, later.now);
             prop_assert_eq!(later.engine.take_completions(), []);
         }

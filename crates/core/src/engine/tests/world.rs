@@ -557,7 +557,7 @@ impl World {
     #[cfg(test)]
     fn look_again(&self) {
         let (mut engine, mut memory) = (self.engine.clone(), self.memory.clone());
-        engine.queues.free_all(None);
+        engine.queues.mark_all(None);
         engine.hand_off_due(&mut memory, self.now());
         assert_eq!(engine.take_completions(), [], "somebody waits who could be answered");
         assert_eq!(memory.slots, self.memory.slots);
@@ -642,7 +642,7 @@ fn why(fault: &Fault) -> Why {
         Fault::WrongType => Why::WrongType,
         Fault::Waits => Why::Waits,
         Fault::Deadlock(_) => Why::Deadlock,
-        Fault::QueueFull => Why::QueueFull,
+        Fault::QueueFull(_) => Why::QueueFull,
         Fault::Ahead(_) => Why::Ahead,
         Fault::HoldsFull
         | Fault::Exhausted

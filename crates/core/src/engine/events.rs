@@ -1,0 +1,68 @@
+//! Events that the engine can't apply when they happen, because nothing may be written then.
+
+use crate::fence::Fence;
+use crate::key::{Db, KeyBuf};
+use crate::owner::Owner;
+use crate::request::{Grant, WaiterId};
+use crate::session::Client;
+use crate::time::Millis;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// An event that a transaction still has to deal with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeferredEvent {
+    /// Another command may have changed what lies at this key.
+    Key(KeyBuf),
+    /// The same, in an unknown database.
+    Name(Box<[u8]>),
+    /// The same for all keys of a database, or of all databases.
+    Database(Option<Db>),
+    /// A lock was moved to this key.
+    Arrived {
+        /// Where it is now.
+        key: KeyBuf,
+        /// The leases that name a connection.
+        bindings: Vec<(Owner, Client)>,
+    },
+    /// Another command has changed the native TTL of this lock.
+    Mirror(KeyBuf),
+    /// A connection has closed.
+    Closed(Client),
+    /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has
+    /// shown it.
+    Undelivered {
+        /// The keys.
+        keys: Vec<KeyBuf>,
+        /// The owner that got them.
+        owner: Owner,
+        /// The grant.
+        grant: Grant,
+    },
+    /// The replicas have not confirmed this grant, and its client gets an error. It must be undone.
+    Unconfirmed {
+        /// The keys.
+        keys: Vec<KeyBuf>,
+        /// The owner that got them.
+        owner: Owner,
+        /// The grant.
+        grant: Grant,
+    },
+    /// The replicas have confirmed a renewal that shortens this lease.
+    Shorten {
+        /// The key.
+        key: KeyBuf,
+        /// The holder.
+        owner: Owner,
+        /// The new end.
+        shortening: Shortening,
+    },
+}
+
+/// The end that a renewal has asked for, while the lease keeps its later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortening {
+    pub(super) renewal: WaiterId,
+    pub(super) fence: Fence,
+    pub(super) deadline: Millis,
+}

@@ -1,0 +1,182 @@
+//! Which queues the engine must examine, and which waits have timed out.
+//!
+//! The engine never scans the queues. It examines a queue only if the queue is *marked*, because something that blocked
+//! its first waiter is gone, or *due*, because a lease of its lock has expired.
+
+use super::queues::{Backlog, Holders, Queues, queue_mut};
+use super::waiter::{QueueId, Waiter};
+use crate::key::Db;
+use crate::lock::Lock;
+use crate::request::WaiterId;
+use crate::time::Millis;
+use alloc::vec::Vec;
+
+/// Marks.
+impl Queues {
+    /// Marks a queue, because something that blocked its first waiter is gone.
+    pub(crate) fn mark(&mut self, queue: QueueId) {
+        let number = self.next_number();
+        let mark = &mut queue_mut(&mut self.all, queue).mark;
+
+        if mark.is_none() {
+            *mark = Some(number);
+            self.by_mark.insert(number, queue);
+        }
+    }
+
+    /// Marks the queues of this key name in all databases.
+    pub(crate) fn mark_name(&mut self, name: &[u8]) {
+        let queues: Vec<_> = self.by_key.values().filter_map(|names| names.get(name)).copied().collect();
+
+        for queue in queues {
+            self.mark(queue);
+        }
+    }
+
+    /// Marks all queues of a database, or of all databases for `None`.
+    pub(crate) fn mark_all(&mut self, db: Option<Db>) {
+        let in_database = self.all.iter().filter(|(_, queue)| db.is_none_or(|db| queue.key.db == db));
+        let queues: Vec<_> = in_database.map(|(id, _)| *id).collect();
+
+        for queue in queues {
+            self.mark(queue);
+        }
+    }
+
+    pub(crate) fn unmark(&mut self, queue: QueueId) {
+        if let Some(mark) = queue_mut(&mut self.all, queue).mark.take() {
+            self.by_mark.remove(&mark);
+        }
+    }
+
+    /// Later marks and requests have higher numbers than this one.
+    pub(crate) fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
+    /// The marks above this number with their queues, oldest first.
+    pub(crate) fn marked_after(&self, number: u64) -> impl Iterator<Item = (u64, QueueId)> {
+        self.by_mark.range(number + 1..).map(|(mark, queue)| (*mark, *queue))
+    }
+
+    pub(crate) fn has_marks(&self) -> bool {
+        !self.by_mark.is_empty()
+    }
+}
+
+/// Deadlines of leases.
+impl Queues {
+    /// Updates a queue's summary of its lock: who holds it, and when the next lease expires.
+    pub(crate) fn watch(&mut self, queue: QueueId, lock: Option<&Lock>) {
+        self.set_due(queue, lock.map(Lock::earliest));
+
+        let holders = &mut queue_mut(&mut self.all, queue).holders;
+        let is_exclusive = lock.is_some_and(Lock::is_exclusive);
+        match (&mut *holders, lock.map(Lock::only)) {
+            (Holders::Nobody, None) | (Holders::Several, Some(None)) => return,
+            (Holders::One { owner, is_exclusive: known }, Some(Some(only))) if owner == only => {
+                *known = is_exclusive;
+                return;
+            }
+            (Holders::Nobody, _) => {}
+            (Holders::Several, _) => _ = self.shared.remove(&queue),
+            (Holders::One { owner, .. }, _) => match self.sole_holders.get_mut(owner) {
+                Some(locks) if *locks > 1 => *locks -= 1,
+                _ => _ = self.sole_holders.remove(owner),
+            },
+        }
+
+        *holders = match lock.map(Lock::only) {
+            None => Holders::Nobody,
+            Some(None) => {
+                self.shared.insert(queue);
+                Holders::Several
+            }
+            Some(Some(owner)) => {
+                *self.sole_holders.entry(owner.clone()).or_default() += 1;
+                Holders::One { owner: owner.clone(), is_exclusive }
+            }
+        };
+    }
+
+    /// Whether a queue will be due at some time.
+    pub(crate) fn has_due(&self, queue: QueueId) -> bool {
+        self.all[&queue].due.is_some()
+    }
+
+    /// Sets when a queue must be examined even without a mark.
+    pub(crate) fn set_due(&mut self, queue: QueueId, due: Option<Millis>) {
+        let old = core::mem::replace(&mut queue_mut(&mut self.all, queue).due, due);
+
+        if old != due {
+            old.map(|old| self.by_due.remove(&(old, queue)));
+            self.by_due.extend(due.map(|due| (due, queue)));
+        }
+    }
+
+    /// The queues that are due at `now`, earliest first.
+    pub(crate) fn due(&self, now: Millis) -> impl Iterator<Item = QueueId> {
+        self.by_due.iter().take_while(move |(due, _)| *due <= now).map(|(_, queue)| *queue)
+    }
+
+    /// Whether a queue is marked or due.
+    pub(crate) fn must_examine(&self, queue: QueueId, now: Millis) -> bool {
+        let queue = &self.all[&queue];
+        queue.mark.is_some() || queue.due.is_some_and(|due| due <= now)
+    }
+
+    /// Whether any queue is marked or due.
+    pub(crate) fn must_examine_any(&self, now: Millis) -> bool {
+        self.has_marks() || self.by_due.first().is_some_and(|(due, _)| *due <= now)
+    }
+
+    /// When the next wait times out, or the next lease with waiters expires.
+    pub fn next_due(&self) -> Option<Millis> {
+        let due = self.by_due.first().map(|(due, _)| *due);
+        let timeout = self.timeouts.first().map(|(until, _)| *until);
+
+        due.into_iter().chain(timeout).min()
+    }
+}
+
+/// Timeouts of waits.
+///
+/// A waiter whose lock became free in time must get it, even if the engine needs many slices to reach that waiter. So
+/// the engine records a backlog, and the waiters in it don't time out before their queues have been examined.
+impl Queues {
+    /// The waiter with the earliest timeout, if that is before `limit`.
+    pub(crate) fn timed_out_before(&self, limit: Millis) -> Option<WaiterId> {
+        let (_, arrival) = self.timeouts.first().filter(|(until, _)| *until < limit)?;
+        let waiter = self.by_arrival(*arrival)?;
+
+        self.has_timed_out(waiter, limit).then_some(waiter.id)
+    }
+
+    /// Whether a wait has timed out before `limit`. Such a waiter is never granted, even while it is still queued.
+    pub fn has_timed_out(&self, waiter: &Waiter, limit: Millis) -> bool {
+        let Some(until) = waiter.wait.until.filter(|until| *until < limit) else { return false };
+        let Some(backlog) = self.backlog.filter(|backlog| backlog.since <= until) else { return true };
+
+        !waiter.queues.iter().any(|queue| {
+            let queue = &self.all[queue];
+            queue.mark.is_some_and(|mark| mark <= backlog.last_mark)
+                || queue.due.is_some_and(|due| due <= backlog.since)
+        })
+    }
+
+    /// Records the queues that a slice has left unexamined, unless an earlier backlog is still unfinished.
+    pub(crate) fn record_backlog(&mut self, now: Millis) {
+        let is_unfinished = self.backlog.is_some_and(|backlog| {
+            self.by_mark.first_key_value().is_some_and(|(mark, _)| *mark <= backlog.last_mark)
+                || self.due(backlog.since).next().is_some()
+        });
+
+        if !is_unfinished {
+            self.backlog = Some(Backlog { since: now, last_mark: self.last_number });
+        }
+    }
+
+    pub(crate) fn clear_backlog(&mut self) {
+        self.backlog = None;
+    }
+}
