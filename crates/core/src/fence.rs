@@ -2,51 +2,56 @@
 
 /// A fencing token: an integer below 2^53, which is exact in the number types of all clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fence(u64);
+pub struct Fence {
+    number: u64,
+}
 
 impl Fence {
     /// The greatest token.
-    pub const MAX: Self = Self((1 << 53) - 1);
+    pub const MAX: Self = Self { number: (1 << 53) - 1 };
 
     /// The token with this number; `None` from 2^53 on.
     pub fn new(number: u64) -> Option<Self> {
-        (number <= Self::MAX.0).then_some(Self(number))
+        (number <= Self::MAX.number).then_some(Self { number })
     }
 
     /// The number.
     pub fn get(self) -> u64 {
-        self.0
+        self.number
     }
 }
 
 /// The highest token that this data set has seen. It never falls.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counter(Fence);
+pub struct Counter {
+    last: Fence,
+}
 
 impl Counter {
-    /// How far ahead of the clock a token from outside may raise the counter: a day, in microseconds. Without a bound,
-    /// one request could use up all numbers, or raise the tokens of everybody far ahead.
+    /// How far ahead of the clock LOCK.FENCE may raise the counter: a day, in microseconds. Without a limit, one
+    /// request could use up all tokens.
     pub const LEAP_MAX: u64 = 24 * 3600 * 1_000_000;
 
     /// The highest token seen.
     pub fn last(self) -> Fence {
-        self.0
+        self.last
     }
 
-    /// The token of the next grant: above the counter, and not below the clock, in case the counter was lost. `None`
-    /// when no numbers are left.
+    /// The token of the next grant; `None` when no tokens are left. It is above the counter. It is also at least the
+    /// wall time, so that tokens still rise if the counter was lost.
     pub(crate) fn next(self, wall_micros: u64) -> Option<Fence> {
-        Fence::new((self.0.0 + 1).max(wall_micros))
+        Fence::new((self.last.number + 1).max(wall_micros))
     }
 
     /// Raises the counter to a token that was seen.
     pub fn raise(&mut self, seen: Fence) {
-        self.0 = self.0.max(seen);
+        self.last = self.last.max(seen);
     }
 
-    /// The greatest token that a client may write now.
+    /// The greatest token that a client may set with LOCK.FENCE now.
     pub fn ceiling(self, wall_micros: u64) -> Fence {
-        self.0.max(Fence(wall_micros.saturating_add(Self::LEAP_MAX).min(Fence::MAX.0)))
+        let number = wall_micros.saturating_add(Self::LEAP_MAX).min(Fence::MAX.number);
+        self.last.max(Fence { number })
     }
 }
 
@@ -66,10 +71,12 @@ mod tests {
         let mut counter = Counter::default();
         assert_eq!(counter.next(0), Fence::new(1));
         assert_eq!(counter.next(70), Fence::new(70));
-        counter.raise(Fence(70));
-        counter.raise(Fence(30));
-        assert_eq!(counter.last(), Fence(70));
+
+        counter.raise(Fence { number: 70 });
+        counter.raise(Fence { number: 30 });
+        assert_eq!(counter.last(), Fence { number: 70 });
         assert_eq!(counter.next(70), Fence::new(71));
+
         counter.raise(Fence::MAX);
         assert_eq!(counter.next(0), None);
         assert_eq!(Counter::default().next(u64::MAX), None);
@@ -77,8 +84,8 @@ mod tests {
 
     #[test]
     fn the_ceiling_is_a_day_ahead_of_the_clock_or_what_was_seen() {
-        assert_eq!(Counter::default().ceiling(5), Fence(5 + 86_400 * 1_000_000));
+        assert_eq!(Counter::default().ceiling(5), Fence { number: 5 + 86_400 * 1_000_000 });
         assert_eq!(Counter::default().ceiling(u64::MAX), Fence::MAX);
-        assert_eq!(Counter(Fence::MAX).ceiling(5), Fence::MAX);
+        assert_eq!(Counter { last: Fence::MAX }.ceiling(5), Fence::MAX);
     }
 }

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use core::fmt;
 
-/// The number of a database.
+/// The number of a database, as in SELECT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Db(pub u32);
 
@@ -25,14 +25,15 @@ impl Key<'_> {
 
 impl fmt::Debug for Key<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.db.0, self.name.escape_ascii())
+        let Db(db) = self.db;
+        write!(f, "{db}:{}", self.name.escape_ascii())
     }
 }
 
 /// An owned key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyBuf {
-    /// The name. It is the first field, so that keys of one name are adjacent in a map.
+    /// The name. It is the first field, so that the keys of one name in all databases are adjacent in a sorted map.
     pub name: Box<[u8]>,
     /// The database.
     pub db: Db,
@@ -44,7 +45,7 @@ impl KeyBuf {
         Key { db: self.db, name: &self.name }
     }
 
-    /// Follows the key when two databases are swapped.
+    /// Updates the database after SWAPDB.
     pub fn swap(&mut self, one: Db, other: Db) {
         if self.db == one {
             self.db = other;

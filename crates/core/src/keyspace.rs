@@ -1,4 +1,4 @@
-//! How the core reaches the server's keys.
+//! The interface through which the core reads and changes the server's keys.
 
 use crate::fence::Fence;
 use crate::key::Key;
@@ -8,18 +8,18 @@ use crate::lock::{Change, Lock};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyId(pub usize);
 
-/// What lies at a key.
+/// The value of a key.
 #[derive(Debug)]
 pub enum Found<'a> {
-    /// Nothing.
+    /// The key does not exist.
     Nothing,
     /// A lock.
     Lock(&'a mut Lock),
     /// A value of another type.
     OtherType,
-    /// A value of another type that counts as a lock with an unknown holder.
+    /// A foreign lock: a value of another type that counts as a lock with an unknown holder.
     Foreign,
-    /// Nothing, and another node of the cluster serves the key.
+    /// The key does not exist here, and another node of the cluster serves it.
     Elsewhere,
 }
 
@@ -31,23 +31,29 @@ impl<'a> Found<'a> {
 
 /// The keys of one transaction.
 pub trait Keyspace {
-    /// Whether this transaction may use the key. On a node of a cluster, a command reaches only the keys of its own
-    /// slot.
+    /// Whether this transaction may open the key. In a cluster, a command may only open keys of its own slot.
     fn reaches(&self, key: Key<'_>) -> bool;
-    /// Whether this transaction may use every key.
+
+    /// Whether this transaction may open every key.
     fn reaches_all(&self) -> bool;
+
     /// Opens a key. It gets the same id each time.
     fn open(&mut self, key: Key<'_>) -> KeyId;
+
     /// The name of an open key.
     fn name(&self, key: KeyId) -> Key<'_>;
-    /// What lies at the key now.
+
+    /// The current value of an open key.
     fn find(&mut self, key: KeyId) -> Found<'_>;
-    /// Puts a lock where nothing is.
+
+    /// Stores a lock at a key that does not exist.
     fn create(&mut self, key: KeyId, lock: Lock);
-    /// Removes the lock at the key. Its last holder is gone.
+
+    /// Deletes the key, because the last holder of its lock is gone.
     fn free(&mut self, key: KeyId);
-    /// Called after each change of a holder: replicates the record, sets the key's native TTL to the latest deadline,
-    /// and tells clients that watch the key.
+
+    /// Called after each change of a holder. It replicates the change, sets the key's native TTL to the latest
+    /// deadline, and notifies the clients that watch the key.
     fn record(&mut self, key: KeyId, owner: &[u8], change: Change, event: Event, counter: Fence);
 }
 
@@ -60,18 +66,18 @@ pub enum Event {
     Reentered,
     /// A new deadline.
     Renewed,
-    /// One or all holds were given back.
+    /// One or all holds were released.
     Released,
-    /// From exclusive to shared.
+    /// The mode changed from exclusive to shared.
     Downgraded,
-    /// A higher token.
+    /// LOCK.FENCE raised the token.
     Fenced,
-    /// The lease ended by time.
+    /// The lease expired.
     Expired,
     /// An operator ended the lease.
     Revoked,
     /// The lease ended with its connection.
     Closed,
-    /// Nothing. The record corrects a native TTL that another command had changed.
+    /// The holder is unchanged. It is written again to correct a native TTL that another command has changed.
     Mirrored,
 }

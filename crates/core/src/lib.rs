@@ -1,14 +1,14 @@
-//! Decides who holds a lock and who gets it next. The module around this crate carries the decisions out.
+//! Decides who holds a lock and who gets it next. The Redis module around this crate carries out the decisions.
 //!
-//! This crate knows no clock, no socket, no thread and no Redis, so tests can try every case in microseconds. Time is
-//! an argument ([`Now`]), the caller gives access to the keys ([`Keyspace`]), and answers to waiters are values
-//! ([`Completion`]).
+//! This crate has no clock, socket, thread or Redis, so tests can try every case in microseconds. The caller passes the
+//! time ([`Now`]) and access to the keys ([`Keyspace`]), and gets the answers for waiters as values ([`Completion`]).
+//! To follow a request, start at [`Engine::begin`] and [`Transaction::acquire`].
 //!
 //! - [`Lock`]: the holders of one key. The server stores it.
 //! - [`Queues`]: the waiters. They are in memory only.
 //! - [`Mailboxes`]: the outcomes of requests that wait without blocking their connection.
-//! - [`Transaction`]: requests, and what they change. It works on an [`Engine`].
-//! - [`quorum`]: when a primary with replicas may answer, so that no failover gives two holders.
+//! - [`Transaction`]: carries out requests. It changes the keys and the [`Engine`], which has all other state.
+//! - [`quorum`]: when a primary with replicas may answer, so that no failover leads to two holders.
 //! - [`record`]: locks as bytes, for RDB, DUMP, replicas and the AOF.
 
 #![no_std]

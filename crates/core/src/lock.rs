@@ -1,4 +1,4 @@
-//! The holders of one key. The server stores them.
+//! A lock: the holders of one key and their leases. It is the value that the server stores at the key.
 
 use crate::fence::Fence;
 use crate::owner::Owner;
@@ -14,20 +14,22 @@ pub const HOLDS_MAX: u32 = i32::MAX as u32;
 
 /// How many nested holds a holder has: 1 to [`HOLDS_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holds(NonZeroU32);
+pub struct Holds {
+    count: NonZeroU32,
+}
 
 impl Holds {
     /// The first hold.
-    pub const ONE: Self = Self(NonZeroU32::MIN);
+    pub const ONE: Self = Self { count: NonZeroU32::MIN };
 
     /// This many holds; `None` when out of range.
     pub fn new(count: u32) -> Option<Self> {
-        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(Self)
+        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(|count| Self { count })
     }
 
     /// The number.
     pub fn get(self) -> u32 {
-        self.0.get()
+        self.count.get()
     }
 
     pub(crate) fn more(self) -> Option<Self> {
@@ -41,28 +43,30 @@ impl Holds {
 
 /// How many shared holders a lock may have: 1 to [`HOLDS_MAX`], or any number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Limit(NonZeroU32);
+pub struct Limit {
+    count: NonZeroU32,
+}
 
 impl Limit {
     /// Any number: SHARED without LIMIT.
-    pub const NONE: Self = Self(NonZeroU32::MAX);
+    pub const NONE: Self = Self { count: NonZeroU32::MAX };
 
     /// The limit of an exclusive holder.
-    pub(crate) const ONE: Self = Self(NonZeroU32::MIN);
+    pub(crate) const ONE: Self = Self { count: NonZeroU32::MIN };
 
     /// At most this many; `None` when out of range.
     pub fn new(count: u32) -> Option<Self> {
-        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(Self)
+        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(|count| Self { count })
     }
 
     /// The number; `None` without limit.
     pub fn get(self) -> Option<u32> {
-        (self != Self::NONE).then_some(self.0.get())
+        (self != Self::NONE).then_some(self.count.get())
     }
 
     /// Whether a lock may have this many holders.
     pub fn allows(self, holders: usize) -> bool {
-        holders as u64 <= u64::from(self.0.get())
+        holders as u64 <= u64::from(self.count.get())
     }
 }
 
@@ -85,7 +89,7 @@ impl Mode {
     }
 }
 
-/// The right of one holder, for a time.
+/// One holder's right to the lock, until a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// Exclusive or shared.
@@ -94,16 +98,17 @@ pub struct Lease {
     pub holds: Holds,
     /// The fencing token.
     pub fence: Fence,
-    /// The first millisecond in which it no longer runs.
+    /// The first millisecond in which the lease has expired.
     pub deadline: Millis,
-    /// When it was granted first.
+    /// When the first hold was granted.
     pub since: Millis,
-    /// The connection that it is bound to, or otherwise the one that last asked. It is never encoded.
+    /// The connection that the lease is bound to, or else the one that sent the holder's last request. It is neither
+    /// stored nor replicated.
     pub client: Option<Client>,
 }
 
-/// A request comes in the middle of a millisecond, and its lease must not be shorter than asked for. So a lease is one
-/// millisecond longer than users ask for and see.
+/// A request arrives in the middle of a millisecond, and its lease must not be shorter than its ttl. So a lease is one
+/// millisecond longer than users request and see.
 const ROUNDING: u64 = 1;
 
 impl Lease {
@@ -117,29 +122,31 @@ impl Lease {
         now < self.deadline
     }
 
-    /// How long it ran if it ended by time, in milliseconds, as users count them.
+    /// The whole length of the lease in milliseconds, without [`ROUNDING`].
     pub(crate) fn span(&self) -> u64 {
         self.left(self.since)
     }
 
-    /// How many milliseconds are left at `now`, as users count them.
+    /// How many milliseconds are left at `now`, as replies show them.
     pub fn left(&self, now: Millis) -> u64 {
         self.deadline.since(now).saturating_sub(ROUNDING)
     }
 }
 
-/// What a holder has after a change.
+/// The new state of one holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// This lease.
+    /// The owner has this lease.
     Set(Lease),
-    /// Nothing: it is no longer a holder.
+    /// The owner is no longer a holder.
     Removed,
 }
 
 /// The holders of one key. There is at least one: a key that nobody holds has no lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lock(Holders);
+pub struct Lock {
+    holders: Holders,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Holders {
@@ -159,9 +166,11 @@ struct Many {
 impl Many {
     fn insert(&mut self, owner: Owner, lease: Lease) {
         if let Some(old) = self.leases.insert(owner.clone(), lease) {
-            self.strike(owner.clone(), old);
+            self.unindex(owner.clone(), old);
         }
+
         self.deadlines.insert((lease.deadline, owner));
+
         if let Mode::Shared(limit) = lease.mode {
             *self.limits.entry(limit).or_default() += 1;
         }
@@ -169,13 +178,14 @@ impl Many {
 
     fn remove(&mut self, owner: &[u8]) {
         if let Some((owner, lease)) = self.leases.remove_entry(owner) {
-            self.strike(owner, lease);
+            self.unindex(owner, lease);
         }
     }
 
     /// Removes a lease from the indexes.
-    fn strike(&mut self, owner: Owner, lease: Lease) {
+    fn unindex(&mut self, owner: Owner, lease: Lease) {
         self.deadlines.remove(&(lease.deadline, owner));
+
         if let Mode::Shared(limit) = lease.mode
             && let Some(count) = self.limits.get_mut(&limit)
         {
@@ -190,21 +200,21 @@ impl Many {
 impl Lock {
     /// A lock with its first holder.
     pub fn new(owner: Owner, lease: Lease) -> Self {
-        Self(Holders::One(owner, lease))
+        Self { holders: Holders::One(owner, lease) }
     }
 
     /// The number of holders: at least one.
     #[expect(clippy::len_without_is_empty, reason = "a lock without holders does not exist")]
     pub fn len(&self) -> usize {
-        match &self.0 {
+        match &self.holders {
             Holders::One(..) => 1,
             Holders::Many(many) => many.leases.len(),
         }
     }
 
-    /// The lease of this owner, even if it is over.
+    /// The lease of this owner, even if it has expired.
     pub fn get(&self, owner: &[u8]) -> Option<&Lease> {
-        match &self.0 {
+        match &self.holders {
             Holders::One(holder, lease) => (holder.as_bytes() == owner).then_some(lease),
             Holders::Many(many) => many.leases.get(owner),
         }
@@ -212,16 +222,17 @@ impl Lock {
 
     /// All holders, in the order of their owners.
     pub fn iter(&self) -> impl Iterator<Item = (&Owner, &Lease)> {
-        let (one, many) = match &self.0 {
+        let (one, many) = match &self.holders {
             Holders::One(owner, lease) => (Some((owner, lease)), None),
             Holders::Many(many) => (None, Some(many.leases.iter())),
         };
+
         one.into_iter().chain(many.into_iter().flatten())
     }
 
     /// The holder that follows `after` in the order of owners, or the first holder for `None`.
     pub(crate) fn next_holder(&self, after: Option<&Owner>) -> Option<(&Owner, &Lease)> {
-        match &self.0 {
+        match &self.holders {
             Holders::One(owner, lease) => (Some(owner) > after).then_some((owner, lease)),
             Holders::Many(many) => {
                 let start = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -232,7 +243,7 @@ impl Lock {
 
     /// The holder, if there is only one.
     pub(crate) fn only(&self) -> Option<&Owner> {
-        match &self.0 {
+        match &self.holders {
             Holders::One(owner, _) => Some(owner),
             Holders::Many(_) => None,
         }
@@ -240,7 +251,7 @@ impl Lock {
 
     /// When the first lease ends.
     pub fn earliest(&self) -> Millis {
-        match &self.0 {
+        match &self.holders {
             Holders::One(_, lease) => lease.deadline,
             Holders::Many(many) => many.deadlines.first().map_or(Millis(0), |(deadline, _)| *deadline),
         }
@@ -249,12 +260,12 @@ impl Lock {
     /// The last millisecond in which a lease runs. The key's native TTL ends then, and the server deletes it after
     /// that.
     pub fn last_millisecond(&self) -> Millis {
-        Millis(self.latest().0.saturating_sub(ROUNDING))
+        self.latest().minus(ROUNDING)
     }
 
     /// When the last lease ends.
     pub fn latest(&self) -> Millis {
-        match &self.0 {
+        match &self.holders {
             Holders::One(_, lease) => lease.deadline,
             Holders::Many(many) => many.deadlines.last().map_or(Millis(0), |(deadline, _)| *deadline),
         }
@@ -262,12 +273,12 @@ impl Lock {
 
     /// Whether its holder is exclusive.
     pub fn is_exclusive(&self) -> bool {
-        matches!(&self.0, Holders::One(_, lease) if lease.mode == Mode::Exclusive)
+        matches!(&self.holders, Holders::One(_, lease) if lease.mode == Mode::Exclusive)
     }
 
     /// The smallest limit of its holders.
     pub(crate) fn limit(&self) -> Limit {
-        match &self.0 {
+        match &self.holders {
             Holders::One(_, lease) => lease.mode.limit(),
             Holders::Many(many) => many.limits.keys().next().copied().unwrap_or(Limit::NONE),
         }
@@ -278,9 +289,9 @@ impl Lock {
         mode.limit().min(self.limit()).allows(self.len() + 1)
     }
 
-    /// A holder whose lease is over at `now`.
+    /// A holder whose lease has expired at `now`.
     pub(crate) fn expired(&self, now: Millis) -> Option<(&Owner, &Lease)> {
-        match &self.0 {
+        match &self.holders {
             Holders::One(owner, lease) => (!lease.runs(now)).then_some((owner, lease)),
             Holders::Many(many) => {
                 let (_, owner) = many.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
@@ -292,43 +303,47 @@ impl Lock {
     /// Gives `owner` this lease. If the new or the old lease is exclusive, all other holders are removed.
     pub fn set(&mut self, owner: &[u8], lease: Lease) {
         let is_shared = lease.mode != Mode::Exclusive;
-        match &mut self.0 {
+
+        match &mut self.holders {
             Holders::One(holder, old) if holder.as_bytes() == owner => *old = lease,
             Holders::Many(many) if is_shared => many.insert(Owner::checked(owner), lease),
             Holders::One(holder, old) if is_shared && old.mode != Mode::Exclusive => {
                 let mut many = Many::default();
                 many.insert(holder.clone(), *old);
                 many.insert(Owner::checked(owner), lease);
-                self.0 = Holders::Many(Box::new(many));
+                self.holders = Holders::Many(Box::new(many));
             }
-            _ => self.0 = Holders::One(Owner::checked(owner), lease),
+            _ => self.holders = Holders::One(Owner::checked(owner), lease),
         }
     }
 
-    /// Removes one of several holders. If there is only one, nothing changes and `false` says: remove the lock instead.
+    /// Removes one of several holders. Returns `false` and changes nothing if there is only one: the caller must delete
+    /// the whole lock then.
     #[must_use]
     pub(crate) fn remove(&mut self, owner: &[u8]) -> bool {
-        let Holders::Many(many) = &mut self.0 else { return false };
+        let Holders::Many(many) = &mut self.holders else { return false };
         many.remove(owner);
+
         if many.leases.len() == 1
             && let Some((holder, lease)) = many.leases.pop_first()
         {
-            self.0 = Holders::One(holder, lease);
+            self.holders = Holders::One(holder, lease);
         }
+
         true
     }
 
     /// How many bytes of memory it takes, approximately.
     pub fn footprint(&self) -> usize {
-        size_of::<Self>()
-            + match &self.0 {
-                Holders::One(holder, _) => holder.heap(),
-                Holders::Many(many) => {
-                    let entry = size_of::<Owner>() * 2 + size_of::<Lease>() + size_of::<Millis>();
-                    size_of::<Many>()
-                        + many.leases.keys().map(|holder| entry + 2 * holder.heap()).sum::<usize>()
-                }
+        let on_heap = match &self.holders {
+            Holders::One(holder, _) => holder.heap(),
+            Holders::Many(many) => {
+                let entry = size_of::<Owner>() * 2 + size_of::<Lease>() + size_of::<Millis>();
+                size_of::<Many>() + many.leases.keys().map(|holder| entry + 2 * holder.heap()).sum::<usize>()
             }
+        };
+
+        size_of::<Self>() + on_heap
     }
 }
 

@@ -1,4 +1,4 @@
-//! What went wrong lately, for operators: the entries of LOCK.LOG.
+//! The entries of LOCK.LOG: recent incidents that operators should know of.
 
 use crate::fence::Fence;
 use crate::key::{Key, KeyBuf};
@@ -10,14 +10,14 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// The same trouble with the same key and owner within this time is one entry, in milliseconds.
-const SAME: u64 = 60_000;
+/// Equal incidents of one key and owner within this many milliseconds share one entry.
+const MERGE_WINDOW: u64 = 60_000;
 
-/// How many entries are kept at least, though fewer may be shown. A late request is recognized while its expiry is among
-/// them, and many leases can expire at once.
+/// How many entries are kept even if fewer are shown. A late renewal or release is only recognized while the log still
+/// has the expiry of its lease, and many leases can expire at once.
 const KEPT: usize = 5_000;
 
-/// Incidents with longer names of keys are not logged, since the log would take any amount of memory.
+/// Incidents with longer key names are not logged, so that the memory of the log has a limit.
 const NAME_MAX: usize = 1_024;
 
 /// Something that went wrong with a lock.
@@ -38,12 +38,12 @@ pub struct Incident {
 /// What went wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IncidentKind {
-    /// The lease ended by time, before its owner gave it back.
+    /// The lease expired before its owner released it.
     Expired {
         /// For how long the owner had held it, in milliseconds.
         held: u64,
     },
-    /// The lease ended with its connection, before its owner gave it back.
+    /// The lease ended with its session before its owner released it.
     Closed {
         /// For how long the owner had held it, in milliseconds.
         held: u64,
@@ -59,17 +59,17 @@ pub enum IncidentKind {
     Deadlock(Vec<CycleMember>),
     /// Somebody ended the lease.
     Broken {
-        /// How.
+        /// The command that ended it.
         cause: BreakCause,
         /// The connection of that client, where it is known.
         by: Option<Client>,
     },
-    /// The server evicted the lock or expired it too early, and it was put back.
+    /// The server evicted the lock or expired it too early, and the module restored it.
     Restored {
-        /// Evicted, not expired.
+        /// Whether the server evicted it. Otherwise the server expired it.
         is_evicted: bool,
     },
-    /// The owner waited long.
+    /// The owner waited for at least the setting `log-wait`.
     Waited {
         /// How long, in milliseconds.
         waited: u64,
@@ -79,7 +79,7 @@ pub enum IncidentKind {
 }
 
 /// A request that came too late.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Late {
     /// A renewal.
     Renewal,
@@ -88,13 +88,13 @@ pub enum Late {
 }
 
 /// How somebody ended a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BreakCause {
     /// By LOCK.BREAK.
     Break,
     /// The key was deleted.
     Deletion,
-    /// Another value was put in its place.
+    /// Another value overwrote the key.
     Replacement,
 }
 
@@ -105,13 +105,14 @@ pub struct CycleMember {
     pub owner: Owner,
     /// Its connection.
     pub client: Option<Client>,
-    /// The key that it holds and the one before it waits for; `None` if it only stands ahead of that one in a queue.
+    /// The key that it holds and that the previous owner of the cycle waits for; `None` if it is only ahead of that
+    /// owner in a queue.
     pub holds: Option<KeyBuf>,
     /// The key that it waits for.
     pub wants: KeyBuf,
 }
 
-/// Who is behind a connection. The connection may close, so this is noted when something happens.
+/// The details of a connection. They are copied at the time of an incident, since the connection may close.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientInfo {
     /// The connection.
@@ -133,21 +134,39 @@ pub struct Entry {
     pub count: u64,
     /// When it happened last.
     pub at: Millis,
-    /// The last of them.
+    /// The latest occurrence.
     pub incident: Incident,
-    /// Who is behind the connections that the incident names.
+    /// The details of the connections that the incident names.
     pub client_infos: Vec<ClientInfo>,
 }
 
 impl Entry {
-    /// Who is behind this connection.
+    /// The details of this connection.
     pub fn client_info(&self, client: Option<Client>) -> Option<&ClientInfo> {
         self.client_infos.iter().find(|client_info| Some(client_info.client) == client)
     }
 }
 
-/// What makes two incidents the same. Who waits for a busy key is often new each time, and does not matter.
-type Subject = (u8, KeyBuf, Option<Owner>);
+/// Incidents with the same identity share an entry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Identity {
+    category: Category,
+    key: KeyBuf,
+    /// `None` for long waits, because a busy key has new waiters all the time.
+    owner: Option<Owner>,
+}
+
+/// The kind of an incident, without its measurements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Category {
+    Expired,
+    Closed,
+    Late(Late),
+    Deadlock,
+    Broken(BreakCause),
+    Restored,
+    Waited { is_granted: bool },
+}
 
 impl Incident {
     pub(crate) fn of_lease(key: Key<'_>, owner: &Owner, lease: &Lease, kind: IncidentKind) -> Self {
@@ -155,61 +174,57 @@ impl Incident {
         Self { key: key.to_buf(), owner: owner.clone(), fence, client, kind }
     }
 
-    fn subject(&self) -> Subject {
-        let number = match self.kind {
-            IncidentKind::Expired { .. } => EXPIRED,
-            IncidentKind::Closed { .. } => CLOSED,
-            IncidentKind::Late { request: Late::Renewal, .. } => 2,
-            IncidentKind::Late { request: Late::Release, .. } => 3,
-            IncidentKind::Deadlock(_) => 4,
-            IncidentKind::Broken { cause: BreakCause::Break, .. } => 5,
-            IncidentKind::Broken { cause: BreakCause::Deletion, .. } => 6,
-            IncidentKind::Broken { cause: BreakCause::Replacement, .. } => 7,
-            IncidentKind::Restored { .. } => 8,
-            IncidentKind::Waited { is_granted, .. } => {
-                return (9 + u8::from(is_granted), self.key.clone(), None);
-            }
+    fn identity(&self) -> Identity {
+        let category = match self.kind {
+            IncidentKind::Expired { .. } => Category::Expired,
+            IncidentKind::Closed { .. } => Category::Closed,
+            IncidentKind::Late { request, .. } => Category::Late(request),
+            IncidentKind::Deadlock(_) => Category::Deadlock,
+            IncidentKind::Broken { cause, .. } => Category::Broken(cause),
+            IncidentKind::Restored { .. } => Category::Restored,
+            IncidentKind::Waited { is_granted, .. } => Category::Waited { is_granted },
         };
-        (number, self.key.clone(), Some(self.owner.clone()))
+        let owner = (!matches!(category, Category::Waited { .. })).then(|| self.owner.clone());
+
+        Identity { category, key: self.key.clone(), owner }
     }
 
     fn has_long_names(&self) -> bool {
         let cycle = if let IncidentKind::Deadlock(cycle) = &self.kind { &cycle[..] } else { &[] };
-        cycle.iter().map(|stuck| &stuck.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
+
+        cycle.iter().map(|member| &member.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
     }
 
-    /// The connections that it names.
+    /// The connections that the incident names.
     fn clients(&self) -> impl Iterator<Item = Client> {
         let (by, cycle) = match &self.kind {
             IncidentKind::Broken { by, .. } => (*by, &[][..]),
             IncidentKind::Deadlock(cycle) => (None, &cycle[..]),
             _ => (None, &[][..]),
         };
-        self.client.into_iter().chain(by).chain(cycle.iter().filter_map(|stuck| stuck.client))
+
+        self.client.into_iter().chain(by).chain(cycle.iter().filter_map(|member| member.client))
     }
 }
 
-const EXPIRED: u8 = 0;
-const CLOSED: u8 = 1;
-
-/// The last entries. Each operation takes logarithmic time.
+/// The latest entries. Each operation takes logarithmic time.
 #[derive(Clone, Debug)]
 pub struct Log {
     /// How many entries are shown; 0 to keep none.
     pub max_len: usize,
-    /// A wait of at least so many milliseconds is an incident; `None` for no wait.
+    /// A wait of at least this many milliseconds is an incident; `None` logs no waits.
     pub long_wait: Option<u64>,
-    /// By a number that rises with each change, so that the last ones are the newest.
+    /// The entries by the number of their latest change, so that the last one is the newest.
     entries: BTreeMap<u64, Entry>,
-    /// The newest entry of each subject.
-    latest: BTreeMap<Subject, u64>,
+    /// The newest entry of each identity.
+    latest: BTreeMap<Identity, u64>,
     /// The entries of restored locks. They come by the thousand when the server is out of memory, so only as many are
     /// kept as can be shown.
     restored: BTreeSet<u64>,
     changes: u64,
     ids: u64,
-    /// Those whose connections nobody has looked up.
-    fresh: Vec<u64>,
+    /// The entries whose connections have not been looked up yet.
+    unresolved: Vec<u64>,
 }
 
 impl Default for Log {
@@ -222,7 +237,7 @@ impl Default for Log {
             restored: BTreeSet::new(),
             changes: 0,
             ids: 0,
-            fresh: Vec::new(),
+            unresolved: Vec::new(),
         }
     }
 }
@@ -238,7 +253,7 @@ impl Log {
         self.entries.clear();
         self.latest.clear();
         self.restored.clear();
-        self.fresh.clear();
+        self.unresolved.clear();
     }
 
     /// Adds an incident, as an entry of its own unless the same happened within a minute.
@@ -249,9 +264,12 @@ impl Log {
         if incident.has_long_names() {
             return;
         }
+
         self.changes += 1;
-        let last = self.latest.insert(incident.subject(), self.changes);
-        let is_recent = |last: &u64| self.entries.get(last).is_some_and(|entry| now.since(entry.at) < SAME);
+        let last = self.latest.insert(incident.identity(), self.changes);
+
+        let is_recent =
+            |last: &u64| self.entries.get(last).is_some_and(|entry| now.since(entry.at) < MERGE_WINDOW);
         let (id, count) = match last.filter(is_recent).and_then(|last| self.remove(last)) {
             Some(same) => (same.id, same.count + 1),
             None => {
@@ -259,12 +277,14 @@ impl Log {
                 (self.ids, 1)
             }
         };
+
         if matches!(incident.kind, IncidentKind::Restored { .. }) {
             self.restored.insert(self.changes);
         }
+
         let entry = Entry { id, count, at: now, incident, client_infos: Vec::new() };
         self.entries.insert(self.changes, entry);
-        self.fresh.push(self.changes);
+        self.unresolved.push(self.changes);
 
         while self.restored.len() > self.max_len
             && let Some(&oldest) = self.restored.first()
@@ -278,7 +298,7 @@ impl Log {
         }
     }
 
-    /// A lease has ended by time, at its deadline. That may be noticed later.
+    /// Logs an expiry. Its time is the deadline of the lease, even if the module has noticed it later.
     pub(crate) fn add_expiry(&mut self, key: Key<'_>, owner: &Owner, lease: &Lease) {
         let kind = IncidentKind::Expired { held: lease.span() };
         self.add(lease.deadline, Incident::of_lease(key, owner, lease, kind));
@@ -288,26 +308,30 @@ impl Log {
         self.restored.remove(&change);
         let entry = self.entries.remove(&change)?;
 
-        let subject = entry.incident.subject();
-        if self.latest.get(&subject) == Some(&change) {
-            self.latest.remove(&subject);
+        let identity = entry.incident.identity();
+        if self.latest.get(&identity) == Some(&change) {
+            self.latest.remove(&identity);
         }
+
         Some(entry)
     }
 
-    /// The last time that a lease of this owner ended under it, if that is still known.
+    /// The entry of this owner's last lease on the key that has expired or ended with its session, if the log still has
+    /// it.
     pub(crate) fn ended(&self, key: &KeyBuf, owner: &Owner) -> Option<&Entry> {
-        let change = |kind| self.latest.get(&(kind, key.clone(), Some(owner.clone())));
-        self.entries.get(change(EXPIRED).max(change(CLOSED))?)
+        let change =
+            |category| self.latest.get(&Identity { category, key: key.clone(), owner: Some(owner.clone()) });
+
+        self.entries.get(change(Category::Expired).max(change(Category::Closed))?)
     }
 
-    /// Notes who is behind the connections of the new entries, and shows each entry.
+    /// Looks up the connections of the new entries, and passes each of these entries to `show`.
     pub fn resolve_clients(
         &mut self,
         client_info: impl Fn(Client) -> Option<ClientInfo>,
         mut show: impl FnMut(&Entry),
     ) {
-        for change in core::mem::take(&mut self.fresh) {
+        for change in core::mem::take(&mut self.unresolved) {
             if let Some(entry) = self.entries.get_mut(&change) {
                 entry.client_infos = entry.incident.clients().filter_map(&client_info).collect();
                 show(entry);

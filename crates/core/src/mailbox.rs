@@ -1,7 +1,8 @@
 //! Mailboxes let any number of requests wait without blocking their connections.
 //!
 //! A request names a mailbox and an id. When its wait ends, the outcome goes to the mailbox, and one blocking read
-//! fetches the outcomes of all requests. This file keeps the books; `engine/reads.rs` connects them to locks and queues.
+//! fetches the outcomes of all requests. This file stores the mailboxes. `engine/reads.rs` connects them to locks and
+//! queues.
 //!
 //! ```text
 //! request:   waiting --> outcome --> sent --> acknowledged --> forgotten
@@ -46,11 +47,12 @@ pub struct Read {
     pub(crate) cursor: u64,
     /// Counts the reads of the mailbox. Only the latest one delivers outcomes.
     number: u64,
-    /// Lease times in the reply count from here. The client knows a time before this one: when it sent the read.
+    /// When the read arrived. The lease times in the reply count from here, so the client can safely count them from
+    /// the moment when it sent the read.
     pub(crate) arrived: Millis,
 }
 
-/// The end of a wait, until the client acknowledges it.
+/// An outcome that the client has not acknowledged yet.
 #[derive(Clone, Debug)]
 pub(crate) struct PostedOutcome {
     pub(crate) request: RequestId,
@@ -93,10 +95,10 @@ struct Mailbox {
     /// The requests that wait, and those whose outcome is not acknowledged yet (`None`).
     requests: BTreeMap<RequestId, Option<WaiterId>>,
     /// The outcomes after the acknowledged one, oldest first.
-    entries: VecDeque<PostedOutcome>,
+    outcomes: VecDeque<PostedOutcome>,
     /// The highest cursor that the client has sent.
     acknowledged: u64,
-    /// How many of the letters a read has sent.
+    /// How many of these outcomes a read has sent.
     sent: usize,
     /// Whether the latest read left outcomes unacknowledged that had been sent before.
     is_behind: bool,
@@ -121,12 +123,12 @@ pub struct Mailboxes {
     /// Blocked reads that must be answered now.
     woken: Vec<Read>,
     /// The number of unacknowledged outcomes in all mailboxes.
-    entries: usize,
+    outcomes: usize,
     ended: Vec<EndedMailbox>,
     last_id: u64,
 }
 
-/// Questions.
+/// Lookups.
 impl Mailboxes {
     /// How many mailboxes there are.
     pub fn count(&self) -> usize {
@@ -135,7 +137,7 @@ impl Mailboxes {
 
     /// How many outcomes are not acknowledged yet.
     pub fn outcomes(&self) -> usize {
-        self.entries
+        self.outcomes
     }
 
     /// When the next read times out or the next mailbox expires.
@@ -196,7 +198,7 @@ impl Mailboxes {
         }
     }
 
-    /// Puts the decision about a waiter into its mailbox. Returns the decision if the waiter has no mailbox.
+    /// Puts a completion into the mailbox of its waiter. Returns the completion if the waiter has no mailbox.
     pub(crate) fn post(&mut self, completion: Completion, now: Millis) -> Option<Completion> {
         let Some(address) = self.addresses.remove(&completion.waiter) else {
             return Some(completion);
@@ -206,8 +208,8 @@ impl Mailboxes {
         };
 
         mailbox.requests.insert(address.request, None);
-        mailbox.entries.push_back(PostedOutcome { request: address.request, completion });
-        self.entries += 1;
+        mailbox.outcomes.push_back(PostedOutcome { request: address.request, completion });
+        self.outcomes += 1;
 
         self.wake(address.mailbox, now);
         None
@@ -224,7 +226,7 @@ impl Mailboxes {
         let mailbox = Mailbox {
             user,
             requests: BTreeMap::new(),
-            entries: VecDeque::new(),
+            outcomes: VecDeque::new(),
             acknowledged: 0,
             sent: 0,
             is_behind: false,
@@ -262,7 +264,7 @@ impl Mailboxes {
 
         while mailbox.acknowledged < cursor {
             mailbox.acknowledge_oldest();
-            self.entries -= 1;
+            self.outcomes -= 1;
         }
 
         mailbox.is_behind = mailbox.sent > 0;
@@ -278,7 +280,7 @@ impl Mailboxes {
     /// Lets a read that has just begun wait for an outcome, for `millis` or [`READ_MAX`]. Returns `false` if there is an
     /// outcome already. Otherwise [`take_woken`](Self::take_woken) returns the read when it must be answered.
     pub fn block(&mut self, read: Read, millis: u64) -> bool {
-        let Some(mailbox) = self.all.get_mut(&read.mailbox).filter(|mailbox| mailbox.entries.is_empty())
+        let Some(mailbox) = self.all.get_mut(&read.mailbox).filter(|mailbox| mailbox.outcomes.is_empty())
         else {
             return false;
         };
@@ -293,20 +295,21 @@ impl Mailboxes {
         core::mem::take(&mut self.woken)
     }
 
-    /// Marks the letters for the reply to a read as sent. Returns them, and the cursor that acknowledges them.
+    /// Marks the outcomes for the reply to a read as sent. Returns them, and the cursor that acknowledges them.
     pub(crate) fn send(&mut self, read: Read) -> Result<(Vec<PostedOutcome>, u64), Fault> {
         let mailbox = self.all.get_mut(&read.mailbox).ok_or(Fault::NoMailbox)?;
 
-        // The client has given this read up. A grant in its reply could not be undone any more.
+        // A newer read has replaced this one, so the client ignores its reply. A grant that was sent in it could never
+        // be undone.
         if mailbox.reads != read.number {
             return Ok((Vec::new(), read.cursor));
         }
 
-        let entries: Vec<PostedOutcome> = mailbox.entries.iter().take(OUTCOMES_MAX).cloned().collect();
-        let cursor = mailbox.acknowledged + entries.len() as u64;
-        mailbox.sent = entries.len();
+        let outcomes: Vec<PostedOutcome> = mailbox.outcomes.iter().take(OUTCOMES_MAX).cloned().collect();
+        let cursor = mailbox.acknowledged + outcomes.len() as u64;
+        mailbox.sent = outcomes.len();
 
-        Ok((entries, cursor))
+        Ok((outcomes, cursor))
     }
 
     /// Ends the blocked read of a mailbox, if there is one.
@@ -321,7 +324,7 @@ impl Mailboxes {
     }
 }
 
-/// The end of a mailbox.
+/// Expiry and removal.
 impl Mailboxes {
     /// A connection has closed. The mailboxes that it has read last expire soon, unless another connection reads them.
     /// Returns whether there were any.
@@ -368,10 +371,10 @@ impl Mailboxes {
 
         self.by_due.remove(&(mailbox.due, id));
         self.woken.extend(mailbox.blocked);
-        self.entries -= mailbox.entries.len();
+        self.outcomes -= mailbox.outcomes.len();
 
-        let sent = mailbox.entries.drain(..mailbox.sent).collect();
-        self.ended.push(EndedMailbox { requests: mailbox.requests, unsent: mailbox.entries });
+        let sent = mailbox.outcomes.drain(..mailbox.sent).collect();
+        self.ended.push(EndedMailbox { requests: mailbox.requests, unsent: mailbox.outcomes });
         sent
     }
 
@@ -423,46 +426,46 @@ impl Mailboxes {
 
 impl Mailbox {
     fn usage(&self) -> MailboxUsage {
-        MailboxUsage { outcomes: self.entries.len(), reader: self.connection, is_behind: self.is_behind }
+        MailboxUsage { outcomes: self.outcomes.len(), reader: self.connection, is_behind: self.is_behind }
     }
 
     fn acknowledge_oldest(&mut self) {
         self.acknowledged += 1;
         self.sent -= 1;
 
-        let Some(entry) = self.entries.pop_front() else { return };
-        self.requests.remove(&entry.request);
+        let Some(outcome) = self.outcomes.pop_front() else { return };
+        self.requests.remove(&outcome.request);
 
         if self.acknowledged_ids.len() == REMEMBERED_IDS {
             self.acknowledged_ids.pop_front();
         }
-        self.acknowledged_ids.push_back(entry.request);
+        self.acknowledged_ids.push_back(outcome.request);
 
         // A burst of outcomes must not keep its memory for as long as the mailbox lives.
-        if self.entries.len() < self.entries.capacity() / 4 {
-            self.entries.shrink_to(8.max(2 * self.entries.len()));
+        if self.outcomes.len() < self.outcomes.capacity() / 4 {
+            self.outcomes.shrink_to(8.max(2 * self.outcomes.len()));
         }
     }
 }
 
 #[cfg(test)]
 impl Mailboxes {
-    /// Checks that all indexes say the same.
+    /// Checks that all indexes agree.
     pub(crate) fn audit(&self) {
         let mut waiting = 0;
 
         for (id, mailbox) in &self.all {
             assert!(self.by_due.contains(&(mailbox.due, *id)));
             assert!(mailbox.connection.is_none_or(|client| self.by_connection.contains(&(client, *id))));
-            assert!(mailbox.sent <= mailbox.entries.len());
+            assert!(mailbox.sent <= mailbox.outcomes.len());
             assert!(
-                mailbox.blocked.is_none() || mailbox.entries.is_empty(),
+                mailbox.blocked.is_none() || mailbox.outcomes.is_empty(),
                 "a read sleeps beside an outcome"
             );
 
             let waiters = mailbox.requests.values().flatten();
             assert!(waiters.clone().all(|waiter| self.addresses[waiter].mailbox == *id));
-            assert_eq!(mailbox.requests.len(), waiters.clone().count() + mailbox.entries.len());
+            assert_eq!(mailbox.requests.len(), waiters.clone().count() + mailbox.outcomes.len());
             waiting += waiters.count();
         }
 
@@ -470,6 +473,6 @@ impl Mailboxes {
         assert_eq!(self.by_connection.len(), connected.count());
         assert_eq!(self.by_due.len(), self.all.len());
         assert!(self.addresses.len() == waiting || !self.ended.is_empty());
-        assert_eq!(self.entries, self.all.values().map(|mailbox| mailbox.entries.len()).sum::<usize>());
+        assert_eq!(self.outcomes, self.all.values().map(|mailbox| mailbox.outcomes.len()).sum::<usize>());
     }
 }

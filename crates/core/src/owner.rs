@@ -10,12 +10,14 @@ pub const OWNER_MAX: usize = 512;
 
 /// The name of one logical holder: 1 to [`OWNER_MAX`] bytes of any value.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Owner(Name);
+pub struct Owner {
+    name: Name,
+}
 
-/// The longest name without an allocation of its own. A UUID fits, and so does a 128-bit number in hexadecimal.
+/// The longest name that is stored inline. A UUID fits, and so does a 128-bit number in hexadecimal.
 const INLINE_MAX: usize = 38;
 
-/// A name has one form only, and what is behind a short one is 0. So equal names are equal in all their bytes.
+/// A short name is always inline and padded with zeros, so the derived comparison is right.
 #[derive(Clone, PartialEq, Eq)]
 enum Name {
     Short { len: u8, bytes: [u8; INLINE_MAX] },
@@ -23,8 +25,8 @@ enum Name {
 }
 
 impl Owner {
-    /// The first owner in the order of owners.
-    pub(crate) const FIRST: Self = Self(Name::Short { len: 1, bytes: [0; INLINE_MAX] });
+    /// The smallest owner, for the start of a range.
+    pub(crate) const FIRST: Self = Self { name: Name::Short { len: 1, bytes: [0; INLINE_MAX] } };
 
     /// An owner with this name; `None` when it is empty or too long.
     pub fn new(bytes: &[u8]) -> Option<Self> {
@@ -36,30 +38,31 @@ impl Owner {
         (1..=OWNER_MAX).contains(&bytes.len())
     }
 
-    /// An owner whose length was checked before.
+    /// An owner whose length the caller has checked.
     pub(crate) fn checked(name: &[u8]) -> Self {
-        debug_assert!(Self::is_valid(name), "an owner that no parser let through");
+        debug_assert!(Self::is_valid(name), "the caller has not checked the length of the owner");
+
         let mut bytes = [0; INLINE_MAX];
         match (bytes.get_mut(..name.len()), u8::try_from(name.len())) {
             (Some(start), Ok(len)) => {
                 start.copy_from_slice(name);
-                Self(Name::Short { len, bytes })
+                Self { name: Name::Short { len, bytes } }
             }
-            _ => Self(Name::Long(name.into())),
+            _ => Self { name: Name::Long(name.into()) },
         }
     }
 
     /// The bytes.
     pub fn as_bytes(&self) -> &[u8] {
-        match &self.0 {
+        match &self.name {
             Name::Short { len, bytes } => &bytes[..usize::from(*len)],
             Name::Long(bytes) => bytes,
         }
     }
 
-    /// How many bytes it has allocated.
+    /// How many bytes it has allocated on the heap.
     pub(crate) fn heap(&self) -> usize {
-        match &self.0 {
+        match &self.name {
             Name::Short { .. } => 0,
             Name::Long(bytes) => bytes.len(),
         }
@@ -95,14 +98,16 @@ mod tests {
     use super::{INLINE_MAX, OWNER_MAX, Owner};
 
     #[test]
-    fn short_and_long_names_are_the_same_kind_of_thing() {
+    fn short_and_long_names_behave_alike() {
         assert_eq!(size_of::<Owner>(), 40);
+
         for len in [1, INLINE_MAX, INLINE_MAX + 1, OWNER_MAX] {
             let name = alloc::vec![b'x'; len];
             let owner = Owner::new(&name).expect("within the bounds");
             assert_eq!(owner.as_bytes(), name);
             assert_eq!(owner.heap(), if len > INLINE_MAX { len } else { 0 });
         }
+
         assert!(Owner::new(b"").is_none());
         assert!(Owner::new(&[0; OWNER_MAX + 1]).is_none());
         assert!(Owner::new(b"ab") < Owner::new(b"b"));

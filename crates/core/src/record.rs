@@ -1,4 +1,4 @@
-//! Locks as bytes, for RDB, DUMP, replicas and the AOF.
+//! The binary format of locks, for RDB files, DUMP, replicas and the AOF.
 //!
 //! Numbers are little-endian, with their width in bits. Times are wall time in milliseconds since 1970. The connection
 //! that a lease is bound to is not encoded, because it exists on one server only.
@@ -58,8 +58,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// For bytes that are sent to another server at `now`, or arrive from one. An [`Offset`] alone stands for bytes
-    /// that are stored.
+    /// For bytes that are sent to another server at `now`, or arrive from one. For stored bytes, convert an [`Offset`].
     pub fn transfer(offset: Offset, now: Millis) -> Self {
         Self { offset, transfer: Some(now) }
     }
@@ -73,8 +72,8 @@ impl Timing {
     fn offset_of(self, sent: u64) -> Offset {
         match self.transfer {
             // The present is rounded down to a millisecond, which must not shorten a lease.
-            Some(now) if sent > 0 => {
-                Offset(sent.cast_signed().saturating_sub_unsigned(now.0.saturating_add(1)))
+            Some(Millis(now)) if sent > 0 => {
+                Offset(sent.cast_signed().saturating_sub_unsigned(now.saturating_add(1)))
             }
             _ => self.offset,
         }
@@ -94,7 +93,7 @@ pub struct Record<'a> {
     pub counter: Fence,
     /// The owner.
     pub owner: &'a [u8],
-    /// What it has now.
+    /// The new state of the holder.
     pub change: Change,
 }
 
@@ -154,13 +153,16 @@ fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError
     let holders = cursor.number::<4>()?;
     let mut lock: Option<Lock> = None;
     let mut last: &[u8] = &[];
+
     for _ in 0..holders {
         let (owner, lease) = cursor.holder(offset)?;
+
         // A fixed order gives equal locks equal bytes, and excludes the same owner twice.
         if owner <= last {
             return Err(DecodeError::Invalid("owner: it is out of order"));
         }
         last = owner;
+
         match &mut lock {
             None => lock = Some(Lock::new(Owner::checked(owner), lease)),
             Some(lock) => {
@@ -171,6 +173,7 @@ fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError
             }
         }
     }
+
     cursor.end()?;
     lock.ok_or(DecodeError::Invalid("holders: there are none"))
 }
@@ -195,6 +198,7 @@ pub fn encode_records(lock: &Lock, counter: Fence, timing: Timing) -> impl Itera
     lock.iter().map(move |(owner, lease)| {
         let mut bytes = Vec::new();
         let record = Record { counter, owner: owner.as_bytes(), change: Change::Set(*lease) };
+
         encode_record(&mut bytes, &record, timing);
         bytes
     })
@@ -218,6 +222,7 @@ fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, Dec
         }
         _ => return Err(DecodeError::Invalid("kind of record")),
     };
+
     cursor.end()?;
     Ok(Record { counter, owner, change })
 }
@@ -235,12 +240,14 @@ fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, timing: Timing) {
         Mode::Exclusive => 0,
         Mode::Shared(limit) => limit.get().unwrap_or(u32::MAX),
     };
+
     let mut numbers = [0; 32];
     numbers[..8].copy_from_slice(&lease.fence.get().to_le_bytes());
     numbers[8..16].copy_from_slice(&timing.to_wall(lease.deadline).to_le_bytes());
     numbers[16..24].copy_from_slice(&timing.to_wall(lease.since).to_le_bytes());
     numbers[24..28].copy_from_slice(&lease.holds.get().to_le_bytes());
     numbers[28..].copy_from_slice(&mode.to_le_bytes());
+
     out.extend(numbers);
     put_owner(out, owner);
 }
@@ -252,8 +259,9 @@ fn put_owner(out: &mut Vec<u8>, owner: &[u8]) {
 
 /// Reads bytes in the layout of their version.
 ///
-/// For version 1 the order matters. What the first release wrote does not fit the fixed layout: there its counter or its
-/// number of holders is too high. But a record of the second release can fit the variable layout by chance.
+/// Version 1 has two layouts, and the fixed one must be tried first. Bytes of the first release never decode as the
+/// fixed layout, because their counter or number of holders would be too high. But a record of the second release can
+/// decode as the variable layout by chance.
 fn decode<'a, T>(
     bytes: &'a [u8],
     timing: Timing,
@@ -291,6 +299,7 @@ struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Truncated)?;
+
         self.rest = rest;
         Ok(*bytes)
     }
@@ -302,23 +311,28 @@ impl<'a> Cursor<'a> {
             bytes[..N].copy_from_slice(&self.take::<N>()?);
             return Ok(u64::from_le_bytes(bytes));
         }
+
         let mut number = 0;
+
         // No field has more than 63 bits.
         for shift in (0..63).step_by(7) {
             let [byte] = self.take()?;
             number |= u64::from(byte & 0x7f) << shift;
+
             match byte {
                 0 if shift > 0 => break,
                 ..0x80 => return Ok(number),
                 _ => {}
             }
         }
+
         Err(DecodeError::Invalid("number"))
     }
 
     fn owner(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = usize::try_from(self.number::<2>()?).unwrap_or(usize::MAX);
         let (owner, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::Truncated)?;
+
         self.rest = rest;
         Owner::is_valid(owner).then_some(owner).ok_or(DecodeError::Invalid("owner"))
     }
@@ -344,21 +358,25 @@ impl<'a> Cursor<'a> {
             (number, Layout::Fixed) => Limit::new(number),
             (number, Layout::Variable) => Limit::new(number - 1),
         };
+
         limit.map(Mode::Shared).ok_or(invalid)
     }
 
     fn holder(&mut self, offset: Offset) -> Result<(&'a [u8], Lease), DecodeError> {
-        let front = match self.layout {
+        let leading_fields = match self.layout {
             Layout::Variable => Some((self.owner()?, self.mode()?, self.holds()?)),
             Layout::Fixed => None,
         };
+
         let fence = self.fence("fence")?;
         let deadline = offset.to_steady(self.wall_time("deadline")?);
         let since = offset.to_steady(self.wall_time("start of the lease")?);
-        let (holds, mode, owner) = match front {
+
+        let (holds, mode, owner) = match leading_fields {
             Some((owner, mode, holds)) => (holds, mode, owner),
             None => (self.holds()?, self.mode()?, self.owner()?),
         };
+
         Ok((owner, Lease { mode, holds, fence, deadline, since, client: None }))
     }
 

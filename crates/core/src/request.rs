@@ -1,4 +1,4 @@
-//! Requests and their answers.
+//! The arguments of requests, and their results and errors.
 
 use crate::fence::Fence;
 use crate::key::KeyBuf;
@@ -8,16 +8,16 @@ use crate::session::Client;
 use crate::time::{Millis, Ttl};
 use alloc::vec::Vec;
 
-/// A request to hold one key or several keys.
+/// The arguments of a request for a lock, apart from its keys and its owner.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
     /// The length of the lease. It begins at the grant.
     pub ttl: Ttl,
     /// Exclusive or shared.
     pub mode: Mode,
-    /// The connection that asks. The lease may be bound to it.
+    /// The connection that sends the request. The lease may be bound to it.
     pub client: Option<Client>,
-    /// Whether the owner may nest.
+    /// Whether the owner may take another hold.
     pub kind: AcquireKind,
 }
 
@@ -36,13 +36,14 @@ pub enum AcquireKind {
 /// Lets a request wait if it can't be granted.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
-    /// When the wait ends; `None` without limit.
+    /// When the wait times out; `None` for never.
     pub until: Option<Millis>,
-    /// The user that sent the request. Owners with the same name but different users are not the same.
+    /// The ACL user that sent the request. The deadlock search treats equal owners of different users as different
+    /// owners.
     pub user: User,
 }
 
-/// What a request that may wait says about its sender.
+/// The options VIA and HOLDING of a request that may wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Caller<'a> {
     /// Where the outcome goes; `None` if the connection blocks until then.
@@ -66,7 +67,7 @@ pub struct Address {
     pub mailbox: MailboxId,
     /// The id of the request.
     pub request: RequestId,
-    /// The user that sent the request. The mailboxes of other users don't exist for it.
+    /// The ACL user that sent the request. It can't use the mailboxes of other users.
     pub user: User,
 }
 
@@ -74,7 +75,7 @@ pub struct Address {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct User(pub u64);
 
-/// What a holder gives back.
+/// Which holds a release ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseScope {
     /// One hold.
@@ -98,7 +99,7 @@ pub struct WaiterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Arrival(pub(crate) u64);
 
-/// The answer to a request.
+/// The immediate result of a request for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireResult {
     /// The owner holds the lock.
@@ -118,7 +119,7 @@ pub struct Grant {
     pub fence: Fence,
     /// The hold count of the owner.
     pub holds: Holds,
-    /// After an upgrade: the limit that the owner had as a shared holder.
+    /// After an upgrade: the limit that the owner had as a shared holder. It is needed to undo the upgrade.
     pub upgraded: Option<Limit>,
 }
 
@@ -142,7 +143,7 @@ pub enum Fault {
     Elsewhere,
     /// The cluster is down.
     ClusterDown,
-    /// A value of another type counts as a lock with an unknown holder.
+    /// The key has a foreign lock: a value of another type that counts as a lock with an unknown holder.
     Foreign,
     /// The server may have lost grants, and makes no new holder for this many milliseconds.
     Quarantine(u64),
@@ -152,8 +153,8 @@ pub enum Fault {
     TooManyReplicas,
     /// The owner already waits for the key, with a different request.
     Waits,
-    /// These owners would wait for one another: each for the next, and the last for the first, which has sent the
-    /// request.
+    /// These owners wait for one another: each for the next, and the last for the first. The first one's wait is
+    /// refused.
     Deadlock(Vec<Owner>),
     /// The setting `max-waiters` leaves no room for the request.
     QueueFull(FullOf),
@@ -185,18 +186,18 @@ pub enum FullOf {
     Mailboxes,
 }
 
-/// The answer to a waiter.
+/// The end of one wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion {
     /// The waiter.
     pub waiter: WaiterId,
-    /// The answer.
+    /// How the wait has ended.
     pub outcome: Outcome,
-    /// The form of its request. The reply to a grant depends on it.
+    /// Whether the request was a LOCK.REENTER, whose reply also has the hold count.
     pub kind: AcquireKind,
     /// After a grant: the owner and the keys, in case the grant must be undone because the client is gone.
     pub granted: Option<(Owner, Vec<KeyBuf>)>,
-    /// Where grants wait for the replicas: the end of the lease that they are asked to confirm.
+    /// With the setting `replicas`: the deadline of the lease that the replicas must confirm.
     pub confirmed_until: Option<Millis>,
 }
 
@@ -205,7 +206,7 @@ pub struct Completion {
 pub enum Outcome {
     /// The owner holds the lock.
     Granted(Grant),
-    /// Not granted: the wait is over, the request was withdrawn, or the lease that it would upgrade has ended.
+    /// The wait has timed out or was withdrawn, or the lease that it would upgrade has expired.
     Refused,
     /// An error.
     Fault(Fault),

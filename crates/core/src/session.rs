@@ -1,4 +1,4 @@
-//! Bindings between leases and connections. A bound lease ends when its connection closes.
+//! Sessions: leases that are bound to a connection, and end when it closes.
 
 use crate::key::{Db, Key, KeyBuf};
 use crate::owner::Owner;
@@ -6,32 +6,35 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use core::fmt;
 use core::num::NonZeroU64;
 
-/// A connection behind a lease or a request: its number, which a server never uses twice, and whether the lease is bound
-/// to it. Every lease has one of these, so both are in one word.
+/// The connection of a lease or a request: its client id, and whether the lease is bound to it.
+///
+/// Every lease has one, so both are packed into one word. A server never uses a client id twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Client(NonZeroU64);
+pub struct Client {
+    /// Twice the client id, plus 1 if the lease is bound.
+    word: NonZeroU64,
+}
 
 impl Client {
-    /// The connection with this number; `None` for 0, which means no connection, and for numbers that no connection
-    /// has.
+    /// The connection with this client id; `None` for 0, which means no connection, and for ids that are too large.
     pub fn new(id: u64) -> Option<Self> {
         let word = id.checked_mul(2)?;
-        NonZeroU64::new(word).map(Self)
+        NonZeroU64::new(word).map(|word| Self { word })
     }
 
-    /// The same, for a lease that is bound to it.
+    /// As [`new`](Self::new), for a lease that is bound to the connection.
     pub fn bound(id: u64) -> Option<Self> {
-        Self::new(id).map(|client| Self(client.0 | 1))
+        Self::new(id).map(|client| Self { word: client.word | 1 })
     }
 
-    /// The number of the connection.
+    /// The client id, as in CLIENT LIST.
     pub fn id(self) -> u64 {
-        self.0.get() / 2
+        self.word.get() / 2
     }
 
     /// Whether the lease is bound to it.
     pub fn is_bound(self) -> bool {
-        self.0.get() % 2 == 1
+        self.word.get() % 2 == 1
     }
 
     /// The same connection, without the binding.
@@ -39,10 +42,10 @@ impl Client {
         Self::new(self.id())
     }
 
-    /// What a lease names after a request from `asker`. A binding stays until another request binds the lease.
-    pub(crate) fn after(old: Option<Self>, asker: Option<Self>) -> Option<Self> {
+    /// The connection of a lease after a request from `sender`. A binding stays until another request binds the lease.
+    pub(crate) fn after(old: Option<Self>, sender: Option<Self>) -> Option<Self> {
         let is_bound = |client: &Self| client.is_bound();
-        asker.filter(is_bound).or(old.filter(is_bound)).or(asker).or(old)
+        sender.filter(is_bound).or(old.filter(is_bound)).or(sender).or(old)
     }
 }
 
@@ -54,8 +57,9 @@ impl fmt::Debug for Client {
 
 /// All bindings of the server.
 ///
-/// The lease itself also names its connection, so that the binding survives RENAME. A binding is valid only if both agree: an
-/// entry here may be left over from a deleted lock, and a name in a lease from the time before a failover.
+/// The lease itself also names its connection, so that the binding survives RENAME. A binding is valid only if both
+/// agree. An entry here may be left over from a deleted lock, and the connection in a lease may be from before a
+/// failover.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct Bindings {
@@ -68,16 +72,18 @@ impl Bindings {
         if self.is_empty() {
             return None;
         }
+
         self.by_lease.get(&(key.to_buf(), Owner::checked(owner))).copied()
     }
 
     /// Binds a lease to this connection instead of any other.
     pub(crate) fn bind(&mut self, session: Client, key: Key<'_>, owner: &[u8]) {
-        let lease = (key.to_buf(), Owner::checked(owner));
-        let old = self.by_lease.insert(lease.clone(), session);
+        let (key, owner) = (key.to_buf(), Owner::checked(owner));
+        let old = self.by_lease.insert((key.clone(), owner.clone()), session);
+
         if old != Some(session) {
-            old.map(|old| self.by_session.remove(&(old, lease.0.clone(), lease.1.clone())));
-            self.by_session.insert((session, lease.0, lease.1));
+            old.map(|old| self.by_session.remove(&(old, key.clone(), owner.clone())));
+            self.by_session.insert((session, key, owner));
         }
     }
 
@@ -85,9 +91,10 @@ impl Bindings {
         if self.is_empty() {
             return;
         }
+
         let lease = (key.to_buf(), Owner::checked(owner));
-        if let Some(session) = self.by_lease.remove(&lease) {
-            self.by_session.remove(&(session, lease.0, lease.1));
+        if let Some(((key, owner), session)) = self.by_lease.remove_entry(&lease) {
+            self.by_session.remove(&(session, key, owner));
         }
     }
 
@@ -107,6 +114,7 @@ impl Bindings {
     pub(crate) fn keys_named(&self, name: &[u8]) -> BTreeSet<KeyBuf> {
         let first = KeyBuf { name: name.into(), db: Db(0) };
         let bindings = self.by_lease.range((first, Owner::FIRST)..).map(|((key, _), _)| key);
+
         bindings.take_while(|key| *key.name == *name).cloned().collect()
     }
 
@@ -129,12 +137,13 @@ impl Bindings {
         self.by_session.len()
     }
 
-    /// Follows the locks when two databases are swapped.
+    /// Updates the databases after SWAPDB.
     pub(crate) fn swap(&mut self, one: Db, other: Db) {
         for ((mut key, owner), session) in core::mem::take(&mut self.by_lease) {
             key.swap(one, other);
             self.by_lease.insert((key, owner), session);
         }
+
         self.by_session = self
             .by_lease
             .iter()
@@ -145,9 +154,10 @@ impl Bindings {
 
 #[cfg(test)]
 impl Bindings {
-    /// Checks that both indexes say the same.
+    /// Checks that both indexes agree.
     pub(crate) fn audit(&self) {
         assert_eq!(self.by_lease.len(), self.by_session.len());
+
         for ((key, owner), session) in &self.by_lease {
             assert!(
                 self.by_session.contains(&(*session, key.clone(), owner.clone())),

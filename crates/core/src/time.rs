@@ -1,15 +1,22 @@
-//! Points in time, and lengths. The caller reads the clock.
+//! Points in time, and lengths of leases. The core never reads a clock: the caller passes the time.
 
 use core::num::NonZeroU64;
 
-/// A point on the server's steady clock, in milliseconds. The clock never goes back, and it counts suspend.
+/// A point on the server's steady (monotonic) clock, in milliseconds. The clock also runs while the machine is
+/// suspended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
 
 impl Millis {
     /// The point `ttl` later.
     pub fn after(self, ttl: Ttl) -> Self {
-        Self(self.0.saturating_add(ttl.get()))
+        self.plus(ttl.get())
+    }
+
+    /// The milliseconds since the start of the clock.
+    pub fn get(self) -> u64 {
+        let Self(millis) = self;
+        millis
     }
 
     /// The point `millis` milliseconds later.
@@ -18,25 +25,34 @@ impl Millis {
         Self(start.saturating_add(millis))
     }
 
+    /// The point `millis` milliseconds earlier, or the start of the clock.
+    pub(crate) fn minus(self, millis: u64) -> Self {
+        let Self(start) = self;
+        Self(start.saturating_sub(millis))
+    }
+
     /// The milliseconds since `earlier`; 0 when `earlier` is later.
     pub fn since(self, earlier: Self) -> u64 {
-        self.0.saturating_sub(earlier.0)
+        let (Self(end), Self(start)) = (self, earlier);
+        end.saturating_sub(start)
     }
 }
 
 /// The length of a lease, in milliseconds. It is never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ttl(NonZeroU64);
+pub struct Ttl {
+    millis: NonZeroU64,
+}
 
 impl Ttl {
     /// A length of `millis` milliseconds; `None` for zero.
     pub fn new(millis: u64) -> Option<Self> {
-        NonZeroU64::new(millis).map(Self)
+        NonZeroU64::new(millis).map(|millis| Self { millis })
     }
 
     /// The length in milliseconds.
     pub fn get(self) -> u64 {
-        self.0.get()
+        self.millis.get()
     }
 }
 
@@ -56,12 +72,14 @@ pub struct Offset(pub i64);
 impl Offset {
     /// Wall time, in milliseconds since 1970, of a point on the steady clock.
     pub fn to_wall(self, at: Millis) -> u64 {
-        at.0.saturating_add_signed(self.0)
+        let (Millis(steady), Self(offset)) = (at, self);
+        steady.saturating_add_signed(offset)
     }
 
     /// The point on the steady clock of a wall time.
     pub fn to_steady(self, wall: u64) -> Millis {
-        Millis(wall.saturating_add_signed(self.0.saturating_neg()))
+        let Self(offset) = self;
+        Millis(wall.saturating_add_signed(offset.saturating_neg()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests to hold: one key, or several at once.
+//! Requests for locks: LOCK.ACQUIRE, LOCK.REENTER and LOCK.MACQUIRE.
 
 use super::admission::{Admission, GrantKind};
 use super::state::Engine;
@@ -18,8 +18,9 @@ use smallvec::SmallVec;
 impl<K: Keyspace> Transaction<'_, K> {
     /// Takes the lock of one key, or all locks of several keys, or none of them.
     ///
-    /// A newcomer is granted when the holders admit it and nobody waits for the key. A holder may nest even if others
-    /// wait. Otherwise the request is refused, or queued with `wait`. Several keys can't be shared or nested.
+    /// A new owner is granted when the holders admit it and nobody waits for the key. A holder may take another hold
+    /// even if others wait. Otherwise the request is refused, or with `wait` it is queued. A request for several keys
+    /// is always exclusive, and not reentrant.
     ///
     /// # Errors
     /// A [`Fault`]. Nothing has changed then.
@@ -49,7 +50,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             return Ok(AcquireResult::Repeated);
         }
 
-        // Opening a key may hand off another one of them, so all are opened first.
+        // Opening one key can hand off another one of them, so all are opened before any is checked.
         let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_off_and_open(*name)).collect();
         if self.work_left == 0 && wait.is_none() {
             self.finish_hand_offs(&keys, ask.mode);
@@ -59,8 +60,8 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.show_to_owner(*key, owner);
         }
 
-        let judged = self.judge(names, &keys, owner, ask);
-        match (self.check_quarantine(ask, judged)?, wait) {
+        let admission = self.admission_at_all(names, &keys, owner, ask);
+        match (self.check_quarantine(ask, admission)?, wait) {
             (Admission::Grant(kind), _) => self.grant(&keys, owner, ask, kind).map(AcquireResult::Granted),
             (Admission::Wait, Some(wait)) => {
                 let mailboxes = &self.engine.mailboxes;
@@ -85,25 +86,29 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Judges a newcomer at all keys. An error at any key comes before a refusal at another.
-    fn judge(
+    /// Checks a new request at all its keys. An error at any key takes precedence over a refusal at another.
+    fn admission_at_all(
         &mut self,
         names: &[Key<'_>],
         keys: &[KeyId],
         owner: &[u8],
         ask: &Ask,
     ) -> Result<Admission, Fault> {
-        let mut all = Admission::Grant(GrantKind::New);
+        let mut combined = Admission::Grant(GrantKind::New);
+
         for (name, key) in names.iter().zip(keys) {
             let mut one = self.admission_at(*key, owner, ask)?;
+
             if one == Admission::Grant(GrantKind::New) && self.engine.queues.queue_of(*name).is_some() {
                 one = Admission::Wait;
             }
-            if matches!(all, Admission::Grant(_)) {
-                all = one;
+
+            if matches!(combined, Admission::Grant(_)) {
+                combined = one;
             }
         }
-        Ok(all)
+
+        Ok(combined)
     }
 
     /// The waiting request of this owner for the same keys in the same mode. A different request is an error.
@@ -149,7 +154,7 @@ impl<K: Keyspace> Transaction<'_, K> {
                 && old.holding().iter().map(Owner::as_bytes).eq(caller.holding.iter().copied())
         });
 
-        self.engine.decide(old, Outcome::Replaced);
+        self.engine.complete(old, Outcome::Replaced);
         let new = self.engine.queues.take_over(old, *ask, wait);
         self.engine.queues.set_holding(new, caller.holding);
 

@@ -1,4 +1,4 @@
-//! Whether a request can be granted at one key. Newcomers and waiters are judged alike.
+//! Whether the holders of one key admit a request. The same rules apply to new requests and to waiters.
 
 use crate::lock::{Holds, Lease, Lock, Mode};
 use crate::request::{AcquireKind, Ask, Fault};
@@ -6,9 +6,9 @@ use crate::request::{AcquireKind, Ask, Fault};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Grant(GrantKind),
-    /// Not now: others hold the lock, or wait for it.
+    /// The request must wait: others hold the lock, or wait for it.
     Wait,
-    /// Not later either: the request names a hold above 1, and the owner's lease has ended.
+    /// Waiting would not help: the request names a hold above 1, but the owner's lease has ended.
     Refuse,
 }
 
@@ -23,7 +23,7 @@ pub(super) enum GrantKind {
     Upgrade(Holds),
 }
 
-/// Judges a request by the holders alone. All their leases must run. Who waits for the key does not matter here.
+/// Checks a request against the holders. The caller must have removed the expired leases. Waiters don't matter here.
 pub(super) fn admission(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
     if let Some(lock) = lock
         && let Some(lease) = lock.get(owner)
@@ -33,19 +33,22 @@ pub(super) fn admission(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<
             AcquireKind::Reenter { hold } => nest(lease, lock.len(), ask.mode, hold),
         };
     }
+
     if matches!(ask.kind, AcquireKind::Reenter { hold: Some(hold) } if hold != Holds::ONE) {
         return Ok(Admission::Refuse);
     }
+
     match lock {
         Some(lock) if !lock.admits(ask.mode) => Ok(Admission::Wait),
         _ => Ok(Admission::Grant(GrantKind::New)),
     }
 }
 
-/// Judges a request of a holder: for one more hold, for the same hold again, or for an upgrade.
+/// Checks the request of a holder: for one more hold, for the same hold again, or for an upgrade.
 fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Result<Admission, Fault> {
     let upgrade = mode == Mode::Exclusive && lease.mode != Mode::Exclusive;
     let next = lease.holds.more();
+
     if let Some(hold) = hold
         && Some(hold) != next
     {
@@ -55,6 +58,7 @@ fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Resul
             false => Err(Fault::Hold { has: lease.holds }),
         };
     }
+
     let next = next.ok_or(Fault::HoldsFull)?;
     Ok(match upgrade {
         true if holders == 1 => Admission::Grant(GrantKind::Upgrade(next)),

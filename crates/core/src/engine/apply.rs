@@ -1,4 +1,4 @@
-//! Applies a change of one holder to a lock: a decision of this server, or a record from another.
+//! Applies the change of one holder to a lock. The change is this server's own, or comes in a replicated record.
 
 use super::state::Engine;
 use crate::lock::{Change, Lock};
@@ -8,7 +8,7 @@ use crate::record::Record;
 /// What the caller must do with the key after a change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// Put this lock there. There was none.
+    /// Store this new lock at the key.
     Created(Lock),
     /// Nothing. The lock was changed in place, or did not have to change.
     Changed,
@@ -27,16 +27,18 @@ pub(super) fn apply(lock: Option<&mut Lock>, owner: &[u8], change: Change) -> Ap
         }
         (None, Change::Removed) => {}
     }
+
     Applied::Changed
 }
 
 impl Engine {
-    /// Applies a record from a primary or from the AOF. No setting is checked, no lease ends, and nobody is granted.
+    /// Applies a record from a primary or from the AOF. This checks no setting, expires no lease, and grants no waiter.
     pub fn apply(&mut self, lock: Option<&mut Lock>, record: &Record<'_>) -> Applied {
         self.counter.raise(record.counter);
         if let Change::Set(lease) = record.change {
             self.counter.raise(lease.fence);
         }
+
         apply(lock, record.owner, record.change)
     }
 }

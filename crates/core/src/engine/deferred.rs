@@ -1,5 +1,7 @@
-//! Events that come when nothing may be written: a key is deleted, a connection closes. They leave a note, and the next
-//! transaction works the notes off in their order.
+//! Applies deferred events, such as a deleted key or a closed connection.
+//!
+//! The server reports them in callbacks, which must not write. So the callback only queues a [`DeferredEvent`], and the
+//! next transaction applies the events in their order.
 
 use super::events::DeferredEvent;
 use super::state::{Engine, SLICE};
@@ -14,13 +16,15 @@ use crate::session::Client;
 use alloc::vec::Vec;
 
 impl Engine {
-    /// Takes a note. Queues are freed at once. What needs a look at a key waits for a transaction.
+    /// Queues an event for the next transaction. The queues that it affects are marked at once, since that writes
+    /// nothing.
     pub fn defer(&mut self, event: DeferredEvent) {
         match event {
             DeferredEvent::Key(key) => {
                 if let Some(queue) = self.queues.queue_of(key.as_key()) {
                     self.queues.mark(queue);
                 }
+
                 if self.bindings.of_key(&key).next().is_some() {
                     self.deferred_events.push_back(DeferredEvent::Key(key));
                 }
@@ -36,18 +40,20 @@ impl Engine {
             }
             DeferredEvent::Arrived { key, bindings } => {
                 for (owner, session) in bindings {
-                    // The lock has just left another key, which one of the last notes names. Otherwise the binding is from
-                    // before a failover.
+                    // A binding moves with its lock if a recent event names the old key. Without such an event, the
+                    // lease names a connection from before a failover.
                     let was_bound_at = |event: &DeferredEvent| match event {
                         DeferredEvent::Key(left) => {
                             self.bindings.of(left.as_key(), owner.as_bytes()) == Some(session)
                         }
                         _ => false,
                     };
+
                     if self.deferred_events.iter().rev().any(was_bound_at) {
                         self.bindings.bind(session, key.as_key(), owner.as_bytes());
                     }
                 }
+
                 self.defer(DeferredEvent::Key(key));
             }
             DeferredEvent::Closed(session) if self.bindings.of_session(session).next().is_none() => {}
@@ -63,10 +69,11 @@ impl Engine {
         }
     }
 
-    /// Two databases were swapped. Bindings and notes go with the locks. Waiters stay in their database, where other locks
-    /// are now, so their queues must be looked at.
+    /// Handles SWAPDB. Bindings and deferred events move with their locks. Waiters stay in their database, which has
+    /// other locks now, so their queues are marked.
     pub fn swapped(&mut self, one: Db, other: Db) {
         self.bindings.swap(one, other);
+
         for event in &mut self.deferred_events {
             match event {
                 DeferredEvent::Key(key) | DeferredEvent::Mirror(key) => key.swap(one, other),
@@ -76,14 +83,15 @@ impl Engine {
                 _ => {}
             }
         }
+
         self.queues.mark_all(Some(one));
         self.queues.mark_all(Some(other));
     }
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// Works off the notes about keys within reach. Nobody is granted before all are done: otherwise an upgrade could
-    /// go to a holder whose lease ends with the next note.
+    /// Applies the deferred events whose keys are within reach. No waiter is granted before all are applied: otherwise
+    /// an upgrade could go to a holder whose lease the next event ends.
     pub(super) fn apply_deferred_events(&mut self) {
         for _ in 0..self.engine.deferred_events.len() {
             if let Some(event) = self.engine.deferred_events.pop_front()
@@ -99,7 +107,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.engine.deferred_events.shrink_to(16);
     }
 
-    /// Works off one note. Returns `false` if some of its keys are out of reach.
+    /// Applies one event. Returns `false` if some of its keys are out of reach.
     fn apply_deferred_event(&mut self, event: &DeferredEvent) -> bool {
         match event {
             DeferredEvent::Key(key) | DeferredEvent::Mirror(key) | DeferredEvent::Shorten { key, .. }
@@ -128,6 +136,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             DeferredEvent::Shorten { key, owner, shortening } => self.shorten(key, owner, *shortening),
             DeferredEvent::Name(_) | DeferredEvent::Database(_) | DeferredEvent::Arrived { .. } => {}
         }
+
         true
     }
 
@@ -136,6 +145,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let id = self.keys.open(key.as_key());
         let bindings: Vec<_> =
             self.engine.bindings.of_key(key).map(|(owner, session)| (owner.clone(), session)).collect();
+
         for (owner, session) in bindings {
             let lease = self.keys.find(id).lock().and_then(|lock| lock.get(owner.as_bytes()).copied());
             if lease.is_none_or(|lease| lease.client != Some(session)) {
@@ -148,7 +158,9 @@ impl<K: Keyspace> Transaction<'_, K> {
     fn mirror(&mut self, name: Key<'_>) {
         let key = self.keys.open(name);
         let Ok(Some(lock)) = self.remove_expired(key) else { return };
+
         let last = lock.iter().max_by_key(|(_, lease)| lease.deadline).map(|(owner, _)| owner.clone());
+
         if let Some(owner) = last
             && let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes())
         {
@@ -199,16 +211,18 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.engine.bindings.unbind(self.keys.name(key), owner.as_bytes());
     }
 
-    /// Undoes a grant, if the lease still has its token: takes one hold back, and after an upgrade the exclusive mode.
+    /// Undoes a grant if the lease still has its token: releases one hold, and reverts an upgrade.
     pub(super) fn undo_grant(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
         let key = self.keys.open(name);
         let Ok(Some(mut lease)) = self.lease_at(key, owner) else { return };
         if lease.fence != grant.fence {
             return;
         }
+
         if let Some(limit) = grant.upgraded {
             lease = self.share(key, owner, lease, limit);
         }
+
         self.release_holds(key, owner, lease, lease.holds.less());
     }
 }

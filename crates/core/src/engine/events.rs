@@ -9,20 +9,20 @@ use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// An event that a transaction still has to deal with.
+/// An event that the next transaction applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeferredEvent {
-    /// Another command may have changed what lies at this key.
+    /// Another command may have changed the value of this key.
     Key(KeyBuf),
-    /// The same, in an unknown database.
+    /// Another command may have changed a key of this name, in an unknown database.
     Name(Box<[u8]>),
-    /// The same for all keys of a database, or of all databases.
+    /// Another command may have changed all keys of a database, or of all databases.
     Database(Option<Db>),
-    /// A lock was moved to this key.
+    /// RENAME, MOVE or RESTORE has brought a lock to this key.
     Arrived {
-        /// Where it is now.
+        /// The new key of the lock.
         key: KeyBuf,
-        /// The leases that name a connection.
+        /// The holders whose leases are bound to a connection.
         bindings: Vec<(Owner, Client)>,
     },
     /// Another command has changed the native TTL of this lock.
@@ -54,12 +54,12 @@ pub enum DeferredEvent {
         key: KeyBuf,
         /// The holder.
         owner: Owner,
-        /// The new end.
+        /// The new deadline.
         shortening: Shortening,
     },
 }
 
-/// The end that a renewal has asked for, while the lease keeps its later one.
+/// The earlier deadline that a renewal has requested. The lease keeps its later one until the replicas confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortening {
     pub(super) renewal: WaiterId,

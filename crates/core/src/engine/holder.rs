@@ -1,4 +1,4 @@
-//! Requests of holders about their leases, and of operators about all leases.
+//! Requests about existing leases: renew, release, raise the token, downgrade, and break.
 
 use super::transaction::Transaction;
 use crate::fence::Fence;
@@ -22,8 +22,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.lease_at(key, owner)
     }
 
-    /// Lets a lease end exactly `ttl` from now, and binds it to `client` if that asks for it. `None` when the owner
-    /// holds no running lease: a lease that has ended is never revived.
+    /// Sets a lease to end exactly `ttl` from now, and binds it to `client` if that is a session. Returns `None` if the
+    /// owner has no running lease: an expired lease is never revived.
     ///
     /// # Errors
     /// [`Fault::WrongType`].
@@ -39,13 +39,14 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.late(name, owner, Late::Renewal);
             return Ok(None);
         };
+
         let lease =
             Lease { deadline: self.now.at.after(ttl), client: Client::after(old.client, client), ..old };
         self.write(key, owner, Change::Set(lease), Event::Renewed);
         Ok(Some(lease.fence))
     }
 
-    /// Gives holds back. Returns how many are left; `None` when the owner holds nothing.
+    /// Releases one hold, or all. Returns how many are left; `None` when the owner holds nothing.
     ///
     /// # Errors
     /// [`Fault::WrongType`], and [`Fault::Hold`] when the named hold is neither the last one nor the one before.
@@ -56,26 +57,30 @@ impl<K: Keyspace> Transaction<'_, K> {
         scope: ReleaseScope,
     ) -> Result<Option<u32>, Fault> {
         let key = self.open_for(name, owner);
+
         let queues = &self.engine.queues;
         if scope == ReleaseScope::All
             && let Some(own) = queues.queue_of(name).and_then(|queue| queues.own(owner, queue))
         {
             self.engine.dismiss(own, Outcome::Refused, self.now.at);
         }
+
         let Some(lease) = self.lease_at(key, owner)? else {
             self.late(name, owner, Late::Release);
             return Ok(None);
         };
+
         let left = match scope {
             ReleaseScope::One => lease.holds.less(),
             ReleaseScope::All => None,
             ReleaseScope::Nth(hold) if hold == lease.holds => lease.holds.less(),
-            // This hold was given back before. The command was sent again, and gets the same answer.
+            // This hold was released before. The command is a repeat, and gets the same reply.
             ReleaseScope::Nth(hold) if Some(hold) == lease.holds.more() => {
                 return Ok(Some(lease.holds.get()));
             }
             ReleaseScope::Nth(_) => return Err(Fault::Hold { has: lease.holds }),
         };
+
         self.release_holds(key, owner, lease, left);
         Ok(Some(left.map_or(0, Holds::get)))
     }
@@ -93,15 +98,18 @@ impl<K: Keyspace> Transaction<'_, K> {
     pub fn raise(&mut self, name: Key<'_>, owner: &[u8], token: Fence) -> Result<Option<Fence>, Fault> {
         let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
+
         let ceiling = self.engine.counter.ceiling(self.now.wall_micros);
         if token > ceiling {
             return Err(Fault::Ahead(ceiling));
         }
+
         let fence = old.fence.max(token);
         self.engine.counter.raise(fence);
         if fence != old.fence {
             self.write(key, owner, Change::Set(Lease { fence, ..old }), Event::Fenced);
         }
+
         Ok(Some(fence))
     }
 
@@ -112,6 +120,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     pub fn downgrade(&mut self, name: Key<'_>, owner: &[u8]) -> Result<Option<Fence>, Fault> {
         let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else { return Ok(None) };
+
         self.share(key, owner, old, Limit::NONE);
         Ok(Some(old.fence))
     }
@@ -121,13 +130,14 @@ impl<K: Keyspace> Transaction<'_, K> {
         if old.mode != Mode::Exclusive {
             return old;
         }
+
         let lease = Lease { mode: Mode::Shared(limit), ..old };
         self.write(key, owner, Change::Set(lease), Event::Downgraded);
         lease
     }
 
-    /// Ends all leases, or only that of `owner`, or only those with the token `fence`. Returns how many. `by` is the
-    /// connection that asks for it.
+    /// Ends all leases of a key, or only that of `owner`, or only those with the token `fence`. Returns how many. `by`
+    /// is the connection that sent LOCK.BREAK.
     ///
     /// # Errors
     /// [`Fault::WrongType`].
@@ -140,16 +150,19 @@ impl<K: Keyspace> Transaction<'_, K> {
     ) -> Result<usize, Fault> {
         let key = self.hand_off_and_open(name);
         let Some(lock) = self.remove_expired(key)? else { return Ok(0) };
-        let is_meant = |lease: &Lease| fence.is_none_or(|fence| lease.fence == fence);
+
+        let has_token = |lease: &Lease| fence.is_none_or(|fence| lease.fence == fence);
         let one = owner.and_then(|owner| Some((Owner::checked(owner), *lock.get(owner)?)));
         let all = owner.is_none().then(|| lock.iter().map(|(owner, lease)| (owner.clone(), *lease)));
         let leases: Vec<(Owner, Lease)> =
-            one.into_iter().chain(all.into_iter().flatten()).filter(|(_, lease)| is_meant(lease)).collect();
+            one.into_iter().chain(all.into_iter().flatten()).filter(|(_, lease)| has_token(lease)).collect();
+
         for (owner, lease) in &leases {
             self.write(key, owner.as_bytes(), Change::Removed, Event::Revoked);
             let kind = IncidentKind::Broken { cause: BreakCause::Break, by };
             self.engine.log.add(self.now.at, Incident::of_lease(name, owner, lease, kind));
         }
+
         Ok(leases.len())
     }
 

@@ -1,4 +1,10 @@
 //! Carries out requests, and hands locks off to waiters.
+//!
+//! [`Engine`] (`state.rs`) has all state that is not stored in keys. A [`Transaction`] (`transaction.rs`) combines it
+//! with the keys and the time. The other files each add the methods for one job to these two types.
+//!
+//! Read `transaction.rs` first. Then follow a request through `acquire.rs`, `admission.rs` and `grant.rs`, and a
+//! release through `holder.rs` and `hand_off.rs`.
 
 mod acquire;
 mod admission;

@@ -1,4 +1,4 @@
-//! What deferred work will do to leases, for commands that only look and so can't do that work first.
+//! How the deferred events will change leases. Read-only commands can't apply those events, but must show their effect.
 
 use super::events::DeferredEvent;
 use super::state::Engine;
@@ -8,7 +8,7 @@ use crate::request::Grant;
 use crate::session::Client;
 use alloc::collections::{BTreeMap, BTreeSet};
 
-/// The changes of leases that are decided, and that the next transaction carries out.
+/// The changes of leases that the deferred events will make.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
     closed: BTreeSet<Client>,
@@ -16,7 +16,7 @@ pub struct PendingChanges {
 }
 
 impl Engine {
-    /// The changes of leases that wait for the next transaction.
+    /// Collects the changes of leases that the deferred events will make.
     pub fn pending_changes(&self) -> PendingChanges {
         let mut pending = PendingChanges { closed: self.closed_sessions.clone(), undone: BTreeMap::new() };
 

@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 /// What is left to do for a request when the replicas have confirmed it, or have failed to.
 #[derive(Debug, Default)]
 pub struct Provisional {
-    /// Whether the request has added a hold, which a failure takes back.
+    /// Whether the request has added a hold, which a failure undoes.
     has_added_hold: bool,
     /// The leases that were held before the request, and that it has bound to a connection.
     bound: Vec<(KeyBuf, Owner)>,
@@ -43,9 +43,9 @@ impl Provisional {
 /// The answer to a request for a lock, on a primary that waits for its replicas.
 #[derive(Debug)]
 pub enum Acquired {
-    /// It tells the client of no lock, and may be sent at once.
+    /// The reply does not say that the client has the lock, so it may be sent at once.
     Plain(AcquireResult),
-    /// It is a grant or `HELD`. The request counts as a waiter that has this decision.
+    /// It is a grant or `HELD`. The request counts as a waiter that has this completion.
     Provisional(Completion, Provisional),
 }
 
@@ -150,7 +150,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.renew(name, owner, time_left.map_or(ttl, |time_left| time_left.max(ttl)), client)
     }
 
-    /// A request promises a holder more time. An earlier renewal must not take that away when it is confirmed.
+    /// Prepares a request that extends a lease. It cancels an earlier renewal that would shorten the lease once it is
+    /// confirmed, and remembers a new binding.
     fn extend(
         &mut self,
         name: Key<'_>,
@@ -178,13 +179,13 @@ impl<K: Keyspace> Transaction<'_, K> {
         let key = self.keys.open(name.as_key());
         let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes()) else { return };
 
-        let deadline = shortening.deadline.max(Millis(self.now.at.0 + 1));
+        let deadline = shortening.deadline.max(self.now.at.plus(1));
         if lease.fence == shortening.fence && deadline < lease.deadline {
             self.write(key, owner.as_bytes(), Change::Set(Lease { deadline, ..lease }), Event::Renewed);
         }
     }
 
-    /// Takes back the hold of a grant that has failed, unless its owner has given it back already.
+    /// Undoes the hold of a grant that has failed, unless its owner has released it already.
     pub(super) fn undo_unconfirmed_grant(&mut self, name: Key<'_>, owner: &[u8], grant: Grant) {
         let key = self.keys.open(name);
 
@@ -200,7 +201,8 @@ impl Engine {
         self.queues.new_waiter_id()
     }
 
-    /// Makes the answer to a waiter provisional. `None` if it tells of no lock, and may be sent at once.
+    /// Makes the completion of a waiter provisional. Returns `None` if it is neither a grant nor `HELD`, and may be
+    /// sent at once.
     pub fn make_provisional(
         &self,
         completion: &mut Completion,
@@ -226,15 +228,17 @@ impl Engine {
         })
     }
 
-    /// The replicas have confirmed a request.
+    /// Finishes a request that the replicas have confirmed.
     pub fn confirm(&mut self, provisional: Provisional) {
         for (key, owner, shortening) in provisional.shortened {
             self.defer(DeferredEvent::Shorten { key, owner, shortening });
         }
     }
 
-    /// The replicas have not confirmed a request. `completion` is the answer that it would have got, if it asked for a
-    /// lock. All requests after it must have failed before: their answers may have shown its grant.
+    /// Reverts a request that the replicas have not confirmed. If it asked for a lock, `outcome` replaces the outcome
+    /// in its `completion`.
+    ///
+    /// All later requests must have been reverted first, because their replies could show its grant.
     pub fn fail(&mut self, provisional: Provisional, completion: Option<&mut Completion>, outcome: Outcome) {
         for (key, owner) in &provisional.bound {
             self.bindings.unbind(key.as_key(), owner.as_bytes());

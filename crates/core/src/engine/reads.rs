@@ -1,5 +1,5 @@
-//! What mailboxes do to locks and queues: a read checks grants against their leases, and a mailbox that ends withdraws
-//! its requests. None of this writes to a key, so it is allowed at any time.
+//! Connects mailboxes to locks and queues. A read checks each grant against its lease, and a mailbox that ends
+//! withdraws its requests. None of this writes to a key, so it is allowed at any time.
 
 use super::state::{Engine, SLICE};
 use crate::fence::Fence;
@@ -73,7 +73,7 @@ impl Engine {
         Ok(self.mailboxes.open(user, connection, now))
     }
 
-    /// Puts a decision into the mailbox of its waiter. Returns the decision if the waiter has no mailbox.
+    /// Puts a completion into the mailbox of its waiter. Returns the completion if the waiter has no mailbox.
     pub fn post(&mut self, completion: Completion, now: Millis) -> Option<Completion> {
         self.mailboxes.post(completion, now)
     }
@@ -83,14 +83,14 @@ impl Engine {
     /// # Errors
     /// [`Fault::NoMailbox`] if the mailbox has ended since the read arrived.
     pub fn deliver(&mut self, read: Read, now: Millis, leases: impl Leases) -> Result<Delivery, Fault> {
-        let (entries, cursor) = self.mailboxes.send(read)?;
-        let outcomes = self.outcomes(entries, read, now, leases);
+        let (posted, cursor) = self.mailboxes.send(read)?;
+        let outcomes = self.outcomes(posted, read, now, leases);
 
         Ok(Delivery { cursor, outcomes })
     }
 
-    /// Ends the mailbox of a read that has just begun. The reply has the outcomes that an earlier read has sent, since
-    /// only the client may give those grants back.
+    /// Ends the mailbox of a read that has just begun. The reply repeats the outcomes that an earlier read has sent.
+    /// The client may know those grants, so only the client may release them.
     pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl Leases) -> Delivery {
         let sent = self.mailboxes.remove(read.mailbox);
         self.clean_up_mailboxes(now, SLICE);
@@ -136,7 +136,7 @@ impl Engine {
 
     fn outcomes(
         &mut self,
-        entries: Vec<PostedOutcome>,
+        posted: Vec<PostedOutcome>,
         read: Read,
         now: Millis,
         mut leases: impl Leases,
@@ -145,9 +145,9 @@ impl Engine {
         let mut running =
             |key: Key<'_>, owner: &[u8]| pending.apply(&leases(key, owner)?).filter(|lease| lease.runs(now));
 
-        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut outcomes = Vec::with_capacity(posted.len());
 
-        for PostedOutcome { request, completion } in entries {
+        for PostedOutcome { request, completion } in posted {
             let outcome = match &completion.outcome {
                 Outcome::Granted(grant) => match shortest_lease(&completion, *grant, &mut running) {
                     Some(lease) => DeliveredOutcome::Granted {
@@ -164,7 +164,8 @@ impl Engine {
             };
 
             if outcome == DeliveredOutcome::Fault(Fault::LeaseEnded) {
-                // Of several keys only some may be lost. The others would stay locked for nobody.
+                // The owner may have lost only some of several keys. The others would stay locked without anybody using
+                // them.
                 self.undo_unless_shown(completion);
             } else {
                 self.show_outcome(&completion.outcome);
@@ -200,7 +201,8 @@ pub(super) fn shortest_lease(
     shortest
 }
 
-/// A later request of the owner may have extended the lease, and the replicas may not have that yet.
+/// Limits a lease to the deadline that the replicas have confirmed. A later request of the owner may have extended the
+/// lease, and the replicas may not have that extension yet.
 fn confirmed_part(lease: Lease, completion: &Completion) -> Lease {
     let deadline = completion.confirmed_until.map_or(lease.deadline, |until| until.min(lease.deadline));
     Lease { deadline, ..lease }

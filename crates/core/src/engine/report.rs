@@ -1,4 +1,4 @@
-//! What operators hear of: deadlocks, late requests, leases that somebody else ended.
+//! Statistics and log entries for deadlocks, late requests, and leases that ended without a release.
 
 use super::state::Engine;
 use super::transaction::Transaction;
@@ -12,10 +12,11 @@ use crate::time::Millis;
 use alloc::vec::Vec;
 
 impl Engine {
-    /// A lock has left its key, and no transaction did it: the server expired it, or somebody ended it by these means.
+    /// Reports a lock that was removed outside of a transaction: the server expired it, or another command ended it.
     pub fn removed(&mut self, now: Millis, key: Key<'_>, lock: &Lock, cause: BreakCause) {
         for (owner, lease) in lock.iter() {
             self.holds.add(now.min(lease.deadline).since(lease.since));
+
             if lease.runs(now) {
                 let kind = IncidentKind::Broken { cause, by: None };
                 self.log.add(now, Incident::of_lease(key, owner, lease, kind));
@@ -26,27 +27,33 @@ impl Engine {
         }
     }
 
-    /// Counts and logs the requests that came after the end of a lease. Call it when a transaction is over and
-    /// [`removed`](Self::removed) knows of its keys: the server may have found an expiry first.
+    /// Counts and logs the renewals and releases that came after the end of their leases.
+    ///
+    /// Call it after a transaction, and after [`removed`](Self::removed) for its keys. The server may have noticed the
+    /// expiry only when the transaction opened the key.
     pub fn report_late(&mut self) {
         if self.late.is_empty() {
             return;
         }
+
         for (key, owner, request, at) in core::mem::take(&mut self.late) {
             let Some(ended) = self.log.ended(&key, &owner) else { continue };
+
             match request {
                 Late::Renewal => self.stats.late_renewals += 1,
                 Late::Release => self.stats.late_releases += 1,
             }
+
             let kind = IncidentKind::Late { request, by: at.since(ended.at) };
             let incident = Incident { kind, ..ended.incident.clone() };
             self.log.add(at, incident);
         }
     }
 
-    /// The server took a lock away though a lease in it runs, and it will be put back.
+    /// Reports a lock that the server has evicted or expired too early, and that the module restores.
     pub fn restored(&mut self, now: Millis, key: Key<'_>, lock: &Lock, is_evicted: bool) {
         self.stats.restored += 1;
+
         if let Some((owner, lease)) = lock.iter().next() {
             self.log.add(now, Incident::of_lease(key, owner, lease, IncidentKind::Restored { is_evicted }));
         }
@@ -54,7 +61,7 @@ impl Engine {
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// An owner renews or releases what it does not hold.
+    /// Remembers that an owner has renewed or released a lock that it does not hold.
     pub(super) fn late(&mut self, name: Key<'_>, owner: &[u8], request: Late) {
         if self.engine.log.max_len > 0 {
             self.engine.late.push((name.to_buf(), Owner::checked(owner), request, self.now.at));

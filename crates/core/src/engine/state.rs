@@ -1,4 +1,4 @@
-//! The state of a server's locks that is not in their keys.
+//! The engine: all state of a server's locks that is not stored in their keys.
 
 use super::events::{DeferredEvent, Shortening};
 use crate::deadlock::Detector;
@@ -32,7 +32,7 @@ pub struct Stats {
     pub handoffs: u64,
     /// Leases that ended by a release.
     pub releases: u64,
-    /// Leases that ended by time.
+    /// Leases that expired.
     pub expiries: u64,
     /// Leases that an operator revoked.
     pub revocations: u64,
@@ -40,11 +40,11 @@ pub struct Stats {
     pub closures: u64,
     /// Waits that were refused because of a deadlock.
     pub deadlocks: u64,
-    /// Renewals of leases that had ended lately.
+    /// Renewals that came shortly after their lease had ended.
     pub late_renewals: u64,
-    /// Releases of leases that had ended lately.
+    /// Releases that came shortly after their lease had ended.
     pub late_releases: u64,
-    /// Locks that the server took away, and that were put back.
+    /// Locks that the server evicted or expired too early, and that the module restored.
     pub restored: u64,
 }
 
@@ -60,7 +60,7 @@ impl Stats {
     }
 }
 
-/// The waiters, the bindings between leases and connections, the last fencing token, and what is still to be done.
+/// The waiters, mailboxes and sessions, the last fencing token, and the deferred work.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Engine {
@@ -72,10 +72,10 @@ pub struct Engine {
     pub waits: Durations,
     /// How long the leases ran that have ended.
     pub holds: Durations,
-    /// What went wrong lately.
+    /// The entries of LOCK.LOG.
     pub log: Log,
-    /// The limit for the positions in all queues and the unacknowledged outcomes together, and for the number of
-    /// mailboxes. Requests that wait already stay when it falls.
+    /// The setting `max-waiters`. It limits positions in queues, unacknowledged outcomes, and mailboxes. When it is
+    /// lowered, the requests that already wait stay.
     pub max_waiters: usize,
     /// Until this time new holders are refused, since the server may have lost grants.
     pub quarantine: Option<Millis>,
@@ -96,7 +96,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine whose queues may have this many places together.
+    /// An engine with this setting `max-waiters`.
     pub fn new(max_waiters: usize) -> Self {
         Self { max_waiters, ..Self::default() }
     }
@@ -116,13 +116,13 @@ impl Engine {
         lease.client.filter(|client| client.is_bound() && self.bindings.of(key, owner) == Some(*client))
     }
 
-    /// Takes out the answers to waiters, in the order in which they were decided. Each waiter has one.
+    /// Takes out the completions, in the order in which the waits have ended. Each wait has one.
     pub fn take_completions(&mut self) -> Vec<Completion> {
         core::mem::take(&mut self.completions)
     }
 
-    /// Whether there is something to do at `now` that may need a write: a note, a search for a cycle, a freed queue, or
-    /// a lease that is over and has waiters behind it.
+    /// Whether there is deferred work at `now` that may need a write: an event, a closed session, a deadlock search, or
+    /// a queue to examine.
     pub fn has_work(&self, now: Millis) -> bool {
         !self.deferred_events.is_empty()
             || !self.closed_sessions.is_empty()
@@ -130,7 +130,8 @@ impl Engine {
             || self.queues.must_examine_any(now)
     }
 
-    /// When the next wait, read or mailbox ends, or the next lease that has waiters behind it.
+    /// When the deferred work must run next: a wait, a read or a mailbox times out, a lease with waiters expires, or a
+    /// deadlock search continues.
     pub fn next_due(&self) -> Option<Millis> {
         if self.queues.is_empty() && self.deadlocks.due().is_none() {
             return self.mailboxes.next_due();
@@ -161,24 +162,26 @@ impl Engine {
         self.queues.get(id).map_or(1, |waiter| waiter.queues().len())
     }
 
-    /// Ends one wait with this answer.
+    /// Ends one wait with this outcome.
     pub fn dismiss(&mut self, id: WaiterId, outcome: Outcome, now: Millis) {
-        self.decide(id, outcome);
+        self.complete(id, outcome);
         self.forget(id, now);
     }
 
-    /// Ends one wait without an answer, since its client is gone. Returns whether it still waited.
+    /// Ends one wait without an outcome, because its client is gone. Returns whether it still waited.
     pub fn forget(&mut self, id: WaiterId, now: Millis) -> bool {
         let waited = self.end_wait(id, now, false);
         self.stats.refusals += u64::from(waited);
         waited
     }
 
-    /// Removes a waiter, and notes how long it has waited. Returns whether it still waited.
+    /// Removes a waiter, and records how long it has waited. Returns whether it still waited.
     pub(super) fn end_wait(&mut self, id: WaiterId, now: Millis, is_granted: bool) -> bool {
         let Some(waiter) = self.queues.get(id) else { return false };
+
         let waited = waiter.wait.until.map_or(now, |until| until.min(now)).since(waiter.since);
         self.waits.add(waited);
+
         if self.log.long_wait.is_some_and(|long| long <= waited)
             && let Some(key) = self.queues.keys(id).next()
         {
@@ -192,8 +195,8 @@ impl Engine {
         true
     }
 
-    /// Decides the answer of a waiter that is not granted. It stays in the queue.
-    pub(super) fn decide(&mut self, id: WaiterId, outcome: Outcome) {
+    /// Creates the completion of a waiter that is not granted. This does not remove it from its queues.
+    pub(super) fn complete(&mut self, id: WaiterId, outcome: Outcome) {
         if let Some(waiter) = self.queues.get(id) {
             let kind = waiter.ask.kind;
             self.completions.push(Completion {
@@ -206,12 +209,13 @@ impl Engine {
         }
     }
 
-    /// Ends every wait with this answer, and forgets mailboxes, sessions and notes, since another server decides from now
-    /// on.
+    /// Ends every wait with this outcome, and drops all mailboxes, sessions and deferred work, because this server is
+    /// no longer the primary.
     pub fn step_down(&mut self, outcome: &Outcome, now: Millis) {
         for mailbox in self.mailboxes.ids() {
             self.mailboxes.remove(mailbox);
         }
+
         self.clean_up_mailboxes(now, usize::MAX);
         self.dismiss_all(outcome, now);
 
@@ -223,9 +227,10 @@ impl Engine {
         self.bindings.clear();
     }
 
-    /// Ends every wait with this answer.
+    /// Ends every wait with this outcome.
     pub fn dismiss_all(&mut self, outcome: &Outcome, now: Millis) {
         let ids: Vec<WaiterId> = self.queues.iter().map(|(id, _)| id).collect();
+
         for id in ids {
             self.dismiss(id, outcome.clone(), now);
         }

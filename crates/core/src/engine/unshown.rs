@@ -1,8 +1,8 @@
 //! Hand-offs that no reply has shown yet.
 //!
-//! A waiter may be gone when it is granted. Its lock would then be held for nobody, so the grant is undone. That is safe
-//! only while it is certain that no client knows of the grant. Once any reply has had its token, the lease runs to its
-//! end, even if that reply was lost.
+//! A waiter may be gone when it is granted. Its lock would then be held for nobody, so the grant is undone. That is
+//! safe only while no client can know of the grant. A grant is *shown* as soon as any reply contains its token. After
+//! that the lease runs to its end, even if that reply was lost.
 
 use super::events::DeferredEvent;
 use super::state::Engine;
@@ -12,12 +12,12 @@ use crate::keyspace::{KeyId, Keyspace};
 use crate::request::{Completion, Fault, Outcome};
 
 impl Engine {
-    /// A reply shows the grant with this token. From now on it is never undone.
+    /// Records that a reply contains this token, so its grant is never undone.
     pub fn show(&mut self, fence: Fence) {
         self.unshown.remove(&fence);
     }
 
-    /// A waiter gets this answer.
+    /// Records that a reply contains this outcome.
     pub fn show_outcome(&mut self, outcome: &Outcome) {
         match outcome {
             Outcome::Granted(grant) => self.show(grant.fence),
@@ -26,7 +26,8 @@ impl Engine {
         }
     }
 
-    /// Nobody will get this answer any more. If it is a grant that no reply has shown, the next transaction undoes it.
+    /// Handles a completion that can't be delivered. If it is a grant that no reply has shown, the next transaction
+    /// undoes it.
     pub fn undo_unless_shown(&mut self, completion: Completion) {
         let Completion { outcome: Outcome::Granted(grant), granted: Some((owner, keys)), .. } = completion
         else {
@@ -38,7 +39,7 @@ impl Engine {
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// The owner has sent a request about this key, and the reply may tell it that it holds the lock.
+    /// Counts the owner's grant on this key as shown, because the reply to the owner's request may reveal it.
     pub(super) fn show_to_owner(&mut self, key: KeyId, owner: &[u8]) {
         if self.engine.unshown.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! The holders of one key against a plain map of them.
+//! Compares a lock with a plain map of its holders.
 
 use super::*;
 use proptest::prelude::*;
@@ -73,6 +73,7 @@ proptest! {
         let (owner, limit, deadline) = first;
         let mut lock = Lock::new(Owner::checked(&[owner]), lease(shared(limit), deadline));
         let mut map = BTreeMap::from([(owner, (limit, deadline))]);
+
         for (owner, change) in steps {
             match change {
                 Some((limit, deadline)) => {
@@ -85,21 +86,23 @@ proptest! {
                 }
                 None => {}
             }
+
             let held: Vec<_> = lock.iter().map(|(owner, lease)| (owner.as_bytes()[0], *lease)).collect();
             let expected: Vec<_> =
                 map.iter().map(|(owner, (limit, end))| (*owner, lease(shared(*limit), *end))).collect();
             prop_assert_eq!(held, expected);
             prop_assert_eq!(lock.len(), map.len());
-            prop_assert_eq!(lock.earliest().0, map.values().map(|(_, end)| *end).min().unwrap());
-            prop_assert_eq!(lock.latest().0, map.values().map(|(_, end)| *end).max().unwrap());
+            prop_assert_eq!(lock.earliest().get(), map.values().map(|(_, end)| *end).min().unwrap());
+            prop_assert_eq!(lock.latest().get(), map.values().map(|(_, end)| *end).max().unwrap());
             let least = map.values().map(|(limit, _)| *limit).min().unwrap();
             prop_assert_eq!(lock.limit().get(), Some(least));
             for limit in 1..8 {
                 let fits = map.len() < limit.min(least) as usize;
                 prop_assert_eq!(lock.admits(shared(limit)), fits);
             }
+
             prop_assert!(!lock.admits(Mode::Exclusive));
-            let ended = lock.expired(Millis(now)).map(|(owner, _)| map[&owner.as_bytes()[0]].1);
+            let ended = lock.expired(Millis(now)).map(|(owner, _)| map[&owner.as_bytes()[0]]).map(|(_, end)| end);
             prop_assert_eq!(ended, map.values().map(|(_, end)| *end).filter(|end| *end <= now).min());
         }
     }

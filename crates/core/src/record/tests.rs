@@ -1,4 +1,4 @@
-//! What is encoded comes back, what comes back is encoded the same, and nothing else is accepted.
+//! Encoding and decoding are inverse to each other, and all other bytes are rejected.
 
 use super::*;
 use crate::lock::HOLDS_MAX;
@@ -20,7 +20,7 @@ fn mode() -> impl Strategy<Value = Mode> {
     ]
 }
 
-/// Times far enough from the ends of the number range for any two offsets that are tried, one after the other.
+/// Times that don't overflow when a test applies two offsets to them.
 fn time() -> impl Strategy<Value = Millis> {
     (3_000_000_000_u64..4_000_000_000_000).prop_map(Millis)
 }
@@ -43,11 +43,13 @@ fn lock() -> impl Strategy<Value = Lock> {
         let mut all = holders.into_iter();
         let (first, lease) = all.next().unwrap();
         let mut lock = Lock::new(Owner::checked(&first), lease);
+
         for (owner, lease) in all.filter(|_| lease.mode != Mode::Exclusive) {
             if lease.mode != Mode::Exclusive {
                 lock.set(&owner, lease);
             }
         }
+
         lock
     })
 }
@@ -66,7 +68,7 @@ fn record_bytes() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Some bytes changed, cut off or put in.
+/// Changes, removes or inserts some bytes.
 fn mutated(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0..3_u8), 1..4);
     (bytes, changes).prop_map(|(mut bytes, changes)| {
@@ -78,16 +80,19 @@ fn mutated(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
                 _ => bytes.truncate(at),
             }
         }
+
         bytes
     })
 }
 
 fn first_number(mut number: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
+
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
         number >>= 7;
     }
+
     bytes.push(number as u8);
     bytes
 }
@@ -100,8 +105,12 @@ fn first_holder(owner: &[u8], change: Change) -> Vec<u8> {
             Mode::Exclusive => 0,
             Mode::Shared(limit) => u64::from(limit.get().unwrap_or(0)) + 1,
         };
-        bytes.extend([mode, holds.get().into(), fence.get(), deadline.0, since.0].map(first_number).concat());
+
+        bytes.extend(
+            [mode, holds.get().into(), fence.get(), deadline.get(), since.get()].map(first_number).concat(),
+        );
     }
+
     bytes
 }
 
@@ -135,6 +144,7 @@ fn unsent(bytes: &[u8]) -> Vec<u8> {
     if bytes[0] == VERSION {
         bytes[1..9].fill(0);
     }
+
     bytes
 }
 
@@ -147,6 +157,7 @@ fn accepted_is_canonical(bytes: &[u8]) {
         assert!(lock_in_all_formats(&lock).contains(&unsent(bytes)));
         assert!(lock.len() == 1 || !lock.is_exclusive());
     }
+
     if let Ok(record) = decode_record(bytes, Offset(0)) {
         assert!(record_in_all_formats(&record).contains(&unsent(bytes)));
     }
@@ -176,10 +187,10 @@ proptest! {
     /// The two servers have different steady clocks and different wall clocks.
     #[test]
     fn a_transfer_keeps_the_time_that_is_left(lease in lease(), left in 0..1_000_000_000_u64, arrival in time(), here in offset(), there in offset()) {
-        let lease = Lease { since: Millis(lease.deadline.0 - 2 * left), ..lease };
-        let sending = Timing::transfer(here, Millis(lease.deadline.0 - left));
+        let lease = Lease { since: lease.deadline.minus(2 * left), ..lease };
+        let sending = Timing::transfer(here, lease.deadline.minus(left));
         let receiving = Timing::transfer(there, arrival);
-        let arrived = Lease { deadline: Millis(arrival.0 + 1 + left), since: Millis(arrival.0 + 1 - left), ..lease };
+        let arrived = Lease { deadline: arrival.plus(1 + left), since: arrival.plus(1).minus(left), ..lease };
 
         let bytes = encode_lock(&Lock::new(Owner::checked(b"A"), lease), sending);
         prop_assert_eq!(decode_lock(&bytes, receiving), Ok(Lock::new(Owner::checked(b"A"), arrived)));
@@ -204,9 +215,11 @@ proptest! {
     #[test]
     fn a_lock_of_each_release_is_read_and_fits_one_layout(lock in lock()) {
         let formats = lock_in_all_formats(&lock);
+
         for bytes in &formats {
             prop_assert_eq!(&decode_lock(bytes, Offset(0)).unwrap(), &lock);
         }
+
         prop_assert!(read_lock(in_layout(&formats[0], Layout::Fixed), Offset(0)).is_err());
         prop_assert!(read_lock(in_layout(&formats[1], Layout::Variable), Offset(0)).is_err());
     }
@@ -217,9 +230,11 @@ proptest! {
         let change = lease.map_or(Change::Removed, Change::Set);
         let record = Record { counter: Fence::new(counter).unwrap(), owner: &owner, change };
         let formats = record_in_all_formats(&record);
+
         for bytes in &formats {
             prop_assert_eq!(decode_record(bytes, Offset(0)), Ok(record));
         }
+
         prop_assert!(read_record(in_layout(&formats[0], Layout::Fixed), Offset(0)).is_err());
     }
 
@@ -328,6 +343,7 @@ fn what_no_build_writes_is_refused() {
     let two = |one: (&[u8], u32), other: (&[u8], u32)| {
         refused(&lock_of(&[one, other].map(|(owner, mode)| holder(1, 7, 5, 1, mode, owner))))
     };
+
     let alone = DecodeError::Invalid("mode: an exclusive holder stands alone");
     assert_eq!(two((b"A", 0), (b"B", 1)), alone);
     assert_eq!(two((b"A", 1), (b"B", 0)), alone);

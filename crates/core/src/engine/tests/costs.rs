@@ -1,4 +1,4 @@
-//! What a request costs does not grow with what others do. It is counted, never timed.
+//! The cost of a request does not grow with what others do. These tests count accesses to keys, and measure no time.
 
 use super::memory::{Memory, transact};
 use crate::engine::{Engine, Transaction};
@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::string::String;
 use std::vec::Vec;
 
-/// What was done at the keys: how often one was opened, looked at and asked about, and how many records went out.
+/// How often a key was opened, read and checked for reach, and how many records were replicated.
 type Cost = [usize; 4];
 
 /// A server whose keys have numbers.
@@ -80,7 +80,7 @@ impl Server {
         });
     }
 
-    /// Gives one lock back after the other, in one transaction.
+    /// Releases one lock after the other, in one transaction.
     fn release(&mut self, owner: &str, numbers: Range<usize>) {
         let keys = keys(numbers);
         self.transact(|step| {
@@ -95,6 +95,7 @@ impl Server {
             let memory = &server.memory;
             [memory.opens, memory.finds, memory.asks.get(), memory.told.len()]
         };
+
         let before = count(self);
         step(self);
         let after = count(self);
@@ -122,9 +123,11 @@ fn is_linear(cost: impl Fn(usize) -> Cost) {
 fn renew_beside_leases_of_other_sessions() {
     is_flat(|others| {
         let mut server = Server::new();
+
         for number in 0..=others {
             server.ask(&owner(number), number..number + 1, 1_000, Some(number as u64 + 1), None);
         }
+
         server.cost(|server| server.renew(&owner(0), 0..1))
     });
 }
@@ -147,6 +150,7 @@ fn renew_and_release_many_keys_that_somebody_waits_for() {
         server.wait("B", 0..keys);
         server
     };
+
     is_linear(|keys| server(keys).cost(|server| server.renew("A", 0..keys)));
     is_linear(|keys| {
         let mut server = server(keys);
@@ -159,12 +163,12 @@ fn renew_and_release_many_keys_that_somebody_waits_for() {
 #[test]
 fn wait_for_a_semaphore_among_its_holders_and_waiters() {
     is_flat(|more| {
-        // With one place it is like any other lock.
-        let places = 1 + more;
+        // With one permit it would be like any other lock.
+        let permits = 1 + more;
         let mut server = Server::new();
-        server.mode = Mode::Shared(Limit::new(places as u32).unwrap());
-        (0..places).for_each(|number| server.hold(&owner(number), 0..1));
-        (0..places).for_each(|number| server.wait(&format!("waiter-{number}"), 0..1));
+        server.mode = Mode::Shared(Limit::new(permits as u32).unwrap());
+        (0..permits).for_each(|number| server.hold(&owner(number), 0..1));
+        (0..permits).for_each(|number| server.wait(&format!("waiter-{number}"), 0..1));
         server.cost(|server| server.wait("asker", 0..1))
     });
 }
@@ -189,11 +193,12 @@ fn send_a_waiting_request_for_many_keys_again() {
     });
 }
 
-/// To end a wait writes nothing, so there is nothing to look at.
+/// Ending a wait writes nothing, so it opens no key.
 #[test]
 fn waits_that_end_by_their_timeout() {
     let mut server = Server::new();
     server.hold("A", 0..100);
+
     for number in 0..2_000 {
         let wait = Some(Wait { until: Some(Millis(10)), user: User(0) });
         let key = number % 100;
@@ -202,25 +207,29 @@ fn waits_that_end_by_their_timeout() {
             AcquireResult::Queued(_)
         ));
     }
+
     server.now.at = Millis(10);
     assert!(!server.engine.has_work(server.now.at));
 
     while !server.engine.queues().is_empty() {
         assert_eq!(server.cost(|server| server.engine.hand_off_due(&mut server.memory, server.now)), [0; 4]);
     }
+
     assert_eq!(server.engine.take_completions().len(), 2_000);
 }
 
-/// A request does not pay for what is due at other keys: the alarm does that.
+/// A request does not pay for what is due at other keys. The deferred work does that.
 #[test]
 fn a_request_while_leases_at_other_keys_are_over() {
     is_flat(|others| {
         let mut server = Server::new();
         server.hold("A", 0..1);
+
         for number in 1..=others {
             server.ask(&owner(number), number..number + 1, 10, None, None);
             server.wait(&format!("waiter-{number}"), number..number + 1);
         }
+
         server.now.at = Millis(10);
         let cost = server.cost(|server| server.renew("A", 0..1));
         assert!(server.engine.take_completions().is_empty());
@@ -228,13 +237,14 @@ fn a_request_while_leases_at_other_keys_are_over() {
         while server.engine.has_work(server.now.at) {
             server.engine.hand_off_due(&mut server.memory, server.now);
         }
+
         assert_eq!(server.engine.take_completions().len(), others);
         cost
     });
 }
 
 /// Workers hold permits of a semaphore that has a waiter, and all queue for a lock whose holder waits for a third one.
-/// A search that walked their queue would give up before it has looked at the third key.
+/// The search must not walk their queue.
 #[test]
 fn queue_with_a_permit_behind_a_holder_that_waits() {
     let (semaphore, lock, third) = (0..1, 1..2, 2..3);

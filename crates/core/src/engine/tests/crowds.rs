@@ -1,4 +1,4 @@
-//! A crowd costs no more than it has to: what is done for one holder or waiter looks at that one only.
+//! Locks with thousands of holders or waiters: the work for one of them does not touch the others.
 
 use super::memory::{Memory, transact};
 use crate::engine::Engine;
@@ -77,24 +77,27 @@ fn name(number: usize) -> String {
 fn semaphore(holders: usize) -> Crowd {
     let mut crowd = Crowd::new();
     let mode = Mode::Shared(Limit::new(20_000).unwrap());
+
     for number in 0..holders {
-        crowd.now.at.0 += 1;
+        crowd.now.at = crowd.now.at.plus(1);
         assert!(matches!(
             crowd.ask(&name(number), mode, AcquireKind::Acquire, false),
             Ok(AcquireResult::Granted(_))
         ));
     }
+
     crowd
 }
 
-/// Grants, renews, re-enters and releases in the middle of a crowd: the costs of each, and the time of the quickest
-/// round, which a busy machine does not shorten.
+/// Grants, renews, re-enters and releases among many holders. Returns the cost of each, and the time of the quickest
+/// round, which is the least affected by a busy machine.
 fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
     let mut crowd = semaphore(holders);
     let mode = Mode::Shared(Limit::NONE);
     let middle = name(holders / 2);
     let mut costs = Vec::new();
     let mut quickest = Duration::MAX;
+
     for round in 0..250 {
         let start = Instant::now();
         let steps: [&mut dyn FnMut(&mut Crowd); 5] = [
@@ -119,9 +122,11 @@ fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
             &mut |crowd| assert_eq!(crowd.release("new"), Some(0)),
         ];
         costs.clear();
+
         for step in steps {
             costs.push(crowd.cost(step));
         }
+
         quickest = quickest.min(start.elapsed());
     }
     (costs, quickest)
@@ -136,7 +141,7 @@ fn a_semaphore_of_ten_thousand_works_like_one_of_ten() {
         many.iter().all(|(finds, told)| *finds <= 6 && *told == 1),
         "only its own record travels: {many:?}"
     );
-    // A step that walked over the crowd would take hundreds of times as long.
+    // A step that walked over all holders would take hundreds of times as long.
     assert!(long < short * 30, "{short:?} among ten, {long:?} among ten thousand");
 }
 
@@ -147,16 +152,20 @@ fn ten_thousand_holders_end_one_by_one() {
         crowd.ask("writer", Mode::Exclusive, AcquireKind::Acquire, true),
         Ok(AcquireResult::Queued(_))
     ));
+
     for _ in 0..100 {
         crowd.now.at = crowd.engine.queues().next_due().unwrap();
         let now = crowd.now;
         let (_, told) = crowd.cost(|crowd| crowd.engine.hand_off_due(&mut crowd.memory, now));
         assert_eq!(told, 1);
     }
-    crowd.now.at.0 += TTL;
+
+    crowd.now.at = crowd.now.at.plus(TTL);
+
     while crowd.engine.has_work(crowd.now.at) {
         crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
     }
+
     let effects = crowd.engine.take_completions();
     assert!(matches!(effects[..], [Completion { outcome: Outcome::Granted(_), .. }]));
     assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);
@@ -167,12 +176,14 @@ fn a_second_upgrader_is_found_in_any_crowd() {
     let mut crowd = semaphore(20_000);
     let upgrade = AcquireKind::Reenter { hold: None };
     assert!(matches!(crowd.ask(&name(7), Mode::Exclusive, upgrade, true), Ok(AcquireResult::Queued(_))));
+
     for number in 20_000..30_000 {
         assert!(matches!(
             crowd.ask(&name(number), Mode::Exclusive, upgrade, true),
             Ok(AcquireResult::Queued(_))
         ));
     }
+
     let second = crowd.ask(&name(8), Mode::Exclusive, upgrade, true);
     let Err(Fault::Deadlock(cycle)) = second else { panic!("{second:?}") };
     assert_eq!(cycle.len(), 2);
@@ -185,13 +196,16 @@ fn hand_off(waiters: usize) -> (usize, usize) {
         crowd.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
         Ok(AcquireResult::Granted(_))
     ));
+
     for number in 0..waiters {
-        let queued = crowd.cost(|crowd| {
+        let (opens, _) = crowd.cost(|crowd| {
             let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
             assert!(matches!(asked, Ok(AcquireResult::Queued(_))));
         });
-        assert!(queued.0 <= 8, "to queue behind {number} looks at {queued:?}");
+
+        assert!(opens <= 8, "to queue behind {number} opens {opens} keys");
     }
+
     let cost = crowd.cost(|crowd| assert_eq!(crowd.release("holder"), Some(0)));
     assert_eq!(crowd.engine.take_completions().len(), 1);
     crowd.engine.queues.audit();
@@ -211,18 +225,22 @@ fn waiters_leave_from_anywhere_in_a_long_queue() {
         Ok(AcquireResult::Granted(_))
     ));
     let mut ids = Vec::new();
+
     for number in 0..10_000 {
         let Ok(AcquireResult::Queued(id)) =
             crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true)
         else {
             panic!("not queued");
         };
+
         ids.push(id);
     }
+
     for id in ids.iter().skip(1).step_by(2).rev() {
         assert!(crowd.engine.forget(*id, crowd.now.at));
         assert!(crowd.engine.queues().get(*id).is_none());
     }
+
     crowd.engine.queues.audit();
     let left: Vec<_> = crowd.engine.queues().waiters(KEY).map(|(id, _)| id).collect();
     assert_eq!(left, ids.iter().copied().step_by(2).collect::<Vec<_>>());
@@ -236,13 +254,16 @@ fn queue_behind(keys: &[Key<'_>]) -> Duration {
     let held = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
         step.acquire(keys, b"holder", &ask, None)
     });
+
     assert!(matches!(held, Ok(AcquireResult::Granted(_))));
     let wait = Some(Wait { until: None, user: User(0) });
     let queued = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
         step.acquire(keys, b"first", &ask, wait)
     });
+
     assert!(matches!(queued, Ok(AcquireResult::Queued(_))));
     let mut quickest = Duration::MAX;
+
     for number in 0..5_000 {
         let start = Instant::now();
         let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
@@ -251,10 +272,11 @@ fn queue_behind(keys: &[Key<'_>]) -> Duration {
             quickest = quickest.min(start.elapsed());
         }
     }
+
     quickest
 }
 
-/// Only a search that walked over the queue each time would feel how long it is: a hundred times and more.
+/// A search that walked the queue for each request would take at least a hundred times as long.
 #[test]
 fn to_queue_behind_thousands_costs_no_more_when_one_of_them_waits_for_several_keys() {
     let plain = queue_behind(&[KEY]);
@@ -294,9 +316,11 @@ impl Workers {
     /// Gives each worker a shared hold on a key that a writer waits for.
     fn with_permits(count: usize) -> Self {
         let mut workers = Self::new();
+
         for number in 0..count {
             workers.request(&name(number), &["tickets"], Mode::Shared(Limit::NONE));
         }
+
         workers.request("writer", &["tickets"], Mode::Exclusive);
         workers
     }
@@ -318,6 +342,7 @@ fn the_search_costs_the_same_behind_many_waiters_for_several_keys() {
 fn the_search_costs_the_same_beside_many_shared_locks_with_waiters() {
     let last_cost = |count: usize| {
         let mut workers = Workers::new();
+
         for number in 0..count {
             let key = format!("shared-{number}");
             workers.request("reader", &[&key], Mode::Shared(Limit::NONE));
@@ -346,7 +371,8 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
     assert_eq!(last_cost(100), last_cost(1_000));
 }
 
-/// Two owners that wait for each other, one of them at the end of so long a queue: what the closing one is told.
+/// Two owners wait for each other, one of them at the end of a queue of this length. Returns the reply to the request
+/// that closes the cycle.
 fn close_a_cycle_through(waiters: usize) -> (Crowd, Result<AcquireResult, Fault>) {
     let mut crowd = Crowd::new();
     let other = Key { db: Db(0), name: b"other" };
@@ -358,11 +384,14 @@ fn close_a_cycle_through(waiters: usize) -> (Crowd, Result<AcquireResult, Fault>
             step.acquire(&[key], owner.as_bytes(), &ask, wait)
         })
     };
+
     assert!(matches!(ask(&mut crowd, "A", KEY, false), Ok(AcquireResult::Granted(_))));
     assert!(matches!(ask(&mut crowd, "B", other, false), Ok(AcquireResult::Granted(_))));
+
     for number in 0..waiters {
         assert!(matches!(ask(&mut crowd, &name(number), KEY, true), Ok(AcquireResult::Queued(_))));
     }
+
     assert!(matches!(ask(&mut crowd, "B", KEY, true), Ok(AcquireResult::Queued(_))));
 
     let closing = ask(&mut crowd, "A", other, true);
@@ -389,8 +418,10 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
             step.acquire(&[key], owner.as_bytes(), &ask, wait)
         })
     };
+
     assert!(matches!(take("A", other, None), Ok(AcquireResult::Granted(_))));
     assert!(matches!(take(&name(7), other, wait), Ok(AcquireResult::Queued(_))));
+
     for number in 9_000..18_000 {
         assert!(matches!(take(&name(number), KEY, wait), Ok(AcquireResult::Queued(_))));
     }

@@ -1,5 +1,5 @@
-//! Ten thousand histories of owners that get into one another's way: every deadlock is told to exactly one of
-//! them, at once, and nobody is told of one that is none.
+//! Random histories of competing owners. Every deadlock is reported at once to exactly one of them, and nothing else is
+//! reported as a deadlock.
 
 use super::memory::{Memory, transact};
 use super::model::{Model, Said, Why};
@@ -20,20 +20,20 @@ use std::vec::Vec;
 
 const NOW: Now = Now { at: Millis(1), wall_micros: 1 };
 
-/// What the owners do, and what must come of it. No time passes, so only releases free anything.
+/// The engine and the model of one history. No time passes, so only releases free a lock.
 struct History {
     engine: Engine,
     memory: Memory,
     model: Model,
     waiters: BTreeMap<WaiterId, usize>,
-    /// How long the cycles were that were told.
+    /// The lengths of the reported cycles.
     cycles: Vec<usize>,
 }
 
 impl History {
     fn new() -> Self {
         let mut model = Model::new(1_000);
-        model.now = NOW.at.0;
+        model.now = NOW.at.get();
         Self {
             engine: Engine::new(1_000),
             memory: Memory::default(),
@@ -47,7 +47,7 @@ impl History {
         self.model.queue.iter().any(|waiting| waiting.wish.owner == owner)
     }
 
-    /// Asks, and checks the answer against every way in which the others could get on.
+    /// Sends a request, and checks its reply against every order in which the others could continue.
     fn ask(&mut self, wish: &Wish) {
         let name = [b'A' + wish.owner];
         let keys: Vec<Key<'_>> = wish.keys.iter().map(|number| key(*number)).collect();
@@ -61,11 +61,13 @@ impl History {
                 AcquireKind::Acquire
             },
         };
+
         let wait = wish.wait.map(|_| Wait { until: None, user: User(0) });
         let got =
             transact(&mut self.engine, &mut self.memory, NOW, |step| step.acquire(&keys, &name, &ask, wait));
         let before = self.model.clone();
         let said = self.model.ask(wish);
+
         match (&got, &said) {
             (Ok(AcquireResult::Granted(_)), Said::Granted { .. })
             | (Ok(AcquireResult::Refused), Said::Refused) => {}
@@ -86,12 +88,14 @@ impl History {
             (Err(fault), Said::Wrong(_)) => assert!(!matches!(fault, Fault::Deadlock(_)), "{fault:?}"),
             _ => panic!("{wish:?}: the engine says {got:?}, the model {said:?}"),
         }
+
         self.settle();
     }
 
-    /// Gives everything back that an owner holds.
+    /// Releases all locks of an owner.
     fn release_all(&mut self, owner: u8) {
         let keys: Vec<u8> = self.model.holders.iter().filter(|h| h.owner == owner).map(|h| h.key).collect();
+
         for number in keys {
             let name = [b'A' + owner];
             let left = transact(&mut self.engine, &mut self.memory, NOW, |step| {
@@ -102,12 +106,14 @@ impl History {
             self.model.release(number, owner, Part::All);
             self.model.serve();
         }
+
         self.settle();
     }
 
     fn settle(&mut self) {
         self.model.serve();
         let mut told: BTreeMap<usize, Said> = self.model.told.drain(..).collect();
+
         for Completion { waiter, outcome, .. } in self.engine.take_completions() {
             let id = self.waiters.remove(&waiter).expect("a second answer");
             let said = told.remove(&id);
@@ -118,11 +124,12 @@ impl History {
                 _ => panic!("the engine told {outcome:?}, the model {said:?}"),
             }
         }
+
         assert!(told.is_empty(), "{told:?}");
         self.engine.queues.audit();
     }
 
-    /// Everyone who runs gives back what it has, until nobody waits.
+    /// Every owner that does not wait releases its locks, until nobody waits.
     fn end(mut self, random: &mut Random) -> Vec<usize> {
         while !self.waiters.is_empty() {
             let free = (0..8).filter(|owner| !self.is_waiting(*owner));
@@ -131,18 +138,20 @@ impl History {
             assert!(!free.is_empty(), "everybody waits");
             self.release_all(free[usize::from(random.below(free.len() as u8))]);
         }
+
         self.cycles
     }
 }
 
-/// Whether there is any order in which those who run can give back what they have, so that in the end nobody waits:
-/// every order is tried.
+/// Whether the owners that don't wait can release their locks in some order, so that in the end nobody waits. It tries
+/// every order.
 fn can_end_well(model: &Model) -> bool {
     let mut world = model.clone();
     world.serve();
     if world.queue.is_empty() {
         return true;
     }
+
     let waits = |owner: u8| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
     let owners: BTreeSet<u8> = world.holders.iter().map(|holder| holder.owner).collect();
     owners.into_iter().filter(|owner| !waits(*owner)).any(|owner| {
@@ -152,10 +161,10 @@ fn can_end_well(model: &Model) -> bool {
     })
 }
 
-/// How rich the requests of a history are.
+/// Which kinds of request a history has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Style {
-    /// One key at a time, alone.
+    /// Exclusive requests for one key.
     Plain,
     /// Shared modes, limits, upgrades, several keys at once, and owners with several requests.
     Rich,
@@ -175,6 +184,7 @@ fn wish(random: &mut Random, style: Style, owner: u8, keys: u8) -> Wish {
             (kind, nests) = (Kind::Alone, None);
         }
     }
+
     let wait = (!random.one_in(6)).then_some(None);
     Wish { owner, keys: names, kind, ttl: 1_000, wait, session: None, nests }
 }
@@ -182,23 +192,27 @@ fn wish(random: &mut Random, style: Style, owner: u8, keys: u8) -> Wish {
 fn live(number: u64, style: Style) -> Vec<usize> {
     let mut random = Random::new(number);
     let (owners, mut keys) = (2 + random.below(4), 2 + random.below(4));
-    // Every third is about as many keys as owners, each begins with its own, and mostly asks for the next one's:
-    // so long cycles come about.
+    // In every third history, each owner begins with its own key and mostly asks for the next owner's. That makes long
+    // cycles.
     let ring = number.is_multiple_of(3);
     if ring {
         keys = owners;
     }
+
     let mut history = History::new();
+
     for owner in (0..owners).filter(|_| ring) {
         let own = Wish { wait: None, keys: vec![owner], ..wish(&mut random, Style::Plain, owner, keys) };
         history.ask(&own);
     }
+
     for _ in 0..24 {
         let owner = random.below(owners);
-        // One thread of work, except that now and then one has a second connection.
+        // An owner usually waits for one request at a time, but sometimes it uses a second connection.
         if history.is_waiting(owner) && !(style == Style::Rich && random.one_in(4)) {
             continue;
         }
+
         if random.one_in(6) {
             history.release_all(owner);
         } else {
@@ -206,20 +220,25 @@ fn live(number: u64, style: Style) -> Vec<usize> {
             if ring && wish.keys.len() == 1 && !random.one_in(4) {
                 wish.keys = vec![(owner + 1) % keys];
             }
+
             history.ask(&wish);
         }
     }
+
     history.end(&mut random)
 }
 
 fn live_many(style: Style, histories: u64) {
     let mut by_length = BTreeMap::<usize, usize>::new();
+
     for number in 0..histories * u64::from(depth()) {
         for length in live(number, style) {
             *by_length.entry(length).or_default() += 1;
         }
     }
+
     println!("{style:?}: {histories} histories, cycles by length: {by_length:?}");
+
     for length in 2..=5 {
         assert!(by_length.get(&length).is_some_and(|count| *count >= 5), "too few cycles of {length}");
     }
@@ -235,7 +254,7 @@ fn ten_thousand_histories_with_modes_limits_upgrades_and_several_keys() {
     live_many(Style::Rich, 10_000);
 }
 
-/// Each owner holds its own key and asks for the next one's, in any order: the last to ask is told, nobody else.
+/// Each owner holds its own key and asks for the next one's, in any order. Only the last request gets `DEADLOCK`.
 #[test]
 fn whoever_closes_a_cycle_is_told_and_nobody_else() {
     for number in 0..1_000 {
@@ -251,15 +270,19 @@ fn whoever_closes_a_cycle_is_told_and_nobody_else() {
             session: None,
             nests: None,
         };
+
         for owner in 0..count {
             history.ask(&hold(owner, owner));
         }
+
         let order = random.order(count);
+
         for (asked, owner) in order.iter().enumerate() {
             assert_eq!(history.cycles, [], "told too early");
             history.ask(&hold(*owner, (owner + 1) % count));
             assert_eq!(history.waiters.len(), (asked + 1).min(order.len() - 1));
         }
+
         assert_eq!(history.cycles, [usize::from(count)]);
         history.end(&mut random);
     }

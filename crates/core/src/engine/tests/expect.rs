@@ -1,4 +1,4 @@
-//! What came of a story beside what it says, as a comparison or written into its source.
+//! Compares the results of a story with the expected ones, or writes them into its source file.
 
 use std::format;
 use std::panic::Location;
@@ -7,7 +7,7 @@ use std::string::{String, ToString};
 use std::sync::{Mutex, PoisonError};
 use std::vec::Vec;
 
-/// Tests run side by side, and several stories stand in one file.
+/// Tests run in parallel, and one file has several stories.
 static SOURCES: Mutex<()> = Mutex::new(());
 
 /// Whether the stories are to be rewritten: `UPDATE_EXPECT=1`.
@@ -30,7 +30,7 @@ pub(super) fn update(place: &Location<'_>, story: &str, outcomes: &[String]) {
     }
 }
 
-/// The lines of a story. Where something else came of a step, `-` is what the story says and `+` what happened.
+/// The lines of a story as a diff: `-` is the expected result, and `+` the actual one.
 pub(super) fn compare(story: &str, outcomes: &[String]) -> String {
     let actual = rewrite(story, outcomes);
     let lines = story.lines().zip(actual.lines()).map(|(old, new)| (old.trim(), new.trim()));
@@ -60,11 +60,12 @@ fn rewrite(story: &str, outcomes: &[String]) -> String {
             format!("{indent}{step:<column$}-> {outcome}")
         }
     });
+
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Where the arrows stand: where they are if the longest step fits before them, else at the next tab stop of the
-/// source, in which a story begins in column 9.
+/// The column of the arrows. It stays if the longest step fits before it. Otherwise it is the next tab stop of the
+/// source file, in which a story begins in column 9.
 fn column(story: &str, longest: usize) -> usize {
     let now = story.lines().find_map(|line| line.trim_start().find("->"));
     now.filter(|column| *column > longest).unwrap_or_else(|| (longest + 11).next_multiple_of(4) - 9)

@@ -1,11 +1,11 @@
-//! The life of a small world, read from any bytes: a fuzzer makes them up, and learns which of them lead somewhere new.
+//! A test scenario that is decoded from arbitrary bytes, so that a fuzzer can generate it.
 
 use super::op::{ANY, Kind, Op, Part, Token, Wish};
 use super::world::World;
 use std::fmt;
 use std::vec::Vec;
 
-/// A world, and the steps that it is taken through, each against the model.
+/// The rules of a world and its steps. Each step is compared with the model.
 pub struct Life {
     rules: Rules,
     steps: Vec<Op>,
@@ -19,14 +19,14 @@ impl fmt::Debug for Life {
     }
 }
 
-/// What may happen in a world. The model can't tell everything about all of it at once; `properties.rs` says why.
+/// Which steps a scenario may have. The model can't predict all combinations; `properties.rs` says why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rules {
     /// Requests for one key each.
     Single,
-    /// Requests for several keys, too. The alarm goes off after each step.
+    /// Requests for several keys, too. The deferred work runs after each step.
     Several,
-    /// The same, with three places in all queues.
+    /// The same, with `max-waiters` set to 3.
     Short,
     /// Requests for one key each, and locks that move to other keys.
     Moving,
@@ -35,13 +35,13 @@ enum Rules {
 }
 
 impl Life {
-    /// Reads a life. Any bytes are one.
+    /// Decodes a scenario. All bytes are valid.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Self {
-        let mut bytes = Bytes(bytes);
+        let mut bytes = Bytes { rest: bytes };
         let rules = [Rules::Single, Rules::Several, Rules::Short, Rules::Moving, Rules::Clustered];
         let rules = rules[bytes.below(5)];
-        let steps = core::iter::from_fn(|| (!bytes.0.is_empty()).then(|| bytes.step(rules))).take(200);
+        let steps = core::iter::from_fn(|| (!bytes.rest.is_empty()).then(|| bytes.step(rules))).take(200);
         Self { rules, steps: steps.collect() }
     }
 
@@ -52,12 +52,14 @@ impl Life {
     pub fn play(&self) {
         let mut world = World::new(if self.rules == Rules::Short { 3 } else { 1_000 });
         world.clustered = self.rules == Rules::Clustered;
+
         for step in &self.steps {
             world.step(step);
             if matches!(self.rules, Rules::Several | Rules::Short) {
                 world.step(&Op::Drain);
             }
         }
+
         if !matches!(self.rules, Rules::Short | Rules::Moving) {
             assert_eq!(world.model.stuck(), [], "somebody waits for ever");
         }
@@ -65,12 +67,14 @@ impl Life {
 }
 
 /// The bytes that were not read yet. Behind their end come zeros.
-struct Bytes<'a>(&'a [u8]);
+struct Bytes<'a> {
+    rest: &'a [u8],
+}
 
 impl Bytes<'_> {
     fn next(&mut self) -> u8 {
-        let Some((first, rest)) = self.0.split_first() else { return 0 };
-        self.0 = rest;
+        let Some((first, rest)) = self.rest.split_first() else { return 0 };
+        self.rest = rest;
         *first
     }
 
@@ -100,6 +104,7 @@ impl Bytes<'_> {
 
     fn step(&mut self, rules: Rules) -> Op {
         let is_several = matches!(rules, Rules::Several | Rules::Short);
+
         match self.next() % 32 {
             0..=5 => Op::Ask(self.wish()),
             6..=8 if is_several => Op::Ask(self.wish_for_several()),
@@ -136,16 +141,18 @@ impl Bytes<'_> {
             4 | 5 => Kind::Together(ANY),
             limit => Kind::Together(u32::from(limit) - 4),
         };
+
         let nests = match self.next() % 8 {
             0..=2 => None,
             3..=5 => Some(None),
             _ => Some(Some(self.hold())),
         };
+
         let (ttl, wait, session) = (1 + self.millis(), self.wait(), self.session());
         Wish { owner, keys, kind, ttl, wait, session, nests }
     }
 
-    /// Several keys are always asked for alone, as LOCK.MACQUIRE does.
+    /// A request for several keys is always exclusive, as in LOCK.MACQUIRE.
     fn wish_for_several(&mut self) -> Wish {
         let keys = [&[0, 1][..], &[1, 0], &[0, 2], &[2, 1], &[0, 1, 2], &[2, 1, 0]][self.below(6)].into();
         let (owner, ttl, wait, session) = (self.owner(), 1 + self.millis(), self.wait(), self.session());

@@ -92,7 +92,7 @@ impl Server {
     }
 
     fn pass(&mut self, millis: u64) {
-        self.now.0 += millis;
+        self.now = self.now.plus(millis);
         self.drain();
     }
 
@@ -211,9 +211,11 @@ fn a_reply_has_a_bounded_number_of_outcomes() {
     let mailbox = server.open();
     let shared = Mode::Shared(crate::lock::Limit::NONE);
     server.ask("A", Mode::Exclusive, mailbox, 1).unwrap();
+
     for number in 0..=OUTCOMES_MAX as u64 {
         server.ask(&format!("reader-{number}"), shared, mailbox, 2 + number).unwrap();
     }
+
     server.release("A");
 
     let first = server.read(mailbox, 0).unwrap();
@@ -271,6 +273,7 @@ fn mailboxes_that_nobody_reads_stop_at_twice_the_limit() {
 
     for _ in 0..5 {
         let unread = server.open();
+
         for request in 0..10 {
             _ = server.ask("B", Mode::Exclusive, unread, request);
             server.release("B");
@@ -426,9 +429,7 @@ impl World {
                 self.network.push(Message::AcquireResult { process, request, answer, sent });
             }
             Message::AcquireResult { process, request, answer, sent } => match answer {
-                Ok(AcquireResult::Granted(_)) => {
-                    self.end_request(process, request, Some(Millis(sent.0 + TTL)))
-                }
+                Ok(AcquireResult::Granted(_)) => self.end_request(process, request, Some(sent.plus(TTL))),
                 Ok(AcquireResult::Queued(_) | AcquireResult::Repeated) | Err(Fault::NoMailbox) => {}
                 other => panic!("{other:?}"),
             },
@@ -455,7 +456,7 @@ impl World {
 
                 for (RequestId(request), outcome) in delivery.outcomes {
                     let deadline = match outcome {
-                        DeliveredOutcome::Granted { lease, .. } => Some(Millis(sent.0 + lease)),
+                        DeliveredOutcome::Granted { lease, .. } => Some(sent.plus(lease)),
                         _ => None,
                     };
                     self.end_request(process, request, deadline);
@@ -473,6 +474,7 @@ impl World {
         };
 
         tasks[task].deadline = deadline.filter(|deadline| *deadline > self.server.now);
+
         match tasks[task].deadline {
             Some(_) => self.grants += 1,
             None => self.ask(process, task),

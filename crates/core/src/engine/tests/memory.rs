@@ -1,4 +1,4 @@
-//! Keys in memory, with everything that was told about them.
+//! A keyspace in memory. It keeps all records, and counts the accesses.
 
 use crate::engine::{Applied, DeferredEvent, Engine, Transaction};
 use crate::fence::Fence;
@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::vec::Vec;
 
-/// What lies at a key.
+/// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Lock(Lock),
@@ -24,7 +24,7 @@ pub(super) enum Content {
     Elsewhere,
 }
 
-/// One thing told to the world.
+/// One change that would be replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Told {
     pub(super) key: KeyBuf,
@@ -44,9 +44,9 @@ pub(super) struct Memory {
     ids: BTreeMap<KeyBuf, KeyId>,
     /// How often a key was looked up.
     pub(super) opens: usize,
-    /// How often somebody looked at what lies at a key.
+    /// How often the value of a key was read.
     pub(super) finds: usize,
-    /// How often somebody asked whether a key is within reach, as is done for each queue that is to be looked at.
+    /// How often the engine asked whether a key is within reach. It does so for each queue that it examines.
     pub(super) asks: Cell<usize>,
     /// The first letter of the keys that are beyond reach.
     pub(super) far: Option<u8>,
@@ -64,7 +64,7 @@ impl Memory {
         }
     }
 
-    /// What the shell notes of a lock that has come to this key.
+    /// The event that the module queues when a lock has moved to this key.
     pub(super) fn arrived(&self, key: Key<'_>) -> DeferredEvent {
         let leases = self.lock(key).into_iter().flat_map(Lock::iter);
         let bindings = leases
@@ -82,6 +82,7 @@ impl Memory {
             None => None,
             Some(other) => panic!("a record for {other:?}"),
         };
+
         match engine.apply(lock, record) {
             Applied::Created(lock) => drop(self.slots.insert(key.to_buf(), Content::Lock(lock))),
             Applied::Changed => {}
@@ -112,7 +113,7 @@ impl Memory {
     }
 }
 
-/// Asks for one thing, in a transaction of its own.
+/// Runs one request in a transaction of its own.
 pub(super) fn transact<T>(
     engine: &mut Engine,
     memory: &mut Memory,
@@ -144,16 +145,18 @@ impl Keyspace for Memory {
         if id == next {
             self.open.push(key);
         }
+
         id
     }
 
-    fn name(&self, key: KeyId) -> Key<'_> {
-        self.open[key.0].as_key()
+    fn name(&self, KeyId(index): KeyId) -> Key<'_> {
+        self.open[index].as_key()
     }
 
-    fn find(&mut self, key: KeyId) -> Found<'_> {
+    fn find(&mut self, KeyId(index): KeyId) -> Found<'_> {
         self.finds += 1;
-        match self.slots.get_mut(&self.open[key.0]) {
+
+        match self.slots.get_mut(&self.open[index]) {
             None => Found::Nothing,
             Some(Content::Lock(lock)) => Found::Lock(lock),
             Some(Content::Other) => Found::OtherType,
@@ -162,23 +165,25 @@ impl Keyspace for Memory {
         }
     }
 
-    fn create(&mut self, key: KeyId, lock: Lock) {
-        let before = self.slots.insert(self.open[key.0].clone(), Content::Lock(lock));
+    fn create(&mut self, KeyId(index): KeyId, lock: Lock) {
+        let before = self.slots.insert(self.open[index].clone(), Content::Lock(lock));
         assert_eq!(before, None, "a lock was put where something was");
     }
 
-    fn free(&mut self, key: KeyId) {
-        let before = self.slots.remove(&self.open[key.0]);
+    fn free(&mut self, KeyId(index): KeyId) {
+        let before = self.slots.remove(&self.open[index]);
         assert!(matches!(before, Some(Content::Lock(_))), "a lock was dropped where none was: {before:?}");
     }
 
-    fn record(&mut self, key: KeyId, owner: &[u8], change: Change, event: Event, counter: Fence) {
-        let key = self.open[key.0].clone();
+    fn record(&mut self, KeyId(index): KeyId, owner: &[u8], change: Change, event: Event, counter: Fence) {
+        let key = self.open[index].clone();
         let lease = self.lock(key.as_key()).and_then(|lock| lock.get(owner)).copied();
+
         match change {
             Change::Set(told) => assert_eq!(lease, Some(told), "a record of what is not so"),
             Change::Removed => assert_eq!(lease, None, "a record of someone who is still there"),
         }
+
         self.told.push(Told { key, owner: Owner::checked(owner), change, event, counter });
     }
 }

@@ -1,4 +1,6 @@
-//! The engine against scripts, against a naive model, and in small worlds searched through.
+//! Tests of the engine: scripted stories, a comparison with a naive model, exhaustive searches, and bounds for costs.
+//!
+//! Read `story.rs` first, and then a file in `stories/`. `world.rs` compares the engine with `model.rs`.
 //!
 //! The model is also there for the fuzzer, with the feature `model`.
 

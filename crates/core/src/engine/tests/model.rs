@@ -27,7 +27,7 @@ pub(super) struct Waiting {
     pub(super) upgrade: bool,
 }
 
-/// What somebody is told.
+/// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Granted {
@@ -57,7 +57,7 @@ pub(super) enum Why {
     Deadlock,
     QueueFull,
     Ahead,
-    /// The model does not say whether: something was stuck before.
+    /// The model can't decide whether the wait closes a cycle, because there was a deadlock before.
     Unsure,
 }
 
@@ -72,7 +72,7 @@ enum Judged {
 pub(super) struct Model {
     pub(super) now: u64,
     pub(super) holders: Vec<Holder>,
-    /// All waiters in the order of their places.
+    /// All waiters, in the order of their positions.
     pub(super) queue: Vec<Waiting>,
     pub(super) foreign: BTreeSet<u8>,
     pub(super) told: Vec<(usize, Said)>,
@@ -107,13 +107,13 @@ impl Model {
         }
     }
 
-    /// Before anything else at this time: waits that ended before are over, and all are served.
+    /// Runs before a request: ends the waits that timed out earlier, and grants whoever can be granted.
     pub(super) fn catch_up(&mut self) {
         self.end_waits(|until, now| until < now);
         self.serve();
     }
 
-    /// After everything at this time.
+    /// Runs after a request: also ends the waits that time out in this millisecond.
     pub(super) fn wind_up(&mut self) {
         self.serve();
         self.end_waits(|until, now| until <= now);
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// Serves everyone who can be served, the first of them first, until nobody can.
+    /// Answers the first waiter that can be answered, until there is none.
     pub(super) fn serve(&mut self) {
         loop {
             let now = self.now;
@@ -146,6 +146,7 @@ impl Model {
                     said
                 }
             };
+
             self.told.push((waiting.id, said));
         }
     }
@@ -156,12 +157,14 @@ impl Model {
         if !wish.keys.iter().any(is_first) {
             return None;
         }
+
         if *upgrade
             && !self.foreign.contains(&wish.keys[0])
             && self.holder(wish.keys[0], wish.owner).is_none()
         {
             return Some(Err(Said::Refused));
         }
+
         match self.judge(wish, false) {
             Err(why) => Some(Err(Said::Wrong(why))),
             Ok(Judged::Ended) => Some(Err(Said::Refused)),
@@ -173,11 +176,13 @@ impl Model {
     fn blocked(&self, key: u8, kind: Kind) -> bool {
         let mut count = 1;
         let mut least = ANY;
+
         for holder in self.holders.iter().filter(|holder| holder.key == key) {
             let Kind::Together(limit) = holder.kind else { return true };
             least = least.min(limit);
             count += 1;
         }
+
         match kind {
             Kind::Alone => count > 1,
             Kind::Together(limit) => count > least.min(limit),
@@ -189,14 +194,17 @@ impl Model {
             if self.foreign.contains(key) {
                 return Err(Why::WrongType);
             }
+
             if let Some(holder) = self.holder(*key, wish.owner) {
                 let Some(hold) = wish.nests else { return Err(Why::Held(holder.fence)) };
                 return self.judge_nest(holder, wish.kind, hold);
             }
         }
+
         if matches!(wish.nests, Some(Some(hold)) if hold > 1) {
             return Ok(Judged::Ended);
         }
+
         let is_queued = newcomer && wish.keys.iter().any(|key| self.queue_of(*key).next().is_some());
         if is_queued || wish.keys.iter().any(|key| self.blocked(*key, wish.kind)) {
             return Ok(Judged::Refuse);
@@ -206,12 +214,14 @@ impl Model {
 
     fn judge_nest(&self, holder: &Holder, kind: Kind, hold: Option<u32>) -> Result<Judged, Why> {
         let upgrade = kind == Kind::Alone && holder.kind != Kind::Alone;
+
         match hold {
             Some(hold) if hold == holder.holds && upgrade => return Err(Why::NotUpgraded),
             Some(hold) if hold == holder.holds => return Ok(Judged::Nest { holds: hold, upgrade: false }),
             Some(hold) if hold != holder.holds + 1 => return Err(Why::Hold(holder.holds)),
             _ => {}
         }
+
         let others = self.holders.iter().filter(|other| other.key == holder.key).count() - 1;
         if upgrade && others > 0 {
             return Ok(Judged::Refuse);
@@ -221,6 +231,7 @@ impl Model {
 
     fn carry_out(&mut self, wish: &Wish, judged: &Judged) -> Said {
         let deadline = self.now + wish.ttl;
+
         match judged {
             Judged::New => {
                 self.grants += 1;
@@ -271,10 +282,12 @@ impl Model {
         for key in &wish.keys {
             self.show(*key, wish.owner);
         }
+
         let judged = match self.judge(wish, true) {
             Err(why) => return Said::Wrong(why),
             Ok(judged) => judged,
         };
+
         match (&judged, wish.wait) {
             (Judged::Refuse, Some(wait)) => self.queue(wish, wait),
             _ => self.carry_out(wish, &judged),
@@ -288,20 +301,24 @@ impl Model {
         let touches = |other: &Waiting| {
             other.wish.owner == wish.owner && other.wish.keys.iter().any(|key| wish.keys.contains(key))
         };
+
         if let Some(index) = self.queue.iter().position(touches) {
             let old = &mut self.queue[index];
             let set = |keys: &Vec<u8>| keys.iter().copied().collect::<BTreeSet<_>>();
             if set(&old.wish.keys) != set(&wish.keys) || old.wish.kind != wish.kind {
                 return Said::Wrong(Why::Waits);
             }
+
             self.told.push((old.id, Said::Replaced));
             *old = Waiting { id, wish: wish.clone(), until, since: old.since, upgrade: old.upgrade };
             return Said::Queued(id);
         }
+
         let places: usize = self.queue.iter().map(|waiting| waiting.wish.keys.len()).sum();
         if places + wish.keys.len() > self.max_waiters {
             return Said::Wrong(Why::QueueFull);
         }
+
         let upgrade = self.holder(wish.keys[0], wish.owner).is_some();
         let waiting = Waiting { id, wish: wish.clone(), since: self.now, until, upgrade };
         let was_stuck = !self.stuck().is_empty();
@@ -310,6 +327,7 @@ impl Model {
         if was_stuck {
             return Said::Wrong(Why::Unsure);
         }
+
         if !self.stuck().is_empty() {
             self.queue.remove(place);
             return Said::Wrong(Why::Deadlock);
@@ -330,9 +348,10 @@ impl Model {
         self.queue.insert(if upgrade { 0 } else { self.queue.len() }, waiting);
     }
 
-    /// Who waits for ever, even if every owner gives back all it has as soon as it waits for nothing.
+    /// The waits that never end, even if every owner releases all its locks as soon as it waits for nothing.
     pub(super) fn stuck(&self) -> Vec<usize> {
         let mut world = self.clone();
+
         loop {
             world.serve();
             let waits = |owner| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
@@ -340,6 +359,7 @@ impl Model {
             else {
                 return world.queue.iter().map(|waiting| waiting.id).collect();
             };
+
             world.holders.retain(|holder| holder.owner != free);
         }
     }
@@ -349,6 +369,7 @@ impl Model {
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
+
         let now = self.now;
         let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
         holder.deadline = now + ttl;
@@ -361,6 +382,7 @@ impl Model {
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
+
         if part == Part::All
             && let Some(index) =
                 self.queue.iter().position(|w| w.wish.owner == owner && w.wish.keys.contains(&key))
@@ -368,13 +390,16 @@ impl Model {
             let waiting = self.queue.remove(index);
             self.told.push((waiting.id, Said::Refused));
         }
+
         let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
+
         match part {
             Part::Nth(hold) if hold == holder.holds + 1 => return Said::Count(holder.holds),
             Part::Nth(hold) if hold != holder.holds => return Said::Wrong(Why::Hold(holder.holds)),
             Part::All => holder.holds = 0,
             Part::One | Part::Nth(_) => holder.holds -= 1,
         }
+
         let left = holder.holds;
         self.holders.retain(|holder| holder.holds > 0);
         Said::Count(left)
@@ -385,10 +410,12 @@ impl Model {
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
+
         let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
         if too_far {
             return Said::Wrong(Why::Ahead);
         }
+
         holder.fence = holder.fence.max(token);
         Said::Fence(holder.fence)
     }
@@ -398,6 +425,7 @@ impl Model {
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
+
         let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
         if holder.kind == Kind::Alone {
             holder.kind = Kind::Together(ANY);
@@ -409,6 +437,7 @@ impl Model {
         if self.foreign.contains(&key) {
             return Said::Wrong(Why::WrongType);
         }
+
         let before = self.holders.len();
         self.holders.retain(|holder| holder.key != key || owner.is_some_and(|owner| owner != holder.owner));
         Said::Count((before - self.holders.len()) as u32)
@@ -444,7 +473,7 @@ impl Model {
         self.holders.retain(|holder| holder.session != Some(session));
     }
 
-    /// Removes a waiter; the one that it was.
+    /// Removes a waiter, and returns its id.
     pub(super) fn leave(&mut self, nth: usize) -> Option<usize> {
         let index = nth.checked_rem(self.queue.len())?;
         Some(self.queue.remove(index).id)
@@ -455,12 +484,14 @@ impl Model {
             let Some(holder) = self.holder_mut(*key, owner).filter(|holder| holder.fence == fence) else {
                 continue;
             };
+
             if let Some(limit) = upgraded
                 && holder.kind == Kind::Alone
             {
                 holder.kind = Kind::Together(limit);
                 self.serve();
             }
+
             self.release(*key, owner, Part::One);
             self.serve();
         }

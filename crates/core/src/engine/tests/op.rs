@@ -1,8 +1,8 @@
-//! What can happen to a world, in plain numbers that the model and the engine both understand.
+//! The steps of a model test. They use plain numbers, which both the model and the engine's driver understand.
 
 use std::vec::Vec;
 
-/// Alone, or together with at most so many.
+/// The mode of a request: exclusive, or shared with a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
     Alone,
@@ -12,21 +12,21 @@ pub(super) enum Kind {
 /// Without limit.
 pub(super) const ANY: u32 = u32::MAX;
 
-/// A request to hold.
+/// A request for a lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Wish {
     pub(super) owner: u8,
     pub(super) keys: Vec<u8>,
     pub(super) kind: Kind,
     pub(super) ttl: u64,
-    /// For how long it waits: not at all, without limit, so long.
+    /// `None` if it does not wait, `Some(None)` without a timeout, and otherwise the timeout.
     pub(super) wait: Option<Option<u64>>,
     pub(super) session: Option<u8>,
-    /// Whether it nests, and which hold it says it is.
+    /// `Some` for LOCK.REENTER, with its option HOLD.
     pub(super) nests: Option<Option<u32>>,
 }
 
-/// How much is given back.
+/// Which holds a release ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     One,
@@ -34,7 +34,7 @@ pub(super) enum Part {
     All,
 }
 
-/// A token to be written.
+/// The token of a LOCK.FENCE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token {
     /// So far above the counter.
@@ -73,7 +73,7 @@ pub(super) enum Op {
         key: u8,
         owner: Option<u8>,
     },
-    /// Behind the engine's back.
+    /// DEL. This and the next three steps are commands of the server, which the engine only learns of by events.
     Delete {
         key: u8,
     },
@@ -93,18 +93,18 @@ pub(super) enum Op {
     Forget {
         nth: usize,
     },
-    /// A waiter is told to stop waiting.
+    /// CLIENT UNBLOCK ends a wait.
     Dismiss {
         nth: usize,
     },
-    /// A hand-off, one of the latest, could not be told.
+    /// The reply to one of the latest hand-offs could not be delivered.
     Untold {
         nth: usize,
     },
-    /// Time passes; nobody looks.
+    /// Time passes, but no timer fires.
     Pass {
         millis: u64,
     },
-    /// The alarm goes off.
+    /// The deferred work runs.
     Drain,
 }

@@ -1,4 +1,4 @@
-//! Random lives of small worlds, each step against the model.
+//! Random sequences of steps, each compared with the model.
 
 use super::life::Life;
 use super::op::{ANY, Kind, Op, Part, Token, Wish};
@@ -60,7 +60,7 @@ fn single() -> impl Strategy<Value = Wish> {
     )
 }
 
-/// Several keys are always asked for alone, as LOCK.MACQUIRE does.
+/// A request for several keys is always exclusive, as in LOCK.MACQUIRE.
 fn several() -> impl Strategy<Value = Wish> {
     let keys = prop::sample::subsequence(vec![0_u8, 1, 2], 2..=3).prop_shuffle();
     (owner(), keys, ttl(), wait(), binding()).prop_map(|(owner, keys, ttl, wait, session)| Wish {
@@ -101,7 +101,7 @@ fn ordinary() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What clients, connections and operators do to it besides.
+/// Other commands, closed connections, and lost replies.
 fn disturbance() -> impl Strategy<Value = Op> {
     prop_oneof![
         2 => key().prop_map(|key| Op::Delete { key }),
@@ -113,10 +113,10 @@ fn disturbance() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Locks that change their place.
+/// Locks that move to other keys.
 ///
-/// Without requests for several keys: when the lock of one who waits for it arrives at a key, it is told so as soon
-/// as it heads a queue that is served, and the model does not know which queues are.
+/// These have no requests for several keys. If a lock moves to a key that its own holder waits for, that waiter gets
+/// `HELD` only when one of its queues is examined, and the model does not know when that happens.
 fn move_about() -> impl Strategy<Value = Op> {
     prop_oneof![
         2 => (0..4_u8, 0..4_u8).prop_map(|(from, to)| Op::Rename { from, to }),
@@ -130,15 +130,17 @@ fn is_single(op: &Op) -> bool {
 
 fn live(ops: &[Op], max_waiters: usize) -> World {
     let mut world = World::new(max_waiters);
-    // A request looks at its own keys only. Where others hang together with them, what is due there shows as soon
-    // as the alarm has gone off, and the model knows no alarm.
+    // A request examines only its own keys. Other keys that share a waiter with them are handled by the deferred work.
+    // The model has no such delay, so the deferred work runs after each step.
     let late = ops.iter().all(is_single);
+
     for op in ops {
         world.step(op);
         if !late {
             world.step(&Op::Drain);
         }
     }
+
     world
 }
 
@@ -166,9 +168,11 @@ proptest! {
     fn a_node_of_a_cluster(ops in prop::collection::vec(prop_oneof![4 => ordinary(), 1 => disturbance()], 1..80)) {
         let mut world = World::new(1_000);
         world.clustered = true;
+
         for op in ops.iter().filter(|op| is_single(op)) {
             world.step(op);
         }
+
         prop_assert_eq!(world.model.stuck(), Vec::<usize>::new());
     }
 

@@ -1,4 +1,4 @@
-//! Records from elsewhere: what they say is so, whatever was there, and saying it twice changes nothing.
+//! Replicated records: a record overrides whatever the lock had, and applying it twice changes nothing.
 
 use super::memory::Memory;
 use super::world::key;
@@ -64,6 +64,7 @@ proptest! {
     ) {
         let (mut once, mut once_memory) = (Engine::new(0), Memory::default());
         let (mut twice, mut twice_memory) = (Engine::new(0), Memory::default());
+
         for (number, owner, counter, held) in records {
             let change = held.map_or(Change::Removed, |(limit, deadline)| {
                 let mode = match limit {
@@ -72,6 +73,7 @@ proptest! {
                 };
                 Change::Set(lease(mode, counter, deadline))
             });
+
             let owner = [b'A' + owner];
             let record = record(&owner, counter, change);
             once_memory.apply(&mut once, key(number), &record);

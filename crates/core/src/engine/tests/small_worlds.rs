@@ -1,4 +1,4 @@
-//! Small worlds searched through: every sequence of steps up to some length, each step against the model.
+//! An exhaustive search: every sequence of steps up to some length, each step compared with the model.
 //!
 //! `REDISLOCK_DEPTH` multiplies how many steps may be tried.
 
@@ -15,7 +15,7 @@ fn wish(owner: u8, keys: &[u8], kind: Kind) -> Wish {
     Wish { owner, keys: keys.into(), kind, ttl: 3, wait: None, session: None, nests: None }
 }
 
-/// Whether waiters may be left waiting for one another, as when a lock moves to a key that its owner waits for.
+/// Whether a deadlock may remain, as it can when RENAME moves a lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CycleMember {
     Never,
@@ -30,8 +30,10 @@ fn search(name: &str, alphabet: &[Op], steps: usize, stuck: CycleMember) {
     let mut seen = BTreeSet::from([start.shape()]);
     let mut layer = vec![start];
     let (mut tried, mut layers) = (0, 0);
+
     while !layer.is_empty() && tried + layer.len() * alphabet.len() <= steps {
         let mut next = Vec::new();
+
         for world in &layer {
             for op in alphabet {
                 let mut world = world.clone();
@@ -48,9 +50,11 @@ fn search(name: &str, alphabet: &[Op], steps: usize, stuck: CycleMember) {
                 }
             }
         }
+
         layer = next;
         layers += 1;
     }
+
     let end = if layer.is_empty() { ", all there are" } else { "" };
     println!(
         "{name}: {} steps known, {layers} deep, {} worlds{end}, {tried} steps tried",
@@ -69,6 +73,7 @@ fn each(owners: u8, ops: impl Fn(u8) -> Vec<Op>) -> Vec<Op> {
 fn two_owners_one_key_and_every_kind_of_request() {
     let mut alphabet = each(2, |owner| {
         let mut ops = Vec::new();
+
         for kind in [Kind::Alone, Kind::Together(ANY), Kind::Together(1)] {
             for nests in [None, Some(None), Some(Some(1)), Some(Some(2))] {
                 for wait in [None, FOR_EVER] {
@@ -76,6 +81,7 @@ fn two_owners_one_key_and_every_kind_of_request() {
                 }
             }
         }
+
         ops.extend([
             Op::Ask(Wish { wait: Some(Some(2)), ..wish(owner, &[0], Kind::Alone) }),
             Op::Renew { owner, key: 0, ttl: 1, session: None },
@@ -88,6 +94,7 @@ fn two_owners_one_key_and_every_kind_of_request() {
         ]);
         ops
     });
+
     alphabet.extend([Op::Pass { millis: 1 }, Op::Pass { millis: 3 }, Op::Break { key: 0, owner: None }]);
     search("two owners, one key", &alphabet, 40_000, CycleMember::Never);
 }
@@ -107,6 +114,7 @@ fn three_owners_sharing_one_key() {
             Op::Downgrade { owner, key: 0 },
         ]
     });
+
     alphabet.push(Op::Pass { millis: 2 });
     search("three owners, one key", &alphabet, 40_000, CycleMember::Never);
 }
@@ -115,13 +123,16 @@ fn three_owners_sharing_one_key() {
 fn three_owners_two_keys_one_by_one() {
     let alphabet = each(3, |owner| {
         let mut ops = Vec::new();
+
         for key in [0, 1] {
             ops.push(Op::Ask(Wish { wait: FOR_EVER, ttl: 100, ..wish(owner, &[key], Kind::Alone) }));
             ops.push(Op::Ask(Wish { wait: FOR_EVER, ttl: 100, ..wish(owner, &[key], Kind::Together(2)) }));
             ops.push(Op::Release { owner, key, part: Part::All });
         }
+
         ops
     });
+
     search("three owners, two keys", &alphabet, 40_000, CycleMember::Never);
 }
 
@@ -132,12 +143,15 @@ fn three_owners_and_several_keys_at_once() {
             Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[0, 1], Kind::Alone) }),
             Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[2, 1], Kind::Alone) }),
         ];
+
         for key in [0, 1] {
             ops.push(Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[key], Kind::Alone) }));
             ops.push(Op::Release { owner, key, part: Part::All });
         }
+
         ops
     });
+
     alphabet.extend([Op::Pass { millis: 3 }, Op::Forget { nth: 0 }]);
     search("three owners, several keys at once", &alphabet, 40_000, CycleMember::Never);
 }
@@ -157,6 +171,7 @@ fn two_owners_with_connections_that_close() {
             Op::Release { owner, key: 0, part: Part::One },
         ]
     });
+
     alphabet.extend([
         Op::Close { session: 0 },
         Op::Close { session: 1 },
@@ -178,6 +193,7 @@ fn two_owners_while_locks_move() {
             Op::Release { owner, key: 2, part: Part::One },
         ]
     });
+
     alphabet.extend([
         Op::Rename { from: 0, to: 2 },
         Op::Rename { from: 2, to: 0 },

@@ -1,10 +1,10 @@
-//! Stories: one step a line, and after the arrow what comes of it.
+//! Stories are scripted tests. Each line has one step, and after the arrow its expected result.
 //!
 //! ```text
 //! A acquire k 100 wait 500    -> #1         the fence; also reenter (x2 #1), renew, fence, downgrade
 //! B acquire k 100 wait ever   -> waits
-//! @50                                       the clock is at 50 now, and the alarm goes off
-//! @100!                                     the clock is at 100 now, and nobody looks
+//! @50                                       the clock is at 50 now, and the deferred work runs
+//! @100!                                     the clock is at 100 now, and no timer fires
 //! A release k                 -> 0, B: #2   the answer, then what waiters are told
 //! look k                      -> B alone x1 #2 for 100
 //! stream                      -> k A released, k B granted
@@ -13,7 +13,7 @@
 //!
 //! The module's own tests (tests/module/stories.rs) play the stories without steps of the clock on real servers, too.
 //!
-//! Behind the engine's back: `del k`, `set k`, `rename k l`, `swap` (databases 0 and 1; `1:k` is in 1), `close 7` (a
+//! Steps that are no lock commands: `del k`, `set k`, `rename k l`, `swap` (databases 0 and 1; `1:k` is in 1), `close 7` (a
 //! connection), `move k` (to another node), `count A k 9` (holds), `flush`, `mirror k`, `gone B` (a waiter's client),
 //! `unblock B`, `untold B` (its last hand-off), `step_down`, `queue 3` (max-waiters), `wall 7` (the wall clock), `saw 9`
 //! (a token), `far k` (keys that begin with k are beyond reach until `near`). The wall stands at 0, so tokens count
@@ -40,8 +40,8 @@ use std::panic::Location;
 use std::string::{String, ToString};
 use std::vec::Vec;
 
-/// Plays a story, and compares what came of each step with what the story says. With `UPDATE_EXPECT=1` it writes that
-/// into the source instead.
+/// Plays a story, and compares the result of each step with the expected one. With `UPDATE_EXPECT=1` it writes the
+/// results into the source file instead.
 #[track_caller]
 pub(super) fn check(story: &str) {
     let mut stage = Stage::new();
@@ -52,6 +52,7 @@ pub(super) fn check(story: &str) {
     if expect::is_update() {
         return expect::update(Location::caller(), story, &outcomes);
     }
+
     let is_as_told = steps.iter().zip(&outcomes).all(|((_, expected), outcome)| expected.trim() == outcome);
     assert!(is_as_told, "\n{}", expect::compare(story, &outcomes));
 }
@@ -133,12 +134,14 @@ fn entry(entry: &Entry) -> String {
                 let holds = stuck.holds.as_ref().map_or("nothing".into(), name);
                 format!("{:?} holds {holds} wants {}", stuck.owner, name(&stuck.wants))
             };
+
             format!("deadlock ({})", cycle.iter().map(one).collect::<Vec<_>>().join("; "))
         }
         IncidentKind::Broken { cause, .. } => format!("broken by {cause:?}"),
         IncidentKind::Restored { is_evicted } => format!("restored, evicted: {is_evicted}"),
         IncidentKind::Waited { waited, is_granted } => format!("waited {waited}, granted: {is_granted}"),
     };
+
     let client = client.map_or(String::new(), |client| format!(" ({client:?})"));
     format!("{} {owner:?}{client} x{} {kind}", key.name.escape_ascii(), entry.count)
 }
@@ -173,7 +176,7 @@ impl Stage {
         }
     }
 
-    /// What comes of a step: its own answer, then what waiters are told once the alarm has gone off.
+    /// The results of a step: its own reply, and then the replies that waiters get after the deferred work has run.
     fn play(&mut self, step: &[&str]) -> Vec<String> {
         let mut said: Vec<String> = match *step {
             [at] if at.starts_with('@') => {
@@ -193,7 +196,7 @@ impl Stage {
             ["stats"] => return [format!("{:?}", self.engine.stats)].into(),
             ["bound"] => return [self.engine.bindings().to_string()].into(),
             ["due"] => {
-                return [self.engine.queues().next_due().map_or("never".into(), |due| due.0.to_string())]
+                return [self.engine.queues().next_due().map_or("never".into(), |due| due.get().to_string())]
                     .into();
             }
             [owner, verb, at, ref words @ ..] if owner.chars().all(char::is_uppercase) => {
@@ -201,10 +204,12 @@ impl Stage {
             }
             _ => self.happen(step),
         };
+
         self.engine.hand_off_due(&mut self.memory, self.now);
         self.engine.report_late();
         self.engine.queues.audit();
         self.engine.bindings.audit();
+
         for Completion { waiter, outcome: told, .. } in self.engine.take_completions() {
             let (owner, keys) = self.waiters.remove(&waiter).expect("a second answer");
             said.push(format!("{owner}: {}", outcome(&told)));
@@ -212,6 +217,7 @@ impl Stage {
                 self.hand_offs.insert(owner, (keys, given));
             }
         }
+
         said
     }
 
@@ -224,9 +230,11 @@ impl Stage {
             let index = words.iter().position(|other| *other == word)?;
             Some(words[index + 1])
         };
+
         let session = after("session").map(|id| Client::bound(number(id)).unwrap());
         let client = session.or_else(|| Client::new(number(after("by")?)));
         let hold = after("hold").map(|hold| Holds::new(number(hold) as u32).unwrap());
+
         match verb {
             "acquire" | "reenter" => {
                 let limit =
@@ -242,7 +250,7 @@ impl Stage {
                     },
                 };
                 let wait = after("wait").map(|wait| Wait {
-                    until: (wait != "ever").then(|| Millis(now.at.0 + number(wait))),
+                    until: (wait != "ever").then(|| now.at.plus(number(wait))),
                     user: User(0),
                 });
                 let holding: Vec<&[u8]> = after("holding")
@@ -360,7 +368,10 @@ impl Stage {
     }
 
     fn waiter(&self, owner: &str) -> WaiterId {
-        *self.waiters.iter().find(|(_, (other, _))| other == owner).expect("it does not wait").0
+        self.waiters
+            .iter()
+            .find_map(|(id, (other, _))| (other == owner).then_some(*id))
+            .expect("it does not wait")
     }
 
     fn look(&self, at: &KeyBuf) -> String {
@@ -389,6 +400,7 @@ impl Stage {
                 lock.iter().map(one).collect::<Vec<_>>().join(" + ")
             }
         };
+
         let queue = self.engine.queues().waiters(at.as_key());
         queue.fold(holders, |all, (_, waiter)| format!("{all} | {:?}", waiter.owner))
     }
@@ -398,6 +410,7 @@ impl Stage {
         let one = |told: super::memory::Told| {
             format!("{} {:?} {}", told.key.name.escape_ascii(), told.owner, event(told.event))
         };
+
         told.into_iter().map(one).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Other users, locks of somebody unknown, and a server that may have forgotten grants.
+//! ACL users in the deadlock search, foreign locks, and the quarantine.
 
 use super::memory::{Content, Memory, transact};
 use super::world::key;
@@ -40,13 +40,15 @@ impl Server {
         self.ask(&[number], owner, AcquireKind::Acquire, user)
     }
 
-    /// Lets time pass, with a drain whenever the engine has asked for one.
+    /// Lets time pass, and runs the deferred work whenever it is due.
     fn pass(&mut self, millis: u64) {
-        let end = Millis(self.now.at.0 + millis);
+        let end = self.now.at.plus(millis);
+
         while let Some(due) = self.engine.queues().next_due().filter(|due| *due <= end) {
             self.now.at = self.now.at.max(due);
             self.engine.hand_off_due(&mut self.memory, self.now);
         }
+
         self.now.at = end;
     }
 }
@@ -74,10 +76,11 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// No event tells of old locks. Yet nobody waits for a key for longer than a look takes once it is free.
+    /// No event reports the end of a foreign lock. Still, a waiter gets a free key within one polling interval.
     #[test]
     fn a_foreign_lock_that_ends_lets_the_next_waiter_in(steps in prop::collection::vec(step(), 1..40)) {
         let mut server = Server::new();
+
         for step in steps {
             match step {
                 Step::OldTakes(number) => {
@@ -99,6 +102,7 @@ proptest! {
                 }
                 Step::Pass(millis) => server.pass(millis),
             }
+
             let mut later = server.clone();
             later.memory.slots.retain(|_, content| *content != Content::Foreign);
             later.pass(5);
@@ -110,7 +114,7 @@ proptest! {
     }
 }
 
-/// Two teams give their workers the same names. Nobody waits for a stranger of that name.
+/// Two teams give their workers the same names. Those are different owners.
 #[test]
 fn owners_of_two_users_make_no_cycle() {
     for (users, is_cycle) in [([1, 2], false), ([1, 1], true)] {
@@ -123,13 +127,15 @@ fn owners_of_two_users_make_no_cycle() {
     }
 }
 
-/// No drain has come between the two commands.
+/// The deferred work has not run between the two commands.
 #[test]
 fn a_cycle_through_a_lock_that_was_just_renamed_is_found() {
     let mut server = Server::new();
+
     for (number, owner) in [(0, b"A"), (1, b"Z"), (2, b"W")] {
         assert!(matches!(server.acquire(number, owner, None), Ok(AcquireResult::Granted(_))));
     }
+
     assert!(matches!(server.acquire(1, b"W", Some(1)), Ok(AcquireResult::Queued(_))));
     server.memory.rename(key(0), key(1));
     server.engine.defer(server.memory.arrived(key(1)));
@@ -141,6 +147,7 @@ fn a_cycle_through_a_lock_that_was_just_renamed_is_found() {
 #[test]
 fn two_upgrades_make_a_cycle_whoever_the_users_are() {
     let mut server = Server::new();
+
     for owner in [b"A", b"B"] {
         let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
         let ask = Ask { ttl, mode, client: None, kind: AcquireKind::Acquire };
@@ -148,8 +155,10 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
         let answer = transact(&mut server.engine, &mut server.memory, now, |step| {
             step.acquire(&[key(0)], owner, &ask, None)
         });
+
         assert!(matches!(answer, Ok(AcquireResult::Granted(_))));
     }
+
     let upgrade = AcquireKind::Reenter { hold: None };
     assert!(matches!(server.ask(&[0], b"A", upgrade, Some(1)), Ok(AcquireResult::Queued(_))));
     let second = server.ask(&[0], b"B", upgrade, Some(2));
@@ -166,13 +175,15 @@ fn a_lock_of_somebody_unknown_is_waited_for() {
     let left = transact(&mut server.engine, &mut server.memory, now, |step| {
         step.release(key(0), b"B", ReleaseScope::One)
     });
+
     assert_eq!(left, Ok(None));
-    // Nothing tells when it is gone, so the queue is looked at again and again.
+    // No event reports its end, so the queue is polled.
     for _ in 0..3 {
         server.now.at = server.engine.queues().next_due().unwrap();
         server.engine.hand_off_due(&mut server.memory, server.now);
         assert_eq!(server.engine.take_completions(), []);
     }
+
     server.memory.delete(key(0));
     server.now.at = server.engine.queues().next_due().unwrap();
     server.engine.hand_off_due(&mut server.memory, server.now);

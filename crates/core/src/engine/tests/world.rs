@@ -1,4 +1,4 @@
-//! An engine, its replica and the model of it, taken through the same steps and compared after each.
+//! Takes an engine, its replica and the model through the same steps, and compares them after each step.
 
 use super::memory::{Content, Memory, transact};
 use super::model::{Model, Said, Why};
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::string::String;
 use std::vec::Vec;
 
-/// A grant that was told to a waiter, as the shell would remember it.
+/// A hand-off, as the module would remember it to undo it.
 #[derive(Clone, Debug)]
 struct HandOff {
     keys: Vec<u8>,
@@ -35,21 +35,21 @@ pub(super) struct World {
     pub(super) model: Model,
     pub(super) memory: Memory,
     replica: Engine,
-    mirror: Memory,
+    replica_keys: Memory,
     waiters: BTreeMap<WaiterId, usize>,
     /// What each waiter asked for: its owner and its keys.
     asked: BTreeMap<usize, (u8, Vec<u8>)>,
     hand_offs: Vec<HandOff>,
-    /// What the engine told and the model has not said yet.
+    /// The completions of the engine that the model has not produced yet.
     unmatched: Vec<Completion>,
     last_grant: Fence,
     /// Whether a request reaches the keys of its own slot only, as on a node of a cluster. Each name is a slot.
     pub(super) clustered: bool,
-    /// What the answers were, for those who want to know how rich a run was.
+    /// Counts of the results, so that a test can check that its run has covered enough cases.
     pub(super) tally: Tally,
 }
 
-/// A world without its history.
+/// The state of a world, without its history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
     held: Vec<String>,
@@ -70,7 +70,7 @@ pub(super) struct Tally {
 
 const KEYS: [u8; 4] = [0, 1, 2, 3];
 
-/// How much more than by default is to be tried: 1 unless `REDISLOCK_DEPTH` says otherwise.
+/// A factor for the number of test cases: 1, or the value of `REDISLOCK_DEPTH`.
 pub(super) fn depth() -> u32 {
     std::env::var("REDISLOCK_DEPTH").ok().and_then(|depth| depth.parse().ok()).unwrap_or(1)
 }
@@ -117,7 +117,7 @@ impl World {
             model: Model::new(max_waiters),
             memory: Memory::default(),
             replica: Engine::new(0),
-            mirror: Memory::default(),
+            replica_keys: Memory::default(),
             waiters: BTreeMap::new(),
             asked: BTreeMap::new(),
             hand_offs: Vec::new(),
@@ -128,27 +128,32 @@ impl World {
         }
     }
 
-    /// What may matter for anything that can still happen: two worlds with the same shape behave alike.
+    /// All state that can affect later steps. Two worlds with the same shape behave alike.
     pub(super) fn shape(&self) -> Shape {
         let now = self.model.now;
         let mut held = Vec::new();
+
         for number in KEYS {
             for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
                 let binding = self.engine.binding(key(number), owner.as_bytes(), lease);
                 let Lease { mode, holds, deadline, .. } = lease;
-                let left = deadline.0.checked_sub(now).filter(|left| *left > 0);
+                let left = deadline.get().checked_sub(now).filter(|left| *left > 0);
                 held.push(std::format!(
                     "{number} {owner:?} {mode:?} {holds:?} {left:?} {binding:?} {:?}",
                     lease.client
                 ));
             }
         }
+
         let mut queue = Vec::new();
+
         for waiting in &self.model.queue {
             let left = waiting.until.map(|until| until - now);
             queue.push(std::format!("{:?} {left:?} {}", waiting.wish, waiting.upgrade));
         }
+
         let mut untold = Vec::new();
+
         for HandOff { keys, owner, grant, number } in &self.hand_offs {
             let stands =
                 |key: &u8| self.model.holder(*key, *owner).is_some_and(|h| h.fence == grant.fence.get());
@@ -173,13 +178,15 @@ impl World {
         Now { at: Millis(self.model.now), wall_micros: 1_000 + self.model.now / 8 }
     }
 
-    /// One step of both, and the comparison. A step that only lets time pass is not looked at.
+    /// Applies one step to the engine and the model, and compares them. A step that only lets time pass is not
+    /// compared.
     pub(super) fn step(&mut self, op: &Op) {
         if let Op::Pass { millis } = op {
             self.model.now += millis;
             return;
         }
-        // A request finds everything in order; what happens behind the engine's back may come before the alarm.
+
+        // The engine does its due work before a request. Other commands can run before that work.
         if matches!(
             op,
             Op::Ask(_)
@@ -192,6 +199,7 @@ impl World {
         ) {
             self.model.catch_up();
         }
+
         self.memory.far = self.clustered.then(|| beyond_reach(op)).flatten();
         self.apply(op);
         self.memory.far = None;
@@ -207,6 +215,7 @@ impl World {
 
     fn apply(&mut self, op: &Op) {
         let now = self.now();
+
         match *op {
             Op::Ask(ref wish) => self.ask(wish),
             Op::Renew { owner, key: at, ttl, session: binding } => {
@@ -260,18 +269,18 @@ impl World {
                 assert_eq!(got, said, "break");
             }
             Op::Delete { key: at } => {
-                self.behind(|memory| memory.delete(key(at)));
+                self.on_both_servers(|memory| memory.delete(key(at)));
                 self.engine.defer(DeferredEvent::Key(key_buf(at)));
                 self.model.delete(at);
             }
             Op::Overwrite { key: at } => {
-                self.behind(|memory| memory.overwrite(key(at)));
+                self.on_both_servers(|memory| memory.overwrite(key(at)));
                 // The server knows names here, not databases.
                 self.engine.defer(DeferredEvent::Name(key_name(at).into()));
                 self.model.overwrite(at);
             }
             Op::Rename { from, to } if from != to && self.memory.slots.contains_key(&key_buf(from)) => {
-                self.behind(|memory| {
+                self.on_both_servers(|memory| {
                     memory.rename(key(from), key(to));
                 });
                 self.engine.defer(DeferredEvent::Key(key_buf(from)));
@@ -280,7 +289,7 @@ impl World {
             }
             Op::Rename { .. } => {}
             Op::SwapDatabases => {
-                self.behind(|memory| memory.swap(Db(0), Db(1)));
+                self.on_both_servers(|memory| memory.swap(Db(0), Db(1)));
                 self.engine.swapped(Db(0), Db(1));
                 self.model.swap();
             }
@@ -328,7 +337,7 @@ impl World {
     }
 
     fn waiter(&self, id: usize) -> WaiterId {
-        *self.waiters.iter().find(|(_, other)| **other == id).unwrap().0
+        self.waiters.iter().find_map(|(waiter, other)| (*other == id).then_some(*waiter)).unwrap()
     }
 
     fn ask(&mut self, wish: &Wish) {
@@ -343,16 +352,17 @@ impl World {
                 Some(hold) => AcquireKind::Reenter { hold: hold.map(|hold| Holds::new(hold).unwrap()) },
             },
         };
+
         let now = self.now();
-        let wait =
-            wish.wait.map(|wait| Wait { until: wait.map(|wait| Millis(now.at.0 + wait)), user: User(0) });
+        let wait = wish.wait.map(|wait| Wait { until: wait.map(|wait| now.at.plus(wait)), user: User(0) });
         let got =
             transact(&mut self.engine, &mut self.memory, now, |step| step.acquire(&keys, &name, &ask, wait));
         self.reveal();
         let mut said = self.model.ask(wish);
         if said == Said::Wrong(Why::Unsure) {
-            said = self.take_the_engines_word(&got);
+            said = self.accept_either_answer(&got);
         }
+
         match (&got, &said) {
             (Ok(AcquireResult::Granted(grant)), Said::Granted { grant: number, holds, upgraded }) => {
                 assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
@@ -361,7 +371,8 @@ impl World {
             }
             (Ok(AcquireResult::Refused), Said::Refused) => {}
             (Ok(AcquireResult::Queued(waiter)), Said::Wrong(Why::Deadlock)) if self.clustered => {
-                // It can't be seen from here, and is told by the drain in the same event-loop iteration.
+                // The cycle goes through another slot, so the deferred work reports it in the same event-loop
+                // iteration.
                 let id = self.model.new_id();
                 self.waiters.insert(*waiter, id);
                 self.model.told.push((id, Said::Wrong(Why::Deadlock)));
@@ -383,16 +394,17 @@ impl World {
         }
     }
 
-    fn take_the_engines_word(&mut self, got: &Result<AcquireResult, Fault>) -> Said {
+    fn accept_either_answer(&mut self, got: &Result<AcquireResult, Fault>) -> Said {
         let mine = self.model.queue.iter().map(|waiting| waiting.id).max().unwrap();
         if matches!(got, Ok(AcquireResult::Queued(_))) {
             return Said::Queued(mine);
         }
+
         self.model.queue.retain(|waiting| waiting.id != mine);
         Said::Wrong(Why::Deadlock)
     }
 
-    /// Every arrow of a cycle is true: the first waits for, or stands behind, something of the next.
+    /// Checks each link of a cycle: the owner waits for a key that the next owner holds or waits for.
     fn check_cycle(&self, wish: &Wish, cycle: &[Owner]) {
         let cycle: Vec<u8> = cycle.iter().map(|owner| owner.as_bytes()[0] - b'A').collect();
         assert_eq!(cycle[0], wish.owner);
@@ -402,12 +414,14 @@ impl World {
             let asked = (owner == wish.owner).then_some(wish);
             queued.chain(asked).flat_map(|wish| wish.keys.iter().copied()).collect::<Vec<u8>>()
         };
+
         for (index, owner) in cycle.iter().enumerate() {
             let next = cycle[(index + 1) % cycle.len()];
             let met = waited(*owner).into_iter().any(|key| {
                 self.model.holder(key, next).is_some()
                     || self.model.queue_of(key).any(|waiting| waiting.wish.owner == next)
             });
+
             assert!(met, "{owner} does not wait for {next} in {cycle:?}");
             assert!(!cycle[..index].contains(owner), "{owner} is twice in {cycle:?}");
         }
@@ -426,35 +440,40 @@ impl World {
             Token::Below(less) => (last.saturating_sub(less), false),
             Token::TooFar => (now.wall_micros + crate::fence::Counter::LEAP_MAX + 1 + last, true),
         };
+
         let fence = Fence::new(token).unwrap();
         let got = transact(&mut self.engine, &mut self.memory, now, |step| {
             step.raise(key(at), &owner_name(owner), fence)
         });
+
         let said = self.model.raise(at, owner, token, too_far);
         assert_eq!(fenced(got), said, "raise");
         assert!(self.engine.counter.last().get() >= last);
     }
 
-    /// Something that happens to the keys of the primary and of its replica alike.
-    fn behind(&mut self, what: impl Fn(&mut Memory)) {
+    /// Applies a command of the server to the keys of both the primary and its replica.
+    fn on_both_servers(&mut self, what: impl Fn(&mut Memory)) {
         self.replicate();
         what(&mut self.memory);
-        what(&mut self.mirror);
+        what(&mut self.replica_keys);
     }
 
-    /// Tells the model the tokens of what was handed off so far, in the same order for each waiter.
+    /// Matches the engine's completions with the model's, and gives the model the tokens that the engine has chosen.
     fn reveal(&mut self) {
         self.unmatched.extend(self.engine.take_completions());
+
         for effect in core::mem::take(&mut self.unmatched) {
             let Completion { waiter, ref outcome, .. } = effect;
             let Some(id) = self.waiters.get(&waiter).copied() else {
                 panic!("a second answer for {waiter:?}")
             };
+
             let Some(index) = self.model.told.iter().position(|(other, _)| *other == id) else {
                 // The model may not have come to this yet.
                 self.unmatched.push(effect);
                 continue;
             };
+
             self.waiters.remove(&waiter);
             let (_, said) = self.model.told.remove(index);
             match (outcome, &said) {
@@ -482,27 +501,35 @@ impl World {
     /// Sends every record to the replica, and checks that the stream makes sense.
     fn replicate(&mut self) {
         let offset = Offset(7_000);
-        let mut last = (self.last_grant, Owner::new(b"-").unwrap());
+        let (mut last_fence, mut last_owner) = (self.last_grant, Owner::new(b"-").unwrap());
+
         for told in core::mem::take(&mut self.memory.told) {
             if let (Change::Set(lease), Event::Granted) = (told.change, told.event) {
-                let same = lease.fence == last.0 && told.owner == last.1;
-                assert!(lease.fence > last.0 || same, "a grant under {:?} after {:?}", lease.fence, last);
-                last = (lease.fence, told.owner.clone());
+                let same = lease.fence == last_fence && told.owner == last_owner;
+                assert!(
+                    lease.fence > last_fence || same,
+                    "a grant under {:?} after {last_fence:?}",
+                    lease.fence
+                );
+                (last_fence, last_owner) = (lease.fence, told.owner.clone());
             }
-            last.0 = last.0.max(told.counter);
+
+            last_fence = last_fence.max(told.counter);
             let record = Record { counter: told.counter, owner: told.owner.as_bytes(), change: told.change };
             let mut bytes = Vec::new();
             record::encode_record(&mut bytes, &record, offset);
             let read = record::decode_record(&bytes, offset).unwrap();
-            self.mirror.apply(&mut self.replica, told.key.as_key(), &read);
+            self.replica_keys.apply(&mut self.replica, told.key.as_key(), &read);
         }
-        self.last_grant = last.0;
+
+        self.last_grant = last_fence;
         assert_eq!(self.replica.counter.last(), self.engine.counter.last());
         let locks = |memory: &Memory| {
             let locks = memory.slots.iter().map(|(key, content)| (key.clone(), bare(content)));
             locks.collect::<BTreeMap<_, _>>()
         };
-        assert_eq!(locks(&self.mirror), locks(&self.memory), "the replica differs");
+
+        assert_eq!(locks(&self.replica_keys), locks(&self.memory), "the replica differs");
     }
 
     fn compare_state(&mut self) {
@@ -521,6 +548,7 @@ impl World {
                     assert_eq!(queue, 0, "a lease that has ended lies before a queue");
                 }
             }
+
             let expected = self.model.holders.iter().filter(|holder| holder.key == number);
             let mut expected: Vec<_> = expected
                 .map(|holder| {
@@ -553,9 +581,9 @@ impl World {
         }
     }
 
-    /// The converse of the rule for queues: to look at all of them once more changes nothing.
+    /// Checks that no queue was missed: examining all of them again changes nothing.
     #[cfg(test)]
-    fn look_again(&self) {
+    fn examine_again(&self) {
         let (mut engine, mut memory) = (self.engine.clone(), self.memory.clone());
         engine.queues.mark_all(None);
         engine.hand_off_due(&mut memory, self.now());
@@ -564,15 +592,15 @@ impl World {
         assert_eq!(engine.queues().next_due(), self.engine.queues().next_due());
     }
 
-    /// Whether every part of the engine says the same.
+    /// Checks that all indexes of the engine agree.
     #[cfg(test)]
     fn audit_parts(&self) {
-        self.look_again();
+        self.examine_again();
         self.engine.queues.audit();
         self.engine.bindings.audit();
     }
 
-    /// What must be so, whatever the model says.
+    /// Checks the invariants that don't depend on the model.
     fn audit(&mut self) {
         #[cfg(test)]
         self.audit_parts();
@@ -591,17 +619,19 @@ impl World {
                     assert!(limit.allows(lock.len()), "more than a limit");
                 }
             }
+
             if self.engine.queues().waiting(key(number)) > 0 {
                 due.push(lock.earliest());
             }
-            let offset = Offset(-3);
+
             let bytes = record::encode_lock(&lock.clone(), Offset(0));
             assert_eq!(bare_lock(&record::decode_lock(&bytes, Offset(0)).unwrap()), bare_lock(lock));
             let moved = record::encode_lock(lock, Offset(1_000));
-            let read = record::decode_lock(&moved, Offset(1_000 + offset.0)).unwrap();
-            assert_eq!(read.latest(), Offset(3).to_steady(0).max(Millis(lock.latest().0 + 3)));
+            let read = record::decode_lock(&moved, Offset(997)).unwrap();
+            assert_eq!(read.latest(), Offset(3).to_steady(0).max(lock.latest().plus(3)));
         }
-        assert_eq!(self.engine.queues().next_due(), due.iter().min().copied(), "the alarm");
+
+        assert_eq!(self.engine.queues().next_due(), due.iter().min().copied(), "the next timer");
         assert!(due.iter().all(|due| *due > Millis(self.model.now)), "something was due");
         let bindings: Vec<_> = self.model.holders.iter().filter(|holder| holder.session.is_some()).collect();
         assert!(self.engine.bindings() >= bindings.len());
@@ -619,6 +649,7 @@ fn beyond_reach(op: &Op) -> Option<u8> {
         | Op::Break { key, .. } => core::slice::from_ref(key),
         _ => return None,
     };
+
     match keys.iter().map(|key| key & 1).collect::<Vec<_>>()[..] {
         [0] => Some(b'b'),
         [1] => Some(b'a'),
@@ -660,7 +691,7 @@ fn why(fault: &Fault) -> Why {
     }
 }
 
-/// A lock as it travels: without bindings.
+/// A lock as it is replicated: without its connections.
 fn bare_lock(lock: &Lock) -> Vec<(Owner, Lease)> {
     lock.iter().map(|(owner, lease)| (owner.clone(), Lease { client: None, ..*lease })).collect()
 }

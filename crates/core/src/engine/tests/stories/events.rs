@@ -138,7 +138,7 @@ fn a_mirror_that_was_set_wrong_is_set_right() {
 
 #[test]
 fn what_happened_to_a_connection_comes_before_the_next_request() {
-    // The shell's events only leave notes; here the note of a closed connection and a request come together.
+    // Callbacks only queue events. Here a request arrives while the event of a closed connection is still queued.
     check(
         "A acquire k 100 session 7  -> #1
          B acquire k 100 wait ever  -> waits

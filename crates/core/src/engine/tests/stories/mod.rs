@@ -1,4 +1,4 @@
-//! One sentence of the contract after another, told as stories.
+//! The rules of docs/commands.md as stories. `../story.rs` explains their language; read `holding.rs` first.
 
 mod events;
 mod fences;

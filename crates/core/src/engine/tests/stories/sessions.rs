@@ -187,7 +187,7 @@ fn a_binding_follows_a_rename_and_a_swap_that_nobody_has_looked_at_yet() {
     );
 }
 
-/// Both were noted, and nobody had looked yet: the lease stayed until its ttl was over.
+/// Both events are queued before a transaction applies either. The lease must still end with its connection.
 #[test]
 fn a_connection_closes_and_then_its_lock_is_renamed() {
     check(
@@ -247,7 +247,8 @@ fn an_old_binding_is_made_anew_by_the_same_connection() {
     );
 }
 
-/// A step reaches some keys only: what is to be done at the others waits for one that reaches them.
+/// In a cluster, a command reaches only the keys of its slot. Work on other keys waits for a transaction that reaches
+/// them.
 #[test]
 fn what_is_beyond_reach_is_done_later() {
     check(

@@ -1,4 +1,4 @@
-//! Several keys at once: all or none, one place in the queue.
+//! Several keys at once: all or none, one position in each queue.
 
 use super::check;
 
