@@ -11,7 +11,7 @@ use crate::state::{self, State};
 use crate::step::{Locks, Step};
 use crate::unconfirmed::fault_of;
 use crate::waiting::clients::PendingReply;
-use redislock_core::{AcquireResult, Acquired, Ask, Caller, Fault, Key, Millis, Provisional, Wait};
+use redislock_core::{AcquireParams, AcquireResult, Acquired, Caller, Fault, Key, Millis, Provisional, Wait};
 
 /// What a holder asks the server to confirm.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,15 +72,15 @@ pub(crate) fn acquire(
     caller: Caller<'_>,
     keys: &[Key<'_>],
     owner: &[u8],
-    ask: &Ask,
+    params: &AcquireParams,
     wait: Option<Wait>,
 ) -> Result<Result<AcquireResult, Fault>, Error> {
     let must_wait = admit(step, Claim::Lease, caller.address.is_none())?;
     if !must_wait {
-        return Ok(step.request(|locks| locks.acquire_for(caller, keys, owner, ask, wait)));
+        return Ok(step.request(|locks| locks.acquire_for(caller, keys, owner, params, wait)));
     }
 
-    let acquired = step.request(|locks| locks.acquire_provisionally(caller, keys, owner, ask, wait));
+    let acquired = step.request(|locks| locks.acquire_provisionally(caller, keys, owner, params, wait));
 
     Ok(acquired.map(|acquired| match acquired {
         Acquired::Plain(result) => result,

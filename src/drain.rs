@@ -81,7 +81,7 @@ fn drain(ctx: Ctx<'_>) {
     let has_writes = state::with(|state| {
         // Neither of these writes, so timeouts are on time even while the server is paused.
         state.engine.expire_mailboxes(now);
-        state.engine.end_hopeless_waits(now);
+        state.engine.expire_waits(now);
         must_write(state, now)
     });
     if has_writes == Some(true) {

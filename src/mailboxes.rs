@@ -5,7 +5,9 @@ use crate::ffi::string::{OwnedStr, decimal};
 use crate::ffi::{OpenKey, detached};
 use crate::reply::{self, Error, Reply};
 use crate::shared::tracker;
-use redislock_core::{DeliveredOutcome, Delivery, Engine, Key, Lease, MailboxId, Millis, Read, RequestId};
+use redislock_core::{
+    Delivery, DeliveryItem, Engine, Fault, Grant, Key, Lease, MailboxId, Millis, Outcome, Read, RequestId,
+};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
@@ -31,7 +33,7 @@ pub(crate) fn answer(engine: &mut Engine, read: Read, now: Millis) -> Result<Rep
 
 /// The reply to LOCK.NEXT.
 pub(crate) fn reply_with(mailbox: MailboxId, delivery: Delivery) -> Reply {
-    let outcomes = delivery.outcomes.into_iter().map(|(request, outcome)| describe(request, outcome));
+    let outcomes = delivery.outcomes.into_iter().map(describe);
 
     Reply::Array(vec![
         Reply::Bytes(name_of(mailbox).into_bytes()),
@@ -41,12 +43,13 @@ pub(crate) fn reply_with(mailbox: MailboxId, delivery: Delivery) -> Reply {
 }
 
 /// An error is a string here, because some client libraries raise an error that they find inside an array.
-fn describe(RequestId(request): RequestId, outcome: DeliveredOutcome) -> Reply {
+fn describe(item: DeliveryItem) -> Reply {
+    let DeliveryItem { request: RequestId(request), outcome, lease } = item;
     let text = |text: &str| Reply::Bytes(text.into());
     let mut fields = vec![Reply::int(request)];
 
     match outcome {
-        DeliveredOutcome::Granted { fence, holds, lease } => {
+        Outcome::Granted(Grant { fence, holds, .. }) => {
             fields.extend([
                 text("granted"),
                 Reply::int(fence.get()),
@@ -54,9 +57,10 @@ fn describe(RequestId(request): RequestId, outcome: DeliveredOutcome) -> Reply {
                 Reply::int(lease),
             ]);
         }
-        DeliveredOutcome::Refused => fields.push(text("refused")),
-        DeliveredOutcome::Replaced => fields.extend([text("error"), text(reply::REPLACED)]),
-        DeliveredOutcome::Fault(fault) => fields.extend([text("error"), text(&reply::explain(fault))]),
+        Outcome::Refused => fields.push(text("refused")),
+        Outcome::Replaced => fields.extend([text("error"), text(reply::REPLACED)]),
+        Outcome::Unblocked => fields.extend([text("error"), text(&reply::explain(Fault::NoMailbox))]),
+        Outcome::Fault(fault) => fields.extend([text("error"), text(&reply::explain(fault))]),
     }
 
     Reply::Array(fields)

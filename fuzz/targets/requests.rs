@@ -4,12 +4,12 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redislock_core::Life;
+use redislock_core::Scenario;
 
 fuzz_target!(|bytes: &[u8]| {
-    let life = Life::read(bytes);
+    let scenario = Scenario::read(bytes);
     if std::env::var_os("STEPS").is_some() {
-        eprint!("{life:?}");
+        eprint!("{scenario:?}");
     }
-    life.play();
+    scenario.play();
 });

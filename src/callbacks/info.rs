@@ -18,7 +18,7 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
     let numbers = [
         (c"held", data_type::count() as u64),
         (c"waiters", engine.queues().len() as u64),
-        (c"places", engine.queues().places() as u64),
+        (c"places", engine.queues().positions() as u64),
         (
             c"longest_wait",
             engine.queues().iter().map(|(_, waiter)| now.since(waiter.since)).max().unwrap_or(0),

@@ -179,6 +179,6 @@ fn check_lock_at_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     // The payload of RESTORE has its own deadline, whatever TTL the command names. And a lock can arrive without a TTL, if
     // it was restored or made persistent a moment ago.
     if changes_ttl || event == b"restore" || !has_ttl {
-        submit(Message::Deferred(DeferredEvent::Mirror(key)));
+        submit(Message::Deferred(DeferredEvent::TtlChanged(key)));
     }
 }

@@ -51,7 +51,7 @@ fn show(entry: &Entry, now: Millis) -> Vec<(&'static str, Reply)> {
         ("count", Reply::int(entry.count)),
         ("age", Reply::int(now.since(entry.at))),
         ("key", Reply::Bytes(incident.key.name.to_vec())),
-        ("db", Reply::int(incident.key.db.0)),
+        ("db", Reply::int(incident.key.db.get())),
         ("owner", Reply::Bytes(incident.owner.as_bytes().into())),
         ("fence", Reply::fence(incident.fence)),
         ("client", show_client(entry, incident.client)),

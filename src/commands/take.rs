@@ -6,7 +6,7 @@ use crate::confirmation;
 use crate::ffi::Str;
 use crate::mailboxes;
 use crate::step::Step;
-use redislock_core::{AcquireKind, AcquireResult, Address, Ask, Caller, RequestId, Wait};
+use redislock_core::{AcquireKind, AcquireParams, AcquireResult, Address, Caller, RequestId, Wait};
 
 /// Reads the arguments after the keys, and asks the core. A request that waits without a mailbox blocks the caller.
 pub(super) fn take<'a>(
@@ -20,8 +20,8 @@ pub(super) fn take<'a>(
     let options = args.options()?;
 
     let client = call.session(options.session)?;
-    let ask = Ask { ttl, mode: options.mode(), client, kind: kind(&options) };
-    let address = options.via.map(|via| address_of(call, via, ask.kind)).transpose()?;
+    let params = AcquireParams { ttl, mode: options.mode(), client, kind: kind(&options) };
+    let address = options.via.map(|via| address_of(call, via, params.kind)).transpose()?;
     let caller = Caller { address, holding: &options.holding };
 
     let mut step = Step::of_command(call.ctx, names)?;
@@ -35,10 +35,10 @@ pub(super) fn take<'a>(
     });
 
     let keys = call.keys(names);
-    let result = confirmation::acquire(&mut step, caller, &keys, owner, &ask, wait)?;
+    let result = confirmation::acquire(&mut step, caller, &keys, owner, &params, wait)?;
 
     let reply = match result {
-        Ok(AcquireResult::Granted(grant)) => Ok(Reply::Grant(grant, ask.kind)),
+        Ok(AcquireResult::Granted(grant)) => Ok(Reply::Grant(grant, params.kind)),
         Ok(AcquireResult::Refused) => Ok(Reply::Null),
         Ok(AcquireResult::Repeated) => Ok(Reply::Pending),
         Ok(AcquireResult::Queued(_)) if address.is_some() => Ok(Reply::Pending),

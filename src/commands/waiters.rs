@@ -33,10 +33,10 @@ impl Command for Waiters {
         let show = |(_, waiter): (WaiterId, &Waiter)| {
             Reply::Map(vec![
                 ("owner", Reply::Bytes(waiter.owner.as_bytes().into())),
-                ("mode", Reply::Bytes(mode_name(waiter.ask.mode).into())),
+                ("mode", Reply::Bytes(mode_name(waiter.params.mode).into())),
                 ("waited", Reply::int(now.since(waiter.since))),
                 ("timeout", waiter.wait.until.map_or(Reply::Int(-1), |until| Reply::int(until.since(now)))),
-                ("client", client_id(waiter.ask.client)),
+                ("client", client_id(waiter.params.client)),
             ])
         };
 

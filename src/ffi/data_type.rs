@@ -301,7 +301,7 @@ fn save_aux_data(io: *mut raw::RedisModuleIO, aux_data: &AuxData) {
     number(aux_data.missing.len() as u64);
 
     for (key, lock) in &aux_data.missing {
-        number(key.db.0.into());
+        number(key.db.get().into());
         save_bytes(io, &key.name);
         save_bytes(io, lock);
     }

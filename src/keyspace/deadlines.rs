@@ -150,7 +150,7 @@ mod tests {
 
             match below(500) {
                 0 => {
-                    let later = model.split_off(&(Millis(deadline.0 + 1), KeyBuf::default()));
+                    let later = model.split_off(&(deadline.plus(1), KeyBuf::default()));
                     let due: Vec<_> = model.into_iter().map(|(_, key)| key).collect();
                     assert_eq!(set.take_due(deadline, usize::MAX), due);
                     model = later;

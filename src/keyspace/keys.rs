@@ -273,7 +273,7 @@ impl Keyspace for Keys<'_> {
         self.records.counter = counter;
         let open = &mut self.open[position];
 
-        if event == Event::Mirrored {
+        if event == Event::TtlCorrected {
             // After RESTORE, replicas and the AOF have only the payload, whose times may be those of another clock.
             if let Content::Lock(lock) = open.key.content() {
                 self.records.send_holders(open.name.as_str(), lock);
@@ -295,7 +295,7 @@ impl Keyspace for Keys<'_> {
             }
         }
 
-        open.is_changed |= event != Event::Mirrored;
+        open.is_changed |= event != Event::TtlCorrected;
         open.events.add(event);
     }
 }

@@ -7,6 +7,14 @@ use core::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Db(pub u32);
 
+impl Db {
+    /// The number.
+    pub fn get(self) -> u32 {
+        let Self(number) = self;
+        number
+    }
+}
+
 /// A key, borrowed from a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key<'a> {
@@ -25,8 +33,7 @@ impl Key<'_> {
 
 impl fmt::Debug for Key<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Db(db) = self.db;
-        write!(f, "{db}:{}", self.name.escape_ascii())
+        write!(f, "{}:{}", self.db.get(), self.name.escape_ascii())
     }
 }
 

@@ -79,5 +79,5 @@ pub enum Event {
     /// The lease ended with its connection.
     Closed,
     /// The holder is unchanged. It is written again to correct a native TTL that another command has changed.
-    Mirrored,
+    TtlCorrected,
 }

@@ -38,10 +38,10 @@ mod time;
 pub use durations::Durations;
 #[cfg(any(test, feature = "model"))]
 #[doc(hidden)]
-pub use engine::Life;
+pub use engine::Scenario;
 pub use engine::{Acquired, Provisional, Renewal, Shortening};
 pub use engine::{
-    Applied, DeferredEvent, DeliveredOutcome, Delivery, Engine, Leases, PendingChanges, Stats, Transaction,
+    Applied, DeferredEvent, Delivery, DeliveryItem, Engine, LeaseLookup, PendingChanges, Stats, Transaction,
 };
 pub use fence::{Counter, Fence};
 pub use key::{Db, Key, KeyBuf};
@@ -52,8 +52,8 @@ pub use mailbox::{MailboxUsage, Mailboxes, READ_MAX, Read};
 pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queues, Waiter};
 pub use request::{
-    AcquireKind, AcquireResult, Address, Ask, Caller, Completion, Fault, FullOf, Grant, MailboxId, Outcome,
-    ReleaseScope, RequestId, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Address, Caller, Completion, Fault, FullOf, Grant, MailboxId,
+    Outcome, ReleaseScope, RequestId, User, Wait, WaiterId,
 };
 pub use session::Client;
 pub use time::{Millis, Now, Offset, Ttl};

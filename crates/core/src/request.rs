@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 /// The arguments of a request for a lock, apart from its keys and its owner.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask {
+pub struct AcquireParams {
     /// The length of the lease. It begins at the grant.
     pub ttl: Ttl,
     /// Exclusive or shared.

@@ -117,7 +117,7 @@ impl Builder {
         if self.includes(view, user, waiter) && (!waiter.is_upgrade() || view.may_hold(queue, &waiter.owner))
         {
             let task = self.add_task(user, waiter);
-            let add_wait = || self.graph.add_wait(waiter.id, task, waiter.ask.mode.limit());
+            let add_wait = || self.graph.add_wait(waiter.id, task, waiter.params.mode.limit());
             let wait = *self.waits.entry(waiter.id.arrival).or_insert_with(add_wait);
 
             self.graph.enqueue(wait, key);

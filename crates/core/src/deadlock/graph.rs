@@ -263,7 +263,7 @@ impl Graph {
         let members =
             waiters.iter().zip(edges).zip(previous_edges).map(|((waiter, edge), previous)| CycleMember {
                 owner: waiter.owner.clone(),
-                client: waiter.ask.client,
+                client: waiter.params.client,
                 holds: previous.is_held.then(|| key_of(previous)),
                 wants: key_of(edge),
             });

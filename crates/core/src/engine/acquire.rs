@@ -10,7 +10,7 @@ use crate::lock::Mode;
 use crate::log::CycleMember;
 use crate::owner::Owner;
 use crate::queue::Queues;
-use crate::request::{AcquireResult, Ask, Caller, Fault, Outcome, Wait, WaiterId};
+use crate::request::{AcquireParams, AcquireResult, Caller, Fault, Outcome, Wait, WaiterId};
 use alloc::vec;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
@@ -28,10 +28,10 @@ impl<K: Keyspace> Transaction<'_, K> {
         &mut self,
         names: &[Key<'_>],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         wait: Option<Wait>,
     ) -> Result<AcquireResult, Fault> {
-        self.acquire_for(Caller::default(), names, owner, ask, wait)
+        self.acquire_for(Caller::default(), names, owner, params, wait)
     }
 
     /// As [`acquire`](Self::acquire), for a caller that has a mailbox or holds locks under other owners.
@@ -43,7 +43,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         caller: Caller<'_>,
         names: &[Key<'_>],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         wait: Option<Wait>,
     ) -> Result<AcquireResult, Fault> {
         if caller.address.is_some_and(|address| self.engine.mailboxes.is_repeat(address)) {
@@ -53,25 +53,25 @@ impl<K: Keyspace> Transaction<'_, K> {
         // Opening one key can hand off another one of them, so all are opened before any is checked.
         let keys: SmallVec<[KeyId; 1]> = names.iter().map(|name| self.hand_off_and_open(*name)).collect();
         if self.work_left == 0 && wait.is_none() {
-            self.finish_hand_offs(&keys, ask.mode);
+            self.finish_hand_offs(&keys, params.mode);
         }
 
         for key in &keys {
             self.show_to_owner(*key, owner);
         }
 
-        let admission = self.admission_at_all(names, &keys, owner, ask);
-        match (self.check_quarantine(ask, admission)?, wait) {
-            (Admission::Grant(kind), _) => self.grant(&keys, owner, ask, kind).map(AcquireResult::Granted),
+        let admission = self.admission_at_all(names, &keys, owner, params);
+        match (self.check_quarantine(params, admission)?, wait) {
+            (Admission::Grant(kind), _) => self.grant(&keys, owner, params, kind).map(AcquireResult::Granted),
             (Admission::Wait, Some(wait)) => {
                 let mailboxes = &self.engine.mailboxes;
                 if caller.address.is_some_and(|address| !mailboxes.exists(address.mailbox, address.user)) {
                     return Err(Fault::NoMailbox);
                 }
 
-                let waiter = match self.own_request(names, owner, ask.mode)? {
-                    Some(old) => self.take_over(old, caller, ask, wait)?,
-                    None => self.enqueue(caller, names, &keys, owner, ask, wait)?,
+                let waiter = match self.own_request(names, owner, params.mode)? {
+                    Some(old) => self.take_over(old, caller, params, wait)?,
+                    None => self.enqueue(caller, names, &keys, owner, params, wait)?,
                 };
 
                 if let Some(address) = caller.address {
@@ -92,12 +92,12 @@ impl<K: Keyspace> Transaction<'_, K> {
         names: &[Key<'_>],
         keys: &[KeyId],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
     ) -> Result<Admission, Fault> {
         let mut combined = Admission::Grant(GrantKind::New);
 
         for (name, key) in names.iter().zip(keys) {
-            let mut one = self.admission_at(*key, owner, ask)?;
+            let mut one = self.admission_at(*key, owner, params)?;
 
             if one == Admission::Grant(GrantKind::New) && self.engine.queues.queue_of(*name).is_some() {
                 one = Admission::Wait;
@@ -133,7 +133,11 @@ impl<K: Keyspace> Transaction<'_, K> {
 
             let has_same_keys = waiter.queues().len() == names.len()
                 && names.iter().all(|name| own(queues, name) == Some(id));
-            return if has_same_keys && waiter.ask.mode == mode { Ok(Some(id)) } else { Err(Fault::Waits) };
+            return if has_same_keys && waiter.params.mode == mode {
+                Ok(Some(id))
+            } else {
+                Err(Fault::Waits)
+            };
         }
 
         Ok(None)
@@ -144,7 +148,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         &mut self,
         old: WaiterId,
         caller: Caller<'_>,
-        ask: &Ask,
+        params: &AcquireParams,
         wait: Wait,
     ) -> Result<WaiterId, Fault> {
         self.engine.check_room_for_takeover(old)?;
@@ -155,7 +159,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         });
 
         self.engine.complete(old, Outcome::Replaced);
-        let new = self.engine.queues.take_over(old, *ask, wait);
+        let new = self.engine.queues.take_over(old, *params, wait);
         self.engine.queues.set_holding(new, caller.holding);
 
         // Other owners in HOLDING can close a cycle.
@@ -173,17 +177,17 @@ impl<K: Keyspace> Transaction<'_, K> {
         names: &[Key<'_>],
         keys: &[KeyId],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         wait: Wait,
     ) -> Result<WaiterId, Fault> {
         self.engine.check_room_for_wait(names.len(), caller.address.map(|address| address.mailbox))?;
 
         let is_upgrade = self.lease_at(keys[0], owner)?.is_some();
-        if is_upgrade && let Some(cycle) = self.rival_upgrade(names[0], owner, ask) {
+        if is_upgrade && let Some(cycle) = self.rival_upgrade(names[0], owner, params) {
             return Err(self.report_deadlock(cycle));
         }
 
-        let id = self.engine.queues.push(names, owner, *ask, is_upgrade, self.now.at, wait);
+        let id = self.engine.queues.push(names, owner, *params, is_upgrade, self.now.at, wait);
         self.engine.queues.set_holding(id, caller.holding);
 
         for (name, key) in names.iter().zip(keys) {
@@ -203,11 +207,14 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// The cycle with another holder that waits for an upgrade. It needs no search, and it exists whoever their users are.
-    fn rival_upgrade(&self, name: Key<'_>, owner: &[u8], ask: &Ask) -> Option<Vec<CycleMember>> {
+    fn rival_upgrade(&self, name: Key<'_>, owner: &[u8], params: &AcquireParams) -> Option<Vec<CycleMember>> {
         let (_, rival) = self.engine.queues.waiters(name).next().filter(|(_, first)| first.is_upgrade())?;
         let member =
             |owner, client| CycleMember { owner, client, holds: Some(name.to_buf()), wants: name.to_buf() };
 
-        Some(vec![member(Owner::checked(owner), ask.client), member(rival.owner.clone(), rival.ask.client)])
+        Some(vec![
+            member(Owner::checked(owner), params.client),
+            member(rival.owner.clone(), rival.params.client),
+        ])
     }
 }

@@ -1,7 +1,7 @@
 //! Whether the holders of one key admit a request. The same rules apply to new requests and to waiters.
 
 use crate::lock::{Holds, Lease, Lock, Mode};
-use crate::request::{AcquireKind, Ask, Fault};
+use crate::request::{AcquireKind, AcquireParams, Fault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
@@ -24,22 +24,26 @@ pub(super) enum GrantKind {
 }
 
 /// Checks a request against the holders. The caller must have removed the expired leases. Waiters don't matter here.
-pub(super) fn admission(lock: Option<&Lock>, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
+pub(super) fn admission(
+    lock: Option<&Lock>,
+    owner: &[u8],
+    params: &AcquireParams,
+) -> Result<Admission, Fault> {
     if let Some(lock) = lock
         && let Some(lease) = lock.get(owner)
     {
-        return match ask.kind {
+        return match params.kind {
             AcquireKind::Acquire => Err(Fault::AlreadyHeld(lease.fence)),
-            AcquireKind::Reenter { hold } => nest(lease, lock.len(), ask.mode, hold),
+            AcquireKind::Reenter { hold } => nest(lease, lock.len(), params.mode, hold),
         };
     }
 
-    if matches!(ask.kind, AcquireKind::Reenter { hold: Some(hold) } if hold != Holds::ONE) {
+    if matches!(params.kind, AcquireKind::Reenter { hold: Some(hold) } if hold != Holds::ONE) {
         return Ok(Admission::Refuse);
     }
 
     match lock {
-        Some(lock) if !lock.admits(ask.mode) => Ok(Admission::Wait),
+        Some(lock) if !lock.admits(params.mode) => Ok(Admission::Wait),
         _ => Ok(Admission::Grant(GrantKind::New)),
     }
 }

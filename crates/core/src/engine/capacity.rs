@@ -10,7 +10,7 @@ use crate::request::{Fault, FullOf, MailboxId, WaiterId};
 impl Engine {
     /// Checks that a new wait for so many keys fits. `mailbox` is `None` if it blocks its connection.
     pub(super) fn check_room_for_wait(&self, keys: usize, mailbox: Option<MailboxId>) -> Result<(), Fault> {
-        let positions = self.queues.places() + keys;
+        let positions = self.queues.positions() + keys;
         if positions > self.max_waiters {
             return Err(Fault::QueueFull(FullOf::Waiters));
         }
@@ -27,7 +27,7 @@ impl Engine {
     /// mailbox leaves the outcome `REPLACED`.
     pub(super) fn check_room_for_takeover(&self, old: WaiterId) -> Result<(), Fault> {
         let outcomes = self.mailboxes.outcomes();
-        if self.mailboxes.mailbox_of(old).is_none() || self.queues.places() + outcomes < self.max_waiters {
+        if self.mailboxes.mailbox_of(old).is_none() || self.queues.positions() + outcomes < self.max_waiters {
             return Ok(());
         }
 

@@ -57,7 +57,7 @@ impl Engine {
                 self.defer(DeferredEvent::Key(key));
             }
             DeferredEvent::Closed(session) if self.bindings.of_session(session).next().is_none() => {}
-            DeferredEvent::Mirror(_) | DeferredEvent::Closed(_) => self.deferred_events.push_back(event),
+            DeferredEvent::TtlChanged(_) | DeferredEvent::Closed(_) => self.deferred_events.push_back(event),
             DeferredEvent::Unconfirmed { .. } | DeferredEvent::Shorten { .. } => {
                 self.deferred_events.push_back(event)
             }
@@ -76,7 +76,7 @@ impl Engine {
 
         for event in &mut self.deferred_events {
             match event {
-                DeferredEvent::Key(key) | DeferredEvent::Mirror(key) => key.swap(one, other),
+                DeferredEvent::Key(key) | DeferredEvent::TtlChanged(key) => key.swap(one, other),
                 DeferredEvent::Undelivered { keys, .. } | DeferredEvent::Unconfirmed { keys, .. } => {
                     keys.iter_mut().for_each(|key| key.swap(one, other));
                 }
@@ -110,7 +110,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Applies one event. Returns `false` if some of its keys are out of reach.
     fn apply_deferred_event(&mut self, event: &DeferredEvent) -> bool {
         match event {
-            DeferredEvent::Key(key) | DeferredEvent::Mirror(key) | DeferredEvent::Shorten { key, .. }
+            DeferredEvent::Key(key) | DeferredEvent::TtlChanged(key) | DeferredEvent::Shorten { key, .. }
                 if !self.keys.reaches(key.as_key()) =>
             {
                 return false;
@@ -121,7 +121,7 @@ impl<K: Keyspace> Transaction<'_, K> {
                 return false;
             }
             DeferredEvent::Key(key) => self.check_bindings(key),
-            DeferredEvent::Mirror(key) => self.mirror(key.as_key()),
+            DeferredEvent::TtlChanged(key) => self.correct_ttl(key.as_key()),
             DeferredEvent::Closed(session) => _ = self.engine.closed_sessions.insert(*session),
             DeferredEvent::Undelivered { keys, owner, grant } => {
                 for key in keys {
@@ -155,7 +155,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Corrects the native TTL, here and on replicas, by writing the last lease once more.
-    fn mirror(&mut self, name: Key<'_>) {
+    fn correct_ttl(&mut self, name: Key<'_>) {
         let key = self.keys.open(name);
         let Ok(Some(lock)) = self.remove_expired(key) else { return };
 
@@ -164,7 +164,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         if let Some(owner) = last
             && let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes())
         {
-            self.write(key, owner.as_bytes(), Change::Set(lease), Event::Mirrored);
+            self.write(key, owner.as_bytes(), Change::Set(lease), Event::TtlCorrected);
         }
     }
 

@@ -26,7 +26,7 @@ pub enum DeferredEvent {
         bindings: Vec<(Owner, Client)>,
     },
     /// Another command has changed the native TTL of this lock.
-    Mirror(KeyBuf),
+    TtlChanged(KeyBuf),
     /// A connection has closed.
     Closed(Client),
     /// A waiter was granted, but its client was gone before it got the answer. The grant is undone, unless a reply has

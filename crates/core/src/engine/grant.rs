@@ -5,18 +5,23 @@ use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::keyspace::{Event, KeyId, Keyspace};
 use crate::lock::{Change, Holds, Lease, Mode};
-use crate::request::{AcquireKind, Ask, Fault, Grant};
+use crate::request::{AcquireKind, AcquireParams, Fault, Grant};
 use crate::session::Client;
 
 impl<K: Keyspace> Transaction<'_, K> {
     /// Whether the holders of one key admit a request. The key's waiters don't matter here.
-    pub(super) fn admission_at(&mut self, key: KeyId, owner: &[u8], ask: &Ask) -> Result<Admission, Fault> {
+    pub(super) fn admission_at(
+        &mut self,
+        key: KeyId,
+        owner: &[u8],
+        params: &AcquireParams,
+    ) -> Result<Admission, Fault> {
         match self.remove_expired(key) {
-            Err(Fault::Foreign) => Ok(match admission(None, owner, ask)? {
+            Err(Fault::Foreign) => Ok(match admission(None, owner, params)? {
                 Admission::Grant(_) => Admission::Wait,
                 refused => refused,
             }),
-            lock => admission(lock?.as_deref(), owner, ask),
+            lock => admission(lock?.as_deref(), owner, params),
         }
     }
 
@@ -27,7 +32,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// sender has not released.
     pub(super) fn check_quarantine(
         &self,
-        ask: &Ask,
+        params: &AcquireParams,
         admission: Result<Admission, Fault>,
     ) -> Result<Admission, Fault> {
         let time_left = self.engine.quarantine.map_or(0, |until| until.since(self.now.at));
@@ -36,7 +41,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         let continues_lease =
-            matches!(ask.kind, AcquireKind::Reenter { hold: Some(hold) } if hold > Holds::ONE);
+            matches!(params.kind, AcquireKind::Reenter { hold: Some(hold) } if hold > Holds::ONE);
 
         match admission {
             Ok(Admission::Grant(GrantKind::Nest(_))) if continues_lease => admission,
@@ -52,7 +57,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         &mut self,
         keys: &[KeyId],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         kind: GrantKind,
     ) -> Result<Grant, Fault> {
         let (holds, old) = match kind {
@@ -61,17 +66,17 @@ impl<K: Keyspace> Transaction<'_, K> {
         };
         let (mode, fence, event) = match (kind, old) {
             (GrantKind::Nest(_), Some(old)) => (old.mode, old.fence, Event::Reentered),
-            _ => (ask.mode, self.next_fence()?, Event::Granted),
+            _ => (params.mode, self.next_fence()?, Event::Granted),
         };
 
-        let deadline = self.now.at.after(ask.ttl);
-        let mut lease = Lease { mode, holds, fence, deadline, since: self.now.at, client: ask.client };
+        let deadline = self.now.at.after(params.ttl);
+        let mut lease = Lease { mode, holds, fence, deadline, since: self.now.at, client: params.client };
 
         // Another hold never shortens the lease.
         if let Some(old) = old {
             lease.deadline = deadline.max(old.deadline);
             lease.since = old.since;
-            lease.client = Client::after(old.client, ask.client);
+            lease.client = Client::after(old.client, params.client);
         }
 
         for key in keys {

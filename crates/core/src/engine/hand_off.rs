@@ -29,7 +29,7 @@ impl Engine {
     ///
     /// A wait that times out in this very millisecond still gets a lock that becomes free in it. So it stays while a
     /// hand-off is pending.
-    pub fn end_hopeless_waits(&mut self, now: Millis) {
+    pub fn expire_waits(&mut self, now: Millis) {
         let work_left = self.time_out_waits(now, now, SLICE);
 
         if !self.has_work(now) {
@@ -198,7 +198,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Answers the first waiter of a queue, unless it must keep waiting. Returns whether it was answered.
     fn answer(&mut self, id: WaiterId, queue: QueueId) -> bool {
         let Some(waiter) = self.engine.queues.get(id) else { return false };
-        let (owner, ask) = (waiter.owner.clone(), waiter.ask);
+        let (owner, params) = (waiter.owner.clone(), waiter.params);
 
         let checked = if self.engine.is_over(waiter, self.now.at) {
             Err(NotGranted::Ends(Outcome::Refused))
@@ -218,7 +218,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let names = self.engine.queues.keys(id).map(Key::to_buf).collect();
         assert!(self.engine.end_wait(id, self.now.at, true), "a waiter would be granted twice");
 
-        let outcome = match self.grant(&keys, owner.as_bytes(), &ask, kind) {
+        let outcome = match self.grant(&keys, owner.as_bytes(), &params, kind) {
             Ok(grant) => {
                 self.engine.stats.handoffs += 1;
                 // A nested hold has no token of its own, and its owner may know the lease already.
@@ -233,7 +233,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.engine.completions.push(Completion {
             waiter: id,
             outcome,
-            kind: ask.kind,
+            kind: params.kind,
             granted: Some((owner, names)),
             confirmed_until: None,
         });
@@ -275,17 +275,17 @@ impl<K: Keyspace> Transaction<'_, K> {
         owner: &[u8],
     ) -> Result<(GrantKind, KeyId), NotGranted> {
         let waiter = self.engine.queues.get(id).ok_or(NotGranted::KeepsWaiting)?;
-        let (ask, is_upgrade) = (waiter.ask, waiter.is_upgrade());
+        let (params, is_upgrade) = (waiter.params, waiter.is_upgrade());
         let key = self.keys.open(self.engine.queues.key(queue));
 
         if is_upgrade && matches!(self.lease_at(key, owner), Ok(None)) {
             return Err(NotGranted::Ends(Outcome::Refused));
         }
 
-        let admission = self.admission_at(key, owner, &ask);
+        let admission = self.admission_at(key, owner, &params);
         let is_first = self.engine.queues.head(queue).is_some_and(|head| head.id == id);
 
-        match self.check_quarantine(&ask, admission) {
+        match self.check_quarantine(&params, admission) {
             Err(fault) => Err(NotGranted::Ends(Outcome::Fault(fault))),
             Ok(Admission::Refuse) => Err(NotGranted::Ends(Outcome::Refused)),
             Ok(Admission::Grant(kind)) if is_first => Ok((kind, key)),

@@ -31,9 +31,9 @@ pub use apply::Applied;
 pub use events::{DeferredEvent, Shortening};
 pub use pending::PendingChanges;
 pub use provisional::{Acquired, Provisional};
-pub use reads::{DeliveredOutcome, Delivery, Leases};
+pub use reads::{Delivery, DeliveryItem, LeaseLookup};
 pub use renewal::Renewal;
 pub use state::{Engine, Stats};
 #[cfg(any(test, feature = "model"))]
-pub use tests::Life;
+pub use tests::Scenario;
 pub use transaction::Transaction;

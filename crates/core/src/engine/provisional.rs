@@ -5,7 +5,7 @@
 //! leases that the request has bound to its connection. A longer lease harms nobody, and stays.
 
 use super::events::{DeferredEvent, Shortening};
-use super::reads::{Leases, shortest_lease};
+use super::reads::{LeaseLookup, shortest_lease};
 use super::state::Engine;
 use super::transaction::Transaction;
 use crate::fence::Fence;
@@ -14,7 +14,7 @@ use crate::keyspace::{Event, Keyspace};
 use crate::lock::{Change, Lease};
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, Wait, WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Ttl};
@@ -59,7 +59,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         caller: Caller<'_>,
         names: &[Key<'_>],
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         wait: Option<Wait>,
     ) -> Result<Acquired, Fault> {
         // Even the request for a free lock leaves an outcome.
@@ -71,11 +71,11 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         // Only LOCK.REENTER can change a lease that exists, and it has one key.
-        let before = if ask.kind == AcquireKind::Acquire { None } else { self.lease(names[0], owner)? };
+        let before = if params.kind == AcquireKind::Acquire { None } else { self.lease(names[0], owner)? };
 
-        let (outcome, provisional) = match self.acquire_for(caller, names, owner, ask, wait) {
+        let (outcome, provisional) = match self.acquire_for(caller, names, owner, params, wait) {
             Ok(AcquireResult::Granted(grant)) => {
-                (Outcome::Granted(grant), self.after_grant(names[0], owner, ask, grant, before))
+                (Outcome::Granted(grant), self.after_grant(names[0], owner, params, grant, before))
             }
             Err(held @ Fault::AlreadyHeld(_)) => (Outcome::Fault(held), Provisional::default()),
             other => return other.map(Acquired::Plain),
@@ -91,9 +91,9 @@ impl<K: Keyspace> Transaction<'_, K> {
         let completion = Completion {
             waiter,
             outcome,
-            kind: ask.kind,
+            kind: params.kind,
             granted: is_granted.then(|| (Owner::checked(owner), keys())),
-            confirmed_until: Some(self.now.at.after(ask.ttl)),
+            confirmed_until: Some(self.now.at.after(params.ttl)),
         };
 
         Ok(Acquired::Provisional(completion, provisional))
@@ -103,7 +103,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         &mut self,
         name: Key<'_>,
         owner: &[u8],
-        ask: &Ask,
+        params: &AcquireParams,
         grant: Grant,
         before: Option<Lease>,
     ) -> Provisional {
@@ -116,7 +116,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.engine.unshown.insert(grant.fence);
         }
         if let Some(before) = before {
-            self.extend(name, owner, before, ask.client, &mut provisional);
+            self.extend(name, owner, before, params.client, &mut provisional);
         }
 
         provisional
@@ -207,7 +207,7 @@ impl Engine {
         &self,
         completion: &mut Completion,
         now: Millis,
-        mut leases: impl Leases,
+        mut leases: impl LeaseLookup,
     ) -> Option<Provisional> {
         let grant = match completion.outcome {
             Outcome::Granted(grant) => grant,

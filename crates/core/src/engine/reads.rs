@@ -2,9 +2,8 @@
 //! withdraws its requests. None of this writes to a key, so it is allowed at any time.
 
 use super::state::{Engine, SLICE};
-use crate::fence::Fence;
 use crate::key::Key;
-use crate::lock::{Holds, Lease};
+use crate::lock::Lease;
 use crate::mailbox::{AbandonedRequest, Mailboxes, PostedOutcome, Read};
 use crate::request::{Completion, Fault, FullOf, Grant, MailboxId, Outcome, RequestId, User};
 use crate::session::Client;
@@ -17,33 +16,24 @@ pub struct Delivery {
     /// The cursor that acknowledges these outcomes.
     pub cursor: u64,
     /// The outcomes, oldest first.
-    pub outcomes: Vec<(RequestId, DeliveredOutcome)>,
+    pub outcomes: Vec<DeliveryItem>,
 }
 
-/// How a request with a mailbox has ended.
+/// One outcome in the reply to a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DeliveredOutcome {
-    /// The owner holds the lock.
-    Granted {
-        /// The fencing token.
-        fence: Fence,
-        /// The hold count.
-        holds: Holds,
-        /// How long the lease lasts, in milliseconds from the arrival of the read.
-        lease: u64,
-    },
-    /// The wait is over, or the request was withdrawn.
-    Refused,
-    /// A newer request of the same owner has taken the position in the queue.
-    Replaced,
-    /// An error.
-    Fault(Fault),
+pub struct DeliveryItem {
+    /// The id that the client gave its request.
+    pub request: RequestId,
+    /// How the wait has ended.
+    pub outcome: Outcome,
+    /// How long a granted lease lasts, in milliseconds from the arrival of the read. It is 0 for other outcomes.
+    pub lease: u64,
 }
 
 /// Looks up the lease of an owner at a key, without changing the key.
-pub trait Leases: FnMut(Key<'_>, &[u8]) -> Option<Lease> {}
+pub trait LeaseLookup: FnMut(Key<'_>, &[u8]) -> Option<Lease> {}
 
-impl<F: FnMut(Key<'_>, &[u8]) -> Option<Lease>> Leases for F {}
+impl<F: FnMut(Key<'_>, &[u8]) -> Option<Lease>> LeaseLookup for F {}
 
 impl Engine {
     /// The mailboxes.
@@ -82,7 +72,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`Fault::NoMailbox`] if the mailbox has ended since the read arrived.
-    pub fn deliver(&mut self, read: Read, now: Millis, leases: impl Leases) -> Result<Delivery, Fault> {
+    pub fn deliver(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Result<Delivery, Fault> {
         let (posted, cursor) = self.mailboxes.send(read)?;
         let outcomes = self.outcomes(posted, read, now, leases);
 
@@ -91,7 +81,7 @@ impl Engine {
 
     /// Ends the mailbox of a read that has just begun. The reply repeats the outcomes that an earlier read has sent.
     /// The client may know those grants, so only the client may release them.
-    pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl Leases) -> Delivery {
+    pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Delivery {
         let sent = self.mailboxes.remove(read.mailbox);
         self.clean_up_mailboxes(now, SLICE);
 
@@ -139,8 +129,8 @@ impl Engine {
         posted: Vec<PostedOutcome>,
         read: Read,
         now: Millis,
-        mut leases: impl Leases,
-    ) -> Vec<(RequestId, DeliveredOutcome)> {
+        mut leases: impl LeaseLookup,
+    ) -> Vec<DeliveryItem> {
         let pending = self.pending_changes();
         let mut running =
             |key: Key<'_>, owner: &[u8]| pending.apply(&leases(key, owner)?).filter(|lease| lease.runs(now));
@@ -148,30 +138,20 @@ impl Engine {
         let mut outcomes = Vec::with_capacity(posted.len());
 
         for PostedOutcome { request, completion } in posted {
-            let outcome = match &completion.outcome {
-                Outcome::Granted(grant) => match shortest_lease(&completion, *grant, &mut running) {
-                    Some(lease) => DeliveredOutcome::Granted {
-                        fence: grant.fence,
-                        holds: grant.holds,
-                        lease: confirmed_part(lease, &completion).left(read.arrived),
-                    },
-                    None => DeliveredOutcome::Fault(Fault::LeaseEnded),
-                },
-                Outcome::Refused => DeliveredOutcome::Refused,
-                Outcome::Replaced => DeliveredOutcome::Replaced,
-                Outcome::Fault(fault) => DeliveredOutcome::Fault(fault.clone()),
-                Outcome::Unblocked => DeliveredOutcome::Fault(Fault::NoMailbox),
-            };
+            let mut item = DeliveryItem { request, outcome: completion.outcome.clone(), lease: 0 };
 
-            if outcome == DeliveredOutcome::Fault(Fault::LeaseEnded) {
-                // The owner may have lost only some of several keys. The others would stay locked without anybody using
-                // them.
-                self.undo_unless_shown(completion);
-            } else {
-                self.show_outcome(&completion.outcome);
+            if let Outcome::Granted(grant) = item.outcome {
+                if let Some(lease) = shortest_lease(&completion, grant, &mut running) {
+                    item.lease = confirmed_part(lease, &completion).left(read.arrived);
+                } else {
+                    // The owner may have lost only some of several keys. The others would stay locked without a user.
+                    item.outcome = Outcome::Fault(Fault::LeaseEnded);
+                    self.undo_unless_shown(completion);
+                }
             }
 
-            outcomes.push((request, outcome));
+            self.show_outcome(&item.outcome);
+            outcomes.push(item);
         }
 
         outcomes
@@ -182,7 +162,7 @@ impl Engine {
 pub(super) fn shortest_lease(
     completion: &Completion,
     grant: Grant,
-    leases: &mut impl Leases,
+    leases: &mut impl LeaseLookup,
 ) -> Option<Lease> {
     let (owner, keys) = completion.granted.as_ref()?;
     let mut shortest: Option<Lease> = None;

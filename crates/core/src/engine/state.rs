@@ -185,7 +185,7 @@ impl Engine {
         if self.log.long_wait.is_some_and(|long| long <= waited)
             && let Some(key) = self.queues.keys(id).next()
         {
-            let (key, owner, client) = (key.to_buf(), waiter.owner.clone(), waiter.ask.client);
+            let (key, owner, client) = (key.to_buf(), waiter.owner.clone(), waiter.params.client);
             let kind = IncidentKind::Waited { waited, is_granted };
             self.log.add(now, Incident { key, owner, fence: None, client, kind });
         }
@@ -198,7 +198,7 @@ impl Engine {
     /// Creates the completion of a waiter that is not granted. This does not remove it from its queues.
     pub(super) fn complete(&mut self, id: WaiterId, outcome: Outcome) {
         if let Some(waiter) = self.queues.get(id) {
-            let kind = waiter.ask.kind;
+            let kind = waiter.params.kind;
             self.completions.push(Completion {
                 waiter: id,
                 outcome,

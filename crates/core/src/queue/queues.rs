@@ -4,7 +4,7 @@ use super::positions::Positions;
 use super::waiter::{Position, QueueId, Waiter};
 use crate::key::{Db, Key, KeyBuf};
 use crate::owner::Owner;
-use crate::request::{Arrival, Ask, User, Wait, WaiterId};
+use crate::request::{AcquireParams, Arrival, User, Wait, WaiterId};
 use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -87,7 +87,7 @@ impl Queues {
     }
 
     /// How many positions all queues have together. A request for several keys takes one position for each key.
-    pub fn places(&self) -> usize {
+    pub fn positions(&self) -> usize {
         self.positions
     }
 
@@ -239,7 +239,7 @@ impl Queues {
         &mut self,
         keys: &[Key<'_>],
         owner: &[u8],
-        ask: Ask,
+        params: AcquireParams,
         is_upgrade: bool,
         since: Millis,
         wait: Wait,
@@ -248,7 +248,7 @@ impl Queues {
         let waiter = Box::new(Waiter {
             id,
             owner: Owner::checked(owner),
-            ask,
+            params,
             since,
             wait,
             is_upgrade,
@@ -289,7 +289,7 @@ impl Queues {
 
     /// Lets a new request of the same owner take over the position of a waiter. Returns the id of the new request, which
     /// names no owners with HOLDING yet.
-    pub(crate) fn take_over(&mut self, old: WaiterId, ask: Ask, wait: Wait) -> WaiterId {
+    pub(crate) fn take_over(&mut self, old: WaiterId, params: AcquireParams, wait: Wait) -> WaiterId {
         let id = WaiterId { arrival: old.arrival, number: self.next_number() };
         self.set_holding(old, &[]);
         let Some(waiter) = self.waiters.get_mut(&id.arrival) else { return id };
@@ -300,7 +300,7 @@ impl Queues {
         self.timeouts.extend(wait.until.map(|until| (until, id.arrival)));
 
         waiter.id = id;
-        waiter.ask = ask;
+        waiter.params = params;
         waiter.wait = wait;
         id
     }

@@ -1,7 +1,7 @@
 //! One request that waits.
 
 use crate::owner::Owner;
-use crate::request::{Arrival, Ask, Wait, WaiterId};
+use crate::request::{AcquireParams, Arrival, Wait, WaiterId};
 use crate::time::Millis;
 use alloc::boxed::Box;
 use smallvec::SmallVec;
@@ -25,7 +25,7 @@ pub struct Waiter {
     /// The owner.
     pub owner: Owner,
     /// The ttl, the mode and the connection of the request.
-    pub ask: Ask,
+    pub params: AcquireParams,
     /// When the wait began.
     pub since: Millis,
     /// When the wait times out, and which user waits.

@@ -4,7 +4,7 @@ use super::memory::{Memory, transact};
 use crate::engine::{Engine, Transaction};
 use crate::key::{Db, Key, KeyBuf};
 use crate::lock::{Limit, Mode};
-use crate::request::{AcquireKind, AcquireResult, Ask, ReleaseScope, User, Wait};
+use crate::request::{AcquireKind, AcquireParams, AcquireResult, ReleaseScope, User, Wait};
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
 use std::format;
@@ -57,8 +57,8 @@ impl Server {
         let (keys, session) = (keys(numbers), session.and_then(Client::bound));
         let names: Vec<Key<'_>> = keys.iter().map(KeyBuf::as_key).collect();
         let (mode, kind) = (self.mode, AcquireKind::Acquire);
-        let ask = Ask { ttl: ttl(millis), mode, client: session, kind };
-        self.transact(|step| step.acquire(&names, owner.as_bytes(), &ask, wait)).unwrap()
+        let params = AcquireParams { ttl: ttl(millis), mode, client: session, kind };
+        self.transact(|step| step.acquire(&names, owner.as_bytes(), &params, wait)).unwrap()
     }
 
     fn hold(&mut self, owner: &str, numbers: Range<usize>) {
@@ -93,7 +93,7 @@ impl Server {
     fn cost(&mut self, step: impl FnOnce(&mut Self)) -> Cost {
         let count = |server: &Self| {
             let memory = &server.memory;
-            [memory.opens, memory.finds, memory.asks.get(), memory.told.len()]
+            [memory.opens, memory.finds, memory.asks.get(), memory.records.len()]
         };
 
         let before = count(self);

@@ -2,15 +2,15 @@
 //! reported as a deadlock.
 
 use super::memory::{Memory, transact};
-use super::model::{Model, Said, Why};
-use super::op::{ANY, Kind, Part, Wish};
+use super::model::{Error, Model, Reply};
+use super::op::{ANY, Kind, Request, Scope};
 use super::random::Random;
 use super::world::{depth, key, mode};
 use crate::engine::Engine;
 use crate::key::Key;
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
 };
 use crate::time::{Millis, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,49 +44,50 @@ impl History {
     }
 
     fn is_waiting(&self, owner: u8) -> bool {
-        self.model.queue.iter().any(|waiting| waiting.wish.owner == owner)
+        self.model.queue.iter().any(|waiting| waiting.request.owner == owner)
     }
 
     /// Sends a request, and checks its reply against every order in which the others could continue.
-    fn ask(&mut self, wish: &Wish) {
-        let name = [b'A' + wish.owner];
-        let keys: Vec<Key<'_>> = wish.keys.iter().map(|number| key(*number)).collect();
-        let ask = Ask {
-            ttl: Ttl::new(wish.ttl).unwrap(),
-            mode: mode(wish.kind),
+    fn ask(&mut self, request: &Request) {
+        let name = [b'A' + request.owner];
+        let keys: Vec<Key<'_>> = request.keys.iter().map(|number| key(*number)).collect();
+        let params = AcquireParams {
+            ttl: Ttl::new(request.ttl).unwrap(),
+            mode: mode(request.kind),
             client: None,
-            kind: if wish.nests.is_some() {
+            kind: if request.nests.is_some() {
                 AcquireKind::Reenter { hold: None }
             } else {
                 AcquireKind::Acquire
             },
         };
 
-        let wait = wish.wait.map(|_| Wait { until: None, user: User(0) });
-        let got =
-            transact(&mut self.engine, &mut self.memory, NOW, |step| step.acquire(&keys, &name, &ask, wait));
+        let wait = request.wait.map(|_| Wait { until: None, user: User(0) });
+        let got = transact(&mut self.engine, &mut self.memory, NOW, |step| {
+            step.acquire(&keys, &name, &params, wait)
+        });
         let before = self.model.clone();
-        let said = self.model.ask(wish);
+        let reply = self.model.ask(request);
 
-        match (&got, &said) {
-            (Ok(AcquireResult::Granted(_)), Said::Granted { .. })
-            | (Ok(AcquireResult::Refused), Said::Refused) => {}
-            (Ok(AcquireResult::Queued(waiter)), Said::Queued(id)) => {
+        match (&got, &reply) {
+            (Ok(AcquireResult::Granted(_)), Reply::Granted { .. })
+            | (Ok(AcquireResult::Refused), Reply::Refused) => {}
+            (Ok(AcquireResult::Queued(waiter)), Reply::Queued(id)) => {
                 self.waiters.insert(*waiter, *id);
-                assert!(can_end_well(&self.model), "a deadlock that nobody was told of: {wish:?}");
+                assert!(can_end_well(&self.model), "a deadlock that nobody was told of: {request:?}");
             }
-            (Err(Fault::Deadlock(cycle)), Said::Wrong(Why::Deadlock)) => {
+            (Err(Fault::Deadlock(cycle)), Reply::Error(Error::Deadlock)) => {
                 let mut closed = before;
-                closed.force(wish);
-                assert!(!can_end_well(&closed), "a deadlock that is none: {wish:?}");
+                closed.force(request);
+                assert!(!can_end_well(&closed), "a deadlock that is none: {request:?}");
                 assert_eq!(cycle[0].as_bytes(), name);
                 let owners: BTreeSet<&Owner> = cycle.iter().collect();
                 assert_eq!(owners.len(), cycle.len());
                 assert!(owners.iter().skip(1).all(|owner| owner.as_bytes().len() == 1));
                 self.cycles.push(cycle.len());
             }
-            (Err(fault), Said::Wrong(_)) => assert!(!matches!(fault, Fault::Deadlock(_)), "{fault:?}"),
-            _ => panic!("{wish:?}: the engine says {got:?}, the model {said:?}"),
+            (Err(fault), Reply::Error(_)) => assert!(!matches!(fault, Fault::Deadlock(_)), "{fault:?}"),
+            _ => panic!("{request:?}: the engine says {got:?}, the model {reply:?}"),
         }
 
         self.settle();
@@ -103,7 +104,7 @@ impl History {
             })
             .unwrap();
             assert_eq!(left, Some(0));
-            self.model.release(number, owner, Part::All);
+            self.model.release(number, owner, Scope::All);
             self.model.serve();
         }
 
@@ -112,16 +113,16 @@ impl History {
 
     fn settle(&mut self) {
         self.model.serve();
-        let mut told: BTreeMap<usize, Said> = self.model.told.drain(..).collect();
+        let mut told: BTreeMap<usize, Reply> = self.model.completions.drain(..).collect();
 
         for Completion { waiter, outcome, .. } in self.engine.take_completions() {
             let id = self.waiters.remove(&waiter).expect("a second answer");
-            let said = told.remove(&id);
-            match (&outcome, &said) {
-                (Outcome::Granted(_), Some(Said::Granted { .. }))
-                | (Outcome::Refused, Some(Said::Refused))
-                | (Outcome::Replaced, Some(Said::Replaced)) => {}
-                _ => panic!("the engine told {outcome:?}, the model {said:?}"),
+            let reply = told.remove(&id);
+            match (&outcome, &reply) {
+                (Outcome::Granted(_), Some(Reply::Granted { .. }))
+                | (Outcome::Refused, Some(Reply::Refused))
+                | (Outcome::Replaced, Some(Reply::Replaced)) => {}
+                _ => panic!("the engine told {outcome:?}, the model {reply:?}"),
             }
         }
 
@@ -152,7 +153,7 @@ fn can_end_well(model: &Model) -> bool {
         return true;
     }
 
-    let waits = |owner: u8| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
+    let waits = |owner: u8| world.queue.iter().any(|waiting| waiting.request.owner == owner);
     let owners: BTreeSet<u8> = world.holders.iter().map(|holder| holder.owner).collect();
     owners.into_iter().filter(|owner| !waits(*owner)).any(|owner| {
         let mut after = world.clone();
@@ -170,23 +171,23 @@ enum Style {
     Rich,
 }
 
-fn wish(random: &mut Random, style: Style, owner: u8, keys: u8) -> Wish {
-    let mut kind = Kind::Alone;
+fn request(random: &mut Random, style: Style, owner: u8, keys: u8) -> Request {
+    let mut kind = Kind::Exclusive;
     let mut names = vec![random.below(keys)];
     let mut nests = None;
     if style == Style::Rich {
-        kind = [Kind::Alone, Kind::Alone, Kind::Together(ANY), Kind::Together(2), Kind::Together(3)]
+        kind = [Kind::Exclusive, Kind::Exclusive, Kind::Shared(ANY), Kind::Shared(2), Kind::Shared(3)]
             [usize::from(random.below(5))];
         nests = random.one_in(2).then_some(None);
         if random.one_in(4) {
             names = random.order(keys);
             names.truncate(usize::from(2 + random.below(2)));
-            (kind, nests) = (Kind::Alone, None);
+            (kind, nests) = (Kind::Exclusive, None);
         }
     }
 
     let wait = (!random.one_in(6)).then_some(None);
-    Wish { owner, keys: names, kind, ttl: 1_000, wait, session: None, nests }
+    Request { owner, keys: names, kind, ttl: 1_000, wait, session: None, nests }
 }
 
 fn live(number: u64, style: Style) -> Vec<usize> {
@@ -202,7 +203,8 @@ fn live(number: u64, style: Style) -> Vec<usize> {
     let mut history = History::new();
 
     for owner in (0..owners).filter(|_| ring) {
-        let own = Wish { wait: None, keys: vec![owner], ..wish(&mut random, Style::Plain, owner, keys) };
+        let own =
+            Request { wait: None, keys: vec![owner], ..request(&mut random, Style::Plain, owner, keys) };
         history.ask(&own);
     }
 
@@ -216,12 +218,12 @@ fn live(number: u64, style: Style) -> Vec<usize> {
         if random.one_in(6) {
             history.release_all(owner);
         } else {
-            let mut wish = wish(&mut random, style, owner, keys);
-            if ring && wish.keys.len() == 1 && !random.one_in(4) {
-                wish.keys = vec![(owner + 1) % keys];
+            let mut request = request(&mut random, style, owner, keys);
+            if ring && request.keys.len() == 1 && !random.one_in(4) {
+                request.keys = vec![(owner + 1) % keys];
             }
 
-            history.ask(&wish);
+            history.ask(&request);
         }
     }
 
@@ -256,15 +258,15 @@ fn ten_thousand_histories_with_modes_limits_upgrades_and_several_keys() {
 
 /// Each owner holds its own key and asks for the next one's, in any order. Only the last request gets `DEADLOCK`.
 #[test]
-fn whoever_closes_a_cycle_is_told_and_nobody_else() {
+fn whoever_closes_a_cycle_is_refused_and_nobody_else() {
     for number in 0..1_000 {
         let mut random = Random::new(number);
         let count = 2 + random.below(4);
         let mut history = History::new();
-        let hold = |owner: u8, key: u8| Wish {
+        let hold = |owner: u8, key: u8| Request {
             owner,
             keys: vec![key],
-            kind: Kind::Alone,
+            kind: Kind::Exclusive,
             ttl: 1_000,
             wait: Some(None),
             session: None,

@@ -5,13 +5,13 @@
 
 use super::memory::{Memory, transact};
 use super::world::depth;
-use crate::engine::{DeliveredOutcome, Delivery, Engine};
+use crate::engine::{Delivery, DeliveryItem, Engine};
 use crate::key::{Db, Key};
 use crate::lock::{Holds, Lease, Mode};
 use crate::mailbox::{DISCONNECTED_MAX, IDLE_MAX, OUTCOMES_MAX, READ_MAX, Read};
 use crate::request::{
-    AcquireKind, AcquireResult, Address, Ask, Caller, Fault, FullOf, MailboxId, ReleaseScope, RequestId,
-    User, Wait,
+    AcquireKind, AcquireParams, AcquireResult, Address, Caller, Fault, FullOf, MailboxId, Outcome,
+    ReleaseScope, RequestId, User, Wait,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now};
@@ -53,14 +53,14 @@ impl Server {
         request: u64,
     ) -> Result<AcquireResult, Fault> {
         let kind = AcquireKind::Reenter { hold: Some(Holds::ONE) };
-        let ask = Ask { ttl: Lease::length(TTL).unwrap(), mode, client: None, kind };
+        let params = AcquireParams { ttl: Lease::length(TTL).unwrap(), mode, client: None, kind };
         let address = Address { mailbox, request: RequestId(request), user: USER };
         let caller = Caller { address: Some(address), holding: &[] };
         let wait = Some(Wait { until: None, user: USER });
 
         let now = self.moment();
         let answer = transact(&mut self.engine, &mut self.memory, now, |step| {
-            step.acquire_for(caller, &[KEY], owner.as_bytes(), &ask, wait)
+            step.acquire_for(caller, &[KEY], owner.as_bytes(), &params, wait)
         });
 
         self.drain();
@@ -147,7 +147,10 @@ fn a_lease_counts_from_the_arrival_of_the_read() {
     assert_eq!(server.engine.mailboxes_mut().take_woken(), [read]);
     let outcomes = server.deliver(read).unwrap().outcomes;
     assert!(
-        matches!(outcomes[..], [(RequestId(2), DeliveredOutcome::Granted { lease: 10_700, .. })]),
+        matches!(
+            outcomes[..],
+            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease: 10_700 }]
+        ),
         "{outcomes:?}"
     );
 
@@ -155,7 +158,10 @@ fn a_lease_counts_from_the_arrival_of_the_read() {
     server.pass(1_000);
     let outcomes = server.read(mailbox, 0).unwrap().outcomes;
     assert!(
-        matches!(outcomes[..], [(RequestId(2), DeliveredOutcome::Granted { lease: 9_000, .. })]),
+        matches!(
+            outcomes[..],
+            [DeliveryItem { request: RequestId(2), outcome: Outcome::Granted(_), lease: 9_000 }]
+        ),
         "{outcomes:?}"
     );
 }
@@ -234,7 +240,7 @@ fn outcomes_that_nobody_acknowledges_count_against_the_limit() {
         (10..15).map(|request| server.ask("B", Mode::Exclusive, mailbox, request)).collect();
     assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::Outcomes(1)))));
     assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull(FullOf::OwnOutcomes(1))));
-    assert_eq!(server.engine.queues().places() + server.engine.mailboxes().outcomes(), 3);
+    assert_eq!(server.engine.queues().positions() + server.engine.mailboxes().outcomes(), 3);
 
     let cursor = server.read(mailbox, 0).unwrap().cursor;
     server.read(mailbox, cursor).unwrap();
@@ -286,8 +292,8 @@ fn mailboxes_that_nobody_reads_stop_at_twice_the_limit() {
 /// A message on its way. `sent` is when the client sent the request or the read.
 #[derive(Clone, Debug)]
 enum Message {
-    Ask { process: usize, owner: String, mailbox: MailboxId, request: u64, sent: Millis },
-    AcquireResult { process: usize, request: u64, answer: Result<AcquireResult, Fault>, sent: Millis },
+    Acquire { process: usize, owner: String, mailbox: MailboxId, request: u64, sent: Millis },
+    Reply { process: usize, request: u64, answer: Result<AcquireResult, Fault>, sent: Millis },
     Read { process: usize, mailbox: MailboxId, cursor: u64, sent: Millis },
     Delivery { process: usize, mailbox: MailboxId, delivery: Result<Delivery, Fault>, sent: Millis },
 }
@@ -405,7 +411,7 @@ impl World {
         task.request = self.last_number;
 
         let owner = task.owner.clone();
-        self.network.push(Message::Ask {
+        self.network.push(Message::Acquire {
             process,
             owner,
             mailbox,
@@ -424,11 +430,11 @@ impl World {
 
     fn receive(&mut self, message: Message) {
         match message {
-            Message::Ask { process, owner, mailbox, request, sent } => {
+            Message::Acquire { process, owner, mailbox, request, sent } => {
                 let answer = self.server.ask(&owner, Mode::Exclusive, mailbox, request);
-                self.network.push(Message::AcquireResult { process, request, answer, sent });
+                self.network.push(Message::Reply { process, request, answer, sent });
             }
-            Message::AcquireResult { process, request, answer, sent } => match answer {
+            Message::Reply { process, request, answer, sent } => match answer {
                 Ok(AcquireResult::Granted(_)) => self.end_request(process, request, Some(sent.plus(TTL))),
                 Ok(AcquireResult::Queued(_) | AcquireResult::Repeated) | Err(Fault::NoMailbox) => {}
                 other => panic!("{other:?}"),
@@ -454,9 +460,9 @@ impl World {
             Message::Delivery { process, delivery: Ok(delivery), sent, .. } => {
                 self.processes[process].cursor = delivery.cursor.max(self.processes[process].cursor);
 
-                for (RequestId(request), outcome) in delivery.outcomes {
+                for DeliveryItem { request: RequestId(request), outcome, lease } in delivery.outcomes {
                     let deadline = match outcome {
-                        DeliveredOutcome::Granted { lease, .. } => Some(sent.plus(lease)),
+                        Outcome::Granted(_) => Some(sent.plus(lease)),
                         _ => None,
                     };
                     self.end_request(process, request, deadline);

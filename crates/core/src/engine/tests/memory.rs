@@ -26,7 +26,7 @@ pub(super) enum Content {
 
 /// One change that would be replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct Replicated {
     pub(super) key: KeyBuf,
     pub(super) owner: Owner,
     pub(super) change: Change,
@@ -38,7 +38,7 @@ pub(super) struct Told {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memory {
     pub(super) slots: BTreeMap<KeyBuf, Content>,
-    pub(super) told: Vec<Told>,
+    pub(super) records: Vec<Replicated>,
     /// The keys that were opened, by their numbers.
     open: Vec<KeyBuf>,
     ids: BTreeMap<KeyBuf, KeyId>,
@@ -180,10 +180,10 @@ impl Keyspace for Memory {
         let lease = self.lock(key.as_key()).and_then(|lock| lock.get(owner)).copied();
 
         match change {
-            Change::Set(told) => assert_eq!(lease, Some(told), "a record of what is not so"),
+            Change::Set(recorded) => assert_eq!(lease, Some(recorded), "a record of what is not so"),
             Change::Removed => assert_eq!(lease, None, "a record of someone who is still there"),
         }
 
-        self.told.push(Told { key, owner: Owner::checked(owner), change, event, counter });
+        self.records.push(Replicated { key, owner: Owner::checked(owner), change, event, counter });
     }
 }

@@ -6,20 +6,20 @@
 
 #![cfg_attr(not(test), allow(dead_code, reason = "the fuzzer needs only a part of what the tests do"))]
 
-mod life;
 mod memory;
 mod model;
 mod op;
+mod scenario;
 mod world;
 
 #[cfg(test)]
 mod costs;
 #[cfg(test)]
-mod crowds;
-#[cfg(test)]
 mod deadlocks;
 #[cfg(test)]
 mod expect;
+#[cfg(test)]
+mod large_locks;
 #[cfg(test)]
 mod mailboxes;
 #[cfg(test)]
@@ -43,4 +43,4 @@ mod tasks;
 #[cfg(test)]
 mod users_and_foreign_locks;
 
-pub use life::Life;
+pub use scenario::Scenario;

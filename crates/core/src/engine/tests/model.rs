@@ -1,6 +1,6 @@
 //! The naive model: a list of holders, a list of waiters, everything computed anew at each step.
 
-use super::op::{ANY, Kind, Part, Wish};
+use super::op::{ANY, Kind, Request, Scope};
 use std::collections::BTreeSet;
 use std::vec::Vec;
 
@@ -21,7 +21,7 @@ pub(super) struct Holder {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Waiting {
     pub(super) id: usize,
-    pub(super) wish: Wish,
+    pub(super) request: Request,
     pub(super) since: u64,
     pub(super) until: Option<u64>,
     pub(super) upgrade: bool,
@@ -29,7 +29,7 @@ pub(super) struct Waiting {
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum Reply {
     Granted {
         grant: usize,
         holds: u32,
@@ -38,7 +38,7 @@ pub(super) enum Said {
     Refused,
     Queued(usize),
     Replaced,
-    Wrong(Why),
+    Error(Error),
     /// The fence of a holder.
     Fence(u64),
     /// Holds left, or how many were revoked.
@@ -48,7 +48,7 @@ pub(super) enum Said {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum Error {
     Held(u64),
     Hold(u32),
     NotUpgraded,
@@ -61,7 +61,7 @@ pub(super) enum Why {
     Unsure,
 }
 
-enum Judged {
+enum Admission {
     New,
     Nest { holds: u32, upgrade: bool },
     Refuse,
@@ -75,7 +75,7 @@ pub(super) struct Model {
     /// All waiters, in the order of their positions.
     pub(super) queue: Vec<Waiting>,
     pub(super) foreign: BTreeSet<u8>,
-    pub(super) told: Vec<(usize, Said)>,
+    pub(super) completions: Vec<(usize, Reply)>,
     pub(super) max_waiters: usize,
     /// The hand-offs whose owner has sent no request about one of their keys since.
     pub(super) unshown: BTreeSet<usize>,
@@ -97,7 +97,7 @@ impl Model {
     }
 
     pub(super) fn queue_of(&self, key: u8) -> impl Iterator<Item = &Waiting> {
-        self.queue.iter().filter(move |waiting| waiting.wish.keys.contains(&key))
+        self.queue.iter().filter(move |waiting| waiting.request.keys.contains(&key))
     }
 
     /// Gives a grant the token that the engine chose.
@@ -114,7 +114,7 @@ impl Model {
     }
 
     /// Runs after a request: also ends the waits that time out in this millisecond.
-    pub(super) fn wind_up(&mut self) {
+    pub(super) fn finish_millisecond(&mut self) {
         self.serve();
         self.end_waits(|until, now| until <= now);
         self.serve();
@@ -125,7 +125,7 @@ impl Model {
         while let Some(index) = self.queue.iter().position(|w| w.until.is_some_and(|until| over(until, now)))
         {
             let waiting = self.queue.remove(index);
-            self.told.push((waiting.id, Said::Refused));
+            self.completions.push((waiting.id, Reply::Refused));
         }
     }
 
@@ -137,39 +137,39 @@ impl Model {
             let next = (0..self.queue.len()).find_map(|index| Some((index, self.judge_waiter(index)?)));
             let Some((index, completion)) = next else { return };
             let waiting = self.queue.remove(index);
-            let said = match completion {
-                Err(said) => said,
-                Ok(judged) => {
+            let reply = match completion {
+                Err(reply) => reply,
+                Ok(admission) => {
                     let before = self.grants;
-                    let said = self.carry_out(&waiting.wish, &judged);
+                    let reply = self.carry_out(&waiting.request, &admission);
                     self.unshown.extend(before + 1..=self.grants);
-                    said
+                    reply
                 }
             };
 
-            self.told.push((waiting.id, said));
+            self.completions.push((waiting.id, reply));
         }
     }
 
-    fn judge_waiter(&self, index: usize) -> Option<Result<Judged, Said>> {
-        let Waiting { wish, upgrade, .. } = &self.queue[index];
-        let is_first = |key: &u8| self.queue[..index].iter().all(|ahead| !ahead.wish.keys.contains(key));
-        if !wish.keys.iter().any(is_first) {
+    fn judge_waiter(&self, index: usize) -> Option<Result<Admission, Reply>> {
+        let Waiting { request, upgrade, .. } = &self.queue[index];
+        let is_first = |key: &u8| self.queue[..index].iter().all(|ahead| !ahead.request.keys.contains(key));
+        if !request.keys.iter().any(is_first) {
             return None;
         }
 
         if *upgrade
-            && !self.foreign.contains(&wish.keys[0])
-            && self.holder(wish.keys[0], wish.owner).is_none()
+            && !self.foreign.contains(&request.keys[0])
+            && self.holder(request.keys[0], request.owner).is_none()
         {
-            return Some(Err(Said::Refused));
+            return Some(Err(Reply::Refused));
         }
 
-        match self.judge(wish, false) {
-            Err(why) => Some(Err(Said::Wrong(why))),
-            Ok(Judged::Ended) => Some(Err(Said::Refused)),
-            Ok(Judged::Refuse) => None,
-            Ok(judged) => wish.keys.iter().all(is_first).then_some(Ok(judged)),
+        match self.judge(request, false) {
+            Err(error) => Some(Err(Reply::Error(error))),
+            Ok(Admission::Ended) => Some(Err(Reply::Refused)),
+            Ok(Admission::Refuse) => None,
+            Ok(admission) => request.keys.iter().all(is_first).then_some(Ok(admission)),
         }
     }
 
@@ -178,97 +178,97 @@ impl Model {
         let mut least = ANY;
 
         for holder in self.holders.iter().filter(|holder| holder.key == key) {
-            let Kind::Together(limit) = holder.kind else { return true };
+            let Kind::Shared(limit) = holder.kind else { return true };
             least = least.min(limit);
             count += 1;
         }
 
         match kind {
-            Kind::Alone => count > 1,
-            Kind::Together(limit) => count > least.min(limit),
+            Kind::Exclusive => count > 1,
+            Kind::Shared(limit) => count > least.min(limit),
         }
     }
 
-    fn judge(&self, wish: &Wish, newcomer: bool) -> Result<Judged, Why> {
-        for key in &wish.keys {
+    fn judge(&self, request: &Request, newcomer: bool) -> Result<Admission, Error> {
+        for key in &request.keys {
             if self.foreign.contains(key) {
-                return Err(Why::WrongType);
+                return Err(Error::WrongType);
             }
 
-            if let Some(holder) = self.holder(*key, wish.owner) {
-                let Some(hold) = wish.nests else { return Err(Why::Held(holder.fence)) };
-                return self.judge_nest(holder, wish.kind, hold);
+            if let Some(holder) = self.holder(*key, request.owner) {
+                let Some(hold) = request.nests else { return Err(Error::Held(holder.fence)) };
+                return self.judge_nest(holder, request.kind, hold);
             }
         }
 
-        if matches!(wish.nests, Some(Some(hold)) if hold > 1) {
-            return Ok(Judged::Ended);
+        if matches!(request.nests, Some(Some(hold)) if hold > 1) {
+            return Ok(Admission::Ended);
         }
 
-        let is_queued = newcomer && wish.keys.iter().any(|key| self.queue_of(*key).next().is_some());
-        if is_queued || wish.keys.iter().any(|key| self.blocked(*key, wish.kind)) {
-            return Ok(Judged::Refuse);
+        let is_queued = newcomer && request.keys.iter().any(|key| self.queue_of(*key).next().is_some());
+        if is_queued || request.keys.iter().any(|key| self.blocked(*key, request.kind)) {
+            return Ok(Admission::Refuse);
         }
-        Ok(Judged::New)
+        Ok(Admission::New)
     }
 
-    fn judge_nest(&self, holder: &Holder, kind: Kind, hold: Option<u32>) -> Result<Judged, Why> {
-        let upgrade = kind == Kind::Alone && holder.kind != Kind::Alone;
+    fn judge_nest(&self, holder: &Holder, kind: Kind, hold: Option<u32>) -> Result<Admission, Error> {
+        let upgrade = kind == Kind::Exclusive && holder.kind != Kind::Exclusive;
 
         match hold {
-            Some(hold) if hold == holder.holds && upgrade => return Err(Why::NotUpgraded),
-            Some(hold) if hold == holder.holds => return Ok(Judged::Nest { holds: hold, upgrade: false }),
-            Some(hold) if hold != holder.holds + 1 => return Err(Why::Hold(holder.holds)),
+            Some(hold) if hold == holder.holds && upgrade => return Err(Error::NotUpgraded),
+            Some(hold) if hold == holder.holds => return Ok(Admission::Nest { holds: hold, upgrade: false }),
+            Some(hold) if hold != holder.holds + 1 => return Err(Error::Hold(holder.holds)),
             _ => {}
         }
 
         let others = self.holders.iter().filter(|other| other.key == holder.key).count() - 1;
         if upgrade && others > 0 {
-            return Ok(Judged::Refuse);
+            return Ok(Admission::Refuse);
         }
-        Ok(Judged::Nest { holds: holder.holds + 1, upgrade })
+        Ok(Admission::Nest { holds: holder.holds + 1, upgrade })
     }
 
-    fn carry_out(&mut self, wish: &Wish, judged: &Judged) -> Said {
-        let deadline = self.now + wish.ttl;
+    fn carry_out(&mut self, request: &Request, admission: &Admission) -> Reply {
+        let deadline = self.now + request.ttl;
 
-        match judged {
-            Judged::New => {
+        match admission {
+            Admission::New => {
                 self.grants += 1;
-                for key in &wish.keys {
+                for key in &request.keys {
                     self.holders.push(Holder {
                         key: *key,
-                        owner: wish.owner,
-                        kind: wish.kind,
+                        owner: request.owner,
+                        kind: request.kind,
                         holds: 1,
                         deadline,
                         since: self.now,
-                        session: wish.session,
+                        session: request.session,
                         grant: self.grants,
                         fence: 0,
                     });
                 }
-                Said::Granted { grant: self.grants, holds: 1, upgraded: None }
+                Reply::Granted { grant: self.grants, holds: 1, upgraded: None }
             }
-            Judged::Nest { holds, upgrade } => {
+            Admission::Nest { holds, upgrade } => {
                 self.grants += usize::from(*upgrade);
                 let grants = self.grants;
-                let Some(holder) = self.holder_mut(wish.keys[0], wish.owner) else { unreachable!() };
+                let Some(holder) = self.holder_mut(request.keys[0], request.owner) else { unreachable!() };
                 holder.holds = *holds;
                 holder.deadline = holder.deadline.max(deadline);
-                holder.session = wish.session.or(holder.session);
+                holder.session = request.session.or(holder.session);
                 let mut upgraded = None;
                 if *upgrade {
-                    if let Kind::Together(limit) = holder.kind {
+                    if let Kind::Shared(limit) = holder.kind {
                         upgraded = Some(limit);
                     }
-                    holder.kind = Kind::Alone;
+                    holder.kind = Kind::Exclusive;
                     holder.grant = grants;
                     holder.fence = 0;
                 }
-                Said::Granted { grant: holder.grant, holds: *holds, upgraded }
+                Reply::Granted { grant: holder.grant, holds: *holds, upgraded }
             }
-            Judged::Refuse | Judged::Ended => Said::Refused,
+            Admission::Refuse | Admission::Ended => Reply::Refused,
         }
     }
 
@@ -278,61 +278,62 @@ impl Model {
         }
     }
 
-    pub(super) fn ask(&mut self, wish: &Wish) -> Said {
-        for key in &wish.keys {
-            self.show(*key, wish.owner);
+    pub(super) fn ask(&mut self, request: &Request) -> Reply {
+        for key in &request.keys {
+            self.show(*key, request.owner);
         }
 
-        let judged = match self.judge(wish, true) {
-            Err(why) => return Said::Wrong(why),
-            Ok(judged) => judged,
+        let admission = match self.judge(request, true) {
+            Err(error) => return Reply::Error(error),
+            Ok(admission) => admission,
         };
 
-        match (&judged, wish.wait) {
-            (Judged::Refuse, Some(wait)) => self.queue(wish, wait),
-            _ => self.carry_out(wish, &judged),
+        match (&admission, request.wait) {
+            (Admission::Refuse, Some(wait)) => self.queue(request, wait),
+            _ => self.carry_out(request, &admission),
         }
     }
 
-    fn queue(&mut self, wish: &Wish, wait: Option<u64>) -> Said {
+    fn queue(&mut self, request: &Request, wait: Option<u64>) -> Reply {
         let until = wait.map(|wait| self.now + wait);
         self.ids += 1;
         let id = self.ids;
         let touches = |other: &Waiting| {
-            other.wish.owner == wish.owner && other.wish.keys.iter().any(|key| wish.keys.contains(key))
+            other.request.owner == request.owner
+                && other.request.keys.iter().any(|key| request.keys.contains(key))
         };
 
         if let Some(index) = self.queue.iter().position(touches) {
             let old = &mut self.queue[index];
             let set = |keys: &Vec<u8>| keys.iter().copied().collect::<BTreeSet<_>>();
-            if set(&old.wish.keys) != set(&wish.keys) || old.wish.kind != wish.kind {
-                return Said::Wrong(Why::Waits);
+            if set(&old.request.keys) != set(&request.keys) || old.request.kind != request.kind {
+                return Reply::Error(Error::Waits);
             }
 
-            self.told.push((old.id, Said::Replaced));
-            *old = Waiting { id, wish: wish.clone(), until, since: old.since, upgrade: old.upgrade };
-            return Said::Queued(id);
+            self.completions.push((old.id, Reply::Replaced));
+            *old = Waiting { id, request: request.clone(), until, since: old.since, upgrade: old.upgrade };
+            return Reply::Queued(id);
         }
 
-        let places: usize = self.queue.iter().map(|waiting| waiting.wish.keys.len()).sum();
-        if places + wish.keys.len() > self.max_waiters {
-            return Said::Wrong(Why::QueueFull);
+        let places: usize = self.queue.iter().map(|waiting| waiting.request.keys.len()).sum();
+        if places + request.keys.len() > self.max_waiters {
+            return Reply::Error(Error::QueueFull);
         }
 
-        let upgrade = self.holder(wish.keys[0], wish.owner).is_some();
-        let waiting = Waiting { id, wish: wish.clone(), since: self.now, until, upgrade };
+        let upgrade = self.holder(request.keys[0], request.owner).is_some();
+        let waiting = Waiting { id, request: request.clone(), since: self.now, until, upgrade };
         let was_stuck = !self.stuck().is_empty();
         let place = if upgrade { 0 } else { self.queue.len() };
         self.queue.insert(place, waiting);
         if was_stuck {
-            return Said::Wrong(Why::Unsure);
+            return Reply::Error(Error::Unsure);
         }
 
         if !self.stuck().is_empty() {
             self.queue.remove(place);
-            return Said::Wrong(Why::Deadlock);
+            return Reply::Error(Error::Deadlock);
         }
-        Said::Queued(id)
+        Reply::Queued(id)
     }
 
     pub(super) fn new_id(&mut self) -> usize {
@@ -341,10 +342,11 @@ impl Model {
     }
 
     /// Queues a request without asking whether it may wait.
-    pub(super) fn force(&mut self, wish: &Wish) {
+    pub(super) fn force(&mut self, request: &Request) {
         self.ids += 1;
-        let upgrade = self.holder(wish.keys[0], wish.owner).is_some();
-        let waiting = Waiting { id: self.ids, wish: wish.clone(), since: self.now, until: None, upgrade };
+        let upgrade = self.holder(request.keys[0], request.owner).is_some();
+        let waiting =
+            Waiting { id: self.ids, request: request.clone(), since: self.now, until: None, upgrade };
         self.queue.insert(if upgrade { 0 } else { self.queue.len() }, waiting);
     }
 
@@ -354,7 +356,7 @@ impl Model {
 
         loop {
             world.serve();
-            let waits = |owner| world.queue.iter().any(|waiting| waiting.wish.owner == owner);
+            let waits = |owner| world.queue.iter().any(|waiting| waiting.request.owner == owner);
             let Some(free) = world.holders.iter().map(|holder| holder.owner).find(|owner| !waits(*owner))
             else {
                 return world.queue.iter().map(|waiting| waiting.id).collect();
@@ -364,83 +366,83 @@ impl Model {
         }
     }
 
-    pub(super) fn renew(&mut self, key: u8, owner: u8, ttl: u64, session: Option<u8>) -> Said {
+    pub(super) fn renew(&mut self, key: u8, owner: u8, ttl: u64, session: Option<u8>) -> Reply {
         self.show(key, owner);
         if self.foreign.contains(&key) {
-            return Said::Wrong(Why::WrongType);
+            return Reply::Error(Error::WrongType);
         }
 
         let now = self.now;
-        let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
+        let Some(holder) = self.holder_mut(key, owner) else { return Reply::Nothing };
         holder.deadline = now + ttl;
         holder.session = session.or(holder.session);
-        Said::Fence(holder.fence)
+        Reply::Fence(holder.fence)
     }
 
-    pub(super) fn release(&mut self, key: u8, owner: u8, part: Part) -> Said {
+    pub(super) fn release(&mut self, key: u8, owner: u8, part: Scope) -> Reply {
         self.show(key, owner);
         if self.foreign.contains(&key) {
-            return Said::Wrong(Why::WrongType);
+            return Reply::Error(Error::WrongType);
         }
 
-        if part == Part::All
+        if part == Scope::All
             && let Some(index) =
-                self.queue.iter().position(|w| w.wish.owner == owner && w.wish.keys.contains(&key))
+                self.queue.iter().position(|w| w.request.owner == owner && w.request.keys.contains(&key))
         {
             let waiting = self.queue.remove(index);
-            self.told.push((waiting.id, Said::Refused));
+            self.completions.push((waiting.id, Reply::Refused));
         }
 
-        let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
+        let Some(holder) = self.holder_mut(key, owner) else { return Reply::Nothing };
 
         match part {
-            Part::Nth(hold) if hold == holder.holds + 1 => return Said::Count(holder.holds),
-            Part::Nth(hold) if hold != holder.holds => return Said::Wrong(Why::Hold(holder.holds)),
-            Part::All => holder.holds = 0,
-            Part::One | Part::Nth(_) => holder.holds -= 1,
+            Scope::Nth(hold) if hold == holder.holds + 1 => return Reply::Count(holder.holds),
+            Scope::Nth(hold) if hold != holder.holds => return Reply::Error(Error::Hold(holder.holds)),
+            Scope::All => holder.holds = 0,
+            Scope::One | Scope::Nth(_) => holder.holds -= 1,
         }
 
         let left = holder.holds;
         self.holders.retain(|holder| holder.holds > 0);
-        Said::Count(left)
+        Reply::Count(left)
     }
 
-    pub(super) fn raise(&mut self, key: u8, owner: u8, token: u64, too_far: bool) -> Said {
+    pub(super) fn raise(&mut self, key: u8, owner: u8, token: u64, too_far: bool) -> Reply {
         self.show(key, owner);
         if self.foreign.contains(&key) {
-            return Said::Wrong(Why::WrongType);
+            return Reply::Error(Error::WrongType);
         }
 
-        let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
+        let Some(holder) = self.holder_mut(key, owner) else { return Reply::Nothing };
         if too_far {
-            return Said::Wrong(Why::Ahead);
+            return Reply::Error(Error::Ahead);
         }
 
         holder.fence = holder.fence.max(token);
-        Said::Fence(holder.fence)
+        Reply::Fence(holder.fence)
     }
 
-    pub(super) fn downgrade(&mut self, key: u8, owner: u8) -> Said {
+    pub(super) fn downgrade(&mut self, key: u8, owner: u8) -> Reply {
         self.show(key, owner);
         if self.foreign.contains(&key) {
-            return Said::Wrong(Why::WrongType);
+            return Reply::Error(Error::WrongType);
         }
 
-        let Some(holder) = self.holder_mut(key, owner) else { return Said::Nothing };
-        if holder.kind == Kind::Alone {
-            holder.kind = Kind::Together(ANY);
+        let Some(holder) = self.holder_mut(key, owner) else { return Reply::Nothing };
+        if holder.kind == Kind::Exclusive {
+            holder.kind = Kind::Shared(ANY);
         }
-        Said::Fence(holder.fence)
+        Reply::Fence(holder.fence)
     }
 
-    pub(super) fn break_lock(&mut self, key: u8, owner: Option<u8>) -> Said {
+    pub(super) fn break_lock(&mut self, key: u8, owner: Option<u8>) -> Reply {
         if self.foreign.contains(&key) {
-            return Said::Wrong(Why::WrongType);
+            return Reply::Error(Error::WrongType);
         }
 
         let before = self.holders.len();
         self.holders.retain(|holder| holder.key != key || owner.is_some_and(|owner| owner != holder.owner));
-        Said::Count((before - self.holders.len()) as u32)
+        Reply::Count((before - self.holders.len()) as u32)
     }
 
     pub(super) fn delete(&mut self, key: u8) {
@@ -486,13 +488,13 @@ impl Model {
             };
 
             if let Some(limit) = upgraded
-                && holder.kind == Kind::Alone
+                && holder.kind == Kind::Exclusive
             {
-                holder.kind = Kind::Together(limit);
+                holder.kind = Kind::Shared(limit);
                 self.serve();
             }
 
-            self.release(*key, owner, Part::One);
+            self.release(*key, owner, Scope::One);
             self.serve();
         }
     }

@@ -5,8 +5,8 @@ use std::vec::Vec;
 /// The mode of a request: exclusive, or shared with a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
-    Alone,
-    Together(u32),
+    Exclusive,
+    Shared(u32),
 }
 
 /// Without limit.
@@ -14,7 +14,7 @@ pub(super) const ANY: u32 = u32::MAX;
 
 /// A request for a lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Wish {
+pub(super) struct Request {
     pub(super) owner: u8,
     pub(super) keys: Vec<u8>,
     pub(super) kind: Kind,
@@ -28,7 +28,7 @@ pub(super) struct Wish {
 
 /// Which holds a release ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum Scope {
     One,
     Nth(u32),
     All,
@@ -48,7 +48,7 @@ pub(super) enum Token {
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Op {
-    Ask(Wish),
+    Acquire(Request),
     Renew {
         owner: u8,
         key: u8,
@@ -58,7 +58,7 @@ pub(super) enum Op {
     Release {
         owner: u8,
         key: u8,
-        part: Part,
+        part: Scope,
     },
     Raise {
         owner: u8,
@@ -98,7 +98,7 @@ pub(super) enum Op {
         nth: usize,
     },
     /// The reply to one of the latest hand-offs could not be delivered.
-    Untold {
+    Undelivered {
         nth: usize,
     },
     /// Time passes, but no timer fires.

@@ -1,7 +1,7 @@
 //! Random sequences of steps, each compared with the model.
 
-use super::life::Life;
-use super::op::{ANY, Kind, Op, Part, Token, Wish};
+use super::op::{ANY, Kind, Op, Request, Scope, Token};
+use super::scenario::Scenario;
 use super::world::{World, depth};
 use proptest::prelude::*;
 use std::vec;
@@ -27,9 +27,9 @@ fn ttl() -> impl Strategy<Value = u64> {
 
 fn kind() -> impl Strategy<Value = Kind> {
     prop_oneof![
-        4 => Just(Kind::Alone),
-        2 => Just(Kind::Together(ANY)),
-        3 => (1..4_u32).prop_map(Kind::Together),
+        4 => Just(Kind::Exclusive),
+        2 => Just(Kind::Shared(ANY)),
+        3 => (1..4_u32).prop_map(Kind::Shared),
     ]
 }
 
@@ -41,14 +41,14 @@ fn wait() -> impl Strategy<Value = Option<Option<u64>>> {
     ]
 }
 
-fn single() -> impl Strategy<Value = Wish> {
+fn single() -> impl Strategy<Value = Request> {
     let nests = prop_oneof![
         3 => Just(None),
         3 => Just(Some(None)),
         1 => (1..4_u32).prop_map(|hold| Some(Some(hold))),
     ];
     (owner(), key(), kind(), ttl(), wait(), binding(), nests).prop_map(
-        |(owner, key, kind, ttl, wait, session, nests)| Wish {
+        |(owner, key, kind, ttl, wait, session, nests)| Request {
             owner,
             keys: vec![key],
             kind,
@@ -61,12 +61,12 @@ fn single() -> impl Strategy<Value = Wish> {
 }
 
 /// A request for several keys is always exclusive, as in LOCK.MACQUIRE.
-fn several() -> impl Strategy<Value = Wish> {
+fn several() -> impl Strategy<Value = Request> {
     let keys = prop::sample::subsequence(vec![0_u8, 1, 2], 2..=3).prop_shuffle();
-    (owner(), keys, ttl(), wait(), binding()).prop_map(|(owner, keys, ttl, wait, session)| Wish {
+    (owner(), keys, ttl(), wait(), binding()).prop_map(|(owner, keys, ttl, wait, session)| Request {
         owner,
         keys,
-        kind: Kind::Alone,
+        kind: Kind::Exclusive,
         ttl,
         wait,
         session,
@@ -74,8 +74,8 @@ fn several() -> impl Strategy<Value = Wish> {
     })
 }
 
-fn part() -> impl Strategy<Value = Part> {
-    prop_oneof![4 => Just(Part::One), 1 => (1..4_u32).prop_map(Part::Nth), 2 => Just(Part::All)]
+fn part() -> impl Strategy<Value = Scope> {
+    prop_oneof![4 => Just(Scope::One), 1 => (1..4_u32).prop_map(Scope::Nth), 2 => Just(Scope::All)]
 }
 
 fn token() -> impl Strategy<Value = Token> {
@@ -89,8 +89,8 @@ fn token() -> impl Strategy<Value = Token> {
 /// Requests and time.
 fn ordinary() -> impl Strategy<Value = Op> {
     prop_oneof![
-        8 => single().prop_map(Op::Ask),
-        3 => several().prop_map(Op::Ask),
+        8 => single().prop_map(Op::Acquire),
+        3 => several().prop_map(Op::Acquire),
         6 => (owner(), key(), part()).prop_map(|(owner, key, part)| Op::Release { owner, key, part }),
         2 => (owner(), key(), ttl(), binding()).prop_map(|(owner, key, ttl, session)| Op::Renew { owner, key, ttl, session }),
         1 => (owner(), key()).prop_map(|(owner, key)| Op::Downgrade { owner, key }),
@@ -109,7 +109,7 @@ fn disturbance() -> impl Strategy<Value = Op> {
         3 => (0..3_u8).prop_map(|session| Op::Close { session }),
         2 => (0..8_usize).prop_map(|nth| Op::Forget { nth }),
         2 => (0..8_usize).prop_map(|nth| Op::Dismiss { nth }),
-        4 => (0..4_usize).prop_map(|nth| Op::Untold { nth }),
+        4 => (0..4_usize).prop_map(|nth| Op::Undelivered { nth }),
     ]
 }
 
@@ -125,7 +125,7 @@ fn move_about() -> impl Strategy<Value = Op> {
 }
 
 fn is_single(op: &Op) -> bool {
-    !matches!(op, Op::Ask(wish) if wish.keys.len() > 1)
+    !matches!(op, Op::Acquire(request) if request.keys.len() > 1)
 }
 
 fn live(ops: &[Op], max_waiters: usize) -> World {
@@ -198,6 +198,6 @@ proptest! {
 
     #[test]
     fn any_bytes_are_a_life(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        Life::read(&bytes).play();
+        Scenario::read(&bytes).play();
     }
 }

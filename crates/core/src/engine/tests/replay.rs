@@ -46,7 +46,7 @@ fn no_clock_is_read_and_nobody_but_the_named_one_goes() {
     memory.apply(&mut engine, key(0), &record(b"A", 9, Change::Removed));
     assert_eq!(memory.lock(key(0)), None);
     assert_eq!(engine.counter.last().get(), 9, "every record carries the counter");
-    assert_eq!(memory.told, [], "what comes from elsewhere is not told again");
+    assert_eq!(memory.records, [], "what comes from elsewhere is not told again");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Caller, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
 };
 use crate::time::{Millis, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
@@ -231,14 +231,15 @@ impl Scene {
             1 => Mode::Exclusive,
             limit => Mode::Shared(Limit::new(limit as u32).unwrap()),
         };
-        let ask = Ask { ttl: Ttl::new(1 << 40).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
+        let params =
+            AcquireParams { ttl: Ttl::new(1 << 40).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
 
         let second = format!("{}b", request.task);
         let holding = [second.as_bytes()];
         let holding = if self.has_second_owner.contains(&request.task) { &holding[..] } else { &[] };
 
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire_for(Caller { address: None, holding }, &keys, owner.as_bytes(), &ask, wait)
+            step.acquire_for(Caller { address: None, holding }, &keys, owner.as_bytes(), &params, wait)
         })
     }
 
@@ -441,7 +442,7 @@ fn a_small_cycle_and_a_second_upgrade_are_refused_at_once_without_any_budget() {
 
     let key = [Key { db: Db(0), name: b"shared" }];
     let mut reenter = |owner: usize, mode| {
-        let ask = Ask {
+        let params = AcquireParams {
             ttl: Ttl::new(100).unwrap(),
             mode,
             client: None,
@@ -449,7 +450,7 @@ fn a_small_cycle_and_a_second_upgrade_are_refused_at_once_without_any_budget() {
         };
         transact(&mut scene.engine, &mut scene.memory, scene.now, |step| {
             let wait = Some(Wait { until: None, user: User(0) });
-            step.acquire(&key, format!("reader {owner}").as_bytes(), &ask, wait)
+            step.acquire(&key, format!("reader {owner}").as_bytes(), &params, wait)
         })
     };
 

@@ -6,7 +6,7 @@ use crate::engine::{DeferredEvent, Engine};
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
 use crate::request::{
-    AcquireKind, AcquireResult, Address, Ask, Caller, Completion, MailboxId, Outcome, ReleaseScope,
+    AcquireKind, AcquireParams, AcquireResult, Address, Caller, Completion, MailboxId, Outcome, ReleaseScope,
     RequestId, User, Wait, WaiterId,
 };
 use crate::session::Client;
@@ -60,11 +60,16 @@ impl Server {
         let request = RequestId(self.requests);
         let address = self.mailbox.map(|mailbox| Address { mailbox, request, user: User(0) });
 
-        let ask = Ask { ttl: Ttl::new(ttl).unwrap(), mode, client: self.session, kind: AcquireKind::Acquire };
+        let params = AcquireParams {
+            ttl: Ttl::new(ttl).unwrap(),
+            mode,
+            client: self.session,
+            kind: AcquireKind::Acquire,
+        };
         let wait = until.map(|until| Wait { until: Some(Millis(until)), user: User(0) });
 
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire_for(Caller { address, holding: &[] }, &[key(name)], owner.as_bytes(), &ask, wait)
+            step.acquire_for(Caller { address, holding: &[] }, &[key(name)], owner.as_bytes(), &params, wait)
         })
         .unwrap()
     }
@@ -107,13 +112,13 @@ impl Server {
         while self.engine.has_work(self.now.at)
             || self.engine.next_due().is_some_and(|due| due <= self.now.at)
         {
-            let (waiters, records) = (self.engine.queues().len(), self.memory.told.len());
+            let (waiters, records) = (self.engine.queues().len(), self.memory.records.len());
             self.engine.expire_mailboxes(self.now.at);
-            self.engine.end_hopeless_waits(self.now.at);
+            self.engine.expire_waits(self.now.at);
             self.engine.hand_off_due(&mut self.memory, self.now);
 
             assert!(waiters - self.engine.queues().len() <= MOST_PER_RUN + 16);
-            assert!(self.memory.told.len() - records <= MOST_PER_RUN);
+            assert!(self.memory.records.len() - records <= MOST_PER_RUN);
             completions.extend(self.engine.take_completions());
             self.now.at = self.now.at.plus(1);
         }

@@ -2,7 +2,7 @@
 //!
 //! `REDISLOCK_DEPTH` multiplies how many steps may be tried.
 
-use super::op::{ANY, Kind, Op, Part, Wish};
+use super::op::{ANY, Kind, Op, Request, Scope};
 use super::world::{World, depth};
 use std::collections::BTreeSet;
 use std::println;
@@ -11,8 +11,8 @@ use std::vec::Vec;
 
 const FOR_EVER: Option<Option<u64>> = Some(None);
 
-fn wish(owner: u8, keys: &[u8], kind: Kind) -> Wish {
-    Wish { owner, keys: keys.into(), kind, ttl: 3, wait: None, session: None, nests: None }
+fn request(owner: u8, keys: &[u8], kind: Kind) -> Request {
+    Request { owner, keys: keys.into(), kind, ttl: 3, wait: None, session: None, nests: None }
 }
 
 /// Whether a deadlock may remain, as it can when RENAME moves a lock.
@@ -74,22 +74,22 @@ fn two_owners_one_key_and_every_kind_of_request() {
     let mut alphabet = each(2, |owner| {
         let mut ops = Vec::new();
 
-        for kind in [Kind::Alone, Kind::Together(ANY), Kind::Together(1)] {
+        for kind in [Kind::Exclusive, Kind::Shared(ANY), Kind::Shared(1)] {
             for nests in [None, Some(None), Some(Some(1)), Some(Some(2))] {
                 for wait in [None, FOR_EVER] {
-                    ops.push(Op::Ask(Wish { nests, wait, ..wish(owner, &[0], kind) }));
+                    ops.push(Op::Acquire(Request { nests, wait, ..request(owner, &[0], kind) }));
                 }
             }
         }
 
         ops.extend([
-            Op::Ask(Wish { wait: Some(Some(2)), ..wish(owner, &[0], Kind::Alone) }),
+            Op::Acquire(Request { wait: Some(Some(2)), ..request(owner, &[0], Kind::Exclusive) }),
             Op::Renew { owner, key: 0, ttl: 1, session: None },
             Op::Renew { owner, key: 0, ttl: 5, session: None },
-            Op::Release { owner, key: 0, part: Part::One },
-            Op::Release { owner, key: 0, part: Part::Nth(1) },
-            Op::Release { owner, key: 0, part: Part::Nth(2) },
-            Op::Release { owner, key: 0, part: Part::All },
+            Op::Release { owner, key: 0, part: Scope::One },
+            Op::Release { owner, key: 0, part: Scope::Nth(1) },
+            Op::Release { owner, key: 0, part: Scope::Nth(2) },
+            Op::Release { owner, key: 0, part: Scope::All },
             Op::Downgrade { owner, key: 0 },
         ]);
         ops
@@ -102,15 +102,15 @@ fn two_owners_one_key_and_every_kind_of_request() {
 #[test]
 fn three_owners_sharing_one_key() {
     let mut alphabet = each(3, |owner| {
-        let waits = |kind| Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[0], kind) });
-        let upgrade = Wish { wait: FOR_EVER, nests: Some(None), ..wish(owner, &[0], Kind::Alone) };
+        let waits = |kind| Op::Acquire(Request { wait: FOR_EVER, ..request(owner, &[0], kind) });
+        let upgrade = Request { wait: FOR_EVER, nests: Some(None), ..request(owner, &[0], Kind::Exclusive) };
         vec![
-            waits(Kind::Alone),
-            waits(Kind::Together(ANY)),
-            waits(Kind::Together(2)),
-            Op::Ask(upgrade),
-            Op::Release { owner, key: 0, part: Part::One },
-            Op::Release { owner, key: 0, part: Part::All },
+            waits(Kind::Exclusive),
+            waits(Kind::Shared(ANY)),
+            waits(Kind::Shared(2)),
+            Op::Acquire(upgrade),
+            Op::Release { owner, key: 0, part: Scope::One },
+            Op::Release { owner, key: 0, part: Scope::All },
             Op::Downgrade { owner, key: 0 },
         ]
     });
@@ -125,9 +125,17 @@ fn three_owners_two_keys_one_by_one() {
         let mut ops = Vec::new();
 
         for key in [0, 1] {
-            ops.push(Op::Ask(Wish { wait: FOR_EVER, ttl: 100, ..wish(owner, &[key], Kind::Alone) }));
-            ops.push(Op::Ask(Wish { wait: FOR_EVER, ttl: 100, ..wish(owner, &[key], Kind::Together(2)) }));
-            ops.push(Op::Release { owner, key, part: Part::All });
+            ops.push(Op::Acquire(Request {
+                wait: FOR_EVER,
+                ttl: 100,
+                ..request(owner, &[key], Kind::Exclusive)
+            }));
+            ops.push(Op::Acquire(Request {
+                wait: FOR_EVER,
+                ttl: 100,
+                ..request(owner, &[key], Kind::Shared(2))
+            }));
+            ops.push(Op::Release { owner, key, part: Scope::All });
         }
 
         ops
@@ -140,13 +148,13 @@ fn three_owners_two_keys_one_by_one() {
 fn three_owners_and_several_keys_at_once() {
     let mut alphabet = each(3, |owner| {
         let mut ops = vec![
-            Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[0, 1], Kind::Alone) }),
-            Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[2, 1], Kind::Alone) }),
+            Op::Acquire(Request { wait: FOR_EVER, ..request(owner, &[0, 1], Kind::Exclusive) }),
+            Op::Acquire(Request { wait: FOR_EVER, ..request(owner, &[2, 1], Kind::Exclusive) }),
         ];
 
         for key in [0, 1] {
-            ops.push(Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[key], Kind::Alone) }));
-            ops.push(Op::Release { owner, key, part: Part::All });
+            ops.push(Op::Acquire(Request { wait: FOR_EVER, ..request(owner, &[key], Kind::Exclusive) }));
+            ops.push(Op::Release { owner, key, part: Scope::All });
         }
 
         ops
@@ -159,24 +167,24 @@ fn three_owners_and_several_keys_at_once() {
 #[test]
 fn two_owners_with_connections_that_close() {
     let mut alphabet = each(2, |owner| {
-        let bound = |session| Wish { session: Some(session), ..wish(owner, &[0], Kind::Alone) };
+        let bound = |session| Request { session: Some(session), ..request(owner, &[0], Kind::Exclusive) };
         vec![
-            Op::Ask(bound(0)),
-            Op::Ask(Wish { wait: FOR_EVER, ..bound(0) }),
-            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Together(2), ..bound(1) }),
-            Op::Ask(Wish { wait: FOR_EVER, kind: Kind::Alone, nests: Some(None), ..bound(1) }),
-            Op::Ask(Wish { session: None, nests: Some(None), ..bound(0) }),
+            Op::Acquire(bound(0)),
+            Op::Acquire(Request { wait: FOR_EVER, ..bound(0) }),
+            Op::Acquire(Request { wait: FOR_EVER, kind: Kind::Shared(2), ..bound(1) }),
+            Op::Acquire(Request { wait: FOR_EVER, kind: Kind::Exclusive, nests: Some(None), ..bound(1) }),
+            Op::Acquire(Request { session: None, nests: Some(None), ..bound(0) }),
             Op::Renew { owner, key: 0, ttl: 3, session: None },
             Op::Renew { owner, key: 0, ttl: 3, session: Some(1) },
-            Op::Release { owner, key: 0, part: Part::One },
+            Op::Release { owner, key: 0, part: Scope::One },
         ]
     });
 
     alphabet.extend([
         Op::Close { session: 0 },
         Op::Close { session: 1 },
-        Op::Untold { nth: 0 },
-        Op::Untold { nth: 1 },
+        Op::Undelivered { nth: 0 },
+        Op::Undelivered { nth: 1 },
         Op::Pass { millis: 2 },
     ]);
     search("two owners, two connections", &alphabet, 40_000, CycleMember::Never);
@@ -186,11 +194,19 @@ fn two_owners_with_connections_that_close() {
 fn two_owners_while_locks_move() {
     let mut alphabet = each(2, |owner| {
         vec![
-            Op::Ask(Wish { session: Some(0), ..wish(owner, &[0], Kind::Alone) }),
-            Op::Ask(Wish { wait: FOR_EVER, ..wish(owner, &[0], Kind::Alone) }),
-            Op::Ask(Wish { wait: FOR_EVER, nests: Some(None), ..wish(owner, &[2], Kind::Together(2)) }),
-            Op::Ask(Wish { wait: FOR_EVER, nests: Some(None), ..wish(owner, &[0], Kind::Alone) }),
-            Op::Release { owner, key: 2, part: Part::One },
+            Op::Acquire(Request { session: Some(0), ..request(owner, &[0], Kind::Exclusive) }),
+            Op::Acquire(Request { wait: FOR_EVER, ..request(owner, &[0], Kind::Exclusive) }),
+            Op::Acquire(Request {
+                wait: FOR_EVER,
+                nests: Some(None),
+                ..request(owner, &[2], Kind::Shared(2))
+            }),
+            Op::Acquire(Request {
+                wait: FOR_EVER,
+                nests: Some(None),
+                ..request(owner, &[0], Kind::Exclusive)
+            }),
+            Op::Release { owner, key: 2, part: Scope::One },
         ]
     });
 
@@ -199,7 +215,7 @@ fn two_owners_while_locks_move() {
         Op::Rename { from: 2, to: 0 },
         Op::SwapDatabases,
         Op::Close { session: 0 },
-        Op::Untold { nth: 0 },
+        Op::Undelivered { nth: 0 },
         Op::Delete { key: 0 },
         Op::Overwrite { key: 2 },
         Op::Pass { millis: 2 },

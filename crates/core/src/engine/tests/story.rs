@@ -29,8 +29,8 @@ use crate::lock::{Holds, Limit, Mode};
 use crate::log::{BreakCause, CycleMember, Entry, Incident, IncidentKind};
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
-    WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User,
+    Wait, WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
@@ -44,10 +44,11 @@ use std::vec::Vec;
 /// results into the source file instead.
 #[track_caller]
 pub(super) fn check(story: &str) {
-    let mut stage = Stage::new();
+    let mut server = Server::new();
     let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
     let steps: Vec<_> = lines.map(|line| line.split_once("->").unwrap_or((line, ""))).collect();
-    let play = |(step, _): &(&str, &str)| stage.play(&step.split_whitespace().collect::<Vec<_>>()).join(", ");
+    let play =
+        |(step, _): &(&str, &str)| server.play(&step.split_whitespace().collect::<Vec<_>>()).join(", ");
     let outcomes: Vec<String> = steps.iter().map(play).collect();
     if expect::is_update() {
         return expect::update(Location::caller(), story, &outcomes);
@@ -57,7 +58,7 @@ pub(super) fn check(story: &str) {
     assert!(is_as_told, "\n{}", expect::compare(story, &outcomes));
 }
 
-struct Stage {
+struct Server {
     engine: Engine,
     memory: Memory,
     now: Now,
@@ -116,7 +117,7 @@ fn outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Granted(given) => grant(*given),
         Outcome::Refused => "null".into(),
-        Outcome::Fault(why) => fault(why),
+        Outcome::Fault(error) => fault(error),
         Outcome::Replaced => "REPLACED".into(),
         Outcome::Unblocked => "UNBLOCKED".into(),
     }
@@ -147,7 +148,7 @@ fn entry(entry: &Entry) -> String {
 }
 
 fn fenced(got: Result<Option<Fence>, Fault>) -> String {
-    got.map_or_else(|why| fault(&why), |held| held.map_or("null".into(), fence))
+    got.map_or_else(|error| fault(&error), |held| held.map_or("null".into(), fence))
 }
 
 fn event(event: Event) -> &'static str {
@@ -161,11 +162,11 @@ fn event(event: Event) -> &'static str {
         Event::Expired => "expired",
         Event::Revoked => "revoked",
         Event::Closed => "closed",
-        Event::Mirrored => "mirrored",
+        Event::TtlCorrected => "mirrored",
     }
 }
 
-impl Stage {
+impl Server {
     fn new() -> Self {
         Self {
             engine: Engine::new(1_000),
@@ -178,7 +179,7 @@ impl Stage {
 
     /// The results of a step: its own reply, and then the replies that waiters get after the deferred work has run.
     fn play(&mut self, step: &[&str]) -> Vec<String> {
-        let mut said: Vec<String> = match *step {
+        let mut reply: Vec<String> = match *step {
             [at] if at.starts_with('@') => {
                 self.now.at = Millis(number(at.trim_matches(['@', '!'])));
                 if at.ends_with('!') {
@@ -212,13 +213,13 @@ impl Stage {
 
         for Completion { waiter, outcome: told, .. } in self.engine.take_completions() {
             let (owner, keys) = self.waiters.remove(&waiter).expect("a second answer");
-            said.push(format!("{owner}: {}", outcome(&told)));
+            reply.push(format!("{owner}: {}", outcome(&told)));
             if let Outcome::Granted(given) = told {
                 self.hand_offs.insert(owner, (keys, given));
             }
         }
 
-        said
+        reply
     }
 
     fn request(&mut self, owner: &str, verb: &str, at: &str, words: &[&str]) -> String {
@@ -239,7 +240,7 @@ impl Stage {
             "acquire" | "reenter" => {
                 let limit =
                     after("limit").map_or(Limit::NONE, |limit| Limit::new(number(limit) as u32).unwrap());
-                let ask = Ask {
+                let params = AcquireParams {
                     ttl: Ttl::new(number(words[0])).unwrap(),
                     mode: if words.contains(&"shared") { Mode::Shared(limit) } else { Mode::Exclusive },
                     client,
@@ -259,8 +260,9 @@ impl Stage {
                     .map(str::as_bytes)
                     .collect();
                 let caller = Caller { address: None, holding: &holding };
-                match transact(engine, memory, now, |step| step.acquire_for(caller, &keys, name, &ask, wait))
-                {
+                match transact(engine, memory, now, |step| {
+                    step.acquire_for(caller, &keys, name, &params, wait)
+                }) {
                     Ok(AcquireResult::Repeated) => "repeated".into(),
                     Ok(AcquireResult::Granted(given)) => grant(given),
                     Ok(AcquireResult::Refused) => "null".into(),
@@ -268,7 +270,7 @@ impl Stage {
                         self.waiters.insert(waiter, (owner.into(), bufs));
                         "waits".into()
                     }
-                    Err(why) => fault(&why),
+                    Err(error) => fault(&error),
                 }
             }
             "renew" => fenced(transact(engine, memory, now, |step| {
@@ -282,7 +284,7 @@ impl Stage {
                 };
                 match transact(engine, memory, now, |step| step.release(keys[0], name, scope)) {
                     Ok(left) => left.map_or("null".into(), |left| left.to_string()),
-                    Err(why) => fault(&why),
+                    Err(error) => fault(&error),
                 }
             }
             "fence" => fenced(transact(engine, memory, now, |step| {
@@ -301,7 +303,7 @@ impl Stage {
                 let broken = transact(&mut self.engine, &mut self.memory, self.now, |step| {
                     step.revoke(key(at).as_key(), owner, held, None)
                 });
-                return [broken.map_or_else(|why| fault(&why), |count| count.to_string())].into();
+                return [broken.map_or_else(|error| fault(&error), |count| count.to_string())].into();
             }
             ["del", at] => {
                 if let Some(lock) = self.memory.lock(key(at).as_key()) {
@@ -340,7 +342,7 @@ impl Stage {
                 self.engine.swapped(Db(0), Db(1));
             }
             ["mirror", at] => {
-                self.engine.defer(DeferredEvent::Mirror(key(at)));
+                self.engine.defer(DeferredEvent::TtlChanged(key(at)));
             }
             ["close", id] => {
                 self.engine.defer(DeferredEvent::Closed(Client::bound(number(id)).unwrap()));
@@ -406,8 +408,8 @@ impl Stage {
     }
 
     fn stream(&mut self) -> Vec<String> {
-        let told = core::mem::take(&mut self.memory.told);
-        let one = |told: super::memory::Told| {
+        let told = core::mem::take(&mut self.memory.records);
+        let one = |told: super::memory::Replicated| {
             format!("{} {:?} {}", told.key.name.escape_ascii(), told.owner, event(told.event))
         };
 

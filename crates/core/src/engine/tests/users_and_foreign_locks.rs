@@ -5,7 +5,7 @@ use super::world::key;
 use crate::engine::Engine;
 use crate::key::Key;
 use crate::lock::{Limit, Mode};
-use crate::request::{AcquireKind, AcquireResult, Ask, Fault, Outcome, ReleaseScope, User, Wait};
+use crate::request::{AcquireKind, AcquireParams, AcquireResult, Fault, Outcome, ReleaseScope, User, Wait};
 use crate::time::{Millis, Now, Ttl};
 use proptest::prelude::*;
 use std::vec::Vec;
@@ -31,9 +31,11 @@ impl Server {
         user: Option<u64>,
     ) -> Result<AcquireResult, Fault> {
         let keys: Vec<Key<'_>> = keys.iter().map(|number| key(*number)).collect();
-        let ask = Ask { ttl: Ttl::new(100).unwrap(), mode: Mode::Exclusive, client: None, kind };
+        let params = AcquireParams { ttl: Ttl::new(100).unwrap(), mode: Mode::Exclusive, client: None, kind };
         let wait = user.map(|user| Wait { until: None, user: User(user) });
-        transact(&mut self.engine, &mut self.memory, self.now, |step| step.acquire(&keys, owner, &ask, wait))
+        transact(&mut self.engine, &mut self.memory, self.now, |step| {
+            step.acquire(&keys, owner, &params, wait)
+        })
     }
 
     fn acquire(&mut self, number: u8, owner: &[u8], user: Option<u64>) -> Result<AcquireResult, Fault> {
@@ -58,7 +60,7 @@ impl Server {
 enum Step {
     OldTakes(u8),
     OldReleases(u8),
-    Ask { owner: u8, keys: Vec<u8> },
+    Acquire { owner: u8, keys: Vec<u8> },
     Release { owner: u8, key: u8 },
     Pass(u64),
 }
@@ -69,7 +71,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => key.clone().prop_map(Step::OldTakes),
         3 => key.clone().prop_map(Step::OldReleases),
-        4 => (owner.clone(), keys).prop_map(|(owner, keys)| Step::Ask { owner, keys }),
+        4 => (owner.clone(), keys).prop_map(|(owner, keys)| Step::Acquire { owner, keys }),
         2 => (owner, key).prop_map(|(owner, key)| Step::Release { owner, key }),
         3 => (0..8_u64).prop_map(Step::Pass),
     ]
@@ -91,7 +93,7 @@ proptest! {
                         at.as_key() != key(number) || *content != Content::Foreign
                     });
                 }
-                Step::Ask { owner, keys } => {
+                Step::Acquire { owner, keys } => {
                     let _ = server.ask(&keys, &[owner], AcquireKind::Acquire, Some(1));
                 }
                 Step::Release { owner, key: number } => {
@@ -150,10 +152,10 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
 
     for owner in [b"A", b"B"] {
         let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
-        let ask = Ask { ttl, mode, client: None, kind: AcquireKind::Acquire };
+        let params = AcquireParams { ttl, mode, client: None, kind: AcquireKind::Acquire };
         let now = server.now;
         let answer = transact(&mut server.engine, &mut server.memory, now, |step| {
-            step.acquire(&[key(0)], owner, &ask, None)
+            step.acquire(&[key(0)], owner, &params, None)
         });
 
         assert!(matches!(answer, Ok(AcquireResult::Granted(_))));

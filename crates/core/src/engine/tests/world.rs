@@ -1,8 +1,8 @@
 //! Takes an engine, its replica and the model through the same steps, and compares them after each step.
 
 use super::memory::{Content, Memory, transact};
-use super::model::{Model, Said, Why};
-use super::op::{ANY, Kind, Op, Part, Token, Wish};
+use super::model::{Error, Model, Reply};
+use super::op::{ANY, Kind, Op, Request, Scope, Token};
 use crate::engine::{DeferredEvent, Engine};
 use crate::fence::Fence;
 use crate::key::{Db, Key, KeyBuf};
@@ -11,7 +11,8 @@ use crate::lock::{Change, Holds, Lease, Limit, Lock, Mode};
 use crate::owner::Owner;
 use crate::record::{self, Record};
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
+    WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now, Offset, Ttl};
@@ -46,7 +47,7 @@ pub(super) struct World {
     /// Whether a request reaches the keys of its own slot only, as on a node of a cluster. Each name is a slot.
     pub(super) clustered: bool,
     /// Counts of the results, so that a test can check that its run has covered enough cases.
-    pub(super) tally: Tally,
+    pub(super) counts: Counts,
 }
 
 /// The state of a world, without its history.
@@ -54,13 +55,13 @@ pub(super) struct World {
 pub(super) struct Shape {
     held: Vec<String>,
     queue: Vec<String>,
-    untold: Vec<String>,
+    undelivered: Vec<String>,
     foreign: Vec<u8>,
     bindings: usize,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct Counts {
     pub(super) grants: usize,
     pub(super) hand_offs: usize,
     pub(super) deadlocks: usize,
@@ -97,9 +98,9 @@ fn session(number: u8) -> Client {
 
 pub(super) fn mode(kind: Kind) -> Mode {
     match kind {
-        Kind::Alone => Mode::Exclusive,
-        Kind::Together(ANY) => Mode::Shared(Limit::NONE),
-        Kind::Together(limit) => Mode::Shared(Limit::new(limit).unwrap()),
+        Kind::Exclusive => Mode::Exclusive,
+        Kind::Shared(ANY) => Mode::Shared(Limit::NONE),
+        Kind::Shared(limit) => Mode::Shared(Limit::new(limit).unwrap()),
     }
 }
 
@@ -124,7 +125,7 @@ impl World {
             unmatched: Vec::new(),
             last_grant: Fence::default(),
             clustered: false,
-            tally: Tally::default(),
+            counts: Counts::default(),
         }
     }
 
@@ -149,15 +150,15 @@ impl World {
 
         for waiting in &self.model.queue {
             let left = waiting.until.map(|until| until - now);
-            queue.push(std::format!("{:?} {left:?} {}", waiting.wish, waiting.upgrade));
+            queue.push(std::format!("{:?} {left:?} {}", waiting.request, waiting.upgrade));
         }
 
-        let mut untold = Vec::new();
+        let mut undelivered = Vec::new();
 
         for HandOff { keys, owner, grant, number } in &self.hand_offs {
             let stands =
                 |key: &u8| self.model.holder(*key, *owner).is_some_and(|h| h.fence == grant.fence.get());
-            untold.push(std::format!(
+            undelivered.push(std::format!(
                 "{keys:?} {owner} {} {:?} {:?}",
                 self.model.unshown.contains(number),
                 keys.iter().map(stands).collect::<Vec<_>>(),
@@ -167,7 +168,7 @@ impl World {
         Shape {
             held,
             queue,
-            untold,
+            undelivered,
             foreign: self.model.foreign.iter().copied().collect(),
             bindings: self.engine.bindings(),
         }
@@ -189,13 +190,13 @@ impl World {
         // The engine does its due work before a request. Other commands can run before that work.
         if matches!(
             op,
-            Op::Ask(_)
+            Op::Acquire(_)
                 | Op::Renew { .. }
                 | Op::Release { .. }
                 | Op::Raise { .. }
                 | Op::Downgrade { .. }
                 | Op::Break { .. }
-                | Op::Untold { .. }
+                | Op::Undelivered { .. }
         ) {
             self.model.catch_up();
         }
@@ -206,7 +207,7 @@ impl World {
         self.model.catch_up();
         let now = self.now();
         self.engine.hand_off_due(&mut self.memory, now);
-        self.model.wind_up();
+        self.model.finish_millisecond();
         self.compare_answers();
         self.replicate();
         self.compare_state();
@@ -217,7 +218,7 @@ impl World {
         let now = self.now();
 
         match *op {
-            Op::Ask(ref wish) => self.ask(wish),
+            Op::Acquire(ref request) => self.ask(request),
             Op::Renew { owner, key: at, ttl, session: binding } => {
                 let ttl_of = Ttl::new(ttl).unwrap();
                 let binding_of = binding.map(session);
@@ -226,25 +227,25 @@ impl World {
                     step.renew(key(at), &name, ttl_of, binding_of)
                 });
                 self.reveal();
-                let said = self.model.renew(at, owner, ttl, binding);
-                assert_eq!(fenced(got), said, "renew");
+                let reply = self.model.renew(at, owner, ttl, binding);
+                assert_eq!(fenced(got), reply, "renew");
             }
             Op::Release { owner, key: at, part } => {
                 let scope = match part {
-                    Part::One => ReleaseScope::One,
-                    Part::Nth(hold) => ReleaseScope::Nth(Holds::new(hold).unwrap()),
-                    Part::All => ReleaseScope::All,
+                    Scope::One => ReleaseScope::One,
+                    Scope::Nth(hold) => ReleaseScope::Nth(Holds::new(hold).unwrap()),
+                    Scope::All => ReleaseScope::All,
                 };
                 let got = transact(&mut self.engine, &mut self.memory, now, |step| {
                     step.release(key(at), &owner_name(owner), scope)
                 });
-                let said = self.model.release(at, owner, part);
+                let reply = self.model.release(at, owner, part);
                 let got = match got {
-                    Ok(Some(left)) => Said::Count(left),
-                    Ok(None) => Said::Nothing,
-                    Err(fault) => Said::Wrong(why(&fault)),
+                    Ok(Some(left)) => Reply::Count(left),
+                    Ok(None) => Reply::Nothing,
+                    Err(fault) => Reply::Error(error_of(&fault)),
                 };
-                assert_eq!(got, said, "release");
+                assert_eq!(got, reply, "release");
             }
             Op::Raise { owner, key: at, token } => self.raise(owner, at, token),
             Op::Downgrade { owner, key: at } => {
@@ -252,8 +253,8 @@ impl World {
                     step.downgrade(key(at), &owner_name(owner))
                 });
                 self.reveal();
-                let said = self.model.downgrade(at, owner);
-                assert_eq!(fenced(got), said, "downgrade");
+                let reply = self.model.downgrade(at, owner);
+                assert_eq!(fenced(got), reply, "downgrade");
             }
             Op::Break { key: at, owner } => {
                 let name = owner.map(owner_name);
@@ -261,12 +262,12 @@ impl World {
                 let got = transact(&mut self.engine, &mut self.memory, now, |step| {
                     step.revoke(key(at), name, None, None)
                 });
-                let said = self.model.break_lock(at, owner);
+                let reply = self.model.break_lock(at, owner);
                 let got = match got {
-                    Ok(count) => Said::Count(count as u32),
-                    Err(fault) => Said::Wrong(why(&fault)),
+                    Ok(count) => Reply::Count(count as u32),
+                    Err(fault) => Reply::Error(error_of(&fault)),
                 };
-                assert_eq!(got, said, "break");
+                assert_eq!(got, reply, "break");
             }
             Op::Delete { key: at } => {
                 self.on_both_servers(|memory| memory.delete(key(at)));
@@ -294,7 +295,8 @@ impl World {
                 self.model.swap();
             }
             Op::Close { session: closed } => {
-                while let Some(nth) = self.model.queue.iter().position(|w| w.wish.session == Some(closed)) {
+                while let Some(nth) = self.model.queue.iter().position(|w| w.request.session == Some(closed))
+                {
                     self.apply(&Op::Forget { nth });
                 }
                 self.engine.defer(DeferredEvent::Closed(session(closed)));
@@ -319,10 +321,10 @@ impl World {
                     let waiter = self.waiter(id);
                     self.engine.dismiss(waiter, Outcome::Refused, Millis(self.model.now));
                     self.engine.dismiss(waiter, Outcome::Refused, Millis(self.model.now));
-                    self.model.told.push((id, Said::Refused));
+                    self.model.completions.push((id, Reply::Refused));
                 }
             }
-            Op::Untold { nth } => {
+            Op::Undelivered { nth } => {
                 let Some(index) = nth.checked_rem(self.hand_offs.len()) else { return };
                 let HandOff { keys, owner, grant, number } = self.hand_offs.remove(index);
                 let names = keys.iter().map(|key| key_buf(*key)).collect();
@@ -340,86 +342,88 @@ impl World {
         self.waiters.iter().find_map(|(waiter, other)| (*other == id).then_some(*waiter)).unwrap()
     }
 
-    fn ask(&mut self, wish: &Wish) {
-        let name = owner_name(wish.owner);
-        let keys: Vec<Key<'_>> = wish.keys.iter().map(|number| key(*number)).collect();
-        let ask = Ask {
-            ttl: Ttl::new(wish.ttl).unwrap(),
-            mode: mode(wish.kind),
-            client: wish.session.map(session),
-            kind: match wish.nests {
+    fn ask(&mut self, request: &Request) {
+        let name = owner_name(request.owner);
+        let keys: Vec<Key<'_>> = request.keys.iter().map(|number| key(*number)).collect();
+        let params = AcquireParams {
+            ttl: Ttl::new(request.ttl).unwrap(),
+            mode: mode(request.kind),
+            client: request.session.map(session),
+            kind: match request.nests {
                 None => AcquireKind::Acquire,
                 Some(hold) => AcquireKind::Reenter { hold: hold.map(|hold| Holds::new(hold).unwrap()) },
             },
         };
 
         let now = self.now();
-        let wait = wish.wait.map(|wait| Wait { until: wait.map(|wait| now.at.plus(wait)), user: User(0) });
-        let got =
-            transact(&mut self.engine, &mut self.memory, now, |step| step.acquire(&keys, &name, &ask, wait));
+        let wait = request.wait.map(|wait| Wait { until: wait.map(|wait| now.at.plus(wait)), user: User(0) });
+        let got = transact(&mut self.engine, &mut self.memory, now, |step| {
+            step.acquire(&keys, &name, &params, wait)
+        });
         self.reveal();
-        let mut said = self.model.ask(wish);
-        if said == Said::Wrong(Why::Unsure) {
-            said = self.accept_either_answer(&got);
+        let mut reply = self.model.ask(request);
+        if reply == Reply::Error(Error::Unsure) {
+            reply = self.accept_either_answer(&got);
         }
 
-        match (&got, &said) {
-            (Ok(AcquireResult::Granted(grant)), Said::Granted { grant: number, holds, upgraded }) => {
+        match (&got, &reply) {
+            (Ok(AcquireResult::Granted(grant)), Reply::Granted { grant: number, holds, upgraded }) => {
                 assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
                 self.model.reveal(*number, grant.fence.get());
-                self.tally.grants += 1;
+                self.counts.grants += 1;
             }
-            (Ok(AcquireResult::Refused), Said::Refused) => {}
-            (Ok(AcquireResult::Queued(waiter)), Said::Wrong(Why::Deadlock)) if self.clustered => {
+            (Ok(AcquireResult::Refused), Reply::Refused) => {}
+            (Ok(AcquireResult::Queued(waiter)), Reply::Error(Error::Deadlock)) if self.clustered => {
                 // The cycle goes through another slot, so the deferred work reports it in the same event-loop
                 // iteration.
                 let id = self.model.new_id();
                 self.waiters.insert(*waiter, id);
-                self.model.told.push((id, Said::Wrong(Why::Deadlock)));
-                self.tally.late_deadlocks += 1;
+                self.model.completions.push((id, Reply::Error(Error::Deadlock)));
+                self.counts.late_deadlocks += 1;
             }
-            (Ok(AcquireResult::Queued(waiter)), Said::Queued(id)) => {
+            (Ok(AcquireResult::Queued(waiter)), Reply::Queued(id)) => {
                 self.waiters.insert(*waiter, *id);
-                self.asked.insert(*id, (wish.owner, wish.keys.clone()));
-                self.tally.queued += 1;
+                self.asked.insert(*id, (request.owner, request.keys.clone()));
+                self.counts.queued += 1;
             }
-            (Err(fault), Said::Wrong(expected)) => {
-                assert_eq!(why(fault), *expected);
+            (Err(fault), Reply::Error(expected)) => {
+                assert_eq!(error_of(fault), *expected);
                 if let Fault::Deadlock(cycle) = fault {
-                    self.tally.deadlocks += 1;
-                    self.check_cycle(wish, cycle);
+                    self.counts.deadlocks += 1;
+                    self.check_cycle(request, cycle);
                 }
             }
-            _ => panic!("the engine says {got:?}, the model {said:?}"),
+            _ => panic!("the engine says {got:?}, the model {reply:?}"),
         }
     }
 
-    fn accept_either_answer(&mut self, got: &Result<AcquireResult, Fault>) -> Said {
+    fn accept_either_answer(&mut self, got: &Result<AcquireResult, Fault>) -> Reply {
         let mine = self.model.queue.iter().map(|waiting| waiting.id).max().unwrap();
         if matches!(got, Ok(AcquireResult::Queued(_))) {
-            return Said::Queued(mine);
+            return Reply::Queued(mine);
         }
 
         self.model.queue.retain(|waiting| waiting.id != mine);
-        Said::Wrong(Why::Deadlock)
+        Reply::Error(Error::Deadlock)
     }
 
     /// Checks each link of a cycle: the owner waits for a key that the next owner holds or waits for.
-    fn check_cycle(&self, wish: &Wish, cycle: &[Owner]) {
+    fn check_cycle(&self, request: &Request, cycle: &[Owner]) {
         let cycle: Vec<u8> = cycle.iter().map(|owner| owner.as_bytes()[0] - b'A').collect();
-        assert_eq!(cycle[0], wish.owner);
+        assert_eq!(cycle[0], request.owner);
         assert!(cycle.len() >= 2);
         let waited = |owner: u8| {
-            let queued = self.model.queue.iter().filter(move |w| w.wish.owner == owner).map(|w| &w.wish);
-            let asked = (owner == wish.owner).then_some(wish);
-            queued.chain(asked).flat_map(|wish| wish.keys.iter().copied()).collect::<Vec<u8>>()
+            let queued =
+                self.model.queue.iter().filter(move |w| w.request.owner == owner).map(|w| &w.request);
+            let asked = (owner == request.owner).then_some(request);
+            queued.chain(asked).flat_map(|request| request.keys.iter().copied()).collect::<Vec<u8>>()
         };
 
         for (index, owner) in cycle.iter().enumerate() {
             let next = cycle[(index + 1) % cycle.len()];
             let met = waited(*owner).into_iter().any(|key| {
                 self.model.holder(key, next).is_some()
-                    || self.model.queue_of(key).any(|waiting| waiting.wish.owner == next)
+                    || self.model.queue_of(key).any(|waiting| waiting.request.owner == next)
             });
 
             assert!(met, "{owner} does not wait for {next} in {cycle:?}");
@@ -432,7 +436,7 @@ impl World {
         let far = self.memory.far.take();
         self.engine.hand_off_due(&mut self.memory, now);
         self.memory.far = far;
-        self.model.wind_up();
+        self.model.finish_millisecond();
         self.reveal();
         let last = self.engine.counter.last().get();
         let (token, too_far) = match token {
@@ -446,8 +450,8 @@ impl World {
             step.raise(key(at), &owner_name(owner), fence)
         });
 
-        let said = self.model.raise(at, owner, token, too_far);
-        assert_eq!(fenced(got), said, "raise");
+        let reply = self.model.raise(at, owner, token, too_far);
+        assert_eq!(fenced(got), reply, "raise");
         assert!(self.engine.counter.last().get() >= last);
     }
 
@@ -468,26 +472,26 @@ impl World {
                 panic!("a second answer for {waiter:?}")
             };
 
-            let Some(index) = self.model.told.iter().position(|(other, _)| *other == id) else {
+            let Some(index) = self.model.completions.iter().position(|(other, _)| *other == id) else {
                 // The model may not have come to this yet.
                 self.unmatched.push(effect);
                 continue;
             };
 
             self.waiters.remove(&waiter);
-            let (_, said) = self.model.told.remove(index);
-            match (outcome, &said) {
-                (Outcome::Granted(grant), Said::Granted { grant: number, holds, upgraded }) => {
+            let (_, reply) = self.model.completions.remove(index);
+            match (outcome, &reply) {
+                (Outcome::Granted(grant), Reply::Granted { grant: number, holds, upgraded }) => {
                     assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
                     self.model.reveal(*number, grant.fence.get());
                     let (owner, keys) = self.asked[&id].clone();
                     self.hand_offs.push(HandOff { keys, owner, grant: *grant, number: *number });
                     self.hand_offs.drain(..self.hand_offs.len().saturating_sub(4));
-                    self.tally.hand_offs += 1;
+                    self.counts.hand_offs += 1;
                 }
-                (Outcome::Refused, Said::Refused) | (Outcome::Replaced, Said::Replaced) => {}
-                (Outcome::Fault(fault), Said::Wrong(expected)) => assert_eq!(why(fault), *expected),
-                _ => panic!("the engine told {outcome:?}, the model {said:?}"),
+                (Outcome::Refused, Reply::Refused) | (Outcome::Replaced, Reply::Replaced) => {}
+                (Outcome::Fault(fault), Reply::Error(expected)) => assert_eq!(error_of(fault), *expected),
+                _ => panic!("the engine told {outcome:?}, the model {reply:?}"),
             }
         }
     }
@@ -495,7 +499,7 @@ impl World {
     fn compare_answers(&mut self) {
         self.reveal();
         assert_eq!(self.unmatched, [], "the engine told what the model did not");
-        assert_eq!(self.model.told, [], "the model told what the engine did not");
+        assert_eq!(self.model.completions, [], "the model told what the engine did not");
     }
 
     /// Sends every record to the replica, and checks that the stream makes sense.
@@ -503,23 +507,23 @@ impl World {
         let offset = Offset(7_000);
         let (mut last_fence, mut last_owner) = (self.last_grant, Owner::new(b"-").unwrap());
 
-        for told in core::mem::take(&mut self.memory.told) {
-            if let (Change::Set(lease), Event::Granted) = (told.change, told.event) {
-                let same = lease.fence == last_fence && told.owner == last_owner;
+        for sent in core::mem::take(&mut self.memory.records) {
+            if let (Change::Set(lease), Event::Granted) = (sent.change, sent.event) {
+                let same = lease.fence == last_fence && sent.owner == last_owner;
                 assert!(
                     lease.fence > last_fence || same,
                     "a grant under {:?} after {last_fence:?}",
                     lease.fence
                 );
-                (last_fence, last_owner) = (lease.fence, told.owner.clone());
+                (last_fence, last_owner) = (lease.fence, sent.owner.clone());
             }
 
-            last_fence = last_fence.max(told.counter);
-            let record = Record { counter: told.counter, owner: told.owner.as_bytes(), change: told.change };
+            last_fence = last_fence.max(sent.counter);
+            let record = Record { counter: sent.counter, owner: sent.owner.as_bytes(), change: sent.change };
             let mut bytes = Vec::new();
             record::encode_record(&mut bytes, &record, offset);
             let read = record::decode_record(&bytes, offset).unwrap();
-            self.replica_keys.apply(&mut self.replica, told.key.as_key(), &read);
+            self.replica_keys.apply(&mut self.replica, sent.key.as_key(), &read);
         }
 
         self.last_grant = last_fence;
@@ -570,12 +574,12 @@ impl World {
                 .engine
                 .queues()
                 .waiters(key(number))
-                .map(|(id, w)| (self.waiters[&id], w.ask.mode, w.since, w.wait.until, w.is_upgrade()))
+                .map(|(id, w)| (self.waiters[&id], w.params.mode, w.since, w.wait.until, w.is_upgrade()))
                 .collect();
             let expected: Vec<_> = self
                 .model
                 .queue_of(number)
-                .map(|w| (w.id, mode(w.wish.kind), Millis(w.since), w.until.map(Millis), w.upgrade))
+                .map(|w| (w.id, mode(w.request.kind), Millis(w.since), w.until.map(Millis), w.upgrade))
                 .collect();
             assert_eq!(queue, expected, "the queue of {number}");
         }
@@ -641,7 +645,7 @@ impl World {
 /// The name whose keys a request does not reach: the one that it does not use.
 fn beyond_reach(op: &Op) -> Option<u8> {
     let keys = match op {
-        Op::Ask(wish) => &wish.keys[..],
+        Op::Acquire(request) => &request.keys[..],
         Op::Renew { key, .. }
         | Op::Release { key, .. }
         | Op::Raise { key, .. }
@@ -657,24 +661,24 @@ fn beyond_reach(op: &Op) -> Option<u8> {
     }
 }
 
-fn fenced(got: Result<Option<Fence>, Fault>) -> Said {
+fn fenced(got: Result<Option<Fence>, Fault>) -> Reply {
     match got {
-        Ok(Some(fence)) => Said::Fence(fence.get()),
-        Ok(None) => Said::Nothing,
-        Err(fault) => Said::Wrong(why(&fault)),
+        Ok(Some(fence)) => Reply::Fence(fence.get()),
+        Ok(None) => Reply::Nothing,
+        Err(fault) => Reply::Error(error_of(&fault)),
     }
 }
 
-fn why(fault: &Fault) -> Why {
+fn error_of(fault: &Fault) -> Error {
     match fault {
-        Fault::AlreadyHeld(fence) => Why::Held(fence.get()),
-        Fault::Hold { has } => Why::Hold(has.get()),
-        Fault::NotUpgraded => Why::NotUpgraded,
-        Fault::WrongType => Why::WrongType,
-        Fault::Waits => Why::Waits,
-        Fault::Deadlock(_) => Why::Deadlock,
-        Fault::QueueFull(_) => Why::QueueFull,
-        Fault::Ahead(_) => Why::Ahead,
+        Fault::AlreadyHeld(fence) => Error::Held(fence.get()),
+        Fault::Hold { has } => Error::Hold(has.get()),
+        Fault::NotUpgraded => Error::NotUpgraded,
+        Fault::WrongType => Error::WrongType,
+        Fault::Waits => Error::Waits,
+        Fault::Deadlock(_) => Error::Deadlock,
+        Fault::QueueFull(_) => Error::QueueFull,
+        Fault::Ahead(_) => Error::Ahead,
         Fault::HoldsFull
         | Fault::Exhausted
         | Fault::NoMajority

@@ -5,7 +5,7 @@ use crate::engine::Engine;
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
 use crate::request::{
-    AcquireKind, AcquireResult, Ask, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
 };
 use crate::time::{Millis, Now, Ttl};
 use std::format;
@@ -16,13 +16,13 @@ use std::vec::Vec;
 const KEY: Key<'static> = Key { db: Db(0), name: b"k" };
 const TTL: u64 = 1_000_000;
 
-struct Crowd {
+struct Server {
     engine: Engine,
     memory: Memory,
     now: Now,
 }
 
-impl Crowd {
+impl Server {
     fn new() -> Self {
         let now = Now { at: Millis(0), wall_micros: 0 };
         Self { engine: Engine::new(100_000), memory: Memory::default(), now }
@@ -35,10 +35,10 @@ impl Crowd {
         kind: AcquireKind,
         wait: bool,
     ) -> Result<AcquireResult, Fault> {
-        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind };
+        let params = AcquireParams { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire(&[KEY], owner.as_bytes(), &ask, wait)
+            step.acquire(&[KEY], owner.as_bytes(), &params, wait)
         })
     }
 
@@ -64,9 +64,9 @@ impl Crowd {
 
     /// What one step costs: how often a key was looked up, and how many records went out.
     fn cost(&mut self, step: impl FnOnce(&mut Self)) -> (usize, usize) {
-        let (finds, told) = (self.memory.opens, self.memory.told.len());
+        let (finds, told) = (self.memory.opens, self.memory.records.len());
         step(self);
-        (self.memory.opens - finds, self.memory.told.len() - told)
+        (self.memory.opens - finds, self.memory.records.len() - told)
     }
 }
 
@@ -74,25 +74,25 @@ fn name(number: usize) -> String {
     format!("owner-{number:05}")
 }
 
-fn semaphore(holders: usize) -> Crowd {
-    let mut crowd = Crowd::new();
+fn semaphore(holders: usize) -> Server {
+    let mut server = Server::new();
     let mode = Mode::Shared(Limit::new(20_000).unwrap());
 
     for number in 0..holders {
-        crowd.now.at = crowd.now.at.plus(1);
+        server.now.at = server.now.at.plus(1);
         assert!(matches!(
-            crowd.ask(&name(number), mode, AcquireKind::Acquire, false),
+            server.ask(&name(number), mode, AcquireKind::Acquire, false),
             Ok(AcquireResult::Granted(_))
         ));
     }
 
-    crowd
+    server
 }
 
 /// Grants, renews, re-enters and releases among many holders. Returns the cost of each, and the time of the quickest
 /// round, which is the least affected by a busy machine.
 fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
-    let mut crowd = semaphore(holders);
+    let mut server = semaphore(holders);
     let mode = Mode::Shared(Limit::NONE);
     let middle = name(holders / 2);
     let mut costs = Vec::new();
@@ -100,31 +100,31 @@ fn work(holders: usize) -> (Vec<(usize, usize)>, Duration) {
 
     for round in 0..250 {
         let start = Instant::now();
-        let steps: [&mut dyn FnMut(&mut Crowd); 5] = [
-            &mut |crowd| {
+        let steps: [&mut dyn FnMut(&mut Server); 5] = [
+            &mut |server| {
                 assert!(matches!(
-                    crowd.ask("new", mode, AcquireKind::Acquire, false),
+                    server.ask("new", mode, AcquireKind::Acquire, false),
                     Ok(AcquireResult::Granted(_))
                 ));
             },
-            &mut |crowd| {
+            &mut |server| {
                 let ttl = Ttl::new(TTL + round).unwrap();
-                let renewed = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
+                let renewed = transact(&mut server.engine, &mut server.memory, server.now, |step| {
                     step.renew(KEY, middle.as_bytes(), ttl, None)
                 });
                 assert!(renewed.unwrap().is_some());
             },
-            &mut |crowd| {
-                let nested = crowd.ask(&middle, mode, AcquireKind::Reenter { hold: None }, false);
+            &mut |server| {
+                let nested = server.ask(&middle, mode, AcquireKind::Reenter { hold: None }, false);
                 assert!(matches!(nested, Ok(AcquireResult::Granted(_))));
             },
-            &mut |crowd| assert_eq!(crowd.release(&middle), Some(1)),
-            &mut |crowd| assert_eq!(crowd.release("new"), Some(0)),
+            &mut |server| assert_eq!(server.release(&middle), Some(1)),
+            &mut |server| assert_eq!(server.release("new"), Some(0)),
         ];
         costs.clear();
 
         for step in steps {
-            costs.push(crowd.cost(step));
+            costs.push(server.cost(step));
         }
 
         quickest = quickest.min(start.elapsed());
@@ -147,68 +147,68 @@ fn a_semaphore_of_ten_thousand_works_like_one_of_ten() {
 
 #[test]
 fn ten_thousand_holders_end_one_by_one() {
-    let mut crowd = semaphore(10_000);
+    let mut server = semaphore(10_000);
     assert!(matches!(
-        crowd.ask("writer", Mode::Exclusive, AcquireKind::Acquire, true),
+        server.ask("writer", Mode::Exclusive, AcquireKind::Acquire, true),
         Ok(AcquireResult::Queued(_))
     ));
 
     for _ in 0..100 {
-        crowd.now.at = crowd.engine.queues().next_due().unwrap();
-        let now = crowd.now;
-        let (_, told) = crowd.cost(|crowd| crowd.engine.hand_off_due(&mut crowd.memory, now));
+        server.now.at = server.engine.queues().next_due().unwrap();
+        let now = server.now;
+        let (_, told) = server.cost(|server| server.engine.hand_off_due(&mut server.memory, now));
         assert_eq!(told, 1);
     }
 
-    crowd.now.at = crowd.now.at.plus(TTL);
+    server.now.at = server.now.at.plus(TTL);
 
-    while crowd.engine.has_work(crowd.now.at) {
-        crowd.engine.hand_off_due(&mut crowd.memory, crowd.now);
+    while server.engine.has_work(server.now.at) {
+        server.engine.hand_off_due(&mut server.memory, server.now);
     }
 
-    let effects = crowd.engine.take_completions();
+    let effects = server.engine.take_completions();
     assert!(matches!(effects[..], [Completion { outcome: Outcome::Granted(_), .. }]));
-    assert_eq!(crowd.memory.lock(KEY).unwrap().len(), 1);
+    assert_eq!(server.memory.lock(KEY).unwrap().len(), 1);
 }
 
 #[test]
-fn a_second_upgrader_is_found_in_any_crowd() {
-    let mut crowd = semaphore(20_000);
+fn a_second_upgrader_is_found_among_any_number_of_holders() {
+    let mut server = semaphore(20_000);
     let upgrade = AcquireKind::Reenter { hold: None };
-    assert!(matches!(crowd.ask(&name(7), Mode::Exclusive, upgrade, true), Ok(AcquireResult::Queued(_))));
+    assert!(matches!(server.ask(&name(7), Mode::Exclusive, upgrade, true), Ok(AcquireResult::Queued(_))));
 
     for number in 20_000..30_000 {
         assert!(matches!(
-            crowd.ask(&name(number), Mode::Exclusive, upgrade, true),
+            server.ask(&name(number), Mode::Exclusive, upgrade, true),
             Ok(AcquireResult::Queued(_))
         ));
     }
 
-    let second = crowd.ask(&name(8), Mode::Exclusive, upgrade, true);
+    let second = server.ask(&name(8), Mode::Exclusive, upgrade, true);
     let Err(Fault::Deadlock(cycle)) = second else { panic!("{second:?}") };
     assert_eq!(cycle.len(), 2);
 }
 
 /// A lock with so many waiters behind it, and what a release then costs.
 fn hand_off(waiters: usize) -> (usize, usize) {
-    let mut crowd = Crowd::new();
+    let mut server = Server::new();
     assert!(matches!(
-        crowd.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
+        server.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
         Ok(AcquireResult::Granted(_))
     ));
 
     for number in 0..waiters {
-        let (opens, _) = crowd.cost(|crowd| {
-            let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
+        let (opens, _) = server.cost(|server| {
+            let asked = server.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
             assert!(matches!(asked, Ok(AcquireResult::Queued(_))));
         });
 
         assert!(opens <= 8, "to queue behind {number} opens {opens} keys");
     }
 
-    let cost = crowd.cost(|crowd| assert_eq!(crowd.release("holder"), Some(0)));
-    assert_eq!(crowd.engine.take_completions().len(), 1);
-    crowd.engine.queues.audit();
+    let cost = server.cost(|server| assert_eq!(server.release("holder"), Some(0)));
+    assert_eq!(server.engine.take_completions().len(), 1);
+    server.engine.queues.audit();
     cost
 }
 
@@ -219,16 +219,16 @@ fn a_release_costs_the_same_behind_ten_waiters_or_ten_thousand() {
 
 #[test]
 fn waiters_leave_from_anywhere_in_a_long_queue() {
-    let mut crowd = Crowd::new();
+    let mut server = Server::new();
     assert!(matches!(
-        crowd.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
+        server.ask("holder", Mode::Exclusive, AcquireKind::Acquire, false),
         Ok(AcquireResult::Granted(_))
     ));
     let mut ids = Vec::new();
 
     for number in 0..10_000 {
         let Ok(AcquireResult::Queued(id)) =
-            crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true)
+            server.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true)
         else {
             panic!("not queued");
         };
@@ -237,28 +237,28 @@ fn waiters_leave_from_anywhere_in_a_long_queue() {
     }
 
     for id in ids.iter().skip(1).step_by(2).rev() {
-        assert!(crowd.engine.forget(*id, crowd.now.at));
-        assert!(crowd.engine.queues().get(*id).is_none());
+        assert!(server.engine.forget(*id, server.now.at));
+        assert!(server.engine.queues().get(*id).is_none());
     }
 
-    crowd.engine.queues.audit();
-    let left: Vec<_> = crowd.engine.queues().waiters(KEY).map(|(id, _)| id).collect();
+    server.engine.queues.audit();
+    let left: Vec<_> = server.engine.queues().waiters(KEY).map(|(id, _)| id).collect();
     assert_eq!(left, ids.iter().copied().step_by(2).collect::<Vec<_>>());
 }
 
 /// Queues thousands, behind one who waits for one key or for two. The time of the quickest of the last ones.
 fn queue_behind(keys: &[Key<'_>]) -> Duration {
-    let mut crowd = Crowd::new();
+    let mut server = Server::new();
     let ttl = Ttl::new(TTL).unwrap();
-    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
-    let held = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
-        step.acquire(keys, b"holder", &ask, None)
+    let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+    let held = transact(&mut server.engine, &mut server.memory, server.now, |step| {
+        step.acquire(keys, b"holder", &params, None)
     });
 
     assert!(matches!(held, Ok(AcquireResult::Granted(_))));
     let wait = Some(Wait { until: None, user: User(0) });
-    let queued = transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
-        step.acquire(keys, b"first", &ask, wait)
+    let queued = transact(&mut server.engine, &mut server.memory, server.now, |step| {
+        step.acquire(keys, b"first", &params, wait)
     });
 
     assert!(matches!(queued, Ok(AcquireResult::Queued(_))));
@@ -266,7 +266,7 @@ fn queue_behind(keys: &[Key<'_>]) -> Duration {
 
     for number in 0..5_000 {
         let start = Instant::now();
-        let asked = crowd.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
+        let asked = server.ask(&name(number), Mode::Exclusive, AcquireKind::Acquire, true);
         assert!(matches!(asked, Ok(AcquireResult::Queued(_))));
         if number >= 4_900 {
             quickest = quickest.min(start.elapsed());
@@ -289,12 +289,12 @@ fn to_queue_behind_thousands_costs_no_more_when_one_of_them_waits_for_several_ke
 
 /// Workers that queue for [`KEY`], whose holder waits for a third lock. There is no deadlock.
 struct Workers {
-    crowd: Crowd,
+    server: Server,
 }
 
 impl Workers {
     fn new() -> Self {
-        let mut workers = Self { crowd: Crowd::new() };
+        let mut workers = Self { server: Server::new() };
         workers.request("last", &["third"], Mode::Exclusive);
         workers.request("holder", &["k"], Mode::Exclusive);
         workers.request("holder", &["third"], Mode::Exclusive);
@@ -303,13 +303,14 @@ impl Workers {
 
     /// Takes these keys, or waits for them. Returns how often that touched a key, or asked for one in vain.
     fn request(&mut self, owner: &str, names: &[&str], mode: Mode) -> usize {
-        let Crowd { engine, memory, now } = &mut self.crowd;
+        let Server { engine, memory, now } = &mut self.server;
         let keys: Vec<_> = names.iter().map(|name| Key { db: Db(0), name: name.as_bytes() }).collect();
-        let ask = Ask { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
+        let params =
+            AcquireParams { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
         let wait = Some(Wait { until: None, user: User(0) });
 
         let before = memory.opens + memory.asks.get();
-        transact(engine, memory, *now, |step| step.acquire(&keys, owner.as_bytes(), &ask, wait)).unwrap();
+        transact(engine, memory, *now, |step| step.acquire(&keys, owner.as_bytes(), &params, wait)).unwrap();
         memory.opens + memory.asks.get() - before
     }
 
@@ -362,7 +363,7 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
     let last_cost = |count: usize| {
         let mut workers = Workers::with_permits(count);
         // The keys `third` and `tickets` are in another slot, and no deferred work runs in between.
-        workers.crowd.memory.far = Some(b't');
+        workers.server.memory.far = Some(b't');
 
         let costs = (0..count).map(|number| workers.request(&name(number), &["k"], Mode::Exclusive));
         costs.fold(0, |_, cost| cost)
@@ -373,29 +374,29 @@ fn a_request_in_a_cluster_does_not_repeat_the_searches_of_earlier_ones() {
 
 /// Two owners wait for each other, one of them at the end of a queue of this length. Returns the reply to the request
 /// that closes the cycle.
-fn close_a_cycle_through(waiters: usize) -> (Crowd, Result<AcquireResult, Fault>) {
-    let mut crowd = Crowd::new();
+fn close_a_cycle_through(waiters: usize) -> (Server, Result<AcquireResult, Fault>) {
+    let mut server = Server::new();
     let other = Key { db: Db(0), name: b"other" };
-    let ask = |crowd: &mut Crowd, owner: &str, key, wait: bool| {
+    let ask = |server: &mut Server, owner: &str, key, wait: bool| {
         let ttl = Ttl::new(TTL).unwrap();
-        let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+        let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
-        transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
-            step.acquire(&[key], owner.as_bytes(), &ask, wait)
+        transact(&mut server.engine, &mut server.memory, server.now, |step| {
+            step.acquire(&[key], owner.as_bytes(), &params, wait)
         })
     };
 
-    assert!(matches!(ask(&mut crowd, "A", KEY, false), Ok(AcquireResult::Granted(_))));
-    assert!(matches!(ask(&mut crowd, "B", other, false), Ok(AcquireResult::Granted(_))));
+    assert!(matches!(ask(&mut server, "A", KEY, false), Ok(AcquireResult::Granted(_))));
+    assert!(matches!(ask(&mut server, "B", other, false), Ok(AcquireResult::Granted(_))));
 
     for number in 0..waiters {
-        assert!(matches!(ask(&mut crowd, &name(number), KEY, true), Ok(AcquireResult::Queued(_))));
+        assert!(matches!(ask(&mut server, &name(number), KEY, true), Ok(AcquireResult::Queued(_))));
     }
 
-    assert!(matches!(ask(&mut crowd, "B", KEY, true), Ok(AcquireResult::Queued(_))));
+    assert!(matches!(ask(&mut server, "B", KEY, true), Ok(AcquireResult::Queued(_))));
 
-    let closing = ask(&mut crowd, "A", other, true);
-    (crowd, closing)
+    let closing = ask(&mut server, "A", other, true);
+    (server, closing)
 }
 
 #[test]
@@ -408,14 +409,14 @@ fn a_deadlock_is_found_through_a_queue_of_thousands() {
 
 #[test]
 fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
-    let mut crowd = semaphore(9_000);
+    let mut server = semaphore(9_000);
     let other = Key { db: Db(0), name: b"other" };
     let ttl = Ttl::new(TTL).unwrap();
-    let ask = Ask { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+    let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
     let wait = Some(Wait { until: None, user: User(0) });
     let mut take = |owner: &str, key, wait| {
-        transact(&mut crowd.engine, &mut crowd.memory, crowd.now, |step| {
-            step.acquire(&[key], owner.as_bytes(), &ask, wait)
+        transact(&mut server.engine, &mut server.memory, server.now, |step| {
+            step.acquire(&[key], owner.as_bytes(), &params, wait)
         })
     };
 
@@ -427,14 +428,14 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
     }
 
     let Ok(AcquireResult::Queued(closer)) = take("A", KEY, wait) else { panic!("too many for one request") };
-    assert_eq!(crowd.deferred_victims(), [closer]);
+    assert_eq!(server.deferred_victims(), [closer]);
 }
 
 /// The search of one request has a bound. The deferred work has none, but takes many slices.
 #[test]
 fn a_deadlock_through_a_queue_of_any_length_is_found_later() {
-    let (mut crowd, closing) = close_a_cycle_through(50_000);
+    let (mut server, closing) = close_a_cycle_through(50_000);
     let Ok(AcquireResult::Queued(closer)) = closing else { panic!("{closing:?}") };
 
-    assert_eq!(crowd.deferred_victims(), [closer]);
+    assert_eq!(server.deferred_victims(), [closer]);
 }

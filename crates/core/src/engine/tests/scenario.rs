@@ -1,18 +1,18 @@
 //! A test scenario that is decoded from arbitrary bytes, so that a fuzzer can generate it.
 
-use super::op::{ANY, Kind, Op, Part, Token, Wish};
+use super::op::{ANY, Kind, Op, Request, Scope, Token};
 use super::world::World;
 use std::fmt;
 use std::vec::Vec;
 
 /// The rules of a world and its steps. Each step is compared with the model.
-pub struct Life {
+pub struct Scenario {
     rules: Rules,
     steps: Vec<Op>,
 }
 
 /// One step a line.
-impl fmt::Debug for Life {
+impl fmt::Debug for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:?}:", self.rules)?;
         self.steps.iter().try_for_each(|step| writeln!(f, "  {step:?}"))
@@ -34,7 +34,7 @@ enum Rules {
     Clustered,
 }
 
-impl Life {
+impl Scenario {
     /// Decodes a scenario. All bytes are valid.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Self {
@@ -106,9 +106,9 @@ impl Bytes<'_> {
         let is_several = matches!(rules, Rules::Several | Rules::Short);
 
         match self.next() % 32 {
-            0..=5 => Op::Ask(self.wish()),
-            6..=8 if is_several => Op::Ask(self.wish_for_several()),
-            6..=8 => Op::Ask(self.wish()),
+            0..=5 => Op::Acquire(self.request()),
+            6..=8 if is_several => Op::Acquire(self.request_for_several()),
+            6..=8 => Op::Acquire(self.request()),
             9..=13 => Op::Release { owner: self.owner(), key: self.key(), part: self.part() },
             14 | 15 => {
                 let (owner, key, ttl) = (self.owner(), self.key(), 1 + self.millis());
@@ -127,19 +127,19 @@ impl Bytes<'_> {
             25 | 26 => Op::Close { session: self.next() % 3 },
             27 => Op::Forget { nth: self.below(8) },
             28 => Op::Dismiss { nth: self.below(8) },
-            29 => Op::Untold { nth: self.below(4) },
+            29 => Op::Undelivered { nth: self.below(4) },
             30 if rules == Rules::Moving => Op::Rename { from: self.next() % 4, to: self.next() % 4 },
             31 if rules == Rules::Moving => Op::SwapDatabases,
-            _ => Op::Untold { nth: 0 },
+            _ => Op::Undelivered { nth: 0 },
         }
     }
 
-    fn wish(&mut self) -> Wish {
+    fn request(&mut self) -> Request {
         let (owner, keys) = (self.owner(), [self.key()].into());
         let kind = match self.next() % 8 {
-            0..=3 => Kind::Alone,
-            4 | 5 => Kind::Together(ANY),
-            limit => Kind::Together(u32::from(limit) - 4),
+            0..=3 => Kind::Exclusive,
+            4 | 5 => Kind::Shared(ANY),
+            limit => Kind::Shared(u32::from(limit) - 4),
         };
 
         let nests = match self.next() % 8 {
@@ -149,14 +149,14 @@ impl Bytes<'_> {
         };
 
         let (ttl, wait, session) = (1 + self.millis(), self.wait(), self.session());
-        Wish { owner, keys, kind, ttl, wait, session, nests }
+        Request { owner, keys, kind, ttl, wait, session, nests }
     }
 
     /// A request for several keys is always exclusive, as in LOCK.MACQUIRE.
-    fn wish_for_several(&mut self) -> Wish {
+    fn request_for_several(&mut self) -> Request {
         let keys = [&[0, 1][..], &[1, 0], &[0, 2], &[2, 1], &[0, 1, 2], &[2, 1, 0]][self.below(6)].into();
         let (owner, ttl, wait, session) = (self.owner(), 1 + self.millis(), self.wait(), self.session());
-        Wish { owner, keys, kind: Kind::Alone, ttl, wait, session, nests: None }
+        Request { owner, keys, kind: Kind::Exclusive, ttl, wait, session, nests: None }
     }
 
     fn wait(&mut self) -> Option<Option<u64>> {
@@ -167,11 +167,11 @@ impl Bytes<'_> {
         }
     }
 
-    fn part(&mut self) -> Part {
+    fn part(&mut self) -> Scope {
         match self.next() % 4 {
-            0 | 1 => Part::One,
-            2 => Part::All,
-            _ => Part::Nth(self.hold()),
+            0 | 1 => Scope::One,
+            2 => Scope::All,
+            _ => Scope::Nth(self.hold()),
         }
     }
 
