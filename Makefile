@@ -144,6 +144,7 @@ lint-workflows: ## check the GitHub workflows
 lint: lint-scripts version-check ## check format, lints, pictures and versions
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
+	scripts/layers.py
 	scripts/pictures.py --check
 	scripts/benchmarks.py --check
 
