@@ -3,6 +3,8 @@
 //! Callbacks must not write, so they only schedule a drain. A timer runs it at the end of the same event-loop iteration,
 //! or at the earliest deadline. The server does not check a timer's writes as it checks a command's, so the drain first
 //! asks whether it may write.
+//!
+//! One drain does one slice of the work. If more is due, it sets its timer again, and other clients are served first.
 
 use crate::ffi::callbacks::Purpose;
 use crate::ffi::{Ctx, event_loop, inner_call};
@@ -69,7 +71,7 @@ pub(crate) fn cancel_import() {
     timers().drain_before_sleep();
 }
 
-/// Does everything that is due, as far as the server allows it, and answers waiters.
+/// Does one slice of what is due, as far as the server allows it, and answers waiters.
 fn drain(ctx: Ctx<'_>) {
     if state::with(|state| std::mem::take(&mut state.has_import_failed)) == Some(true) {
         inner_call::cancel_migrations(ctx);
@@ -127,7 +129,10 @@ fn write(ctx: Ctx<'_>, now: Millis) {
 
     match writes {
         Writes::Accepted => step.end_leases_and_hand_off(),
-        Writes::Refused | Writes::Paused => timers().hold_off(now),
+        Writes::Refused | Writes::Paused => {
+            step.engine().postpone_hand_offs();
+            timers().hold_off(now);
+        }
         // A replica must not end a lease, though on Redis 6.2 its timers see expired keys.
         Writes::Replica => step.engine().step_down(&Outcome::Unblocked, now),
         Writes::ClusterDown => {

@@ -126,7 +126,8 @@ impl From<Fault> for Error {
 pub(crate) fn explain(fault: Fault) -> String {
     match fault {
         Fault::AlreadyHeld(fence) => format!(
-            "HELD {} this owner holds the lock already: LOCK.REENTER nests, LOCK.RENEW confirms",
+            "HELD {} this owner holds the lock already: LOCK.REENTER nests, LOCK.RENEW confirms, \
+             LOCK.MRENEW for several keys",
             fence.get()
         ),
         Fault::Hold { has } => format!("ERR HOLD does not fit: this owner has {} holds", has.get()),

@@ -3,10 +3,10 @@
 use crate::ffi::callbacks::Field;
 use crate::ffi::{data_type, shield};
 use crate::server::settings;
-use crate::shared::clock;
+use crate::shared::{clock, tracker};
 use crate::state::{self, State};
 use redislock_core::quorum::Cause;
-use redislock_core::{Durations, Millis};
+use redislock_core::{Client, Durations, Millis};
 use std::ffi::CStr;
 
 pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
@@ -14,17 +14,17 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
     let engine = &state.engine;
     let stats = engine.stats;
     let now = clock().now();
+    let fullest = engine.mailboxes().fullest();
 
     let numbers = [
-        (c"held", data_type::count() as u64),
+        (c"held", (data_type::count() + tracker().missing().count()) as u64),
         (c"waiters", engine.queues().len() as u64),
         (c"places", engine.queues().positions() as u64),
-        (
-            c"longest_wait",
-            engine.queues().iter().map(|(_, waiter)| now.since(waiter.since)).max().unwrap_or(0),
-        ),
+        (c"longest_wait", engine.queues().iter().next().map_or(0, |(_, oldest)| now.since(oldest.since))),
         (c"mailboxes", engine.mailboxes().count() as u64),
         (c"outcomes", engine.mailboxes().outcomes() as u64),
+        (c"fullest_mailbox_outcomes", fullest.outcomes as u64),
+        (c"fullest_mailbox_client", fullest.reader.map_or(0, Client::id)),
         (c"sessions", engine.bindings() as u64),
         (c"last_fence", engine.counter.last().get()),
         (c"grants", stats.grants),

@@ -32,7 +32,7 @@ impl Callbacks for Module {
 
     fn tick(&self, ctx: Ctx<'_>) {
         state::with(|state| state.logger.check_default_user(ctx));
-        tracker().missing().end_delay();
+        tracker().missing().tick(ctx, clock().now());
         tracker().removals().forget_encoded();
 
         removed_keys::catch_up();

@@ -2,6 +2,7 @@
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
 use super::info::inspect;
+use crate::server::cluster;
 use crate::shared::clock;
 use crate::state;
 use redislock_core::{Key, KeyBuf};
@@ -28,6 +29,10 @@ impl Command for Busy {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let most = args.options()?.most(KEYS);
+        if cluster::may_be_confined_to_slot(call.ctx) {
+            return Err(Error::new("ERR in a cluster, LOCK.BUSY can't be used in MULTI or a script"));
+        }
+
         let now = clock().now();
         let mut state = state::borrow().ok_or(Error::BUSY)?;
 
@@ -43,7 +48,7 @@ impl Command for Busy {
             let mut waiters = state.engine.queues().waiters(key).map(|(_, waiter)| waiter);
             queues.push(Reply::Map(vec![
                 ("key", Reply::Bytes(key.name.into())),
-                ("db", Reply::int(key.db.0)),
+                ("db", Reply::int(key.db.get())),
                 ("waiters", Reply::int(state.engine.queues().waiting(key))),
                 ("waited", Reply::int(waiters.next().map_or(0, |first| now.since(first.since)))),
                 ("holders", Reply::Array(holders)),

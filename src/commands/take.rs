@@ -4,7 +4,9 @@ use super::arguments::{Options, Via};
 use super::call::{Args, Call, Error, Reply};
 use crate::confirmation;
 use crate::ffi::Str;
+use crate::keyspace::memory;
 use crate::mailboxes;
+use crate::shared::tracker;
 use crate::step::Step;
 use redislock_core::{AcquireKind, AcquireParams, AcquireResult, Address, Caller, RequestId, Wait};
 
@@ -23,6 +25,12 @@ pub(super) fn take<'a>(
     let params = AcquireParams { ttl, mode: options.mode(), client, kind: kind(&options) };
     let address = options.via.map(|via| address_of(call, via, params.kind)).transpose()?;
     let caller = Caller { address, holding: &options.holding };
+
+    if tracker().missing().is_evicting() && memory::refuses_new_locks() {
+        return Err(Error::new(
+            "OOM locks fill the memory that maxmemory allows, and evicting a lock frees none",
+        ));
+    }
 
     let mut step = Step::of_command(call.ctx, names)?;
     let now = step.now.at;

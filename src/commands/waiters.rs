@@ -29,7 +29,9 @@ impl Command for Waiters {
         // This gives WRONGTYPE for a key of another type, unless it counts as a foreign lock.
         inspect(call.ctx, &mut state.engine, key, now, 0)?;
 
-        let waiters = state.engine.queues().waiters(key).take(most);
+        let engine = &state.engine;
+        let waiters =
+            engine.queues().waiters(key).filter(|(_, waiter)| !engine.is_over(waiter, now)).take(most);
         let show = |(_, waiter): (WaiterId, &Waiter)| {
             Reply::Map(vec![
                 ("owner", Reply::Bytes(waiter.owner.as_bytes().into())),

@@ -151,10 +151,16 @@ impl<'a> Ctx<'a> {
         Db(unsafe { required!(RedisModule_GetSelectedDb)(self.raw) }.unsigned_abs())
     }
 
-    /// Whether the selected database has keys.
-    pub(crate) fn has_keys(self) -> bool {
+    /// How many keys the selected database has.
+    pub(crate) fn key_count(self) -> u64 {
         // SAFETY: a living context.
-        unsafe { required!(RedisModule_DbSize)(self.raw) > 0 }
+        unsafe { required!(RedisModule_DbSize)(self.raw) }
+    }
+
+    /// The used memory as a share of `maxmemory`, counted as for eviction; 0 without a limit.
+    pub(crate) fn memory_usage() -> f32 {
+        // SAFETY: it takes no arguments, and only reads counters.
+        unsafe { required!(RedisModule_GetUsedMemoryRatio)() }
     }
 
     pub(crate) fn log(self, level: &CStr, text: &str) {
@@ -227,7 +233,7 @@ macro_rules! calls {
 
 calls! {
     /// Selects a database. If it does not exist, this changes nothing.
-    select(db: Db) = RedisModule_SelectDb(c_int::try_from(db.0).unwrap_or(-1));
+    select(db: Db) = RedisModule_SelectDb(c_int::try_from(db.get()).unwrap_or(-1));
     /// Sends a record to replicas and to the AOF, together with the other effects of the running command.
     replicate_record(key: Str<'_>, record: &[u8]) = RedisModule_Replicate(
         REDISLOCK_APPLY.as_ptr(), c"sb".as_ptr(), key.raw(), record.as_ptr().cast::<c_char>(), record.len()

@@ -153,6 +153,6 @@ fn databases_in_use() -> Vec<Db> {
             ctx.db() == *db
         };
 
-        (0..).map(Db).take_while(select).filter(|_| ctx.has_keys()).collect()
+        (0..).map(Db).take_while(select).filter(|_| ctx.key_count() > 0).collect()
     })
 }

@@ -5,14 +5,16 @@
 //! transaction opens its key.
 
 use super::deadlines::Deadlines;
+use super::memory;
 use crate::ffi::Ctx;
 use hashbrown::HashTable;
 use redislock_core::{Db, Key, KeyBuf, Lock, Millis};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
-/// How many locks without a native TTL are expired in one event-loop iteration.
+/// How many locks without a native TTL are expired in one event-loop iteration, and how many delayed locks are restored
+/// at one tick.
 const BATCH: usize = 1_000;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -24,8 +26,12 @@ pub(crate) struct MissingLocks {
     /// over its memory limit would otherwise evict the same locks again and again, and nothing else. Replicas and the AOF
     /// get them back at once.
     delayed: BTreeMap<KeyBuf, Missing>,
-    /// Whether replicas and the AOF still lack one of the delayed locks.
-    has_unreplicated: bool,
+    /// No lease of a delayed lock ends before this time.
+    first_delayed_end: Millis,
+    /// The keys of the delayed locks that replicas and the AOF still lack. They get each lock once more when it is restored
+    /// here, since a replica or a new AOF may have been made from the keys in between.
+    unreplicated: BTreeSet<KeyBuf>,
+    pressure: Pressure,
     /// The locks that were restored without a native TTL, so that the module must expire them. An entry that is left over
     /// from a lock that has gone only costs one lookup of its key.
     watched: Deadlines,
@@ -35,13 +41,21 @@ pub(crate) struct MissingLocks {
     is_policy_volatile: Option<bool>,
 }
 
+/// How short of memory the server is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pressure {
+    None,
+    /// It has evicted a lock since its last tick, or evicted locks are still delayed.
+    Evicting,
+    /// It has nothing but locks to evict. They stay delayed until there is room, a request opens them, or they expire.
+    Full,
+}
+
 /// A lock that must be restored.
 pub(crate) struct Missing {
-    pub(super) lock: Lock,
+    /// Boxed, because the nodes of a tree are half empty, and the server is short of memory.
+    pub(super) lock: Box<Lock>,
     pub(super) is_evicted: bool,
-    /// Whether replicas and the AOF have it back. They get it once more when it is restored here, since a replica or a new
-    /// AOF may have been made from the keys in between.
-    is_replicated: bool,
 }
 
 /// The missing locks.
@@ -50,7 +64,9 @@ impl MissingLocks {
         Self {
             due: BTreeMap::new(),
             delayed: BTreeMap::new(),
-            has_unreplicated: false,
+            first_delayed_end: Millis(0),
+            unreplicated: BTreeSet::new(),
+            pressure: Pressure::None,
             watched: Deadlines::new(),
             restored: HashTable::new(),
             is_policy_volatile: None,
@@ -61,15 +77,33 @@ impl MissingLocks {
     pub(crate) fn add(&mut self, key: KeyBuf, lock: Lock, is_evicted: bool) {
         let hash = hash(key.as_key());
         let was_just_restored = self.restored.find(hash, |other| *other == hash).is_some();
-        self.has_unreplicated |= was_just_restored;
 
-        let locks = if was_just_restored { &mut self.delayed } else { &mut self.due };
-        locks.insert(key, Missing { lock, is_evicted, is_replicated: false });
+        if is_evicted && self.pressure == Pressure::None {
+            self.pressure = Pressure::Evicting;
+        }
+
+        if was_just_restored || (is_evicted && self.pressure == Pressure::Full) {
+            self.first_delayed_end = self.first_delayed_end.min(lock.latest());
+            self.unreplicated.insert(key.clone());
+            self.delayed.insert(key, Missing { lock: Box::new(lock), is_evicted });
+        } else {
+            self.due.insert(key, Missing { lock: Box::new(lock), is_evicted });
+        }
+    }
+
+    /// How many locks are missing.
+    pub(crate) fn count(&self) -> usize {
+        self.due.len() + self.delayed.len()
+    }
+
+    /// Whether the server has evicted locks lately.
+    pub(crate) fn is_evicting(&self) -> bool {
+        self.pressure != Pressure::None
     }
 
     /// Whether a lock must be restored now, here or on replicas and in the AOF.
     pub(crate) fn has_work(&self) -> bool {
-        !self.due.is_empty() || self.has_unreplicated
+        !self.due.is_empty() || !self.unreplicated.is_empty()
     }
 
     /// The keys whose locks must be restored now.
@@ -90,22 +124,18 @@ impl MissingLocks {
     /// A copy of the missing lock of a key, for commands that only read.
     pub(crate) fn peek(&self, key: Key<'_>) -> Option<Lock> {
         let key = key.to_buf();
-        self.due.get(&key).or_else(|| self.delayed.get(&key)).map(|missing| missing.lock.clone())
+        self.due.get(&key).or_else(|| self.delayed.get(&key)).map(|missing| Lock::clone(&missing.lock))
     }
 
     /// All missing locks, for a dump.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&KeyBuf, &Lock)> {
-        self.due.iter().chain(&self.delayed).map(|(key, missing)| (key, &missing.lock))
+        self.due.iter().chain(&self.delayed).map(|(key, missing)| (key, &*missing.lock))
     }
 
     /// Calls `replicate` with each delayed lock that replicas and the AOF still lack.
     pub(super) fn replicate_delayed(&mut self, mut replicate: impl FnMut(Key<'_>, &Lock)) {
-        if !std::mem::take(&mut self.has_unreplicated) {
-            return;
-        }
-
-        for (key, missing) in &mut self.delayed {
-            if !std::mem::replace(&mut missing.is_replicated, true) {
+        while let Some(key) = self.unreplicated.pop_first() {
+            if let Some(missing) = self.delayed.get(&key) {
                 replicate(key.as_key(), &missing.lock);
             }
         }
@@ -117,11 +147,46 @@ impl MissingLocks {
         self.restored.entry(hash, |other| *other == hash, |other| *other).or_insert(hash);
     }
 
-    /// Makes the delayed locks due. Call this at each tick of the server.
-    pub(crate) fn end_delay(&mut self) {
+    /// Makes a batch of the delayed locks due, unless the server would only evict them again. Call this at each tick of
+    /// the server.
+    pub(crate) fn tick(&mut self, ctx: Ctx<'_>, now: Millis) {
         self.restored = HashTable::new();
         self.is_policy_volatile = None;
+
+        let is_full = self.is_evicting()
+            && ctx.flags().is_primary()
+            && memory::is_full_of_locks(self.pressure == Pressure::Full)
+            && !self.is_policy_volatile(ctx)
+            && memory::rewrite_keeps_evicted_locks(ctx);
+
+        if is_full {
+            self.pressure = Pressure::Full;
+            self.end_delay_of_expired(now);
+        } else {
+            self.pressure = if self.delayed.is_empty() { Pressure::None } else { Pressure::Evicting };
+            self.due.extend(std::iter::from_fn(|| self.delayed.pop_first()).take(BATCH));
+        }
+    }
+
+    /// Makes all delayed locks due.
+    pub(crate) fn end_delay(&mut self) {
+        self.restored = HashTable::new();
+        self.pressure = Pressure::None;
         self.due.append(&mut self.delayed);
+    }
+
+    /// Makes a batch of the delayed locks due whose leases have all expired. They then end like any other lock.
+    fn end_delay_of_expired(&mut self, now: Millis) {
+        if now < self.first_delayed_end {
+            return;
+        }
+
+        let expired = self.delayed.iter().filter(|(_, missing)| missing.lock.latest() <= now);
+        let keys: Vec<KeyBuf> = expired.take(BATCH).map(|(key, _)| key.clone()).collect();
+        self.due.extend(keys.iter().filter_map(|key| self.delayed.remove_entry(key)));
+
+        let ends = self.delayed.values().map(|missing| missing.lock.latest());
+        self.first_delayed_end = ends.min().unwrap_or_default();
     }
 
     /// Whether the server evicts only keys with a TTL, so that a lock without one is safe. Under the other policies,
@@ -140,7 +205,7 @@ impl MissingLocks {
 
         self.due.retain(|key, _| stays(key.db));
         self.delayed.retain(|key, _| stays(key.db));
-        self.has_unreplicated &= !self.delayed.is_empty();
+        self.unreplicated.retain(|key| stays(key.db));
         self.watched.move_all(|db| stays(db).then_some(db));
     }
 
@@ -154,6 +219,7 @@ impl MissingLocks {
         for locks in [&mut self.due, &mut self.delayed] {
             *locks = std::mem::take(locks).into_iter().map(|(key, missing)| (moved(key), missing)).collect();
         }
+        self.unreplicated = std::mem::take(&mut self.unreplicated).into_iter().map(moved).collect();
         self.watched.move_all(|db| Some(moved(KeyBuf { db, ..KeyBuf::default() }).db));
     }
 }

@@ -9,6 +9,7 @@ mod deadlines;
 mod events;
 pub(crate) mod keys;
 pub(crate) mod loading;
+pub(crate) mod memory;
 mod missing;
 mod open;
 mod records;

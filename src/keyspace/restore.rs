@@ -20,12 +20,12 @@ pub(super) fn restore(
     records: &Records<'_>,
     tracker: &Tracker,
 ) {
-    let Missing { lock, is_evicted, .. } = missing;
+    let Missing { lock, is_evicted } = missing;
     let native_end = offset.to_wall(lock.last_millisecond());
     let end = lock.latest();
 
     records.send_restored(open.name.as_str(), &lock);
-    open.key.put(lock);
+    open.key.put(*lock);
     open.is_changed = true;
 
     let is_over_by_wall_clock = native_end <= wall_millis();

@@ -2,6 +2,7 @@
 //! and no test waits for the last one of another file.
 
 mod arguments;
+mod bursts;
 mod clocks;
 mod cluster;
 mod confirmations;
@@ -12,6 +13,7 @@ mod crash;
 mod deadlocks;
 mod default_user;
 mod directives;
+mod error_causes;
 mod error_texts;
 mod expiry;
 mod failovers;

@@ -130,9 +130,9 @@ pub struct Mailboxes {
 
 /// Lookups.
 impl Mailboxes {
-    /// How many mailboxes there are.
+    /// How many mailboxes there are. One that has expired counts until all its requests have left their queues.
     pub fn count(&self) -> usize {
-        self.all.len()
+        self.all.len() + self.ended.len()
     }
 
     /// How many outcomes are not acknowledged yet.

@@ -83,7 +83,7 @@ impl Engine {
     /// The client may know those grants, so only the client may release them.
     pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Delivery {
         let sent = self.mailboxes.remove(read.mailbox);
-        self.clean_up_mailboxes(now, SLICE);
+        self.clean_up_mailboxes(now, usize::MAX);
 
         let outcomes = self.outcomes(sent, read, now, leases);
 

@@ -1,0 +1,239 @@
+//! Tens of thousands of waiters or locks at once: cycles are still found, other clients are served in between, and the
+//! memory has a limit and is freed.
+
+use crate::support::{SOON, at_once, say, send_at_once};
+use redislock_testkit::{Client, Fsync, Reply, Server, cmd, eventually, every_server, holders};
+use std::time::Duration;
+
+const LONG: u64 = 3_000_000;
+
+/// A server, and one connection that sends requests with a mailbox and reads that mailbox.
+struct Load {
+    server: Server,
+    client: Client,
+    mailbox: String,
+    cursor: i64,
+    /// The outcomes that were read so far.
+    outcomes: Vec<Reply>,
+}
+
+impl Load {
+    fn new(server: Server) -> Self {
+        let mut client = server.connect();
+        let mailbox = cmd!(client, "LOCK.NEXT", "NEW", 0).array()[0].text().to_owned();
+
+        Self { server, client, mailbox, cursor: 0, outcomes: Vec::new() }
+    }
+
+    /// Sends the commands in pipelines. Each pipeline also reads the mailbox, which keeps it alive.
+    fn send(&mut self, commands: impl Iterator<Item = String>) {
+        for pipeline in commands.collect::<Vec<_>>().chunks(200) {
+            at_once(&mut self.client, pipeline);
+            self.read("");
+        }
+    }
+
+    /// Sends each request with the mailbox. Its id is its index plus 1.
+    fn queue(&mut self, count: usize, request: impl Fn(usize) -> String) {
+        let mailbox = self.mailbox.clone();
+        self.send((0..count).map(|index| format!("{} VIA {mailbox} {}", request(index), index + 1)));
+    }
+
+    fn read(&mut self, options: &str) {
+        let reply =
+            say(&mut self.client, format!("LOCK.NEXT {} {} {options}", self.mailbox, self.cursor).trim_end());
+
+        self.cursor = reply.array()[1].int();
+        self.outcomes.extend_from_slice(reply.array()[2].array());
+    }
+
+    /// Reads until there are so many outcomes. Returns the index of the request and the kind of each.
+    fn outcomes(&mut self, count: usize) -> Vec<(usize, String)> {
+        eventually(6 * SOON, || {
+            self.read("WAIT 100");
+            self.outcomes.len() >= count
+        });
+
+        let describe = |outcome: &Reply| {
+            let [id, kind, ..] = outcome.array() else { panic!("{outcome:?}") };
+            (usize::try_from(id.int() - 1).expect("an id"), kind.text().to_owned())
+        };
+        self.outcomes.iter().map(describe).collect()
+    }
+}
+
+fn number(client: &mut Client, field: &str) -> i64 {
+    client.info(field).expect("a field of INFO").parse().expect("a number")
+}
+
+/// The number of waiters in a reply to INFO.
+fn waiters_in(info: &Reply) -> usize {
+    let line = info.text().lines().find_map(|line| line.strip_prefix("lock_waiters:"));
+    line.expect("the field").parse().expect("a number")
+}
+
+fn all(count: usize, kind: &str) -> Vec<(usize, String)> {
+    (0..count).map(|index| (index, kind.to_owned())).collect()
+}
+
+every_server! {
+    fn a_cycle_that_is_too_long_for_one_search_is_reported_to_its_youngest_wait(version) {
+        const OWNERS: usize = 12_000;
+        let mut load = Load::new(Server::start(version));
+
+        load.send((0..OWNERS).map(|n| format!("LOCK.ACQUIRE k{n} o{n} {LONG}")));
+        load.queue(OWNERS, |n| format!("LOCK.ACQUIRE k{} o{n} {LONG} WAIT 0", (n + 1) % OWNERS));
+
+        // A short cycle is refused at once, also while the long one is searched.
+        let short = [
+            format!("LOCK.ACQUIRE a A {LONG}"),
+            format!("LOCK.ACQUIRE b B {LONG}"),
+            format!("LOCK.ACQUIRE b A {LONG} WAIT 0 VIA {} {}", load.mailbox, OWNERS + 1),
+        ];
+        at_once(&mut load.client, &short);
+        let closing = format!("LOCK.ACQUIRE a B {LONG} WAIT 0 VIA {} {}", load.mailbox, OWNERS + 2);
+        assert_eq!(say(&mut load.client, &closing).error_code(), "DEADLOCK");
+
+        assert_eq!(load.outcomes(1), [(OWNERS - 1, "error".to_owned())]);
+        assert!(load.outcomes[0].array()[2].text().starts_with("DEADLOCK "));
+        assert_eq!(load.server.info("lock_waiters"), OWNERS.to_string());
+    }
+
+    fn readers_are_granted_in_slices_and_in_order(version) {
+        const READERS: usize = 3_000;
+        let mut load = Load::new(Server::start(version));
+        cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
+        load.queue(READERS, |n| format!("LOCK.ACQUIRE k r{n} {LONG} SHARED WAIT 0"));
+
+        let replies = at_once(&mut load.client, &["LOCK.RELEASE k A", "LOCK.ACQUIRE k writer 1000", "INFO lock"]);
+        replies[1].nil();
+        assert!((1..READERS).contains(&waiters_in(&replies[2])), "the release grants some, but not all");
+
+        assert_eq!(load.outcomes(READERS), all(READERS, "granted"));
+    }
+
+    fn hand_offs_on_many_keys_are_made_in_slices(version) {
+        const KEYS: usize = 3_000;
+        let mut load = Load::new(Server::start(version));
+        let mut holder = load.server.connect();
+
+        for keys in (0..KEYS).collect::<Vec<_>>().chunks(200) {
+            let requests: Vec<_> = keys.iter().map(|n| format!("LOCK.ACQUIRE k{n} A {LONG} SESSION")).collect();
+            at_once(&mut holder, &requests);
+            load.read("");
+        }
+        load.queue(KEYS, |n| format!("LOCK.ACQUIRE k{n} B {LONG} WAIT 0"));
+
+        // The blocked read is answered after the first slice, and its next command runs before the last one.
+        let kill = format!("CLIENT KILL ID {}", holder.client_id());
+        let read = format!("LOCK.NEXT {} 0 WAIT 0", load.mailbox);
+        let replies = at_once(&mut load.client, &[&kill, &read, "INFO lock"]);
+        assert!(waiters_in(&replies[2]) > 0);
+
+        assert!(load.outcomes(KEYS).iter().all(|(_, kind)| kind == "granted"));
+    }
+
+    fn waits_that_time_out_together_end_in_slices_and_none_is_granted(version) {
+        const WAITERS: usize = 3_000;
+        let mut load = Load::new(Server::start(version));
+        cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
+
+        // No timer fires within a transaction, so all waits have timed out before the first one is ended.
+        let mut commands = vec!["MULTI".to_owned()];
+        commands.extend((1..=WAITERS).map(|n| format!("LOCK.ACQUIRE k w{n} {LONG} WAIT 1500 VIA {} {n}", load.mailbox)));
+        commands.push(format!("LOCK.NEXT {} 0", load.mailbox));
+        commands.extend(["DEBUG SLEEP 1.6", "LOCK.RELEASE k A", "INFO lock", "LOCK.WAITERS k"].map(str::to_owned));
+        commands.push(format!("LOCK.ACQUIRE k newcomer {LONG}"));
+        commands.push(format!("LOCK.NEXT {} 0", load.mailbox));
+
+        for pipeline in commands.chunks(200) {
+            at_once(&mut load.client, pipeline);
+        }
+        let reply = cmd!(load.client, "EXEC");
+        let [.., info, waiters, newcomer, _] = reply.array() else { panic!("{reply:?}") };
+
+        assert!(waiters_in(info) > 0, "the release has left work for later");
+        assert!(waiters.array().is_empty(), "but nobody waits any more");
+        newcomer.int();
+        assert_eq!(load.outcomes(WAITERS), all(WAITERS, "refused"));
+    }
+
+    fn waiters_that_leave_free_their_memory_though_the_last_one_stays(version) {
+        const KEYS: usize = 10_000;
+        let mut load = Load::new(Server::start(version));
+        cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
+        let mut last = load.server.connect();
+
+        load.send((0..KEYS).map(|n| format!("LOCK.ACQUIRE k{n} A {LONG}")));
+        let before = number(&mut load.client, "used_memory");
+
+        load.queue(KEYS, |n| format!("LOCK.ACQUIRE k{n} w{n} {LONG} WAIT 0"));
+        send_at_once(&mut last, &[format!("LOCK.ACQUIRE k last {LONG} WAIT 0")]);
+        eventually(SOON, || number(&mut load.client, "lock_waiters") > i64::try_from(KEYS).expect("a count"));
+        let taken = number(&mut load.client, "used_memory") - before;
+
+        load.read("CLOSE");
+        eventually(SOON, || number(&mut load.client, "lock_waiters") == 1);
+        cmd!(load.client, "LOCK.LOG", "RESET").ok();
+
+        eventually(SOON, || number(&mut load.client, "used_memory") - before < taken / 20);
+    }
+
+    fn new_locks_get_oom_when_locks_fill_the_memory_and_the_server_comes_to_rest(version) {
+        const ROOM: i64 = 500_000;
+
+        for policy in ["allkeys-lru", "allkeys-random"] {
+            let server = Server::builder(version).config("maxmemory-policy", policy).aof(Fsync::No).start();
+            let mut client = server.connect();
+            let limit = number(&mut client, "used_memory") + ROOM;
+            cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
+
+            let mut granted = Vec::new();
+            for keys in (0..7_000).collect::<Vec<_>>().chunks(20) {
+                let requests: Vec<_> = keys.iter().map(|n| format!("LOCK.ACQUIRE k{n} A {LONG}")).collect();
+                send_at_once(&mut client, &requests);
+
+                for n in keys {
+                    let reply = client.read();
+                    if reply.is_error() {
+                        assert_eq!(reply.error_code(), "OOM");
+                    } else {
+                        granted.push(format!("k{n}"));
+                    }
+                }
+            }
+            assert!((100..5_000).contains(&granted.len()), "{policy}: {} were granted", granted.len());
+
+            // Each command may make the server evict, so the proof of rest is a while without any change.
+            eventually(SOON, || {
+                let work = |client: &mut Client| ["lock_restored", "aof_current_size"].map(|field| number(client, field));
+                let before = work(&mut client);
+                std::thread::sleep(Duration::from_millis(400));
+                work(&mut client) == before
+            });
+            let used = number(&mut client, "used_memory");
+            assert!(used < limit + ROOM / 2, "{policy}: {used} bytes, with a limit of {limit}");
+
+            assert_eq!(holders(&mut client, &granted[0]), ["A"]);
+            for keys in granted.chunks(20) {
+                let renewals: Vec<_> = keys.iter().map(|key| format!("LOCK.RENEW {key} A {LONG}")).collect();
+                assert!(at_once(&mut client, &renewals).iter().all(|reply| reply.int() > 0));
+
+                let releases: Vec<_> = keys.iter().map(|key| format!("LOCK.RELEASE {key} A")).collect();
+                assert!(at_once(&mut client, &releases).iter().all(|reply| reply.int() == 0));
+            }
+
+            eventually(SOON, || !cmd!(client, "LOCK.ACQUIRE", "again", "A", LONG).is_error());
+        }
+    }
+
+    fn evicted_locks_expire_while_there_is_no_room_to_restore_them(version) {
+        let server = Server::builder(version).config("maxmemory-policy", "allkeys-lru").start();
+        let mut client = server.connect();
+        let mut commands: Vec<_> = (0..50).map(|n| format!("LOCK.ACQUIRE k{n} A 1000")).collect();
+        commands.push("CONFIG SET maxmemory 1".to_owned());
+        at_once(&mut client, &commands);
+
+        eventually(SOON, || number(&mut client, "lock_lapses") == 50);
+    }
+}

@@ -1,0 +1,131 @@
+//! Errors name their real cause, and one client's fault does not become everybody's.
+
+use crate::support::{SOON, at_once, say, waiter};
+use redislock_testkit::{Client, Cluster, Server, Version, cmd, eventually, every_server};
+
+const LIMIT: usize = 20;
+
+/// A server with a low `max-waiters` on which A holds the key k, and a connection to it.
+fn small_server(version: Version) -> (Server, Client) {
+    let server = Server::builder(version).module_args(["max-waiters", &LIMIT.to_string()]).start();
+    let mut client = server.connect();
+
+    cmd!(client, "LOCK.ACQUIRE", "k", "A", 600_000).int();
+    (server, client)
+}
+
+fn new_mailbox(client: &mut Client) -> String {
+    cmd!(client, "LOCK.NEXT", "NEW", 0).array()[0].text().to_owned()
+}
+
+fn wait_via(owner: &str, mailbox: &str, index: usize) -> String {
+    format!("LOCK.ACQUIRE k {owner} 600000 WAIT 0 VIA {mailbox} {}", index + 1)
+}
+
+every_server! {
+    fn a_reader_that_never_acknowledges_fills_only_its_own_mailbox(version) {
+        let (server, mut faulty) = small_server(version);
+        let mailbox = new_mailbox(&mut faulty);
+
+        for id in 0..LIMIT {
+            let read = format!("LOCK.NEXT {mailbox} 0");
+            at_once(&mut faulty, &[&wait_via("B", &mailbox, id), "LOCK.RELEASE k B ALL", &read]);
+        }
+
+        let refused = say(&mut faulty, &wait_via("B", &mailbox, LIMIT));
+        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"), "{refused:?}");
+        assert_eq!(server.info("lock_fullest_mailbox_outcomes"), LIMIT.to_string());
+        assert_eq!(server.info("lock_fullest_mailbox_client"), faulty.client_id().to_string());
+
+        cmd!(faulty, "LOCK.NEXT", &mailbox, 0).array();
+        let mut other = server.connect();
+        let healthy = new_mailbox(&mut other);
+        assert_eq!(say(&mut other, &wait_via("C", &healthy, 1)).text(), "PENDING");
+        let _blocked = waiter(&server, "k", "D");
+
+        cmd!(faulty, "LOCK.NEXT", &mailbox, LIMIT).array();
+        assert_eq!(say(&mut faulty, &wait_via("B", &mailbox, LIMIT)).text(), "PENDING");
+    }
+
+    fn full_queues_and_too_many_mailboxes_have_different_errors(version) {
+        let (_server, mut client) = small_server(version);
+
+        let mailboxes = at_once(&mut client, &["LOCK.NEXT NEW 0"; LIMIT]);
+        let refused = cmd!(client, "LOCK.NEXT", "NEW", 0);
+        assert_eq!(refused.error(), "QUEUEFULL there are as many mailboxes as max-waiters allows");
+
+        let mailbox = mailboxes[0].array()[0].text();
+        let waits: Vec<_> = (0..LIMIT).map(|id| wait_via(&format!("w{id}"), mailbox, id)).collect();
+        at_once(&mut client, &waits);
+
+        let refused = say(&mut client, &wait_via("B", mailbox, LIMIT));
+        assert_eq!(refused.error(), "QUEUEFULL the queues have as many waiters as max-waiters allows");
+    }
+
+    fn takeovers_stay_within_the_limit(version) {
+        let (server, mut client) = small_server(version);
+        let mailbox = new_mailbox(&mut client);
+
+        // Half of the requests are new waiters, and the others take over their positions.
+        let waits: Vec<_> = (0..LIMIT).map(|id| wait_via(&format!("w{}", id / 2), &mailbox, id)).collect();
+        at_once(&mut client, &waits);
+
+        let refused = say(&mut client, &wait_via("w0", &mailbox, LIMIT));
+        assert!(refused.error().starts_with("QUEUEFULL the mailboxes have 10 unacknowledged outcomes"), "{refused:?}");
+        assert_eq!((server.info("lock_places"), server.info("lock_outcomes")), ("10".into(), "10".into()));
+    }
+
+    fn held_of_several_keys_says_to_confirm_them_all(version) {
+        let server = Server::start(version);
+        let mut client = server.connect();
+        let token = say(&mut client, "LOCK.MACQUIRE 2 a b first 600000").int();
+        at_once(&mut client, &["LOCK.BREAK b", "LOCK.ACQUIRE b second 600000"]);
+
+        let held = say(&mut client, "LOCK.MACQUIRE 2 a b first 600000");
+        assert!(held.error().starts_with(&format!("HELD {token} ")), "{held:?}");
+        assert!(held.error().contains("LOCK.MRENEW"), "{held:?}");
+
+        let confirmed = say(&mut client, "LOCK.MRENEW 2 a b first 600000");
+        assert_eq!(confirmed.array()[0].int(), token);
+        confirmed.array()[1].nil();
+    }
+
+    /// Newer servers look for every key in the slot of the transaction, and Valkey can assert that it belongs there.
+    fn no_command_in_a_transaction_opens_a_key_of_another_slot(version) {
+        let has_assertions = version.is_valkey() && version.release() >= (8, 0);
+        let cluster = Cluster::start_with(version, 1, |builder| {
+            if has_assertions { builder.config("enable-debug-assert", "yes") } else { builder }
+        });
+        let node = cluster.node(0);
+        let mut client = node.connect();
+
+        cmd!(client, "LOCK.ACQUIRE", "k", "A", 600_000).int();
+        let _waiter = waiter(node, "k", "B");
+        let mailbox = new_mailbox(&mut client);
+        let mut in_transaction = |command: &str| {
+            let replies = at_once(&mut client, &["MULTI", "GET other", command, "EXEC"]);
+            replies[3].array()[1].clone()
+        };
+
+        let busy = in_transaction("LOCK.BUSY");
+        if version.release() >= (7, 4) {
+            assert_eq!(busy.error(), "ERR in a cluster, LOCK.BUSY can't be used in MULTI or a script");
+        } else {
+            assert_eq!(busy.array()[0].field("holders").array().len(), 1);
+        }
+
+        // The deadlock search of this wait leads to k, because B holds a lock in the slot of the transaction.
+        in_transaction("LOCK.ACQUIRE {other}lock B 600000").int();
+        let wait = format!("LOCK.ACQUIRE {{other}}lock A 600000 WAIT 0 VIA {mailbox} 1");
+        assert_eq!(in_transaction(&wait).text(), "PENDING");
+        assert!(in_transaction(&format!("LOCK.NEXT {mailbox} 0")).is_error());
+
+        for command in ["LOCK.LOG", "LOCK.HELP", "LOCK.QUARANTINE END", "INFO lock", "LOCK.WAITERS {other}lock"] {
+            let reply = in_transaction(command);
+            assert!(!reply.is_error(), "{command}: {reply:?}");
+        }
+
+        eventually(SOON, || node.info("lock_deadlocks") == "1");
+        assert_eq!(cmd!(client, "LOCK.BUSY").array()[0].field("holders").array().len(), 1);
+    }
+}
