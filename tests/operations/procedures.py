@@ -7,7 +7,7 @@ from contextlib import closing
 
 from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
 from load import under_load
-from nodes import PASSWORD, Node, Site, fields, succeeds, until
+from nodes import PASSWORD, Node, Site, fields, run, succeeds, until
 from server import encode, read
 
 Procedure = Callable[[Site], Awaitable[None]]
@@ -85,6 +85,34 @@ async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
     group = SentinelGroup(site, OLD_MODULE)
     await group.start()
     await upgrade_primaries_first(group)
+
+
+@procedure
+async def max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
+    """Redis 6.2 can't change the module's settings while it runs, so the default server stands in for it."""
+    if site.server == "redis-6.2":
+        site.server = "default"
+
+    group = SentinelGroup(site, OLD_MODULE)
+    await group.start()
+    primary, first, second = group.servers
+    group.module = UPGRADED_MODULE
+
+    async def allow_long_leases(server: Node) -> None:
+        await server.ask("CONFIG", "SET", "lock.quarantine-time", 30_000, "lock.max-ttl", 600_000)
+
+    await restart_in_order(group, [first], rewrites_files=True)
+    await allow_long_leases(first)
+    doctor = await run(*group.tool(), "--node-timeout", "30s", "--json", "doctor", REDISCLI_AUTH=PASSWORD)
+    assert '"mixed-versions"' in doctor.output, doctor
+
+    await first.ask("CONFIG", "SET", "lock.quarantine-time", 0, "lock.max-ttl", 60_000)
+    await restart_in_order(group, [second, primary], rewrites_files=True)
+    for server in group.servers:
+        await allow_long_leases(server)
+
+    await group.satisfies_the_doctor()
+    assert await (await group.primary_of("long")).ask("LOCK.ACQUIRE", "long", "owner", 600_000)
 
 
 @procedure
