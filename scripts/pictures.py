@@ -119,21 +119,21 @@ ENGLISH = {
     "ben lapses": "Ben's lease ends",
 }
 CHINESE = {
-    "hand-off": "锁在释放或租约到期的瞬间，直接交给队列里的下一个",
-    "fence": "库存已经见过令牌 8，拒绝带着令牌 7 迟到的写入",
+    "hand-off": "锁在释放或租约过期的瞬间，直接交给队列里的下一个",
+    "fence": "库存已经见过 token 8，拒绝带着 token 7 迟到的写入",
     "anna": "张三",
     "ben": "李四",
     "cleo": "王五",
     "stock": "库存",
-    "token": "令牌",
+    "token": "token",
     "waits": "排队",
     "paused": "卡住",
     "writes": "写入",
     "keeps": "记下",
     "refuses": "拒绝",
     "releases": "张三释放",
-    "anna lapses": "张三租约到期",
-    "ben lapses": "李四租约到期",
+    "anna lapses": "张三租约过期",
+    "ben lapses": "李四租约过期",
 }
 
 
