@@ -59,7 +59,7 @@ languages() {
 }
 
 builds() {
-    run package-test rust-install
+    run package-test rust-install platforms
     run fuzz SECONDS=24
 }
 

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 # The files of tests/module that run on every platform. Most others load a library of this machine into the server, to
 # step its clock or to watch its disk.
 MODULE_TESTS=(arguments cluster confirmations copies deadlocks guard mailboxes operators ownership refusals replication
-    sessions several sharing slots stored stories waiting)
+    restored sessions several sharing slots stored stories waiting)
 
 cargo_flags=()
 while [[ $1 != -- ]]; do

@@ -23,8 +23,8 @@ SERVER_NAMES = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
 NATIVE_SERVER = SERVERS / SERVER_NAMES[0] / "redis-server"
 NATIVE_MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
 
-# In seconds. An emulated server on a busy machine is slow.
-PATIENCE = 180
+# In seconds. An emulated server at the lowest priority on a busy machine is slow.
+PATIENCE = 600
 # In milliseconds: a lease that no test outlasts.
 LONG = 3_600_000
 

@@ -11,7 +11,7 @@ from support import ROOT, VERSION, output
 
 @pytest.fixture
 def source(tmp_path: Path) -> Path:
-    ignored = shutil.ignore_patterns(".git", "target", "node_modules")
+    ignored = shutil.ignore_patterns(".git", "target", "node_modules", "__pycache__", ".*_cache")
     return Path(shutil.copytree(ROOT, tmp_path / "source", ignore=ignored))
 
 
