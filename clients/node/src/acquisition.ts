@@ -2,6 +2,7 @@ import { type Arg, ignore } from "./drivers/driver.js";
 import {
   codeOf,
   isTransient,
+  isUnknownOption,
   LockLostError,
   LockNotGrantedError,
   LocksClosedError,
@@ -15,14 +16,16 @@ import type { Mailbox, Outcome, Ticket } from "./mailbox.js";
 import { newOwner } from "./origin.js";
 import type { Server } from "./server.js";
 import { onAbort } from "./signals.js";
-import { ANSWER_TIME, now, validity, within } from "./time.js";
+import { ANSWER_TIME, now, RETRY_TIME, validity, within } from "./time.js";
 
 /** The longest ttl that a waiter asks for, in milliseconds. It limits how long a dead waiter can block its key. */
 const LONGEST_WAITING_TTL = 30_000;
 /** The ttl of a grant that only counts after a renewal: that of a session, and that of a blocking wait. */
 const PROVISIONAL_TTL = 2000;
-/** If this many grants were over when they arrived, the ttl is too short for the link. */
-const MOST_LATE_GRANTS = 3;
+/** If this many grants in a row were over when they arrived, the ttl is too short for the link. */
+const MOST_LATE_GRANTS = 5;
+/** No mailbox has this name. A server answers a request with it as usual, or with NOMAILBOX if it would have to block. */
+const WITHOUT_BLOCKING = ["VIA", "none", "1"];
 
 /** The server has said yes. Without a `deadline`, a renewal must first give the lease its full ttl. */
 interface Grant {
@@ -44,7 +47,11 @@ export class Acquisition {
   readonly #request: Request;
   readonly #order = ++acquisitions;
   readonly #began = now();
+  /** When the time to wait for other holders is over. */
   readonly #end: number;
+  /** When the time to wait for the server is over. Even a try has a few seconds for that. */
+  #retryEnd: number;
+  #hasFailed = false;
   #lease: Lease;
   /** Whether the server may have a grant or a queued request of this owner. */
   #needsCleanUp = false;
@@ -53,13 +60,15 @@ export class Acquisition {
   /** The errors since the request was last queued. */
   #failures = 0;
   #lateGrants = 0;
+  #isLastRequest = false;
   #stopped?: { reason: unknown };
   #rejectStep?: (reason: unknown) => void;
 
-  constructor(request: Request, owner = newOwner()) {
+  constructor(request: Request, lease = new Lease(request, newOwner(request.terms.label))) {
     this.#request = request;
     this.#end = this.#began + request.terms.wait;
-    this.#lease = new Lease(request, owner);
+    this.#retryEnd = Math.max(this.#end, this.#began + RETRY_TIME);
+    this.#lease = lease;
   }
 
   /** Takes the lock. After a failure, nothing stays behind in the server. */
@@ -90,7 +99,10 @@ export class Acquisition {
         try {
           const deadline = await (isTakeOver ? this.#renewHeld() : this.#attempt());
           this.#accept(deadline);
-          if (!isTakeOver) this.#lease.report("granted");
+          if (isTakeOver) return this.#lease;
+
+          this.#lease.isReclaimable = !terms.session;
+          this.#lease.report("granted");
           return this.#lease;
         } catch (error) {
           if (!isTakeOver && this.#lease.session) this.#changeOwner();
@@ -113,11 +125,16 @@ export class Acquisition {
     const server = link.serverOf(key);
     const ttl = terms.session ? Math.min(terms.ttl, PROVISIONAL_TTL) : terms.ttl;
 
-    // 1. Ask. With an open mailbox, the request of step 2 does that as well, which saves a round trip.
+    // 1. Ask. With an open mailbox the same request also waits, which saves a round trip.
+    const mailbox = server.readyMailbox;
+    const waits = server.hasOpenMailbox && this.#mayWaitAtOnce(server, ttl);
     let grant: Grant | undefined;
-    if (!server.hasOpenMailbox || ttl > LONGEST_WAITING_TTL || now() >= this.#end) {
-      const askOnce = () => this.#send(this.#lease.takeCommand(ttl), ttl);
-      grant = (await this.#step(server.gate.pass(key, askOnce))) as Grant | undefined;
+
+    if (mailbox && (waits || (server.hasReplicas && this.#mayTryWithMailbox()))) {
+      grant = await this.#askWithMailbox(server, mailbox, ttl, waits);
+      if (!grant && (waits || now() >= this.#end)) throw this.#refusal();
+    } else if (!waits) {
+      grant = await this.#ask(server, ttl);
       if (!grant && now() >= this.#end) throw this.#refusal();
     }
 
@@ -129,21 +146,81 @@ export class Acquisition {
     return grant.deadline ?? this.#confirm();
   }
 
+  #mayWaitAtOnce(server: Server, ttl: number): boolean {
+    return ttl <= LONGEST_WAITING_TTL && now() < this.#end && !(server.hasReplicas && this.#request.terms.session);
+  }
+
+  /**
+   * Sessions are bound one confirmation after the other, so grants that came together would expire first. And the last
+   * request after an interruption must not be interrupted again.
+   */
+  #mayTryWithMailbox(): boolean {
+    return !this.#request.terms.session && !this.#isLastRequest;
+  }
+
+  /**
+   * The first request. With the setting `replicas`, a plain request blocks the program's connection until the replicas
+   * have confirmed its grant. So only a lone request is plain, and those of a burst share a confirmation in the mailbox.
+   */
+  async #ask(server: Server, ttl: number): Promise<Grant | undefined> {
+    const { link } = this.#request;
+    const { key } = this.#lease;
+
+    if (!server.hasReplicas || !server.hasOpenMailbox) {
+      const reply = await this.#step(server.requests.pass(key, () => this.#sendUnlessItBlocksOthers(server, ttl)));
+      if (reply !== "blocks") return reply;
+      if (!server.knowsVia && !server.hasReplicas) return this.#ask(server, ttl);
+    }
+
+    if (this.#mayTryWithMailbox()) {
+      const current = await this.#step(link.connectedServerOf(key));
+      const mailbox = await this.#step(current.mailbox(key, this.#order)).catch((error) => {
+        // A server that takes no more connections can still grant locks, one after the other.
+        if (this.#failures === 0 && now() < this.#retryEnd) throw error;
+      });
+      if (mailbox) return this.#askWithMailbox(current, mailbox, ttl, this.#mayWaitAtOnce(current, ttl));
+    }
+
+    return this.#step(server.blockingRequests.pass(key, () => this.#send(ttl)));
+  }
+
+  /** The replies to a burst also show whether the server has the setting, so that no other server needs a mailbox. */
+  async #sendUnlessItBlocksOthers(server: Server, ttl: number): Promise<Grant | "blocks" | undefined> {
+    if (server.requests.inFlight === 1 || !server.knowsVia) return this.#send(ttl);
+    if (server.hasReplicas) return "blocks";
+
+    try {
+      return (await this.#send(ttl, WITHOUT_BLOCKING)) as Grant | undefined;
+    } catch (error) {
+      if (codeOf(error) === "NOMAILBOX") server.hasReplicas = true;
+      else if (isUnknownOption(error)) server.knowsVia = false;
+      else throw error;
+
+      return "blocks";
+    }
+  }
+
   /** Sends a request for the lock through the program's client. Undefined means that somebody else has it. */
-  async #send(command: Arg[], ttl: number): Promise<Grant | "pending" | undefined> {
+  #send(ttl: number): Promise<Grant | undefined>;
+  #send(ttl: number, options: Arg[]): Promise<Grant | "pending" | undefined>;
+  async #send(ttl: number, options?: Arg[]): Promise<Grant | "pending" | undefined> {
     if (this.#stopped) return undefined; // it was cancelled at the gate, and nobody listens
     const { link } = this.#request;
     const lease = this.#lease;
     const resends = link.driver.resends();
     const askedAt = now();
 
+    const command = lease.takeCommand(ttl);
+    if (options) command.push(...options);
+
     try {
       const reply = await (this.#unanswered = link.ask(lease.key, command));
       if (reply === null) return undefined;
 
       this.#needsCleanUp = true;
-      if (!Array.isArray(reply) && `${reply}` === "PENDING") return "pending";
-      return this.#grant(Array.isArray(reply) ? reply[1] : reply, ttl, askedAt + validity(ttl));
+      const hasMailbox = options !== undefined && options !== WITHOUT_BLOCKING;
+      if (hasMailbox && !Array.isArray(reply) && `${reply}` === "PENDING") return "pending";
+      return this.#grant(lease.tokenOfGrant(reply), ttl, askedAt + validity(ttl));
     } catch (error) {
       if (!codeOf(error)) lease.mayComeLate = true;
       return this.#grantIfHeld(error);
@@ -154,33 +231,33 @@ export class Acquisition {
   }
 
   async #wait(ttl: number): Promise<Grant | undefined> {
-    const { link, terms } = this.#request;
+    const { link } = this.#request;
     const { key } = this.#lease;
 
     const server = await this.#step(link.connectedServerOf(key));
-    const mailbox = await this.#step(server.mailbox(key, this.#order, terms));
-    return mailbox ? this.#waitInMailbox(server, mailbox, ttl) : this.#waitBlocking(server);
+    const mailbox = await this.#step(server.mailbox(key, this.#order));
+    return mailbox ? this.#askWithMailbox(server, mailbox, ttl, true) : this.#waitBlocking(server);
   }
 
-  async #waitInMailbox(server: Server, mailbox: Mailbox, ttl: number): Promise<Grant | undefined> {
+  async #askWithMailbox(server: Server, mailbox: Mailbox, ttl: number, waits: boolean): Promise<Grant | undefined> {
     const lease = this.#lease;
     let ticket: Ticket | undefined;
 
     const enqueue = async () => {
       if (this.#stopped) return undefined;
       ticket = mailbox.expect(lease.releaseCommand());
-      return this.#send([...lease.takeCommand(ttl), ...this.#waitOption(), ...ticket.via], ttl);
+      return this.#send(ttl, waits ? [...this.#waitOption(), ...ticket.via] : ticket.via);
     };
 
     try {
-      const reply = await this.#step(server.gate.pass(lease.key, enqueue));
+      const reply = await this.#step(server.requests.pass(lease.key, enqueue));
       if (reply !== "pending") return reply;
 
       this.#failures = 0;
       return this.#grantOf(await this.#step(this.#untilTimeIsOver(ticket!.outcome)), ttl);
     } catch (error) {
       // The request went to another server than the mailbox is in. A module before 0.3.0 does not know VIA.
-      if (codeOf(error) !== "NOMAILBOX" && !messageOf(error).startsWith("ERR unknown option")) throw error;
+      if (codeOf(error) !== "NOMAILBOX" && !isUnknownOption(error)) throw error;
 
       // In a cluster that was a redirection, and the mailbox still serves the node's other slots.
       const interruption = new WaitInterrupted(messageOf(error), { cause: error });
@@ -208,7 +285,7 @@ export class Acquisition {
   async #waitBlocking(server: Server): Promise<Grant | undefined> {
     const { link, terms } = this.#request;
     const lease = this.#lease;
-    const connection = server.blockingConnection(await this.#step(link.database(lease.key)));
+    const connection = server.blockingConnection(await this.#step(link.database(lease.key)), terms);
 
     try {
       await this.#step(connection.ready);
@@ -217,7 +294,10 @@ export class Acquisition {
       const reply = await this.#step(this.#untilTimeIsOver(connection.send(command)));
 
       this.#needsCleanUp = reply !== null;
-      return reply === null ? undefined : {};
+      if (reply === null) return undefined;
+
+      lease.fence = lease.tokenOfGrant(reply);
+      return {};
     } catch (error) {
       return this.#grantIfHeld(error);
     } finally {
@@ -248,7 +328,7 @@ export class Acquisition {
   async #renew(): Promise<number | undefined> {
     const { link, terms } = this.#request;
     const lease = this.#lease;
-    if (!terms.session) return this.#step(lease.renew());
+    if (!terms.session) return this.#step(lease.renew(terms.ttl));
 
     const session = await this.#step(link.sessionConnection(lease.key));
     const deadline = await this.#step(lease.bind(session));
@@ -257,9 +337,9 @@ export class Acquisition {
   }
 
   /** `ttl` is what the request asked for. */
-  #grant(fence: unknown, ttl: number, deadline: number): Grant {
+  #grant(fence: number, ttl: number, deadline: number): Grant {
     const { terms } = this.#request;
-    this.#lease.fence = Number(fence);
+    this.#lease.fence = fence;
     return ttl === terms.ttl && !terms.session ? { deadline } : {};
   }
 
@@ -276,6 +356,8 @@ export class Acquisition {
     if (time >= deadline) throw new LateGrant();
 
     lease.deadline = deadline;
+    if (lease.grantedAt) return;
+
     lease.grantedAt = time;
     lease.waited = time - this.#began;
   }
@@ -293,28 +375,35 @@ export class Acquisition {
     const { key, name } = this.#lease;
 
     if (this.#stopped) throw this.#stopped.reason;
-    if (error instanceof LockNotGrantedError || error instanceof LockLostError || !isTransient(error)) throw error;
+    if (!isTransient(error)) throw error;
+
+    // The seconds of a try count from the server's first error, since a burst may have used them up at the gate.
+    if (!this.#hasFailed && codeOf(error) && this.#end < this.#retryEnd) this.#retryEnd = now() + RETRY_TIME;
+    this.#hasFailed = true;
 
     if (error instanceof LateGrant) {
-      if (++this.#lateGrants < MOST_LATE_GRANTS && now() < this.#end && link.driver.isOpen()) return;
+      if (++this.#lateGrants < MOST_LATE_GRANTS && now() < this.#retryEnd && link.driver.isOpen()) return;
       throw new NoAnswerError(
         `the grant of ${name} came too late: a ttl of ${terms.ttl} ms may be too short for this link`,
       );
     }
+
+    this.#lateGrants = 0;
 
     const isInterruption = error instanceof WaitInterrupted;
     if (!link.driver.isOpen())
       throw isInterruption ? new LocksClosedError("the client was closed during the wait") : error;
 
     // An interrupted wait says nothing about the lock. So even if the time is over, one last request asks for it.
-    if (now() >= this.#end) {
+    if (now() >= this.#retryEnd) {
+      this.#isLastRequest = isInterruption;
       if (isInterruption) return;
       if (!codeOf(error)) throw error;
       throw new LockUnavailableError(`the server can't grant ${name} now: ${messageOf(error)}`, { cause: error });
     }
 
     const server = link.serverOf(key);
-    if (!isInterruption || this.#failures > 2) {
+    if (now() < this.#end && (!isInterruption || this.#failures > 2)) {
       server.warnOfTrouble(terms, `the request for ${name} failed, and is tried again: ${messageOf(error)}`);
     }
     await this.#step(server.pause(this.#failures++));
@@ -323,7 +412,7 @@ export class Acquisition {
   /** A binding that got no answer may still run, and would end this owner's next lease with its connection. */
   #changeOwner(): void {
     this.#lease.giveBack({ endsWait: true }).catch(ignore);
-    this.#lease = new Lease(this.#request, newOwner());
+    this.#lease = new Lease(this.#request, newOwner(this.#request.terms.label));
     this.#needsCleanUp = false;
   }
 

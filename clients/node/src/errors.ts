@@ -28,6 +28,21 @@ export class LocksClosedError extends Error {
 /** A wait broke off although the server may be healthy, so the request must be sent again. Programs never see it. */
 export class WaitInterrupted extends Error {}
 
+/** The reply is none of those that the command has. It says nothing about the lock, and the command may still run. */
+export class UnexpectedReplyError extends Error {
+  constructor(reply: unknown) {
+    const shown = inspect(Buffer.isBuffer(reply) ? `${reply}` : reply, {
+      depth: 2,
+      maxStringLength: 40,
+      maxArrayLength: 5,
+      breakLength: Infinity,
+    });
+    super(
+      `unexpected reply ${shown}${shown === "'QUEUED'" ? ": the client is in MULTI, so it can't be used for locks" : ""}`,
+    );
+  }
+}
+
 /** The error for an argument of the wrong type. It shows no object, since a client has its password in it. */
 export function wrongType(name: string, right: string, value: unknown): TypeError {
   return new TypeError(`${name} must be ${right}, not ${inspect(value, { depth: -1, maxStringLength: 40 })}`);
@@ -74,8 +89,17 @@ const TRANSIENT = new Set([
   "UNBLOCKED",
 ]);
 
-/** Whether it makes sense to ask again: after every error but the server's word that the request is wrong. */
+/** Whether it makes sense to ask again: after an error of the connection, or one of the codes above. */
 export function isTransient(error: unknown): boolean {
   const code = codeOf(error);
-  return code === undefined || TRANSIENT.has(code);
+  if (code !== undefined) return TRANSIENT.has(code);
+
+  return !(
+    error instanceof UnexpectedReplyError ||
+    error instanceof LockNotGrantedError ||
+    error instanceof LockLostError
+  );
 }
+
+/** Whether the module is too old for an option of the command. */
+export const isUnknownOption = (error: unknown): boolean => messageOf(error).startsWith("ERR unknown option");

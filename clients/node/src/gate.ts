@@ -1,8 +1,6 @@
+import { inThisContext } from "./context.js";
 import { type Arg, type Home, ignore } from "./drivers/driver.js";
 import { NoAnswerError } from "./errors.js";
-
-/** How many requests for locks may be unanswered at one server. */
-const MOST_IN_FLIGHT = 64;
 
 interface Entry {
   key: Arg;
@@ -12,13 +10,14 @@ interface Entry {
 }
 
 /**
- * Lets requests for locks into the program's client in order, and a few at a time. So a crowd of waiters does not delay
- * renewals, releases or the program's own commands, which don't pass through here.
+ * Lets commands of one kind into the program's client in order, and a few at a time. So a crowd of them does not delay
+ * other kinds, or the program's own commands.
  *
  * While the client is not connected, requests stay here, and not in its offline queue. One that fails here was never
  * sent, and needs no clean-up.
  */
 export class Gate {
+  readonly #width: number;
   readonly #home: Home;
   readonly #connect: (key: Arg) => Promise<void>;
   #inFlight = 0;
@@ -27,20 +26,29 @@ export class Gate {
   #isConnecting = false;
   #newest?: Promise<unknown>;
 
-  /** `connect` resolves once the client is connected to the server of a key, or rejects if that takes too long. */
-  constructor(home: Home, connect: (key: Arg) => Promise<void>) {
+  /**
+   * @param width How many commands may be unanswered.
+   * @param connect Resolves once the client is connected to the server of a key, or rejects if that takes too long.
+   */
+  constructor(width: number, home: Home, connect: (key: Arg) => Promise<void>) {
+    this.#width = width;
     this.#home = home;
     this.#connect = connect;
   }
 
-  /** Calls `send` in its turn. */
+  /** How many commands are unanswered. Within `send`, that includes its own. */
+  get inFlight(): number {
+    return this.#inFlight;
+  }
+
+  /** Calls `send` when there is room, in the caller's async context. */
   pass<T>(key: Arg, send: () => Promise<T>): Promise<T> {
-    if (!this.#first && this.#inFlight < MOST_IN_FLIGHT && this.#home.isReady()) {
+    if (!this.#first && this.#inFlight < this.#width && this.#home.isReady()) {
       return (this.#newest = this.#start(send));
     }
 
     const reply = new Promise<T>((resolve, reject) => {
-      const entry = { key, start: () => resolve(this.#start(send)), fail: reject };
+      const entry = { key, start: inThisContext(() => resolve(this.#start(send))), fail: reject };
       if (this.#last) this.#last.next = entry;
       this.#last = entry;
       this.#first ??= entry;
@@ -93,7 +101,7 @@ export class Gate {
   }
 
   #admit(): void {
-    while (this.#first && this.#inFlight < MOST_IN_FLIGHT) this.#take().start();
+    while (this.#first && this.#inFlight < this.#width) this.#take().start();
   }
 
   #failAll(error: unknown): void {

@@ -4,6 +4,7 @@
  */
 export type { Client } from "./clients.js";
 export { LockLostError, LockNotGrantedError, LocksClosedError, LockUnavailableError, NoAnswerError } from "./errors.js";
+export type { Holder } from "./holders.js";
 export type { Lock } from "./lock.js";
 export { Locks } from "./locks.js";
 export type { LockOptions } from "./options.js";

@@ -1,6 +1,7 @@
 import type { SessionConnection } from "./connection.js";
+import { countIn, listIn, tokenIn } from "./contract.js";
 import { type Arg, ignore } from "./drivers/driver.js";
-import { codeOf, isTransient, LockLostError, NoAnswerError } from "./errors.js";
+import { codeOf, isTransient, isUnknownOption, LockLostError, NoAnswerError } from "./errors.js";
 import type { Link } from "./link.js";
 import type { Terms } from "./options.js";
 import { emit, type LockEvent, warn } from "./reports.js";
@@ -27,6 +28,9 @@ interface GiveBackOptions {
   onFirstError?: () => void;
 }
 
+/** Sends a command to the server of a key. */
+type Ask = (key: Arg, command: Arg[]) => Promise<unknown>;
+
 /** Whether the server refused a command for several keys, but would take one command for each. */
 export const needsOneByOne = (error: unknown): boolean => /^(NOPERM|CROSSSLOT)$/.test(codeOf(error) ?? "");
 
@@ -44,7 +48,13 @@ export class Lease {
   session?: SessionConnection;
   /** Whether a request for it may still reach the server, on a connection that the client has given up. */
   mayComeLate = false;
+  /** Whether we know that nothing but time can have ended it: it was granted here, without a session, and is not released. */
+  isReclaimable = false;
+  /** The server may still run the renewals that it has not answered, so only the shortest ttl among them is certain. */
+  #unansweredRenewals = 0;
+  #certainTtl = 0;
   #hasReportedEnd = false;
+  #hasWarnedOfLoss = false;
 
   constructor(
     readonly request: Request,
@@ -71,16 +81,24 @@ export class Lease {
     return command;
   }
 
+  /** The token in a grant of `takeCommand`. */
+  tokenOfGrant(reply: unknown): number {
+    if (this.request.keys.length > 1) return tokenIn(reply);
+
+    const [, token] = listIn(reply, 2);
+    return tokenIn(token);
+  }
+
   releaseCommand(): Arg[] {
     return this.request.keys.length > 1 ? this.#forAllKeys("LOCK.MRELEASE") : this.#releaseOf(this.key);
   }
 
-  /** Renews the lease to its full ttl. Resolves with its new deadline, or undefined if the owner does not hold it. */
-  renew(): Promise<number | undefined> {
+  /** Renews the lease. Resolves with its new deadline, or undefined if the owner does not hold it. */
+  renew(ttl = this.request.terms.ttl): Promise<number | undefined> {
     const { link } = this.request;
     const { session } = this;
 
-    return this.#renewBy(async (key, command) => {
+    return this.#renewBy(ttl, async (key, command) => {
       // A session is renewed over its own connection, which shows that this still works. But after a failover or the
       // move of a slot, only the program's client knows where the lock is.
       if (!session || session.isRetired) return link.ask(key, command);
@@ -94,7 +112,7 @@ export class Lease {
   /** The same, and binds the lease to a connection. */
   bind(session: SessionConnection): Promise<number | undefined> {
     this.session = session;
-    return this.#renewBy((_key, command) => session.ask([...command, "SESSION"]));
+    return this.#renewBy(this.request.terms.ttl, (_key, command) => session.ask([...command, "SESSION"]));
   }
 
   /** Waits for the release for a short time only. Rejects with `lost`, or if the server says that nothing was held. */
@@ -126,15 +144,17 @@ export class Lease {
     let mayHaveRun = false;
     let end: number | undefined;
 
+    this.isReclaimable = false;
     scope.beginRelease();
     try {
       for (let failures = 0; ; failures++) {
         try {
-          const reply = await (keys.length > 1
-            ? this.#releaseAllKeys(endsWait)
-            : link.ask(this.key, this.releaseCommand()));
+          const wasHeld =
+            keys.length > 1
+              ? await this.#releaseAllKeys(endsWait)
+              : isReleased(await link.ask(this.key, this.releaseCommand()));
           if (this.mayComeLate) this.#repeatRelease(repeatAfter);
-          return reply !== null || mayHaveRun || link.driver.resends() !== resends;
+          return wasHeld || mayHaveRun || link.driver.resends() !== resends;
         } catch (error) {
           if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
           mayHaveRun ||= !codeOf(error);
@@ -150,13 +170,17 @@ export class Lease {
     }
   }
 
-  /** Reports the release or the loss, whichever comes first. */
-  reportEnd(lost?: LockLostError): void {
-    if (this.#hasReportedEnd) return;
-    this.#hasReportedEnd = true;
+  /** Reports the release or the loss, whichever comes first. A loss that `isExpected` is no reason for a warning. */
+  reportEnd(lost?: LockLostError, isExpected = false): void {
+    this.isReclaimable = false;
 
-    if (lost) warn(this.request.terms, lost.message);
-    this.report(lost ? "lost" : "released");
+    if (lost && !isExpected && !this.#hasWarnedOfLoss) {
+      this.#hasWarnedOfLoss = true;
+      warn(this.request.terms, lost.message);
+    }
+
+    if (!this.#hasReportedEnd) this.report(lost ? "lost" : "released");
+    this.#hasReportedEnd = true;
   }
 
   report(type: LockEvent["type"]): void {
@@ -169,12 +193,16 @@ export class Lease {
 
   /** A request that comes late takes the lock for nobody. So the release is repeated, while that beats the lease's end. */
   #repeatRelease(after: number): void {
-    if (after < this.request.terms.ttl)
-      later(after, () => this.giveBack({ endsWait: true, repeatAfter: 2 * after }).catch(ignore));
+    const { link, terms } = this.request;
+    if (after >= terms.ttl) return;
+
+    later(after, () => {
+      if (link.driver.isOpen()) this.giveBack({ endsWait: true, repeatAfter: 2 * after }).catch(ignore);
+    });
   }
 
-  /** Resolves as the release of one key does: with Null if anything was not held. */
-  async #releaseAllKeys(endsWait: boolean): Promise<0 | null> {
+  /** Resolves with false if any key was not held. */
+  async #releaseAllKeys(endsWait: boolean): Promise<boolean> {
     const { link, keys } = this.request;
     const releaseKey = (key: Arg) => link.ask(key, this.#releaseOf(key)).catch(nullIfOverwritten);
 
@@ -183,33 +211,68 @@ export class Lease {
 
     let replies: unknown[] | undefined;
     try {
-      if (keys.length <= MOST_KEYS) replies = (await link.ask(this.key, this.releaseCommand())) as unknown[];
+      if (keys.length <= MOST_KEYS) replies = listIn(await link.ask(this.key, this.releaseCommand()), keys.length);
     } catch (error) {
       if (!needsOneByOne(error) && codeOf(error) !== "WRONGTYPE") throw error;
     }
     replies ??= await Promise.all(keys.map(releaseKey));
 
-    return replies.every(isHeld) ? 0 : null;
+    return replies.every(isReleased);
   }
 
-  async #renewBy(ask: (key: Arg, command: Arg[]) => Promise<unknown>): Promise<number | undefined> {
-    const { keys, terms } = this.request;
+  async #renewBy(ttl: number, ask: Ask): Promise<number | undefined> {
+    const { driver } = this.request.link;
+    const resends = driver.resends();
     const askedAt = now();
-    const oneByOne = () => Promise.all(keys.map((key) => ask(key, ["LOCK.RENEW", key, this.owner, `${terms.ttl}`])));
 
-    let fences: unknown[];
-    if (keys.length === 1 || keys.length > MOST_KEYS) {
-      fences = await oneByOne();
-    } else {
-      fences = (await ask(this.key, this.#forAllKeys("LOCK.MRENEW", `${terms.ttl}`)).catch((error) => {
-        if (!needsOneByOne(error)) throw error;
-        return oneByOne();
-      })) as unknown[];
+    // A shorter ttl counts at once, since its reply may be lost.
+    this.deadline = Math.min(this.deadline, askedAt + validity(ttl));
+    this.#certainTtl = this.#unansweredRenewals++ === 0 ? ttl : Math.min(this.#certainTtl, ttl);
+
+    let replies: unknown[];
+    try {
+      replies = await this.#sendRenewal(ask, [`${ttl}`]).catch((error) => this.#reclaim(ask, ttl, error));
+    } catch (error) {
+      if (codeOf(error) && driver.resends() === resends) this.#unansweredRenewals--;
+      throw error;
     }
-    if (!fences.every(isHeld)) return undefined;
+    if (!replies.every(isHeld)) return undefined;
 
-    this.fence = Number(fences[0]);
-    return askedAt + validity(terms.ttl);
+    const token = replies.map(tokenIn).reduce((lowest, each) => Math.min(lowest, each));
+    if (driver.resends() === resends) this.#unansweredRenewals--;
+
+    // A lower token belongs to an older lease of this owner: the server has lost ours.
+    if (token < this.fence) return undefined;
+
+    this.fence = token;
+    return askedAt + validity(this.#certainTtl);
+  }
+
+  /** A quarantine refuses renewals, unless the holder can say that its lease has not ended. */
+  async #reclaim(ask: Ask, ttl: number, refusal: unknown): Promise<unknown[]> {
+    const { deadline } = this;
+    if (codeOf(refusal) !== "QUARANTINE" || !this.isReclaimable || now() >= deadline) throw refusal;
+
+    const replies = await this.#sendRenewal(ask, [`${ttl}`, "RECLAIM", `${this.fence}`]).catch((error) => {
+      throw isUnknownOption(error) ? refusal : error;
+    });
+
+    if (now() >= deadline) throw refusal;
+    return replies;
+  }
+
+  /** Resolves with one reply for each key. `words` follow the owner. */
+  async #sendRenewal(ask: Ask, words: Arg[]): Promise<unknown[]> {
+    const { keys } = this.request;
+
+    if (keys.length > 1 && keys.length <= MOST_KEYS) {
+      try {
+        return listIn(await ask(this.key, this.#forAllKeys("LOCK.MRENEW", ...words)), keys.length);
+      } catch (error) {
+        if (!needsOneByOne(error)) throw error;
+      }
+    }
+    return Promise.all(keys.map((key) => ask(key, ["LOCK.RENEW", key, this.owner, ...words])));
   }
 
   #releaseOf(key: Arg): Arg[] {
@@ -224,6 +287,9 @@ export class Lease {
 
 /** In the reply for several keys, one that was overwritten may have an error. */
 const isHeld = (reply: unknown): boolean => reply !== null && !(reply instanceof Error);
+
+/** Reads the reply to the release of one key, which is the number of holds that are left. */
+const isReleased = (reply: unknown): boolean => isHeld(reply) && countIn(reply) >= 0;
 
 function nullIfOverwritten(error: unknown): null {
   if (codeOf(error) !== "WRONGTYPE") throw error;

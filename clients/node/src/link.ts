@@ -3,9 +3,9 @@ import { isAnyArrayBuffer, isStringObject, isUint8Array } from "node:util/types"
 import { type Client, driverOf } from "./clients.js";
 import type { SessionConnection } from "./connection.js";
 import type { Arg, Driver, Home } from "./drivers/driver.js";
-import { codeOf, explained, isTransient, messageOf, NoAnswerError, wrongType } from "./errors.js";
+import { codeOf, explained, isTransient, messageOf, NoAnswerError, UnexpectedReplyError, wrongType } from "./errors.js";
 import { Server } from "./server.js";
-import { ANSWER_TIME, now, within } from "./time.js";
+import { ANSWER_TIME, backoff, now, RETRY_TIME, within } from "./time.js";
 
 /** A node of a cluster that is silent for this many milliseconds may have been replaced. */
 const SUSPICION_TIME = 1000;
@@ -58,8 +58,24 @@ export class Link {
   /** Sends a command through the program's client. */
   ask(key: Arg, command: Arg[]): Promise<unknown> {
     const reply = this.driver.send(key, command);
-    if (this.driver.isCluster) this.#refreshSlotsWhileSilent(key, reply);
-    return within(reply, ANSWER_TIME, EXPLAINED);
+    return within(this.driver.isCluster ? this.#unlessReplaced(key, reply) : reply, ANSWER_TIME, EXPLAINED);
+  }
+
+  /**
+   * Calls `attempt` again after transient errors, for a few seconds. It is for calls that don't wait for a lock.
+   * @param end The latest time for another attempt, if that is earlier.
+   */
+  async retry<T>(attempt: () => Promise<T>, end = Infinity): Promise<T> {
+    const last = Math.min(end, now() + RETRY_TIME);
+
+    for (let failures = 0; ; failures++) {
+      try {
+        return await attempt();
+      } catch (error) {
+        if (!isTransient(error) || !this.driver.isOpen() || now() >= last) throw error;
+      }
+      await backoff(failures, last - now());
+    }
   }
 
   /** The server that the program's client would send a command for `key` to. */
@@ -91,8 +107,11 @@ export class Link {
     const info = await this.ask(key, ["CLIENT", "INFO"]).catch((error) => {
       if (isTransient(error)) throw error; // a user who may not ask has the database of the options
     });
+    if (info === undefined) return undefined;
+
     const selected = /\bdb=(\d+)/.exec(String(info))?.[1];
-    return selected ? Number(selected) : undefined;
+    if (!selected) throw new UnexpectedReplyError(info);
+    return Number(selected);
   }
 
   #addServer(home: Home): Server {
@@ -119,15 +138,32 @@ export class Link {
     }
   }
 
-  async #refreshSlotsWhileSilent(key: Arg, reply: Promise<unknown>): Promise<void> {
-    const isSilent = (error: unknown): boolean => error instanceof NoAnswerError;
+  /** A node that is dead does not say who has its keys now. So this asks the others, and gives up if it was replaced. */
+  async #unlessReplaced(key: Arg, reply: Promise<unknown>): Promise<unknown> {
+    const home = this.driver.home(key);
+    let isSettled = false;
+    const settle = (): void => void (isSettled = true);
+    reply.then(settle, settle);
 
     for (let waited = 0; waited < ANSWER_TIME; waited += SUSPICION_TIME) {
-      if (!(await within(reply, SUSPICION_TIME).then(() => false, isSilent))) return;
-      if (now() < this.#nextRefresh || !this.driver.isOpen()) continue;
+      try {
+        return await within(reply, SUSPICION_TIME);
+      } catch (error) {
+        if (!codeOf(error)) this.#refreshSlots(key);
+        if (isSettled) return reply;
+      }
 
-      this.#nextRefresh = now() + SUSPICION_TIME / 2;
-      this.driver.refreshSlots?.(key);
+      const current = this.driver.home(key);
+      if (current !== home && current.isReady())
+        throw new NoAnswerError("the node is silent, and another one has its keys");
     }
+    return reply;
+  }
+
+  #refreshSlots(key: Arg): void {
+    if (now() < this.#nextRefresh || !this.driver.isOpen()) return;
+
+    this.#nextRefresh = now() + SUSPICION_TIME / 2;
+    this.driver.refreshSlots?.(key);
   }
 }

@@ -45,6 +45,8 @@ export class Lock {
   #sessionHolder?: SessionHolder;
   #isMoving = false;
   #renewal?: NodeJS.Timeout;
+  /** Counts the renewals that were due in the background. */
+  #renewalsDue = 0;
   #isRenewalFailing = false;
   #controller?: AbortController;
   #alarm?: NodeJS.Timeout;
@@ -77,8 +79,8 @@ export class Lock {
 
   /**
    * Renews the lease: it becomes its full ttl from now. Only needed with `renew: false`.
-   * Rejects with a {@link LockLostError} when the lock is lost, and with the client's error when nobody answered: the
-   * lease then runs on to its old end, and asking again is right.
+   * Rejects with a {@link LockLostError} when the lock is lost. After transient errors it tries again for 5 seconds, and
+   * then rejects with the last one: the lease runs on to its old end, and asking again is right.
    */
   renew(): Promise<void>;
   async renew(ttl?: unknown): Promise<void> {
@@ -86,6 +88,12 @@ export class Lock {
     if (typeof ttl === "number" && ttl !== lease.request.terms.ttl) {
       throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
     }
+
+    await lease.request.link.retry(() => this.#renewOnce(), lease.deadline);
+  }
+
+  async #renewOnce(): Promise<void> {
+    const lease = this.#lease;
     this.#check();
 
     try {
@@ -113,8 +121,10 @@ export class Lock {
     if (request.keys.length > 1) throw new TypeError("guarded() checks one key, so it needs a lock from acquire()");
     this.#check();
 
-    const guarded = await withPrefix(request.link, key, words);
-    const connection = await request.link.sessionConnection(key, this.#database);
+    // Nothing of the write is sent until there is a connection, so these steps are safe to repeat.
+    const { link } = request;
+    const guarded = await withPrefix(link, key, words);
+    const connection = await link.retry(() => link.sessionConnection(key, this.#database), this.#lease.deadline);
     this.#database = connection.database;
 
     try {
@@ -179,14 +189,17 @@ export class Lock {
 
   async #renewInBackground(): Promise<void> {
     const { name, request } = this.#lease;
-    const { terms } = request;
+    const { link, terms } = request;
+    if (this.#loseIfExpired()) return;
 
     // The next renewal does not wait for this one, whose connection may be silent.
     this.#renewAfter(terms.ttl / 3);
-    if (this.#isHandingOver) return;
+
+    // Nothing is sent through a closed client. The timer goes on until the lease expires, since the program may reconnect.
+    if (!link.driver.isOpen()) return;
 
     try {
-      await this.renew();
+      await this.#renewWhenThereIsRoom();
       this.#isRenewalFailing = false;
     } catch (error) {
       clearTimeout(this.#renewal);
@@ -197,6 +210,23 @@ export class Lock {
         warn(terms, `the renewal of ${name} failed, and is tried again: ${messageOf(error)}`);
       this.#isRenewalFailing = true;
     }
+  }
+
+  /**
+   * With the setting `replicas`, each renewal blocks the program's connection for a round trip to the replicas. So those
+   * that are due together go a few at a time, and the program's commands get in between. One that is overdue goes at once.
+   */
+  #renewWhenThereIsRoom(): Promise<void> {
+    const { key, request, session, deadline } = this.#lease;
+    const server = request.link.serverOf(key);
+    const number = ++this.#renewalsDue;
+
+    const renew = async (): Promise<void> => {
+      if (number === this.#renewalsDue && !this.#isHandingOver) await this.#renewOnce();
+    };
+
+    const isOverdue = deadline - now() < request.terms.ttl / 2;
+    return server.hasReplicas && !session && !isOverdue ? server.blockingRenewals.pass(key, renew) : renew();
   }
 
   /** Binds the lease to a new connection, which leads to the server that the program's client uses now. */
@@ -250,15 +280,18 @@ export class Lock {
   /** Asks the clock, and returns the loss if there is one. */
   #loseIfExpired(): LockLostError | undefined {
     if (this.#timeLeft() > 0) return this.#lost;
-    this.#lose(now() >= this.#holdEnd ? "maxHold is reached" : "it was not renewed in time");
+
+    // To let a fixed lease expire is a common way to end it, as in a guard against double submits.
+    if (now() >= this.#holdEnd) this.#lose("maxHold is reached");
+    else this.#lose("it was not renewed in time", !this.#lease.request.terms.renew);
     return this.#lost;
   }
 
-  #lose(why: string): void {
+  #lose(why: string, isExpected = false): void {
     if (this.#lost || this.#released) return;
     this.#stopTimers();
     this.#lost = new LockLostError(`${this.#lease.name} is lost: ${why}`);
-    this.#lease.reportEnd(this.#lost);
+    this.#lease.reportEnd(this.#lost, isExpected);
     this.#controller?.abort(this.#lost);
   }
 

@@ -2,7 +2,8 @@ import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
 import type { Arg } from "./drivers/driver.js";
 import { wrongType } from "./errors.js";
-import { MOST_KEYS, type Request } from "./lease.js";
+import { type Holder, holdersIn } from "./holders.js";
+import { Lease, MOST_KEYS, type Request } from "./lease.js";
 import { Link } from "./link.js";
 import { Lock } from "./lock.js";
 import { type LockOptions, termsOf } from "./options.js";
@@ -54,9 +55,21 @@ export class Locks {
    */
   async takeOver(key: Key | readonly Key[], owner: string, options?: LockOptions): Promise<Lock> {
     if (typeof owner !== "string") throw wrongType("owner", "the string from await lock.handOver()", owner);
+    if (options?.label) throw new TypeError("takeOver takes no label: the owner has the label of its request");
 
     const keys = Array.isArray(key) ? this.#keysOf(key) : [this.#link.prefixed(key as Key)];
-    return new Lock().begin(await new Acquisition(this.#request(keys, options), owner).takeOver());
+    const request = this.#request(keys, options);
+    return new Lock().begin(await new Acquisition(request, new Lease(request, owner)).takeOver());
+  }
+
+  /**
+   * Asks the server who holds a key. The list is empty if nobody does, and begins with the oldest grant. After transient
+   * errors it tries again for 5 seconds.
+   */
+  async holders(key: Key): Promise<Holder[]> {
+    const link = this.#link;
+    const name = link.prefixed(key);
+    return holdersIn(await link.retry(() => link.ask(name, ["LOCK.INFO", name])));
   }
 
   /**

@@ -1,6 +1,7 @@
 import { Connection } from "./connection.js";
+import { countIn, listIn, tokenIn } from "./contract.js";
 import { type Arg, type Dial, ignore } from "./drivers/driver.js";
-import { codeOf, isTransient, LocksClosedError, messageOf, WaitInterrupted } from "./errors.js";
+import { codeOf, isTransient, LocksClosedError, messageOf, UnexpectedReplyError, WaitInterrupted } from "./errors.js";
 import { ANSWER_TIME, backoff, nextIteration, now, within } from "./time.js";
 
 /** The server answers a read after this many milliseconds at the latest. */
@@ -67,6 +68,11 @@ export class Mailbox {
   constructor(surroundings: Surroundings) {
     this.#around = surroundings;
     this.#run().catch((error) => this.end(error));
+  }
+
+  /** Whether a request can use it at once, without overtaking one that has waited for it to open. */
+  get isReady(): boolean {
+    return this.state === "open" && !this.#arrivals;
   }
 
   /** Resolves when the mailbox can be used. Callers that had to wait for that go on by their `order`. */
@@ -197,7 +203,9 @@ export class Mailbox {
       this.#connection = new Connection(this.#around.dial, undefined);
       await this.#connection.ready;
     }
-    return (await within(this.#connection.send(command), ms, { keepsProcessAlive: this.state === "opening" })) as Read;
+
+    const reply = await within(this.#connection.send(command), ms, { keepsProcessAlive: this.state === "opening" });
+    return listIn(reply, 3) as Read;
   }
 
   #isIdle(): boolean {
@@ -212,8 +220,14 @@ export class Mailbox {
 
 function outcomeOf(type: string, details: unknown[], readAt: number): Outcome {
   if (type === "refused") return { type };
-  if (type !== "granted") return { type: "error", error: new Error(`${details[0]}`) };
+  if (type === "error") return { type, error: new Error(`${details[0]}`) };
 
-  const [fence, , lease] = details;
-  return { type, fence: Number(fence), lease: Number(lease), readAt };
+  try {
+    if (type !== "granted") throw new UnexpectedReplyError([type, ...details]);
+
+    const [fence, , lease] = details;
+    return { type, fence: tokenIn(fence), lease: countIn(lease), readAt };
+  } catch (error) {
+    return { type: "error", error };
+  }
 }

@@ -19,13 +19,17 @@ export interface LockOptions extends Reporting {
   renew?: boolean;
   /** The longest that the lock is held, for holders that hang. Default: 86,400,000, a day. */
   maxHold?: number;
+  /** Text of up to 256 bytes that says who holds the lock or why. It becomes part of the owner, and `holders` shows it. */
+  label?: string;
 }
 
 /** The options of a request, with their defaults. */
 export type Terms = LockOptions & typeof DEFAULTS;
 
 export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
-const NAMES = [...Object.keys(DEFAULTS), "limit", "signal", "logger", "onEvent"];
+const NAMES = [...Object.keys(DEFAULTS), "limit", "label", "signal", "logger", "onEvent"];
+/** In bytes of UTF-8. The server takes owners of up to 512 bytes. */
+const LONGEST_LABEL = 256;
 
 /** Checks `options`, and puts them over `base`. An option that is undefined is not given. */
 export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
@@ -46,6 +50,7 @@ export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
     shared: flag("shared", shared),
     session: flag("session", session),
     renew: flag("renew", renew),
+    label: options.label === undefined ? base.label : label(options.label),
     signal: signal || undefined,
     logger,
     onEvent,
@@ -74,6 +79,15 @@ const isWhole = (value: number, least: number): boolean => Number.isInteger(valu
 export function number(name: string, value: unknown, fits: boolean, right: string): number {
   if (typeof value !== "number") throw wrongType(name, right, value);
   if (!fits) throw new RangeError(`${name} must be ${right}, not ${value}`);
+  return value;
+}
+
+function label(value: unknown): string {
+  // Half of a surrogate pair has no UTF-8 form.
+  if (typeof value !== "string" || /\p{Surrogate}/u.test(value)) throw wrongType("label", "well-formed text", value);
+
+  const bytes = Buffer.byteLength(value);
+  if (bytes > LONGEST_LABEL) throw new RangeError(`label must have at most ${LONGEST_LABEL} bytes, not ${bytes}`);
   return value;
 }
 

@@ -1,3 +1,4 @@
+import { listIn } from "./contract.js";
 import type { Arg } from "./drivers/driver.js";
 import type { Link } from "./link.js";
 
@@ -7,7 +8,7 @@ type Info = [Arg, number, Iterable<Arg>, number, number, number, unknown, unknow
 /** Puts the client's key prefix before the keys of a command. The server knows where they are. */
 export async function withPrefix(link: Link, key: Arg, command: Arg[]): Promise<Arg[]> {
   if (link.driver.prefix.length === 0) return command;
-  const [info] = (await link.ask(key, ["COMMAND", "INFO", command[0]!])) as [Info | null];
+  const [info] = listIn(await link.retry(() => link.ask(key, ["COMMAND", "INFO", command[0]!]))) as [Info | null];
   if (!info) return command; // the server will say that it does not know it
   const [, , flags, , , , , , , subcommands] = info;
   // With `stringNumbers` ioredis gives them as text.

@@ -80,7 +80,7 @@ export default class Redlock extends EventEmitter {
   readonly #client: Client;
   readonly #link: Link;
   readonly #scope = new Scope();
-  /** The leases behind the resources of a lock. Only they know whether a request may still reach the server. */
+  /** The leases behind the resources of a lock. Only they know its tokens, and whether a request may still arrive. */
   readonly #granted = new WeakMap<string[], Lease[]>();
 
   constructor(clients: Iterable<Client>, settings?: Partial<Settings>) {
@@ -112,7 +112,9 @@ export default class Redlock extends EventEmitter {
     // A shorter duration may count in the server even if its reply is lost.
     const end = wallClockTime(now() + validity(duration));
     lock.expiration = Math.min(lock.expiration, end);
-    await new Acquisition(request, lock.value).takeOver().catch(this.#fail);
+
+    const leases = this.#granted.get(lock.resources) ?? [new Lease(request, lock.value)];
+    await Promise.all(leases.map((lease) => new Acquisition(request, lease).takeOver())).catch(this.#fail);
 
     lock.expiration = 0;
     return new Lock(this, lock.resources, lock.value, this.#attempts(), end);
@@ -213,7 +215,8 @@ async function takeOneByOne(request: Request, keepsRenewing: boolean): Promise<T
 
   try {
     for (const key of request.keys) {
-      const lease = await new Acquisition({ ...request, keys: [key] }, owner).acquire();
+      const forOneKey = { ...request, keys: [key] };
+      const lease = await new Acquisition(forOneKey, new Lease(forOneKey, owner)).acquire();
       leases.push(lease);
       if (keepsRenewing || leases.length < request.keys.length) held.push(new Held().begin(lease));
     }

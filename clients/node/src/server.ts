@@ -1,8 +1,9 @@
 import { Connection, SessionConnection } from "./connection.js";
+import { outsideContext } from "./context.js";
 import { type Arg, type Driver, type Home, ignore } from "./drivers/driver.js";
 import { codeOf, messageOf } from "./errors.js";
 import { Gate } from "./gate.js";
-import { Mailbox } from "./mailbox.js";
+import { Mailbox, type Surroundings } from "./mailbox.js";
 import { type Reporting, warn } from "./reports.js";
 import { backoff, now } from "./time.js";
 
@@ -10,14 +11,27 @@ import { backoff, now } from "./time.js";
 const RECHECK_TIME = 60_000;
 /** However many waiters meet trouble, it is logged once in this many milliseconds. */
 const WARNING_INTERVAL = 10_000;
+/** How many requests for locks may be unanswered at one server. */
+const MOST_REQUESTS = 64;
+/** The same for requests that block the program's connection until the replicas have confirmed them. */
+const MOST_BLOCKING_REQUESTS = 1;
+/** The same for renewals. With two, the second travels while the first waits for the replicas. */
+const MOST_BLOCKING_RENEWALS = 2;
 
 /** All that is kept for one primary. In a cluster each has its own, so that a hung node holds up no other. */
 export class Server {
-  readonly gate: Gate;
+  readonly requests: Gate;
+  readonly blockingRequests: Gate;
+  readonly blockingRenewals: Gate;
+  /** Whether a reply has shown that the module has the setting `replicas`. */
+  hasReplicas = false;
+  /** False once a reply has shown that the module is older than 0.3.0. */
+  knowsVia = true;
   readonly #driver: Driver;
   readonly #home: Home;
   #mailbox?: Mailbox;
   #noMailboxUntil = 0;
+  #whyNoMailbox = "";
   #hasWarnedOfFallback = false;
   readonly #sessions = new Set<SessionConnection>();
   /** The connections of waits that have no mailbox. */
@@ -26,7 +40,9 @@ export class Server {
   #quietUntil = 0;
 
   constructor(driver: Driver, home: Home, connect: (key: Arg) => Promise<void>) {
-    this.gate = new Gate(home, connect);
+    this.requests = new Gate(MOST_REQUESTS, home, connect);
+    this.blockingRequests = new Gate(MOST_BLOCKING_REQUESTS, home, connect);
+    this.blockingRenewals = new Gate(MOST_BLOCKING_RENEWALS, home, connect);
     this.#driver = driver;
     this.#home = home;
     home.onInterruption(() => this.#interrupted());
@@ -34,6 +50,11 @@ export class Server {
 
   get hasOpenMailbox(): boolean {
     return this.#mailbox?.state === "open";
+  }
+
+  /** What `mailbox` would resolve with at once. A burst is faster without the promises. */
+  get readyMailbox(): Mailbox | undefined {
+    return this.#mailbox?.isReady && this.#home.isReady() ? this.#mailbox : undefined;
   }
 
   /** Whether it has private connections. */
@@ -44,17 +65,18 @@ export class Server {
   }
 
   /** Opens the mailbox, if it is not open. Undefined if the module is too old for one, or the user lacks the right. */
-  async mailbox(key: Arg, order: number, reporting: Reporting): Promise<Mailbox | undefined> {
+  async mailbox(key: Arg, order: number): Promise<Mailbox | undefined> {
     if (now() < this.#noMailboxUntil) return undefined;
 
     if (!this.#mailbox || this.#mailbox.state === "ended") {
-      this.#mailbox = new Mailbox({
+      const surroundings: Surroundings = {
         dial: this.#home.dialer(),
         database: this.#home.database(),
         isClientOpen: () => this.#driver.isOpen(),
-        drained: () => this.gate.drained(),
+        drained: () => this.requests.drained(),
         onSilence: () => this.#driver.refreshSlots?.(key),
-      });
+      };
+      this.#mailbox = outsideContext(() => new Mailbox(surroundings));
     }
 
     const mailbox = this.#mailbox;
@@ -66,15 +88,17 @@ export class Server {
       if (!isForbidden && !messageOf(error).startsWith("ERR unknown command")) throw error;
 
       this.#noMailboxUntil = now() + RECHECK_TIME;
-      const missing = isForbidden ? "the ACL user lacks the right +lock.next" : "the module is older than 0.3.0";
-      if (!this.#hasWarnedOfFallback) warn(reporting, `${missing}, so each waiter needs a connection of its own`);
-      this.#hasWarnedOfFallback = true;
+      this.#whyNoMailbox = isForbidden ? "the ACL user lacks the right +lock.next" : "the module is older than 0.3.0";
       return undefined;
     }
   }
 
   /** A connection for one blocking wait. The caller closes it. */
-  blockingConnection(database: number | undefined): Connection {
+  blockingConnection(database: number | undefined, reporting: Reporting): Connection {
+    if (!this.#hasWarnedOfFallback)
+      warn(reporting, `${this.#whyNoMailbox}, so each waiter needs a connection of its own`);
+    this.#hasWarnedOfFallback = true;
+
     const connection = new Connection(this.#home.dialer(), database, () => this.#blocked.delete(connection));
     this.#blocked.add(connection);
     return connection;
@@ -86,7 +110,8 @@ export class Server {
       if (!session.isRetired && session.database === database) return session.ready;
     }
 
-    const session = new SessionConnection(this.#home.dialer(), database, () => this.#sessions.delete(session));
+    const onClose = (): void => void this.#sessions.delete(session);
+    const session = outsideContext(() => new SessionConnection(this.#home.dialer(), database, onClose));
     this.#sessions.add(session);
     return session.ready;
   }
@@ -120,6 +145,7 @@ export class Server {
     }
 
     this.#noMailboxUntil = 0;
+    this.knowsVia = true;
     this.#mailbox?.interrupt("the client has lost its connection");
     for (const connection of this.#blocked) connection.close();
     for (const session of this.#sessions) session.retire();

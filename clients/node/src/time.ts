@@ -5,6 +5,8 @@ import { NoAnswerError } from "./errors.js";
 
 /** How long a server may take to answer a command that does not block, in milliseconds. */
 export const ANSWER_TIME = 5000;
+/** For how long a call that does not wait for a lock is repeated after transient errors, in milliseconds. */
+export const RETRY_TIME = 5000;
 
 const LONGEST_TIMER = 2 ** 31 - 1;
 
@@ -34,8 +36,8 @@ export const later = (ms: number, run: () => void): NodeJS.Timeout =>
   setTimeout(run, Math.min(ms, LONGEST_TIMER)).unref();
 
 /** A pause before the next try: longer the more there were, and never the same for two clients. */
-export const backoff = (tries: number): Promise<void> =>
-  new Promise((resolve) => void later(Math.random() * Math.min(1000, 50 * 2 ** tries), resolve));
+export const backoff = (tries: number, longest = Infinity): Promise<void> =>
+  new Promise((resolve) => void later(Math.min(longest, Math.random() * Math.min(1000, 50 * 2 ** tries)), resolve));
 
 // A test's fake clock must not replace these two: all locks of the process depend on them.
 const { setTimeout: realTimeout, setImmediate: realImmediate } = timers;

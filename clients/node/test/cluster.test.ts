@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { after, before, describe, test } from "node:test";
+import { after, before, describe, type TestContext, test } from "node:test";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { LockNotGrantedError, Locks } from "redislock-client";
@@ -90,22 +90,29 @@ describe("in a cluster", () => {
   });
 });
 
+/** A cluster whose first node has a replica. The key "b" is in a slot of that node. */
+async function startClusterWithReplica(
+  t: TestContext,
+): Promise<{ primary: Server; replica: Server; others: Server[] }> {
+  const nodes = await startCluster();
+  const [primary, replica] = [nodes[0]!, await startMember()];
+  t.after(() => Promise.all([...nodes, replica].map((node) => node.stop())));
+
+  const id = String(await primary.admin.call("CLUSTER", "MYID"));
+  for (const { port } of nodes) await replica.admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
+  await eventually(() => replica.admin.call("CLUSTER", "REPLICATE", id).then(Boolean, () => false));
+  // It takes over only the slots that it knows of.
+  await eventually(async () => /cluster_state:ok/.test(String(await replica.admin.call("CLUSTER", "INFO"))));
+
+  return { primary, replica, others: nodes.slice(1) };
+}
+
 describe("a primary that hangs", { concurrency: true }, () => {
   // node-redis 5.0.0 has no way to make it reload its slots.
   for (const library of all.filter((library) => library !== nodeRedis5)) {
     test(`${library.name} goes on with the replica that takes over`, async (t) => {
-      const nodes = await startCluster();
-      const [hung, replica] = [nodes[0]!, await startMember()];
-      t.after(() => Promise.all([...nodes, replica].map((node) => node.stop())));
-
-      const id = String(await hung.admin.call("CLUSTER", "MYID"));
-      for (const { port } of nodes) await replica.admin.call("CLUSTER", "MEET", "127.0.0.1", `${port}`);
-      await eventually(() => replica.admin.call("CLUSTER", "REPLICATE", id).then(Boolean, () => false));
-      // It takes over only the slots that it knows of.
-      await eventually(async () => /cluster_state:ok/.test(String(await replica.admin.call("CLUSTER", "INFO"))));
-
-      // The key "b" is in a slot of the first node.
-      const { client, close } = await library.openCluster(nodes[1]!.port);
+      const { primary: hung, replica, others } = await startClusterWithReplica(t);
+      const { client, close } = await library.openCluster(others[0]!.port);
       t.after(close);
       const locks = new Locks(client, { ttl: 600_000, wait: Infinity, logger: { warn() {} } });
       const lock = await locks.acquire("b");
@@ -123,6 +130,26 @@ describe("a primary that hangs", { concurrency: true }, () => {
       );
       await lock.release();
       assert.ok((await waiting) > lock.fence);
+    });
+
+    test(`${library.name} sends a try to the replica that took over while the program was idle`, async (t) => {
+      const { primary, replica, others } = await startClusterWithReplica(t);
+      const { client, close } = await library.openCluster(others[0]!.port);
+      t.after(close);
+      const locks = new Locks(client, { wait: 0 });
+      await locks.using("b", {}, () => eventually(async () => (await replica.admin.dbsize().catch(() => 0)) === 1));
+      await eventually(async () => (await replica.admin.dbsize()) === 0);
+
+      primary.process.kill("SIGSTOP");
+      await replica.admin.call("CLUSTER", "FAILOVER", "TAKEOVER");
+      const id = String(await replica.admin.call("CLUSTER", "MYID"));
+      for (const { admin } of others) {
+        await eventually(async () =>
+          new RegExp(`^${id} .* 0-`, "m").test(String(await admin.call("CLUSTER", "NODES"))),
+        );
+      }
+
+      assert.equal(await locks.using("b", {}, () => replica.admin.exists("b")), 1);
     });
   }
 });

@@ -25,7 +25,8 @@ describe("the README's examples", () => {
   }
 
   const pages = {
-    current: /^held under \d+\nonly here: \d+\na permit, \d+\nmany.*\nuntil.*\nboth.*\n11\ngranted .*\nreleased .*\n$/,
+    current:
+      /^held under \d+\nonly here: \d+\na permit, \d+\nmany.*\nuntil.*\nboth.*\nscheduler 2 leads, on \S+ as \d+\n11\ngranted .*\nreleased .*\n$/,
     released: /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/,
   };
 

@@ -12,6 +12,8 @@ export class Relay {
   isDown = false;
   /** The next request with this word runs, but its connection is cut before the reply. */
   cutAfter?: string;
+  /** If this returns a reply, the request gets that one and does not reach the server. Requests must not be pipelined. */
+  answer?: (request: string) => string | undefined;
   /** All that clients have sent. */
   requests = "";
 
@@ -44,6 +46,12 @@ export class Relay {
 
     near.on("data", (data) => {
       this.requests += data;
+      const reply = this.answer?.(String(data));
+      if (reply !== undefined) {
+        near.write(reply);
+        return;
+      }
+
       if (this.cutAfter && data.includes(this.cutAfter)) {
         isDoomed = true;
         this.cutAfter = undefined;

@@ -41,7 +41,7 @@ const verbs = {
   async connect(_, port, ...options) {
     const open = process.argv[2].startsWith("ioredis") ? openIoredis : openNodeRedis;
     const { client, close } = await open(Number(port), named("sentinel", options), options.includes("cluster"));
-    programs[port] = { locker: new Locks(client, { logger }), closeClient: close };
+    programs[port] = { client, locker: new Locks(client, { logger }), closeClient: close };
   },
 
   async close(_, port) {
@@ -59,6 +59,7 @@ const verbs = {
       session: options.includes("session"),
       shared: options.includes("shared"),
       limit: Number(named("limit", options)) || undefined,
+      label: named("label", options),
       signal: cancellers[id].signal,
     };
 
@@ -71,6 +72,15 @@ const verbs = {
     return `granted ${lock.fence}`;
   },
 
+  async holders(_, port, key) {
+    const [first] = await programs[port].locker.holders(key);
+    if (!first) return "free";
+
+    const fields = [first.fence, first.host, first.pid, first.age, first.timeLeft, first.label || undefined];
+    return `held ${fields.map((field) => field ?? "-").join(" ")}`;
+  },
+
+  get: async (_, port, key) => void (await programs[port].client.get(key)),
   cancel: async (_, lock) => cancellers[lock].abort("cancelled"),
   renew: (_, lock) => locks[lock].renew(),
   release: (_, lock) => locks[lock].release(),

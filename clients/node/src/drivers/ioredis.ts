@@ -1,4 +1,4 @@
-import { codeOf } from "../errors.js";
+import { codeOf, NoAnswerError } from "../errors.js";
 import { cachedSlotOf, homesOf } from "./cluster.js";
 import { type Arg, type Driver, type Home, ignore, KEEP_ALIVE, type Socket } from "./driver.js";
 
@@ -99,11 +99,14 @@ function homeOf(client: IoRedis): Home {
 
 /** During a failover, the Sentinels may name another primary than the one that the program's client still uses. */
 function currentAddress({ stream, options }: IoRedis): object {
+  // Without an address, ioredis would connect to localhost.
+  if (!stream?.remotePort) throw new NoAnswerError("ioredis does not show which server it is connected to");
+
   return {
     sentinels: null,
     // TLS checks the certificate against the host name, if the Sentinel gave one.
-    host: stream?._host ?? stream?.remoteAddress,
-    port: stream?.remotePort,
+    host: stream._host ?? stream.remoteAddress,
+    port: stream.remotePort,
     ...(!options.enableTLSForSentinelMode && { tls: undefined }),
   };
 }

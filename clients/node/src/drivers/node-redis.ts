@@ -1,12 +1,12 @@
 import { errorMonitor } from "node:events";
 import { cachedSlotOf, homesOf } from "./cluster.js";
 import { type Arg, type Dial, type Driver, type Home, ignore, KEEP_ALIVE } from "./driver.js";
-import { type Node, ownReply } from "./replies.js";
+import { isReady, type Node, ownReply } from "./replies.js";
 
 /** What the three kinds of client have in common. */
 export interface NodeRedis {
   isOpen: boolean;
-  _keyPrefix?: Arg;
+  multi(): { get(key: Arg): unknown; addCommand(...args: unknown[]): unknown };
   on(event: string | symbol, listener: () => void): void;
 }
 
@@ -40,7 +40,7 @@ interface Sentinel extends NodeRedis {
 
 export function nodeRedisDriver(client: NodeRedis): Driver {
   const driver = {
-    prefix: client._keyPrefix ?? "",
+    prefix: prefixOf(client),
     isCluster: "nodeClient" in client,
     isOpen: () => client.isOpen,
     resends: () => 0,
@@ -50,6 +50,22 @@ export function nodeRedisDriver(client: NodeRedis): Driver {
   if (driver.isCluster) return { ...driver, ...clusterRouting(client as Cluster) };
   if ("getMasterNode" in client) return { ...driver, ...sentinelRouting(client as NodeRedis as Sentinel) };
   return { ...driver, ...singleRouting(client as Single) };
+}
+
+/** The error for a version of node-redis that lacks something without which locks would go wrong. */
+const unsupported = (what: string): TypeError => new TypeError(`this version of node-redis is not supported: ${what}`);
+
+/** Only some clients show their `keyPrefix`. But all show what they make of the empty key in a transaction that is not sent. */
+function prefixOf(client: NodeRedis): Arg {
+  let command: unknown[] | undefined;
+
+  const transaction = client.multi();
+  transaction.addCommand = (...args) => (command = args.find(Array.isArray));
+  transaction.get("");
+
+  const [, key] = command ?? [];
+  if (typeof key !== "string" && !Buffer.isBuffer(key)) throw unsupported("its key prefix can't be found");
+  return key;
 }
 
 type Routing = Pick<Driver, "send" | "home"> & Partial<Driver>;
@@ -72,6 +88,7 @@ function singleRouting(client: Single): Routing {
 function clusterRouting(cluster: Cluster): Routing {
   const homes = homesOf(homeOf);
   const memberOf = (key: Arg): Member | undefined => cluster.slots?.[cachedSlotOf(key)]?.master;
+  let hasWarned = false;
 
   return {
     async send(key, command) {
@@ -84,15 +101,24 @@ function clusterRouting(cluster: Cluster): Routing {
     onClose: (listener) => cluster.on("disconnect", listener),
     refreshSlots(key) {
       // The library reloads its slots only after a redirection, which a silent node never sends.
+      const slots = cluster._self?._slots;
+      if (!slots?.rediscover) {
+        if (!hasWarned) process.emitWarning("redislock: a node is silent, and this node-redis can't reload its slots");
+        hasWarned = true;
+        return;
+      }
+
       const silent = memberOf(key);
       const others = cluster.masters.filter((member) => member !== silent && member.client?.isReady);
       const witness = others[Math.floor(Math.random() * others.length)]?.client;
-      if (witness) cluster._self?._slots?.rediscover?.(witness).catch(ignore);
+      if (witness) slots.rediscover(witness).catch(ignore);
     },
   };
 }
 
 function sentinelRouting(sentinel: Sentinel): Routing {
+  if (typeof sentinel._execute !== "function") throw unsupported("its Sentinel client has no method _execute");
+
   const listeners: (() => void)[] = [];
   const watched = new WeakSet<Single>();
   let primary: Single | undefined;
@@ -109,7 +135,7 @@ function sentinelRouting(sentinel: Sentinel): Routing {
   }
 
   const home: Home = {
-    isReady: () => primary?.isReady ?? false,
+    isReady: () => primary !== undefined && isReady(primary),
     database: () => undefined,
     dialer: () => dialerOf(primary!),
     onInterruption: (listener) => void listeners.push(listener),
@@ -132,7 +158,7 @@ function sentinelRouting(sentinel: Sentinel): Routing {
 
 function homeOf(client: Single): Home {
   return {
-    isReady: () => client.isReady,
+    isReady: () => isReady(client),
     database: () => undefined,
     dialer: () => dialerOf(client),
     onInterruption(listener) {

@@ -14,6 +14,10 @@ export interface Node {
 }
 
 const proven = new WeakSet<Node>();
+const reconnected = new WeakSet<Node>();
+
+/** Those versions also call a connection ready that broke while it was opened. So after a break, only an ECHO shows that. */
+export const isReady = (node: Node): boolean => node.isReady && (proven.has(node) || !reconnected.has(node));
 
 /** Resolves with the reply to what `send` sends to the node, if it can't be the reply to another command. */
 export async function ownReply(node: Node, send: () => Promise<unknown>): Promise<unknown> {
@@ -33,6 +37,9 @@ async function prove(node: Node): Promise<void> {
     if (node.isReady) await node.sendCommand(["QUIT"]);
   } else if (!proven.has(node)) {
     proven.add(node);
-    node.once("connect", () => proven.delete(node));
+    node.once("connect", () => {
+      proven.delete(node);
+      reconnected.add(node);
+    });
   }
 }

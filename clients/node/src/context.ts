@@ -1,0 +1,14 @@
+/** Tracers and hooks find their request through AsyncLocalStorage, so each command must run in the right context. */
+import { AsyncResource } from "node:async_hooks";
+
+const NAME = "redislock";
+const atImport = new AsyncResource(NAME);
+
+/** Returns a function that runs `work` in the context of this call, whoever calls it later. */
+export function inThisContext<T>(work: () => T): () => T {
+  const context = new AsyncResource(NAME);
+  return () => context.runInAsyncScope(work);
+}
+
+/** Runs `work` outside the caller's context. It is for connections that serve all callers and outlive this one. */
+export const outsideContext = <T>(work: () => T): T => atImport.runInAsyncScope(work);

@@ -1,0 +1,185 @@
+/** Bursts and quarantines on a server with the setting `replicas`. */
+import assert from "node:assert/strict";
+import { describe, type TestContext, test } from "node:test";
+import { LockLostError, LockNotGrantedError, Locks, LockUnavailableError } from "redislock-client";
+import Redlock from "redislock-client/redlock";
+import { all, ioredis, type Library } from "./libraries.js";
+import { Relay } from "./relay.js";
+import { eventually, run, type Server, start } from "./servers.js";
+
+const SETTINGS = [
+  'save ""',
+  "repl-diskless-sync-delay 0",
+  `loadmodule "${process.env.REDISLOCK_MODULE}" replicas 1 max-ttl 600000`,
+];
+const logger = { warn() {} };
+
+/** A primary whose replica is `distance` milliseconds away. A new replica begins a quarantine of ten minutes. */
+async function startGroup(t: TestContext, distance = 0): Promise<{ primary: Server; quarantine(): Promise<void> }> {
+  const primary = await run(...SETTINGS);
+  const link = await Relay.to(primary.port);
+  const startReplica = () => run(...SETTINGS, `replicaof 127.0.0.1 ${link.port}`);
+  const isInQuarantine = async () => /lock_quarantine:[1-9]/.test(await primary.admin.info("everything"));
+
+  let replica = await startReplica();
+  t.after(() => Promise.all([primary.stop(), replica.stop()]));
+  await eventually(() => primary.admin.call("LOCK.QUARANTINE", "END").then(Boolean, () => false));
+  link.delay = distance;
+
+  async function quarantine(): Promise<void> {
+    await replica.stop();
+    replica = await startReplica();
+    await eventually(isInQuarantine);
+  }
+  return { primary, quarantine };
+}
+
+async function connect(t: TestContext, library: Library, server: Server) {
+  const relay = await Relay.to(server.port);
+  const { client, close } = await library.open(relay.port);
+  t.after(close);
+  return { relay, client, locks: new Locks(client, { logger, ttl: 600_000 }) };
+}
+
+const keys = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, at) => `${prefix} ${at}`);
+const count = (text: string, words: RegExp): number => text.match(words)?.length ?? 0;
+
+/** Each of these blocks its connection for one round of confirmation. */
+const plainRequests = ({ requests }: Relay): number => count(requests, /lock\.reenter/g) - count(requests, /\nVIA\r/g);
+
+for (const library of all) {
+  test(`a burst of ${library.name} shares its confirmations`, async (t) => {
+    const { primary } = await startGroup(t, 50);
+
+    for (const options of [{ wait: 0 }, { wait: 60_000, ttl: 30_000, renew: false }, { wait: 60_000 }]) {
+      const { relay, locks } = await connect(t, library, primary);
+      const lone = await locks.acquire(`lone ${relay.port}`, { wait: 60_000 });
+      assert.equal(relay.sockets.length, 1, "a lone request has opened a connection");
+
+      const before = plainRequests(relay);
+      const granted = await Promise.all(keys(300, `${relay.port}`).map((key) => locks.acquire(key, options)));
+      assert.equal(new Set(granted.map(({ fence }) => fence)).size, 300);
+      assert.ok(plainRequests(relay) - before <= 5, `${plainRequests(relay) - before} requests have blocked`);
+
+      await assert.rejects(locks.acquire(`lone ${relay.port}`, { wait: 0 }), LockNotGrantedError);
+      await lone.release();
+    }
+  });
+}
+
+test("a burst needs no mailbox without the setting, and does without one if the right is missing", async (t) => {
+  const plain = await start();
+  t.after(() => plain.stop());
+  const { primary } = await startGroup(t);
+  await primary.admin.call("ACL", "SETUSER", "default", "-lock.next");
+
+  for (const server of [plain, primary]) {
+    const { relay, client } = await connect(t, ioredis, server);
+    const warnings: string[] = [];
+    const locks = new Locks(client, { wait: 0, logger: { warn: (line) => warnings.push(line) } });
+
+    await Promise.all(keys(100, "free").map((key) => locks.acquire(key)));
+    assert.deepEqual([relay.requests.includes("LOCK.NEXT"), warnings], [server === primary, []]);
+  }
+});
+
+test("a burst of sessions is not granted faster than it can be bound", async (t) => {
+  const { primary } = await startGroup(t, 50);
+  const { relay, locks } = await connect(t, ioredis, primary);
+
+  await Promise.all(keys(20, "session").map((key) => locks.acquire(key, { session: true, wait: 60_000 })));
+  assert.ok(plainRequests(relay) >= 20);
+});
+
+describe("in a quarantine", { concurrency: true }, () => {
+  for (const library of all) {
+    test(`${library.name} reclaims the leases that it knows to be its own, and no others`, async (t) => {
+      const { primary, quarantine } = await startGroup(t);
+      const { relay, client, locks } = await connect(t, library, primary);
+      const redlock = new Redlock([client], { retryCount: 50, logger });
+
+      const one = await locks.acquire("one");
+      const two = await locks.acquireAll(["a", "b"]);
+      const fixed = await redlock.acquire(["fixed"], 300_000);
+      const session = await locks.acquire("session", { session: true });
+      const taken = await locks.takeOver("taken", await (await locks.acquire("taken")).handOver());
+      await quarantine();
+
+      await Promise.all([one.renew(), two.renew(), fixed.extend(600_000)]);
+      assert.ok((await primary.admin.pttl("fixed")) > 300_000);
+
+      relay.requests = "";
+      await Promise.all([
+        assert.rejects(session.renew(), /QUARANTINE/),
+        assert.rejects(taken.renew(), /QUARANTINE/),
+        assert.rejects(locks.acquire("free", { wait: 0 }), LockUnavailableError),
+      ]);
+      assert.doesNotMatch(relay.requests, /RECLAIM/);
+      await Promise.all([one, two, session, taken].map((lock) => lock.release()));
+    });
+  }
+});
+
+describe("a reclaim", { concurrency: true }, () => {
+  async function setUp(t: TestContext) {
+    const server = await start();
+    t.after(() => server.stop());
+    return { server, ...(await connect(t, ioredis, server)) };
+  }
+  const QUARANTINE = "-QUARANTINE this server may have lost grants\r\n";
+
+  test("is sent by a renewal in the background, and an older module's error is transient", async (t) => {
+    const { relay, locks } = await setUp(t);
+    const lock = await locks.acquire("k", { ttl: 9000 });
+
+    relay.answer = (request) => (request.includes("RECLAIM") ? "-ERR unknown option 'RECLAIM'\r\n" : QUARANTINE);
+    await eventually(async () => relay.requests.includes(`RECLAIM\r\n$16\r\n${lock.fence}\r\n`));
+
+    let refusals = 2;
+    const { answer } = relay;
+    relay.answer = (request) => (refusals-- > 0 ? answer(request) : undefined);
+    await lock.renew();
+    await lock.release();
+  });
+
+  test("is not sent after the release, or when a shorter renewal may have ended the lease", async (t) => {
+    const { relay, client, locks } = await setUp(t);
+    const redlock = new Redlock([client], { retryCount: 0, logger });
+    const lock = await locks.acquire("released");
+    const fixed = await redlock.acquire(["shortened"], 600_000);
+
+    relay.answer = (request) => {
+      if (!request.includes("LOCK.RENEW")) return undefined;
+      relay.answer = undefined;
+      lock.release();
+      return QUARANTINE;
+    };
+    await assert.rejects(lock.renew(), LockLostError);
+    await lock.release();
+
+    // The reply to the renewal for 3 ms comes when that time is over.
+    relay.answer = () => {
+      for (const end = performance.now() + 3; performance.now() < end; );
+      return QUARANTINE;
+    };
+    await assert.rejects(fixed.extend(3), /QUARANTINE/);
+    assert.doesNotMatch(relay.requests, /RECLAIM/);
+  });
+});
+
+test("a renewal that returns a lower token is a loss", async (t) => {
+  const server = await start();
+  t.after(() => server.stop());
+  const locks = new Locks(server.admin, { logger });
+  const first = await locks.acquire("k");
+  const owner = await first.handOver();
+
+  const older = await server.admin.dumpBuffer("k");
+  await server.admin.call("LOCK.FENCE", "k", owner, first.fence + 1);
+  const lock = await locks.takeOver("k", owner);
+  await lock.renew();
+
+  await server.admin.restore("k", 0, older, "REPLACE");
+  await assert.rejects(lock.renew(), LockLostError);
+  assert.deepEqual([lock.fence, (await locks.holders("k"))[0]!.fence], [first.fence + 1, first.fence]);
+});

@@ -1,0 +1,77 @@
+/** A call that does not wait for a lock still waits a moment for the server. */
+import assert from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
+import { Redis } from "ioredis";
+import { Locks } from "redislock-client";
+import Redlock from "redislock-client/redlock";
+import { all, quiet } from "./libraries.js";
+import { Relay } from "./relay.js";
+import { hasGuard, type Server, start } from "./servers.js";
+
+describe("a try, a renewal, a query and a release", { concurrency: true }, () => {
+  let server: Server;
+  before(async () => void (server = await start()));
+  after(() => server.stop());
+
+  for (const library of all) {
+    test(`of ${library.name} outlast transient errors and a lost reply`, async (t) => {
+      const relay = await Relay.to(server.port);
+      const { client, close } = await library.open(relay.port);
+      t.after(close);
+      const locks = new Locks(client, { wait: 0, renew: false, ttl: 600_000 });
+      const redlock = new Redlock([client], { retryCount: 0 });
+      await locks.holders(t.name);
+
+      async function despiteErrors<T>(call: () => Promise<T>): Promise<T> {
+        const codes = ["LOADING", "READONLY"];
+        relay.answer = (request) =>
+          /lock\./i.test(request) && codes.length ? `-${codes.pop()} not now\r\n` : undefined;
+        const result = await call();
+        assert.deepEqual(codes, []);
+        return result;
+      }
+
+      const lock = await despiteErrors(() => locks.acquire(t.name));
+      await despiteErrors(() => lock.renew());
+      assert.equal((await despiteErrors(() => locks.holders(t.name)))[0]!.fence, lock.fence);
+      await despiteErrors(() => lock.release());
+
+      const fixed = await despiteErrors(() => redlock.acquire([t.name], 600_000));
+      await (await despiteErrors(() => fixed.extend(600_000))).release();
+
+      relay.cutAfter = "lock.reenter";
+      await locks.using(t.name, {}, () => assert.equal(relay.cutAfter, undefined));
+      assert.equal(await server.info(t.name), null);
+    });
+  }
+
+  test("a guarded write waits for its connection, and runs once", async (t) => {
+    const relay = await Relay.to(server.port);
+    const client = quiet(new Redis(relay.port, "127.0.0.1"));
+    t.after(() => client.disconnect());
+    const lock = await new Locks(client).acquire("guarded");
+
+    // The first private connection is closed at once.
+    const { duplicate } = client;
+    let attempts = 0;
+    client.duplicate = ((options: object) => {
+      relay.isDown = attempts++ === 0;
+      return duplicate.call(client, options);
+    }) as never;
+
+    const write = lock.guarded("INCR", "guarded:count");
+    if (hasGuard) assert.equal(await write, 1);
+    else await assert.rejects(write, /LOCK.GUARD needs/);
+    assert.equal(attempts, 2);
+  });
+
+  test("a request is given up after five late grants", async (t) => {
+    const relay = await Relay.to(server.port);
+    const client = quiet(new Redis(relay.port, "127.0.0.1"));
+    t.after(() => client.disconnect());
+
+    relay.delay = 50;
+    await assert.rejects(new Locks(client).acquire("late", { ttl: 20, wait: Infinity }), /too short/);
+    assert.equal(relay.requests.match(/lock\.reenter/g)!.length, 5);
+  });
+});
