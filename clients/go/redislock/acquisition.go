@@ -14,7 +14,7 @@ const (
 	longestWaitTTL = 30 * time.Second
 	// provisionalTTL is the lease of a grant that is always followed by a renewal.
 	provisionalTTL = 2 * time.Second
-	// A pause of the process makes one grant late. So many mean that a round trip takes longer than the lease.
+	// A pause of the process makes one grant late. So many in a row mean that a round trip takes longer than the lease.
 	mostLateGrants = 5
 )
 
@@ -27,13 +27,15 @@ const (
 // After a transient error it pauses and tries again. If it gives up, it withdraws whatever the server may still have.
 type acquisition struct {
 	*claim
-	patience patience
+	patience *patience
 	// failures counts the tries that have failed in a row.
 	failures int
 	// status is what stands in the way, as far as we know: ErrNotObtained, or an error of the server or the network.
 	status error
 	// turn is set while the request has to be queued again, in order with others.
 	turn *turn
+	// arrival is its place in that order. It is 0 until the request first uses a mailbox.
+	arrival int64
 
 	// mayRemain is set when the server may have a position or a lease for this owner.
 	mayRemain bool
@@ -53,7 +55,7 @@ func acquire(ctx context.Context, c *claim) (*Lock, error) {
 	began := now()
 	a := &acquisition{
 		claim:    c,
-		patience: patience{strategy: c.terms.RetryStrategy, end: began + c.terms.Wait},
+		patience: c.client.link.patience(c.terms.RetryStrategy, c.terms.Wait),
 		status:   errNoAnswer,
 	}
 
@@ -71,7 +73,7 @@ func acquire(ctx context.Context, c *claim) (*Lock, error) {
 
 	a.isWithdrawn.Store(true)
 	if a.mayRemain {
-		c.client.tasks.releaseInBackground(func() { a.withdraw(context.WithoutCancel(ctx), a.inFlight) })
+		c.client.tasks.releaseInBackground(func() { a.withdraw(a.background, a.inFlight) })
 	}
 
 	return nil, err
@@ -93,6 +95,8 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 
 		if err == errTooLate {
 			lateGrants++
+		} else {
+			lateGrants = 0
 		}
 		if lateGrants == mostLateGrants {
 			return nil, fmt.Errorf("%w: the ttl is too short for this connection", err)
@@ -124,7 +128,7 @@ func (a *acquisition) pause(ctx context.Context, err error) bool {
 
 	if a.turn != nil {
 		// If the time ends first, one last try finds out whether the lock is taken or the server is away.
-		_, _ = await(ctx, &a.patience, a.turn.ready, 0)
+		_, _ = await(ctx, a.patience, a.turn.ready(), 0)
 	}
 
 	return true
@@ -148,15 +152,42 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 
 func (a *acquisition) askOrWait(ctx context.Context) (grant, error) {
 	if box := a.readyMailbox(ctx); box != nil {
-		return a.waitInMailbox(ctx, box)
+		return a.askWithMailbox(ctx, box, true)
 	}
 
-	granted, err := a.request(ctx, a.firstTTL())
+	granted, err := a.ask(ctx)
 	if err != ErrNotObtained || a.patience.left() == 0 {
 		return granted, err
 	}
 
 	return a.wait(ctx)
+}
+
+// ask sends a request that does not wait. With the setting replicas, a plain request blocks a connection of the pool
+// until the replicas have confirmed its grant. So the requests of a burst share a confirmation in the mailbox.
+func (a *acquisition) ask(ctx context.Context) (grant, error) {
+	first := a.newCall(requestLane)
+	// Sessions are bound one confirmation after the other, so grants that came together would expire first.
+	first.mayShareConfirmation = !a.terms.Session
+
+	granted, err := a.request(ctx, first, a.firstTTL())
+	if !errors.Is(err, errWouldBlock) {
+		return granted, err
+	}
+
+	home, err := a.client.link.home(ctx, a.serverKeys()[0])
+	if err != nil {
+		return grant{}, err
+	}
+
+	if box, err := openMailbox(ctx, a.client, home); err == nil {
+		return a.askWithMailbox(ctx, box, false)
+	}
+	if ctx.Err() != nil {
+		return grant{}, ctx.Err()
+	}
+
+	return a.request(ctx, a.newCall(requestLane), a.firstTTL())
 }
 
 // firstTTL is the lease for a request that does not wait.
@@ -169,9 +200,8 @@ func (a *acquisition) firstTTL() time.Duration {
 	return a.terms.TTL
 }
 
-// request asks for the lock through the program's client.
-func (a *acquisition) request(ctx context.Context, ttl time.Duration, options ...any) (grant, error) {
-	call := a.newCall(requestLane)
+// request asks for the lock through the program's client. It has options only if it names a mailbox.
+func (a *acquisition) request(ctx context.Context, call *call, ttl time.Duration, options ...any) (grant, error) {
 	call.ttl.milliseconds = ttl.Milliseconds()
 
 	reply := a.send(ctx, call, append(a.acquireCommand(a.keys, &call.ttl), options...)).wait(ctx)
@@ -189,40 +219,23 @@ func (a *acquisition) request(ctx context.Context, ttl time.Duration, options ..
 		a.mayComeLate.Store(true)
 	}
 
-	granted, err := grantIn(reply)
-	if err == ErrNotObtained || err == errPending {
+	if reply.err == nil && reply.value == "PENDING" && len(options) > 0 {
+		return grant{}, errPending
+	}
+
+	granted, err := reply.grant(len(a.keys))
+	if err == ErrNotObtained {
 		a.status = ErrNotObtained
+	}
+	if errors.Is(err, errUnexpectedReply) {
+		// After QUEUED, the request runs when the program sends EXEC.
+		a.mayRemain = true
+		a.mayComeLate.Store(true)
 	}
 
 	granted.hasFullTTL = granted.hasFullTTL && ttl == a.terms.TTL
 
 	return granted, err
-}
-
-// errPending stands for the reply PENDING: the outcome will be in the mailbox.
-var errPending = errors.New("redislock: the request is queued")
-
-// grantIn reads the reply to a request for the lock.
-func grantIn(r reply) (grant, error) {
-	switch {
-	case errors.Is(r.err, redis.Nil):
-		return grant{}, ErrNotObtained
-	case codeOf(r.err) == "HELD":
-		// An earlier request was granted, at a time that we don't know.
-		return grant{}, nil
-	case r.err != nil:
-		return grant{}, r.err
-	case r.value == "PENDING":
-		return grant{}, errPending
-	}
-
-	token := r.value
-	if holdsAndToken, ok := token.([]any); ok && len(holdsAndToken) == 2 {
-		token = holdsAndToken[1]
-	}
-	fence, understood := token.(int64)
-
-	return grant{fence: fence, hasFullTTL: understood, began: r.sentAt}, nil
 }
 
 // confirm renews a grant to its full ttl, and binds it to the session if the terms say so.
@@ -256,14 +269,14 @@ func (a *acquisition) changeOwner(ctx context.Context) {
 	old := a.claim
 	old.isWithdrawn.Store(true)
 
-	a.claim = &claim{client: old.client, keys: old.keys, owner: newOwner(old.terms.Metadata), terms: old.terms}
+	a.claim = newClaim(ctx, old.client, old.keys, newOwner(old.terms.Label), old.terms)
 	a.mayRemain = false
 
 	// The new owner is refused until the old one has released the lock, or its provisional lease is over.
 	taken, free := context.WithTimeout(ctx, provisionalTTL)
 	a.client.tasks.releaseInBackground(func() {
 		defer free()
-		old.withdraw(context.WithoutCancel(ctx), nil)
+		old.withdraw(old.background, nil)
 	})
 
 	<-taken.Done()

@@ -2,6 +2,7 @@ package redislock
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -11,18 +12,27 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// answerTime is how long a server may take for a command that does not wait.
-const answerTime = 5 * time.Second
+const (
+	// answerTime is how long a server may take for a command that does not wait.
+	answerTime = 5 * time.Second
+	// suspicionTime is when a silent node of a cluster may have been replaced.
+	suspicionTime = time.Second
+	// mostBlocking is how many requests may block a connection of the pool while the replicas confirm them.
+	mostBlocking = 2
+)
 
 // call is a command on its way through the program's client. It has a goroutine, because go-redis reads on when the
 // context is cancelled.
 type call struct {
 	cmd *redis.Cmd
 	// key selects the server in a cluster.
-	key  string
-	lane lane
+	key         string
+	keyPosition int8
+	lane        lane
 	// The time behind our own commands is not the server's, so answerTime begins after the gate unless this is set.
 	countsTimeAtGate bool
+	// mayShareConfirmation lets a request of a burst end with errWouldBlock, so that it is sent again with a mailbox.
+	mayShareConfirmation bool
 	// ttl is the argument of that name, if the command has one.
 	ttl ttlArgument
 	// onReturn, if set, gets the reply of go-redis, even if nobody waits for it any more.
@@ -38,15 +48,9 @@ type call struct {
 	answersBefore uint64
 }
 
-type reply struct {
-	value any
-	err   error
-	// sentAt is a moment before the command was sent. Leases count from there.
-	sentAt time.Duration
-}
-
 // start sends the command in the background.
-func (c *call) start(ctx context.Context, link *link) *call {
+func (c *call) start(ctx context.Context, link *link, args ...any) *call {
+	c.cmd = c.newCmd(ctx, args)
 	c.settled = make(chan struct{})
 
 	go func() {
@@ -84,7 +88,12 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		return reply{err: err}
 	}
 
-	if !node.gate.tryEnter(c.lane) {
+	if link.cluster != nil {
+		defer time.AfterFunc(suspicionTime, func() { c.giveUpIfReplaced(ctx, link, node) }).Stop()
+	}
+
+	isGateFull := !node.gate.tryEnter(c.lane)
+	if isGateFull {
 		if !c.countsTimeAtGate {
 			overdue.Stop()
 		}
@@ -97,6 +106,19 @@ func (c *call) run(ctx context.Context, link *link) reply {
 	}
 	c.answersBefore = node.gate.answers.Load()
 	c.gate.Store(node.gate)
+
+	isInBurst := isGateFull || node.gate.inFlight(c.lane) > mostBlocking
+	mustNotBlock := c.mayShareConfirmation && isInBurst && node.mayHaveMailbox()
+
+	if mustNotBlock && node.hasReplicas.Load() {
+		c.leaveGate(nil)
+		return reply{err: errWouldBlock}
+	}
+	if mustNotBlock {
+		// No mailbox has this name. The server answers as usual, or with NOMAILBOX if it would have to block. So a server
+		// without the setting replicas costs no private connection.
+		c.cmd = c.newCmd(ctx, append(c.cmd.Args(), "VIA", "none", 1))
+	}
 
 	sentAt := now()
 	link.process(ctx, c.cmd)
@@ -112,7 +134,43 @@ func (c *call) run(ctx context.Context, link *link) reply {
 		c.leaveGate(nil)
 	}
 
+	switch {
+	case mustNotBlock && codeOf(err) == "NOMAILBOX":
+		node.hasReplicas.Store(true)
+		err = fmt.Errorf("%w: %w", errWouldBlock, err)
+	case mustNotBlock && isUnknownOption(err):
+		node.noteNoMailbox()
+		err = fmt.Errorf("%w: %w", errWouldBlock, err)
+	}
+
 	return reply{value: value, err: explained(err), sentAt: sentAt}
+}
+
+func (c *call) newCmd(ctx context.Context, args []any) *redis.Cmd {
+	cmd := redis.NewCmd(ctx, args...)
+	cmd.SetFirstKeyPos(c.keyPosition)
+
+	return cmd
+}
+
+// giveUpIfReplaced asks the other nodes who has the key, because a node that is dead does not say so itself.
+func (c *call) giveUpIfReplaced(ctx context.Context, link *link, silent node) {
+	for {
+		link.reloadSlots()
+
+		select {
+		case <-c.settled:
+			return
+		case <-time.After(watchTime):
+		}
+
+		if current, err := link.locate(ctx, c.key); err == nil && current.nodeState != silent.nodeState {
+			c.leaveGate(errMoved)
+			c.settle(reply{err: errMoved})
+
+			return
+		}
+	}
 }
 
 // leaveGate frees the slot, if the call has one. silence is set if the server may be unreachable.

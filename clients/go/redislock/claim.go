@@ -17,12 +17,25 @@ type claim struct {
 	keys   []string
 	owner  string
 	terms  Options
+	// background has the values of the request's context and never ends. Hooks find those values in later commands, too.
+	background context.Context
 	// rewrittenKeys is set if a hook of the program's client changes the keys, for example by adding a prefix.
 	rewrittenKeys atomic.Pointer[[]string]
 	// mayComeLate is set when a request for the lock got no answer. It could take the lock after the release.
 	mayComeLate atomic.Bool
+	// isTakenOver is set if the owner comes from another process, which may have sent a release.
+	isTakenOver bool
 	// isWithdrawn is set when the acquisition has given this owner up, so that no Lock will ever rely on its lease.
 	isWithdrawn atomic.Bool
+}
+
+func newClaim(ctx context.Context, client *Client, keys []string, owner string, terms Options) *claim {
+	return &claim{client: client, keys: keys, owner: owner, terms: terms, background: context.WithoutCancel(ctx)}
+}
+
+// isClientClosed says whether the program has closed its go-redis client. Nothing is sent in the background then.
+func (c *claim) isClientClosed() bool {
+	return c.client.link.isClosed(c.background, c.serverKeys()[0])
 }
 
 func (c *claim) isMulti() bool {
@@ -108,24 +121,25 @@ func (c *claim) releaseCommand(keys []string) []any {
 }
 
 func (c *claim) newCall(lane lane) *call {
-	return &call{key: c.serverKeys()[0], lane: lane}
+	return &call{key: c.serverKeys()[0], keyPosition: c.firstKeyPosition(), lane: lane}
 }
 
 // send starts a command that has all keys of the claim.
 func (c *claim) send(ctx context.Context, call *call, args []any) *call {
-	call.cmd = redis.NewCmd(ctx, args...)
-	call.cmd.SetFirstKeyPos(c.firstKeyPosition())
-
-	return call.start(ctx, &c.client.link)
+	return call.start(ctx, &c.client.link, args...)
 }
 
 // askAboutKey runs a command whose first argument is one key of the claim.
-func (c *claim) askAboutKey(ctx context.Context, args ...any) error {
+func (c *claim) askAboutKey(ctx context.Context, args ...any) reply {
 	call := c.newCall(holderLane)
-	call.cmd = redis.NewCmd(ctx, args...)
-	call.cmd.SetFirstKeyPos(1)
+	call.keyPosition = 1
 
-	return call.start(ctx, &c.client.link).wait(ctx).err
+	return call.start(ctx, &c.client.link, args...).wait(ctx)
+}
+
+// releaseKey releases one key of the claim, and ends its wait.
+func (c *claim) releaseKey(ctx context.Context, key string) error {
+	return c.askAboutKey(ctx, "LOCK.RELEASE", key, c.owner, "ALL").released(1)
 }
 
 // newRenewal returns a call for sendRenewal.
@@ -136,28 +150,6 @@ func (c *claim) newRenewal(ttl time.Duration) *call {
 	return renewal
 }
 
-func (c *claim) sendRenewal(ctx context.Context, renewal *call) reply {
-	return c.send(ctx, renewal, c.renewCommand(c.keys, &renewal.ttl)).wait(ctx)
-}
-
-// number returns the reply to a renewal or a release. With several keys, Null for any of them is Null for all.
-func (r reply) number() (int64, error) {
-	if r.err != nil {
-		return 0, r.err
-	}
-
-	forEachKey, several := r.value.([]any)
-	if !several {
-		forEachKey = []any{r.value}
-	}
-
-	var number int64
-	for _, value := range forEachKey {
-		var held bool
-		if number, held = value.(int64); !held {
-			return 0, redis.Nil
-		}
-	}
-
-	return number, nil
+func (c *claim) sendRenewal(ctx context.Context, renewal *call, options ...any) reply {
+	return c.send(ctx, renewal, append(c.renewCommand(c.keys, &renewal.ttl), options...)).wait(ctx)
 }

@@ -67,6 +67,7 @@ func ObtainMulti(ctx context.Context, client RedisClient, keys []string, ttl tim
 //
 // The error is [ErrNotObtained] only if the server said that somebody else has the lock. When ctx ends, Obtain returns
 // at once, and errors.Is finds the context's error, too. A lock that was granted does not end with ctx.
+// After transient errors it tries again until the wait is over, and for 5 seconds at least.
 func (c *Client) Obtain(ctx context.Context, key string, ttl time.Duration, opt *Options) (*Lock, error) {
 	return c.ObtainMulti(ctx, []string{key}, ttl, opt)
 }
@@ -87,10 +88,13 @@ func (c *Client) ObtainMulti(ctx context.Context, keys []string, ttl time.Durati
 		defer cancel()
 	}
 
+	claim := newClaim(ctx, c, keys, newOwner(terms.Label), terms)
 	ctx = c.tasks.beginRequest(ctx)
 	defer c.tasks.endRequest(ctx)
 
-	return acquire(ctx, &claim{client: c, keys: keys, owner: newOwner(terms.Metadata), terms: terms})
+	lock, err := acquire(ctx, claim)
+
+	return lock, resumePanic(err)
 }
 
 // With takes the lock as [Client.Obtain] does, renews it while work runs, and releases it, also after a panic.
@@ -123,7 +127,7 @@ func (c *Client) With(ctx context.Context, key string, opt *Options, work func(c
 
 // TakeOver continues a lock that another process has obtained, and renews it for ttl. The token is [Lock.Token] of
 // that lock. The other process must not refresh or release it any more. Of the options, AutoRefresh, MaxHold and
-// Session count. The error is [ErrLockNotHeld] if the lease is over.
+// Session count, and Label is an error. The error is [ErrLockNotHeld] if the lease is over.
 func (c *Client) TakeOver(ctx context.Context, key, token string, ttl time.Duration, opt *Options) (*Lock, error) {
 	keys := []string{key}
 	terms, err := termsOf(keys, ttl, opt)
@@ -131,11 +135,17 @@ func (c *Client) TakeOver(ctx context.Context, key, token string, ttl time.Durat
 		return nil, err
 	}
 
+	if opt != nil && opt.Label != "" {
+		return nil, errors.New("redislock: TakeOver takes no Label: the token has the label of its request")
+	}
+
+	claim := newClaim(ctx, c, keys, token, terms)
+	claim.isTakenOver = true
+
 	ctx = c.tasks.beginRequest(ctx)
 	defer c.tasks.endRequest(ctx)
 
 	began := now()
-	claim := &claim{client: c, keys: keys, owner: token, terms: terms}
 	lock, err := claim.takeOver(ctx)
 
 	switch {
@@ -148,7 +158,7 @@ func (c *Client) TakeOver(ctx context.Context, key, token string, ttl time.Durat
 		return nil, ErrClosed
 	}
 
-	return nil, err
+	return nil, resumePanic(err)
 }
 
 // Close ends all waits of this Client with [ErrClosed], and returns when they have left their queues and all releases

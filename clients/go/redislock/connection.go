@@ -127,7 +127,7 @@ func (c *connection) dial(ctx context.Context, network, address string) (net.Con
 		return nil, errConnectionClosed
 	}
 
-	socket, err := c.home.client.Options().Dialer(ctx, network, address)
+	socket, err := c.home.dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,10 @@ func (c *connection) askAll(commands [][]any) []reply {
 	}
 
 	sentAt := now()
-	_, failure := pipeline.Exec(c.alive)
+	failure := catchPanic(func() error {
+		_, err := pipeline.Exec(c.alive)
+		return err
+	})
 	if !answered(failure) {
 		// If the connection was closed before, it keeps that cause, which says more.
 		c.close(failure)
@@ -202,7 +205,7 @@ func (c *connection) askAll(commands [][]any) []reply {
 // watchForClose calls stop when the program closes its client, unless ctx ends first.
 func watchForClose(ctx context.Context, home node, stop context.CancelCauseFunc) {
 	every(ctx, watchTime, func() {
-		if home.isClosed() {
+		if home.isClosed(ctx) {
 			stop(errClientClosed)
 		}
 	})

@@ -28,6 +28,9 @@ var (
 	errAbandoned        = errors.New("redislock: the command was given up before it was sent")
 	errConnectionClosed = errors.New("redislock: the connection was closed")
 	errMoved            = errors.New("redislock: the client has moved to another server")
+	errWouldBlock       = errors.New("redislock: the request would block its connection until the replicas confirm it")
+	errUnexpectedReply  = errors.New("redislock: unexpected reply")
+	errExpired          = errors.New("it was not renewed in time")
 	errNoMailboxes      = errors.New("redislock: LOCK.NEXT is not available")
 )
 
@@ -68,13 +71,24 @@ func saysNotHeld(err error) bool {
 func transient(err error) bool {
 	switch codeOf(err) {
 	case "":
-		return err != nil && !errors.Is(err, redis.ErrClosed)
+		return err != nil && !isFinal(err)
 	case "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "UNBLOCKED", "REPLACED", "LOADING", "BUSY", "READONLY",
 		"MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", "QUEUEFULL", "QUARANTINE", "NOMAILBOX":
 		return true
 	}
 
 	return redis.IsMaxClientsError(err)
+}
+
+// isFinal says whether an error that is not the server's would only happen again.
+func isFinal(err error) bool {
+	return errors.Is(err, redis.ErrClosed) || errors.Is(err, ErrLockNotHeld) || errors.Is(err, errUnexpectedReply) ||
+		panicIn(err) != nil
+}
+
+// isUnknownOption says whether the module is too old for an option of the command.
+func isUnknownOption(err error) bool {
+	return codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option")
 }
 
 // explained adds what the program's author has to change.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -103,6 +104,32 @@ func ExampleClient_TakeOver() {
 
 	fmt.Println("same fencing token:", lock.Fence() == taken.Fence())
 	// Output: same fencing token: true
+}
+
+// Everybody can see who the leader is.
+func ExampleClient_Holders() {
+	ctx := context.Background()
+	client := redis.NewClient(&redis.Options{Addr: address})
+	defer client.Close()
+
+	locker := redislock.New(client)
+	defer locker.Close()
+
+	lock, err := locker.Obtain(ctx, "scheduler", time.Minute, &redislock.Options{Label: "scheduler 2"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer lock.Release(ctx)
+
+	holders, err := locker.Holders(ctx, "scheduler")
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	for _, holder := range holders {
+		fmt.Println(holder.Label, "leads in this process:", holder.PID == os.Getpid())
+	}
+	// Output: scheduler 2 leads in this process: true
 }
 
 // A goroutine that works beside the holder ends with the lock, whether that is lost or released.

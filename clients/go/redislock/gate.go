@@ -65,6 +65,10 @@ func (g *gate) enter(ctx context.Context, lane lane) error {
 	}
 }
 
+func (g *gate) inFlight(lane lane) int {
+	return len(g.lanes[lane])
+}
+
 func (g *gate) leave(lane lane) {
 	<-g.lanes[lane]
 }

@@ -127,7 +127,7 @@ func (l *lease) endIfOver() time.Duration {
 	case l.until == l.last:
 		l.tell(l.loss("MaxHold is reached"))
 	default:
-		l.tell(l.loss("it was not renewed in time"))
+		l.tell(fmt.Errorf("%w: %q is lost: %w", ErrLockNotHeld, l.key, errExpired))
 	}
 	return 0
 }

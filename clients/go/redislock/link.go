@@ -45,12 +45,11 @@ func linkOf(client RedisClient) (link, error) {
 	}
 
 	var l link
-	switch inner := unwrap(reflect.ValueOf(client), deepestWrapping).(type) {
-	case server:
+	if inner, found := unwrap[server](reflect.ValueOf(client), deepestWrapping); found {
 		l = link{client: inner, single: nodeOf(inner)}
-	case cluster:
+	} else if inner, found := unwrap[cluster](reflect.ValueOf(client), deepestWrapping); found {
 		l = link{client: inner, cluster: inner, visited: &sync.Map{}}
-	default:
+	} else {
 		return link{}, fmt.Errorf("redislock: the client is a %T, but must be or embed a *redis.Client or a "+
 			"*redis.ClusterClient", client)
 	}
@@ -63,38 +62,28 @@ func linkOf(client RedisClient) (link, error) {
 	return l, nil
 }
 
-// unwrap returns the server or the cluster that value is or embeds, or nil.
-func unwrap(value reflect.Value, depth int) any {
+// unwrap returns the T that value is or embeds.
+func unwrap[T any](value reflect.Value, depth int) (client T, found bool) {
 	if value.Kind() == reflect.Interface {
 		value = value.Elem()
 	}
 
 	target := reflect.Indirect(value)
 	if !target.IsValid() || depth == 0 {
-		return nil
+		return client, false
 	}
 
 	if value.CanInterface() {
-		switch client := value.Interface().(type) {
-		case server, cluster:
-			return client
+		client, found = value.Interface().(T)
+	}
+
+	for i := 0; !found && target.Kind() == reflect.Struct && i < target.NumField(); i++ {
+		if target.Type().Field(i).Anonymous {
+			client, found = unwrap[T](target.Field(i), depth-1)
 		}
 	}
 
-	if target.Kind() != reflect.Struct {
-		return nil
-	}
-
-	for i := range target.NumField() {
-		if !target.Type().Field(i).Anonymous {
-			continue
-		}
-		if client := unwrap(target.Field(i), depth-1); client != nil {
-			return client
-		}
-	}
-
-	return nil
+	return client, found
 }
 
 // sentOnce keeps go-redis from sending a command again. We must know of each lost reply.
@@ -107,7 +96,7 @@ var _ = redis.Cmder.NoRetry
 
 // process runs a command, and leaves the outcome in it.
 func (l *link) process(ctx context.Context, cmd *redis.Cmd) {
-	err := l.client.Process(ctx, sentOnce{cmd})
+	err := catchPanic(func() error { return l.client.Process(ctx, sentOnce{cmd}) })
 	if err != nil {
 		// A hook that refuses a command need not set its error.
 		cmd.SetErr(err)
@@ -131,12 +120,26 @@ func (l *link) locate(ctx context.Context, key string) (node, error) {
 		return l.single, nil
 	}
 
-	primary, err := l.cluster.MasterForKey(ctx, key)
+	var primary *redis.Client
+	err := catchPanic(func() (err error) {
+		primary, err = l.cluster.MasterForKey(ctx, key)
+		return err
+	})
 	if err != nil {
 		return node{}, err
 	}
 
 	return nodeOf(primary), nil
+}
+
+// isClosed says whether the program has closed its client.
+func (l *link) isClosed(ctx context.Context, key string) bool {
+	found, err := l.locate(ctx, key)
+	if err != nil {
+		return errors.Is(err, redis.ErrClosed)
+	}
+
+	return found.isClosed(ctx)
 }
 
 // home is locate for those who are going to use a private connection, which closeIdleConnections has to find.

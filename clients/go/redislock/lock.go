@@ -84,11 +84,20 @@ func (l *Lock) stayIn(bound *session) {
 }
 
 func (l *Lock) reportLoss(why error) {
-	reporter := &l.claim.client.reporter
-	held := now() - l.grantedAt
+	if !l.wasLeftToExpire(why) {
+		l.warnOfLoss(why)
+	}
 
-	reporter.warn("a lock was lost", "keys", l.claim.keys, "held", held, "error", why)
-	reporter.event(Event{Kind: EventLost, Keys: l.claim.keys, Held: held, Err: why})
+	l.claim.client.reporter.event(Event{Kind: EventLost, Keys: l.claim.keys, Held: now() - l.grantedAt, Err: why})
+}
+
+// wasLeftToExpire recognizes a common way to end a fixed lease, as in a guard against double submits.
+func (l *Lock) wasLeftToExpire(why error) bool {
+	return !l.claim.terms.AutoRefresh && errors.Is(why, errExpired)
+}
+
+func (l *Lock) warnOfLoss(why error) {
+	l.claim.client.reporter.warn("a lock was lost", "keys", l.claim.keys, "held", now()-l.grantedAt, "error", why)
 }
 
 // Key returns the key of the lock. After [Client.ObtainMulti] it is the first one.
@@ -100,7 +109,7 @@ func (l *Lock) Keys() []string { return slices.Clone(l.claim.keys) }
 // Token returns the owner, as LOCK.INFO shows it and [Client.TakeOver] needs it. The fencing token is [Lock.Fence].
 func (l *Lock) Token() string { return l.claim.owner }
 
-// Metadata returns [Options.Metadata] of the request.
+// Metadata returns [Options.Label] or [Options.Metadata] of the request.
 func (l *Lock) Metadata() string { return metadataOf(l.claim.owner) }
 
 // Fence returns the fencing token. It is higher than that of every earlier grant.
@@ -139,19 +148,24 @@ func (l *Lock) Done() <-chan struct{} {
 }
 
 // TTL asks the server whether the lock is held. It returns for how long you may rely on it, or 0.
+// After transient errors it tries again for 5 seconds.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l == nil {
 		return 0, ErrLockNotHeld
 	}
 
+	patience := l.claim.client.link.patience(nil, 0)
+
 	for _, key := range l.claim.keys {
-		err := l.claim.askAboutKey(ctx, "LOCK.FENCE", key, l.Token(), 0)
+		err := patience.retry(ctx, func() error {
+			return l.checkToken(l.claim.askAboutKey(ctx, "LOCK.FENCE", key, l.Token(), 0), 1)
+		})
 		if saysNotHeld(err) {
 			l.lease.lose(notHeld)
 			break
 		}
 		if err != nil {
-			return 0, err
+			return 0, resumePanic(err)
 		}
 	}
 
@@ -161,7 +175,8 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 }
 
 // Refresh renews the lease: it ends ttl from now. The error is [ErrNotObtained] if the lock is lost.
-// After a transient error it tries again, for as long as Wait or RetryStrategy of the options say.
+// After transient errors it tries again while the lease lasts: for 5 seconds, or longer if Wait or RetryStrategy of the
+// options say so.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) error {
 	if l == nil {
 		return ErrNotObtained
@@ -175,24 +190,23 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 
 	opt = cmp.Or(opt, &Options{})
 	ttl = min(ttl, Forever)
-	patience := patience{strategy: opt.RetryStrategy, end: now() + min(opt.Wait, Forever)}
 	refresh := l.refreshes.Add(1)
 
-	for tries := 0; ; tries++ {
+	err := l.claim.client.link.patience(opt.RetryStrategy, min(opt.Wait, Forever)).retry(ctx, func() error {
 		end := now() + ttl
-		isSure, err := l.renew(ctx, ttl)
-		if l.Err() != nil {
-			return ErrNotObtained
-		}
 
+		isSure, err := l.renew(ctx, ttl)
 		if err == nil && !isSure {
 			l.renewUntil(end, refresh)
 		}
 
-		if !transient(err) || ctx.Err() != nil || !patience.pause(ctx, err, tries) {
-			return err
-		}
+		return cmp.Or(l.Err(), resumePanic(err))
+	})
+	if l.Err() != nil {
+		return ErrNotObtained
 	}
+
+	return err
 }
 
 // Guarded runs a command only if the server finds the lock held at that moment. Otherwise its error wraps
@@ -200,15 +214,28 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 // It needs Redis 7.0 or later, or Valkey. In a cluster its keys must be in the slot of the lock. Of a lock with several
 // keys, the server checks the first one.
 func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
-	cmd := redis.NewCmd(ctx, append([]any{"LOCK.GUARD", l.Key(), l.Token()}, args...)...)
-	cmd.SetFirstKeyPos(1)
+	var cmd *redis.Cmd
+	link := &l.claim.client.link
 
-	if err := l.Err(); err != nil {
-		cmd.SetErr(err)
-		return cmd
-	}
+	_ = link.patience(nil, 0).retry(ctx, func() error {
+		// Hooks may change the arguments, so each try has its own.
+		cmd = redis.NewCmd(ctx, append([]any{"LOCK.GUARD", l.Key(), l.Token()}, args...)...)
+		cmd.SetFirstKeyPos(1)
 
-	l.claim.client.link.process(ctx, cmd)
+		if err := l.Err(); err != nil {
+			cmd.SetErr(err)
+			return nil
+		}
+		link.process(ctx, cmd)
+
+		// Without a connection nothing was written, so only these errors are safe to retry.
+		if err := resumePanic(cmd.Err()); dialFailed(err) || errors.Is(err, redis.ErrPoolTimeout) {
+			return err
+		}
+
+		return nil
+	})
+
 	if redis.HasErrorPrefix(cmd.Err(), "NOTHELD") {
 		l.lease.lose(notHeld)
 		cmd.SetErr(l.Err())
@@ -239,9 +266,15 @@ func (l *Lock) release(ctx context.Context) error {
 	if l.leaveSession != nil {
 		l.leaveSession()
 	}
+	err = resumePanic(err)
 
 	switch reporter := &l.claim.client.reporter; {
 	case lost != nil:
+		if l.wasLeftToExpire(lost) {
+			// The program still counted on the lock.
+			l.warnOfLoss(lost)
+		}
+
 		return lost
 	case saysNotHeld(err):
 		err = l.lease.loss(notHeld)

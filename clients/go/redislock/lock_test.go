@@ -226,6 +226,9 @@ func TestWrongArgumentsAreNamedAndTakeNothing(t *testing.T) {
 		"MaxHold is 60ns":        {MaxHold: 60},
 		"Limit is -1":            {Limit: -1},
 		"Metadata has 257 bytes": {Metadata: strings.Repeat("x", 257)},
+		"Label has 258 bytes":    {Label: strings.Repeat("é", 129)},
+		"must be UTF-8":          {Label: "\xff"},
+		"set one of them":        {Label: "a", Metadata: "b"},
 	} {
 		says(t, receive(t, visit(background, locker, "k", &opt)), words)
 	}

@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -37,8 +38,9 @@ type mailbox struct {
 
 // ticket stands for one request whose outcome may come through the mailbox.
 type ticket struct {
-	id    int64
-	claim *claim
+	id      int64
+	claim   *claim
+	arrival int64
 	// outcome has room for the one value that it gets.
 	outcome chan outcome
 }
@@ -56,7 +58,7 @@ type outcome struct {
 
 // openMailbox returns the mailbox of a server, and opens one if there is none.
 func openMailbox(ctx context.Context, client *Client, home node) (*mailbox, error) {
-	if now() < time.Duration(home.noMailboxUntil.Load()) {
+	if !home.mayHaveMailbox() {
 		return nil, errNoMailboxes
 	}
 
@@ -99,7 +101,7 @@ func (m *mailbox) isOpen() bool {
 	}
 }
 
-func (m *mailbox) expect(c *claim) (*ticket, error) {
+func (m *mailbox) expect(c *claim, arrival int64) (*ticket, error) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 
@@ -108,7 +110,7 @@ func (m *mailbox) expect(c *claim) (*ticket, error) {
 	}
 
 	m.lastID++
-	expected := &ticket{id: m.lastID, claim: c, outcome: make(chan outcome, 1)}
+	expected := &ticket{id: m.lastID, claim: c, arrival: arrival, outcome: make(chan outcome, 1)}
 	m.tickets[expected.id] = expected
 
 	return expected, nil
@@ -140,7 +142,7 @@ func (m *mailbox) deliver(id int64, result outcome) {
 
 	// A position does not expire, so it can outlast all attempts to withdraw it.
 	if gone := m.abandoned[id]; gone != nil && gone.isWithdrawn.Load() && result.err == nil {
-		gone.client.tasks.releaseInBackground(func() { gone.withdraw(context.Background(), nil) })
+		gone.client.tasks.releaseInBackground(func() { gone.withdraw(gone.background, nil) })
 	}
 	delete(m.abandoned, id)
 
@@ -152,7 +154,7 @@ func (m *mailbox) deliver(id int64, result outcome) {
 // handOver gives a ticket its outcome. The caller holds the mutex.
 func (m *mailbox) handOver(t *ticket, result outcome) {
 	if result.err != ErrNotObtained && transient(result.err) {
-		result.turn = m.home.turns.next(t.claim.keys[0])
+		result.turn = m.home.turns.add(t.claim.keys[0], t.arrival)
 	}
 
 	delete(m.tickets, t.id)
@@ -239,7 +241,8 @@ func (m *mailbox) endLocked(why error) {
 	m.stop(why)
 	m.home.mailbox.CompareAndSwap(m, nil)
 
-	for _, id := range slices.Sorted(maps.Keys(m.tickets)) {
-		m.handOver(m.tickets[id], outcome{err: why, mayRemain: true})
+	byArrival := func(first, second *ticket) int { return cmp.Compare(first.arrival, second.arrival) }
+	for _, waiter := range slices.SortedFunc(maps.Values(m.tickets), byArrival) {
+		m.handOver(waiter, outcome{err: why, mayRemain: true})
 	}
 }

@@ -3,9 +3,13 @@ package redislock
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"net"
+	"reflect"
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 	"weak"
 
 	"github.com/redis/go-redis/v9"
@@ -30,39 +34,90 @@ type nodeState struct {
 	session atomic.Pointer[session]
 
 	// noMailboxUntil is a reading of the clock. Before it, waiters don't try to open a mailbox.
-	noMailboxUntil atomic.Int64
+	noMailboxUntil      atomic.Int64
+	hasWarnedOfFallback atomic.Bool
+	// hasReplicas is set when a reply has shown that the module has the setting replicas.
+	hasReplicas atomic.Bool
 }
 
-// nodeStates maps a weak.Pointer[redis.Options] to the *nodeState of the client with these options.
+// nodeStates maps a weak pointer to the identity of a go-redis client to its *nodeState.
 var nodeStates sync.Map
 
 func nodeOf(client server) node {
-	options := client.Options()
-	key := weak.Make(options)
+	identity := identityOf(client)
+	key := weak.Make(identity)
 
 	state, found := nodeStates.Load(key)
 	if !found {
-		state, found = nodeStates.LoadOrStore(key, &nodeState{gate: newGate(options.PoolSize)})
+		state, found = nodeStates.LoadOrStore(key, &nodeState{gate: newGate(client.Options().PoolSize)})
 	}
 	if !found {
-		runtime.AddCleanup(options, nodeStates.Delete, any(key))
+		runtime.AddCleanup(identity, nodeStates.Delete, any(key))
 	}
 
 	return node{client: client, nodeState: state.(*nodeState)}
 }
 
+// identityOf returns an address that is never read. It is that of the client's pool, which the copies from WithTimeout
+// share. Without access to the pool it is that of the options, so each copy has private connections of its own.
+func identityOf(client server) *byte {
+	identity := reflect.ValueOf(client.Options())
+
+	if inner, found := unwrap[*redis.Client](reflect.ValueOf(client), deepestWrapping); found && poolField() != nil {
+		if pool := reflect.ValueOf(inner).Elem().FieldByIndex(poolField()).Elem(); pool.Kind() == reflect.Pointer {
+			identity = pool
+		}
+	}
+
+	return (*byte)(identity.UnsafePointer())
+}
+
+// poolField locates a private field, because nothing public tells which clients share a pool. It is nil if that fails.
+var poolField = sync.OnceValue(func() []int {
+	field, found := reflect.TypeFor[redis.Client]().FieldByName("connPool")
+	if !found || field.Type.Kind() != reflect.Interface {
+		slog.Error("redislock: this version of go-redis is not fully supported: " +
+			"each client from WithTimeout needs connections of its own")
+
+		return nil
+	}
+
+	return field.Index
+})
+
 // isClosed says whether the program has closed its client. go-redis tells that only as the error of a command.
-func (n node) isClosed() bool {
+func (n node) isClosed(ctx context.Context) bool {
 	pool, ok := n.client.(interface{ PoolStats() *redis.PoolStats })
 	if !ok || pool.PoolStats().TotalConns > 0 {
 		return false
 	}
 
 	// With this context, an open client sends nothing.
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(ctx)
 	cancel()
 
-	return errors.Is(n.client.Process(ctx, redis.NewCmd(ctx, "PING")), redis.ErrClosed)
+	err := catchPanic(func() error { return n.client.Process(ctx, redis.NewCmd(ctx, "PING")) })
+
+	return errors.Is(err, redis.ErrClosed)
+}
+
+// dial opens a socket with the dialer of the program's client.
+func (n node) dial(ctx context.Context, network, address string) (socket net.Conn, err error) {
+	err = catchPanic(func() (err error) {
+		socket, err = n.client.Options().Dialer(ctx, network, address)
+		return err
+	})
+
+	return socket, err
+}
+
+// mayHaveMailbox is false for a while after the server has refused one.
+func (n *nodeState) mayHaveMailbox() bool {
+	return now() >= time.Duration(n.noMailboxUntil.Load())
+}
+
+func (n *nodeState) noteNoMailbox() {
+	n.noMailboxUntil.Store(int64(now() + recheckTime))
 }
 
 func (n *nodeState) closeIdleConnections() {

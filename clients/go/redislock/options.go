@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"unicode/utf8"
 )
 
 // Forever is no limit, for [Options.Wait] and [Options.MaxHold].
@@ -17,7 +18,7 @@ const (
 	// The drift allowance leaves nothing of a shorter lease.
 	shortestTTL = 3 * time.Millisecond
 	// The server takes owners of up to 512 bytes.
-	longestMetadata = 256
+	longestLabel = 256
 	// This is the limit of LOCK.MACQUIRE.
 	mostKeys = 1024
 )
@@ -41,16 +42,21 @@ type Options struct {
 	Limit int
 	// Session binds the lease to a private connection. When the process dies, the next waiter has the lock at once.
 	Session bool
-	// Metadata becomes the end of the owner's name, where operators see it. It has at most 256 bytes.
+	// Label says who holds the lock or why, in up to 256 bytes of UTF-8. It becomes the end of the owner's name, where
+	// operators and [Client.Holders] see it.
+	Label string
+	// Metadata is the name that bsm/redislock has for Label. It need not be UTF-8.
 	Metadata string
 }
 
 // termsOf checks a request, and returns its options with the ttl and all defaults.
 func termsOf(keys []string, ttl time.Duration, opt *Options) (Options, error) {
 	terms := *cmp.Or(opt, &Options{})
-	if err := cmp.Or(checkTTL(ttl), terms.check(keys, ttl)); err != nil {
+	if err := cmp.Or(checkTTL(ttl), checkKeys(keys), terms.check(keys, ttl)); err != nil {
 		return terms, err
 	}
+
+	terms.Label = cmp.Or(terms.Label, terms.Metadata)
 	if terms.AutoRefresh {
 		terms.MaxHold = cmp.Or(terms.MaxHold, defaultMaxHold)
 	}
@@ -59,12 +65,19 @@ func termsOf(keys []string, ttl time.Duration, opt *Options) (Options, error) {
 	return terms, nil
 }
 
-func (o *Options) check(keys []string, ttl time.Duration) error {
+func checkKeys(keys []string) error {
 	switch {
 	case len(keys) == 0 || len(keys) > mostKeys:
 		return fmt.Errorf("redislock: there are %d keys, but there must be 1 to %d", len(keys), mostKeys)
 	case slices.Contains(keys, ""):
 		return errors.New("redislock: the key is empty")
+	}
+
+	return nil
+}
+
+func (o *Options) check(keys []string, ttl time.Duration) error {
+	switch {
 	case len(keys) > 1 && (o.Shared || o.Limit > 0):
 		return errors.New("redislock: a lock with several keys is exclusive: leave Shared and Limit out")
 	case o.TTL != 0 && o.TTL != ttl:
@@ -77,8 +90,14 @@ func (o *Options) check(keys []string, ttl time.Duration) error {
 		return fmt.Errorf("redislock: MaxHold is %v, but must be at least %v", o.MaxHold, shortestTTL)
 	case o.Limit < 0:
 		return fmt.Errorf("redislock: Limit is %d, but must not be negative", o.Limit)
-	case len(o.Metadata) > longestMetadata:
-		return fmt.Errorf("redislock: Metadata has %d bytes, but may have at most %d", len(o.Metadata), longestMetadata)
+	case len(o.Metadata) > longestLabel:
+		return fmt.Errorf("redislock: Metadata has %d bytes, but may have at most %d", len(o.Metadata), longestLabel)
+	case len(o.Label) > longestLabel:
+		return fmt.Errorf("redislock: Label has %d bytes, but may have at most %d", len(o.Label), longestLabel)
+	case !utf8.ValidString(o.Label):
+		return fmt.Errorf("redislock: Label is %q, but must be UTF-8", o.Label)
+	case o.Label != "" && o.Metadata != "":
+		return errors.New("redislock: Label and Metadata are the same option: set one of them")
 	}
 	return nil
 }

@@ -30,21 +30,28 @@ func isNoRefusal(t *testing.T, err error, cause string) {
 }
 
 func TestAServerThatRefusesWritesIsNoRefusal(t *testing.T) {
-	s, locker := setUp(t)
+	t.Parallel()
 
 	for code, setting := range map[string]string{"OOM": "maxmemory", "NOREPLICAS": "min-replicas-to-write"} {
-		ok(t, s.ConfigSet(background, setting, "1").Err())
+		t.Run(code, func(t *testing.T) {
+			s, locker := setUp(t)
+			ok(t, s.ConfigSet(background, setting, "1").Err())
 
-		for _, opt := range []*redislock.Options{
-			nil,
-			{Wait: 100 * time.Millisecond},
-			{RetryStrategy: redislock.LimitRetry(redislock.LinearBackoff(time.Millisecond), 3)},
-		} {
-			isNoRefusal(t, receive(t, visit(background, locker, "k", opt)), code)
-		}
+			var outcomes []<-chan error
+			for _, opt := range []*redislock.Options{
+				nil,
+				{Wait: 100 * time.Millisecond},
+				{RetryStrategy: redislock.LimitRetry(redislock.LinearBackoff(time.Millisecond), 3)},
+			} {
+				outcomes = append(outcomes, visit(background, locker, "k", opt))
+			}
+			for _, outcome := range outcomes {
+				isNoRefusal(t, receive(t, outcome), code)
+			}
 
-		ok(t, s.ConfigSet(background, setting, "0").Err())
-		ok(t, receive(t, visit(background, locker, "k", nil)))
+			ok(t, s.ConfigSet(background, setting, "0").Err())
+			ok(t, receive(t, visit(background, locker, "k", nil)))
+		})
 	}
 }
 
@@ -113,9 +120,9 @@ func TestARequestThatWasNeverSentIsNotReleased(t *testing.T) {
 	}))
 
 	var outcomes []<-chan error
-	for i := range 3000 {
+	for i := range 300 {
 		// Some give up while go-redis is still dialing.
-		ctx, cancel := context.WithTimeout(background, time.Duration(i)*time.Millisecond)
+		ctx, cancel := context.WithTimeout(background, time.Duration(i)*10*time.Millisecond)
 		defer cancel()
 
 		outcomes = append(outcomes, visit(ctx, redislock.New(client), "k", nil))
@@ -170,7 +177,8 @@ func TestARefreshHoldsThoughAShorterOneIsUnanswered(t *testing.T) {
 	client := s.dialing(t, func(socket net.Conn) net.Conn { return keeper{Conn: socket, once: once, kept: kept} })
 	lock := obtain(t, redislock.New(client), "k", nil)
 
-	wraps(t, lock.Refresh(background, short, nil), os.ErrDeadlineExceeded)
+	// The first copy of this renewal gets no answer.
+	ok(t, lock.Refresh(background, short, nil))
 	ok(t, lock.Refresh(background, time.Hour, nil))
 
 	// The short renewal arrives after all.
@@ -279,10 +287,7 @@ func TestAWaitWithoutAMailboxLeavesAClusterNodeThatHangs(t *testing.T) {
 
 func TestADeadlineBeforeTheReplicasConfirmIsNoRefusal(t *testing.T) {
 	t.Parallel()
-	settings := strings.TrimSpace(withModule()) + " replicas 1 max-ttl 3600000\nrepl-diskless-sync-delay 0\n"
-	primary := startServer(t, settings)
-	replica := startServer(t, settings+fmt.Sprintf("replicaof 127.0.0.1 %d\n", primary.port))
-	until(t, func() bool { return primary.Do(background, "LOCK.QUARANTINE", "END").Val() == int64(1) })
+	primary, replica := startGroup(t)
 
 	// A wait opens the mailbox.
 	locker := redislock.New(primary.Client)

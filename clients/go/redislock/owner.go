@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 )
@@ -31,6 +32,24 @@ func newOwner(metadata string) string {
 		owner += " " + metadata
 	}
 	return owner
+}
+
+// ownerFormat matches the owners of all clients of redislock: host/process/program/random, and the label after a space.
+var ownerFormat = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?s)^([^/ ]+)/(\d{1,10})/[^/ ]+/[^/ ]{16,}(?: (.*))?$`)
+})
+
+// holderOf returns what an owner tells about its holder. An owner in another format tells nothing.
+func holderOf(owner string) Holder {
+	parts := ownerFormat().FindStringSubmatch(owner)
+	if parts == nil {
+		return Holder{Owner: owner}
+	}
+
+	host, process, label := parts[1], parts[2], parts[3]
+	pid, _ := strconv.Atoi(process)
+
+	return Holder{Owner: owner, Label: label, Host: host, PID: pid}
 }
 
 func metadataOf(owner string) string {

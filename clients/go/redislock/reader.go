@@ -2,7 +2,6 @@ package redislock
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"time"
 
@@ -73,7 +72,7 @@ func (r *reader) readAll() error {
 		r.setTrouble(err)
 
 		if err == nil {
-			if r.home.isClosed() {
+			if r.home.isClosed(r.alive) {
 				// A waiter could not release what it was granted.
 				return errClientClosed
 			}
@@ -127,7 +126,7 @@ func (r *reader) next(limit time.Duration, args ...any) (batch, error) {
 		sentAt:   result.sentAt,
 	}
 	if read.name == "" {
-		return batch{}, fmt.Errorf("redislock: unexpected reply to LOCK.NEXT: %v", result.value)
+		return batch{}, unexpected(result.value)
 	}
 
 	return read, nil
@@ -150,7 +149,9 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 		// The lease counts from when the read arrived at the server, which was after it was sent.
 		lease := time.Duration(element[int64](fields, 4)) * time.Millisecond
 
-		return id, outcome{fence: element[int64](fields, 2), validUntil: readSentAt + validity(lease)}
+		if fence := element[int64](fields, 2); fence > 0 {
+			return id, outcome{fence: fence, validUntil: readSentAt + validity(lease)}
+		}
 	case "refused":
 		return id, outcome{err: ErrNotObtained}
 	case "error":
@@ -168,16 +169,7 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 		return id, outcome{err: err, mayRemain: codeOf(err) == "REPLACED"}
 	}
 
-	return id, outcome{err: fmt.Errorf("redislock: unexpected outcome: %v", entry), mayRemain: true}
-}
-
-// element returns the zero value if there is no such element of that type.
-func element[T any](list []any, index int) (value T) {
-	if index < len(list) {
-		value, _ = list[index].(T)
-	}
-
-	return value
+	return id, outcome{err: unexpected(entry), mayRemain: true}
 }
 
 // judge notes if an error means that this server has no mailboxes for us.
@@ -186,10 +178,7 @@ func (r *reader) judge(err error) error {
 		return err
 	}
 
-	if before := r.home.noMailboxUntil.Swap(int64(now() + recheckTime)); before == 0 {
-		r.client.reporter.warn("each waiter needs a connection of its own: "+
-			"upgrade the module to 0.3.0, and give the user the right +lock.next", "error", err)
-	}
+	r.home.noteNoMailbox()
 
 	return errNoMailboxes
 }

@@ -16,7 +16,7 @@ func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	first := c.newCall(holderLane)
 	first.countsTimeAtGate = true
 
-	_, err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(ctx).number()
+	err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(ctx).released(len(c.keys))
 	if !transient(err) && !c.isPartlyOverwritten(err) {
 		c.repeatRelease(ctx, time.Second)
 		return err
@@ -55,11 +55,11 @@ func (c *claim) withdraw(ctx context.Context, inFlight *call) {
 }
 
 func (c *claim) finishRelease(ctx context.Context, release *call) error {
-	_, err := release.wait(ctx).number()
+	err := release.wait(ctx).released(len(c.keys))
 
 	if c.isPartlyOverwritten(err) {
 		for _, key := range c.keys {
-			if err := c.askAboutKey(ctx, "LOCK.RELEASE", key, c.owner, "ALL"); transient(err) {
+			if err := c.releaseKey(ctx, key); transient(err) {
 				return err
 			}
 		}
@@ -80,7 +80,7 @@ func (c *claim) releaseOnce(ctx context.Context) error {
 func (c *claim) withdrawOnce(ctx context.Context) error {
 	if c.isMulti() {
 		// LOCK.MRELEASE ends no wait. This does, with any of the keys.
-		if err := c.askAboutKey(ctx, "LOCK.RELEASE", c.keys[0], c.owner, "ALL"); transient(err) {
+		if err := c.releaseKey(ctx, c.keys[0]); transient(err) {
 			return err
 		}
 	}
@@ -118,6 +118,10 @@ func (c *claim) repeatRelease(ctx context.Context, pause time.Duration) {
 	}
 
 	time.AfterFunc(pause, func() {
+		if c.isClientClosed() {
+			return
+		}
+
 		c.repeatRelease(ctx, 2*pause)
 		_ = c.withdrawOnce(ctx)
 	})

@@ -13,7 +13,7 @@ func (c *claim) renewOnce(ctx context.Context) (grant, error) {
 	renewal := c.newRenewal(c.terms.TTL)
 	result := c.sendRenewal(ctx, renewal)
 
-	fence, err := result.number()
+	fence, err := result.token(len(c.keys))
 	if err != nil {
 		return grant{}, err
 	}
@@ -32,16 +32,22 @@ func (c *claim) renewToLock(ctx context.Context) (*Lock, error) {
 }
 
 func (c *claim) takeOver(ctx context.Context) (*Lock, error) {
-	if !c.terms.Session {
-		return c.renewToLock(ctx)
-	}
+	// A session needs this renewal, too: it shows the key as the hooks of the program's client leave it.
+	var granted grant
+	err := c.client.link.patience(nil, 0).retry(ctx, func() (err error) {
+		granted, err = c.renewOnce(ctx)
+		return err
+	})
 
-	// The session needs the key as the hooks of the program's client leave it.
-	if _, err := c.renewOnce(ctx); err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case c.terms.Session:
+		// This is not repeated, because a binding that got no answer may still run.
+		return c.bindToSession(ctx)
 	}
 
-	return c.bindToSession(ctx)
+	return newLock(c, granted, nil)
 }
 
 // bindToSession renews a lease to its full ttl on the session's connection. Later renewals leave it bound.
@@ -59,7 +65,7 @@ func (c *claim) bindToSession(ctx context.Context) (lock *Lock, err error) {
 	}()
 
 	result := session.ask(ctx, append(c.renewCommand(c.serverKeys(), c.terms.TTL.Milliseconds()), "SESSION")...)
-	fence, err := result.number()
+	fence, err := result.token(len(c.keys))
 
 	switch {
 	case err == nil:
@@ -77,6 +83,27 @@ func (c *claim) bindToSession(ctx context.Context) (lock *Lock, err error) {
 // renew asks for a lease that ends ttl from now. isSure is false if we can't rely on all of that time, because a
 // renewal with a shorter ttl may still reach the server.
 func (l *Lock) renew(ctx context.Context, ttl time.Duration) (isSure bool, err error) {
+	isSure, err = l.sendRenewal(ctx, ttl)
+
+	// A quarantine refuses renewals, unless the holder can say that its lease has not ended. We can't say that of a
+	// session, or of an owner that another process may have released.
+	if codeOf(err) == "QUARANTINE" && !l.claim.terms.Session && !l.claim.isTakenOver {
+		refusal := err
+
+		if isSure, err = l.sendRenewal(ctx, ttl, "RECLAIM", l.fence); isUnknownOption(err) {
+			err = refusal
+		}
+	}
+
+	if err != nil && l.Err() == nil {
+		l.claim.client.reporter.warnSparingly("a renewal failed", "keys", l.claim.keys, "error", err)
+	}
+
+	return isSure, err
+}
+
+// sendRenewal sends nothing after a release or a loss, and its reply counts only if it arrives before the old deadline.
+func (l *Lock) sendRenewal(ctx context.Context, ttl time.Duration, options ...any) (isSure bool, err error) {
 	if err := l.Err(); err != nil {
 		return false, err
 	}
@@ -87,7 +114,7 @@ func (l *Lock) renew(ctx context.Context, ttl time.Duration) (isSure bool, err e
 
 	// The lease learns of the reply even if it comes after ctx has ended.
 	renewal.onReturn = func(result reply) {
-		_, err := result.number()
+		err := l.checkToken(result, len(l.claim.keys))
 
 		switch {
 		case saysNotHeld(err):
@@ -99,17 +126,24 @@ func (l *Lock) renew(ctx context.Context, ttl time.Duration) (isSure bool, err e
 		}
 	}
 
-	if _, err := l.claim.sendRenewal(ctx, renewal).number(); err != nil {
+	if err := l.checkToken(l.claim.sendRenewal(ctx, renewal, options...), len(l.claim.keys)); err != nil {
 		renewal.ttl.abandon()
-
-		if l.Err() == nil {
-			l.claim.client.reporter.warnSparingly("a renewal failed", "keys", l.claim.keys, "error", err)
-		}
 
 		return false, err
 	}
 
 	return <-sureTTL >= ttl, nil
+}
+
+// checkToken returns nil if a reply for so many keys says that the lock is held. A lower token belongs to an older lease
+// of this owner, so the server has lost ours.
+func (l *Lock) checkToken(result reply, keys int) error {
+	token, err := result.token(keys)
+	if err == nil && token < l.fence {
+		return redis.Nil
+	}
+
+	return err
 }
 
 // renewUntil keeps the promise of a Refresh while a renewal with a shorter ttl may still reach the server. That one
@@ -122,11 +156,11 @@ func (l *Lock) renewUntil(end time.Duration, refresh int64) {
 
 	time.AfterFunc(left/3, func() {
 		ttl := end - now()
-		if l.refreshes.Load() != refresh || ttl < shortestTTL {
+		if l.refreshes.Load() != refresh || ttl < shortestTTL || l.claim.isClientClosed() {
 			return
 		}
 
-		if isSure, _ := l.renew(context.Background(), ttl); !isSure {
+		if isSure, _ := l.renew(l.claim.background, ttl); !isSure {
 			l.renewUntil(end, refresh)
 		}
 	})
@@ -134,7 +168,8 @@ func (l *Lock) renewUntil(end time.Duration, refresh int64) {
 
 // keepRenewing does not wait for a renewal before it sends the next one, since one connection may be silent.
 func (l *Lock) keepRenewing(first time.Duration) {
-	ctx, cancel := context.WithCancelCause(context.Background())
+	ctx, cancel := context.WithCancelCause(l.claim.background)
+	defer cancel(nil)
 	l.lease.onEnd(cancel)
 
 	ttl := l.claim.terms.TTL
@@ -148,7 +183,9 @@ func (l *Lock) keepRenewing(first time.Duration) {
 			next.Reset(ttl / 3)
 
 			go func() {
-				if _, err := l.renew(ctx, ttl); err != nil {
+				if l.claim.isClientClosed() {
+					cancel(redis.ErrClosed)
+				} else if _, err := l.renew(ctx, ttl); err != nil {
 					next.Reset(ttl / 10)
 				}
 			}()

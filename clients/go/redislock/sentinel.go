@@ -53,7 +53,7 @@ func (p *primaryProbe) find(ctx context.Context, home node, maxAge time.Duration
 	p.found = nil
 
 	options := home.client.Options()
-	if socket, err := options.Dialer(ctx, options.Network, options.Addr); err == nil {
+	if socket, err := home.dial(ctx, options.Network, options.Addr); err == nil {
 		p.found = peerOf(socket, p.probedAt)
 		_ = socket.Close()
 	}

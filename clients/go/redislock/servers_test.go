@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -142,11 +143,20 @@ func (s *server) awaitFree(t *testing.T, key string) {
 	until(t, func() bool { return s.Do(background, "LOCK.INFO", key).Err() == redis.Nil })
 }
 
+// waitersField finds the number in a printed map of RESP3, and in the flat array of Redis 6.2.
+var waitersField = regexp.MustCompile(`waiters[: ](\d+)`)
+
 func (s *server) awaitWaiters(t *testing.T, key string, count int) {
 	t.Helper()
+
+	// To list a long queue again and again would take the processor from those who are joining it.
 	until(t, func() bool {
-		waiters, err := s.Do(background, "LOCK.WAITERS", key).Slice()
-		return err == nil && len(waiters) == count
+		info, err := s.Do(background, "LOCK.INFO", key).Result()
+		if err != nil {
+			return err == redis.Nil && count == 0
+		}
+
+		return waitersField.FindStringSubmatch(fmt.Sprint(info))[1] == fmt.Sprint(count)
 	})
 }
 

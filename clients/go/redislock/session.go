@@ -120,7 +120,7 @@ func (s *session) run() {
 		case <-ping.C:
 			s.send([]sessionCommand{{args: []any{"PING"}, reply: make(chan reply, 1)}})
 
-			if s.home.isClosed() {
+			if s.home.isClosed(s.connection.alive) {
 				s.closeIfIdleFor(0)
 			}
 			s.closeIfIdleFor(idleTime)

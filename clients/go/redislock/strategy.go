@@ -3,6 +3,7 @@ package redislock
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -48,11 +49,25 @@ func LimitRetry(strategy RetryStrategy, count int) RetryStrategy {
 	}}
 }
 
-// patience is the time for which one request may wait.
+// retryTime is for how long a call is repeated after transient errors, even if it does not wait for a lock.
+const retryTime = 5 * time.Second
+
+// patience is the time for which one call may wait.
 type patience struct {
-	// The strategy, if there is one, may move the end.
+	// The wait for other holders lasts until end. The strategy, if there is one, may move that.
 	strategy RetryStrategy
 	end      time.Duration
+	// The wait for the server lasts at least until retryEnd.
+	retryEnd  time.Duration
+	hasFailed bool
+	isCluster bool
+}
+
+// patience is for a call that begins now.
+func (l *link) patience(strategy RetryStrategy, wait time.Duration) *patience {
+	began := now()
+
+	return &patience{strategy: strategy, end: began + wait, retryEnd: began + retryTime, isCluster: l.cluster != nil}
 }
 
 // left returns how long to wait before the next look. Zero means that the time is over.
@@ -69,10 +84,31 @@ func (p *patience) left() time.Duration {
 
 // pause waits before the next try after err, or says that there is none.
 func (p *patience) pause(ctx context.Context, err error, tries int) bool {
-	left := p.left()
+	// The time for retries counts from the first error, since a burst may have used it up at the gate. A silent server has
+	// had its time, unless a cluster may have a successor for it.
+	if p.end < p.retryEnd && !p.hasFailed && (p.isCluster || !timedOut(err)) {
+		p.retryEnd = now() + retryTime
+	}
+	p.hasFailed = true
+
+	left := max(p.left(), p.retryEnd-now())
 	backOff(ctx, tries, left)
-	// Even a request that does not wait gets a second try if the pool gave it a broken connection.
-	return left > 0 || tries == 0 && !answered(err) && !timedOut(err)
+
+	return left > 0
+}
+
+// retry calls attempt until its error is not transient, or the time is over.
+func (p *patience) retry(ctx context.Context, attempt func() error) error {
+	for tries := 0; ; tries++ {
+		err := attempt()
+		if !transient(err) || ctx.Err() != nil || !p.pause(ctx, err, tries) {
+			return err
+		}
+
+		if ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", err, ctx.Err())
+		}
+	}
 }
 
 // serverTimeout returns the argument of WAIT.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // confirmationTime is more than a server waits for its replicas to confirm a grant.
@@ -26,7 +24,7 @@ func (a *acquisition) wait(ctx context.Context) (grant, error) {
 		return grant{}, err
 	}
 
-	return a.waitInMailbox(ctx, box)
+	return a.askWithMailbox(ctx, box, true)
 }
 
 // readyMailbox returns a mailbox if the request can be queued at once, which saves the round trip for a refusal.
@@ -51,9 +49,14 @@ func (a *acquisition) readyMailbox(ctx context.Context) *mailbox {
 	return nil
 }
 
-func (a *acquisition) waitInMailbox(ctx context.Context, box *mailbox) (grant, error) {
+// askWithMailbox sends a request whose outcome may come through the mailbox. Unless it waits, that is a confirmation.
+func (a *acquisition) askWithMailbox(ctx context.Context, box *mailbox, waits bool) (grant, error) {
+	if a.arrival == 0 {
+		a.arrival = arrivals.Add(1)
+	}
+
 	// The ticket comes first, since the outcome may arrive before the reply to the request.
-	ticket, err := box.expect(a.claim)
+	ticket, err := box.expect(a.claim, a.arrival)
 	if err != nil {
 		return grant{}, err
 	}
@@ -61,11 +64,20 @@ func (a *acquisition) waitInMailbox(ctx context.Context, box *mailbox) (grant, e
 	mayBeQueued := false
 	defer func() { a.takeTurn(box.forget(ticket, mayBeQueued)) }()
 
-	ttl := min(a.firstTTL(), longestWaitTTL)
-	granted, err := a.request(ctx, ttl, "WAIT", a.patience.serverTimeout(), "VIA", box.name, ticket.id)
+	ttl := a.firstTTL()
+	options := []any{"VIA", box.name, ticket.id}
+	outcomePatience := &patience{}
+
+	if waits {
+		ttl = min(ttl, longestWaitTTL)
+		options = append([]any{"WAIT", a.patience.serverTimeout()}, options...)
+		outcomePatience = a.patience
+	}
+
+	granted, err := a.request(ctx, a.newCall(requestLane), ttl, options...)
 	mayBeQueued = err == errPending || a.mayRemain && !answered(err) && err != ErrNotObtained
 
-	if codeOf(err) == "NOMAILBOX" || codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option") {
+	if codeOf(err) == "NOMAILBOX" || isUnknownOption(err) {
 		// The request went to a server that does not have this mailbox, or has a module without mailboxes.
 		box.wasNotFound()
 		return grant{}, errMoved
@@ -74,10 +86,13 @@ func (a *acquisition) waitInMailbox(ctx context.Context, box *mailbox) (grant, e
 		return granted, err
 	}
 
-	a.failures = 0
+	if waits {
+		a.status = ErrNotObtained
+		a.failures = 0
+	}
 	a.passTurn()
 
-	result, err := await(ctx, &a.patience, ticket.outcome, answerTime)
+	result, err := await(ctx, outcomePatience, ticket.outcome, answerTime)
 	if err != nil || result.mayRemain {
 		a.mayRemain = true
 	}
@@ -123,6 +138,11 @@ func (a *acquisition) takeTurn(next *turn) {
 func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant, error) {
 	a.passTurn()
 
+	if !home.hasWarnedOfFallback.Swap(true) {
+		a.client.reporter.warn("each waiter needs a connection of its own: " +
+			"upgrade the module to 0.3.0, and give the user the right +lock.next")
+	}
+
 	// Closing the connection ends the wait in the server.
 	connection := connect(ctx, home, nil)
 	defer connection.close(errConnectionClosed)
@@ -137,7 +157,7 @@ func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant
 	replies := make(chan reply, 1)
 	go func() { replies <- connection.ask(args...) }()
 
-	result, err := await(ctx, &a.patience, replies, answerTime)
+	result, err := await(ctx, a.patience, replies, answerTime)
 	if err != nil || !answered(result.err) {
 		a.mayRemain = true
 	}
@@ -146,7 +166,8 @@ func (a *acquisition) waitOnOwnConnection(ctx context.Context, home node) (grant
 	}
 
 	// The lease began at some time during the wait, so the grant has to be renewed.
-	_, err = grantIn(result)
+	_, err = result.grant(len(a.keys))
+	a.mayRemain = a.mayRemain || errors.Is(err, errUnexpectedReply)
 
 	return grant{}, err
 }

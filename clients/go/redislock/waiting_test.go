@@ -237,6 +237,60 @@ func TestWaitersKeepTheirOrderWhenTheirMailboxIsLost(t *testing.T) {
 	}
 }
 
+func TestWaitersKeepTheirOrderWhenTheyAreInterruptedTwice(t *testing.T) {
+	const count = 6
+
+	s, locker := setUp(t)
+	obtain(t, locker, "k", nil)
+
+	// While this is set, only the first half of the waiters gets back into the queue.
+	var isLimited atomic.Bool
+	var refusals atomic.Int64
+	client := s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if isLimited.Load() && strings.Contains(cmd.String(), " second half ") {
+			refusals.Add(1)
+			return serverError("LOADING the data set")
+		}
+
+		return next(ctx, cmd)
+	})
+
+	var outcomes []<-chan error
+	for i := range count {
+		opt := &redislock.Options{Wait: redislock.Forever, Label: []string{"first half", "second half"}[2*i/count]}
+		outcomes = append(outcomes, visit(t.Context(), redislock.New(client), "k", opt))
+		s.awaitWaiters(t, "k", i+1)
+	}
+	before := s.queue("k")
+
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	ok(t, err)
+	defer func() { _ = silent.Close() }()
+
+	interrupt := func() {
+		ok(t, s.ConfigResetStat(background).Err())
+		ok(t, s.Do(background, "REPLICAOF", "127.0.0.1", silent.Addr().(*net.TCPAddr).Port).Err())
+		until(t, func() bool { return s.info("Errorstats", "errorstat_READONLY") != "" })
+		ok(t, s.Do(background, "REPLICAOF", "NO", "ONE").Err())
+	}
+
+	isLimited.Store(true)
+	interrupt()
+	until(t, func() bool { return refusals.Load() > 0 })
+
+	interrupt()
+	s.awaitWaiters(t, "k", count/2)
+	isLimited.Store(false)
+
+	s.awaitWaiters(t, "k", count)
+	equal(t, slices.Equal(s.queue("k"), before), true)
+
+	ok(t, s.Do(background, "LOCK.BREAK", "k").Err())
+	for _, outcome := range outcomes {
+		ok(t, receive(t, outcome))
+	}
+}
+
 func TestAnExhaustedPoolIsNoRefusalAndEndsNoWait(t *testing.T) {
 	s, direct := setUp(t)
 	holder := obtain(t, direct, "k", nil)

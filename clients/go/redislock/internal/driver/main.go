@@ -62,6 +62,14 @@ func prepare(id, verb string, words []string) func() string {
 		closing := programs[words[0]]
 
 		return func() string { return answer(errors.Join(closing.locker.Close(), closing.client.Close())) }
+	case "get":
+		client := programs[words[0]].client
+
+		return func() string { return get(client, words[1]) }
+	case "holders":
+		locker := programs[words[0]].locker
+
+		return func() string { return firstHolder(locker, words[1]) }
 	case "acquire":
 		locker := programs[words[0]].locker
 		ctx, cancel := context.WithCancel(context.Background())
@@ -74,6 +82,9 @@ func prepare(id, verb string, words []string) func() string {
 	}
 
 	r := requests[words[0]]
+	if r == nil {
+		return func() string { return "error unknown order or lock" }
+	}
 
 	return func() string { return answer(r.obey(verb, words[1:])) }
 }
@@ -88,6 +99,39 @@ func newClient(address, kind string) redis.UniversalClient {
 	}
 
 	return redis.NewClient(&redis.Options{Addr: address})
+}
+
+func get(client redis.UniversalClient, key string) string {
+	if err := client.Get(context.Background(), key).Err(); !errors.Is(err, redis.Nil) {
+		return answer(err)
+	}
+
+	return "ok"
+}
+
+func firstHolder(locker *redislock.Client, key string) string {
+	holders, err := locker.Holders(context.Background(), key)
+	if err != nil {
+		return answer(err)
+	}
+	if len(holders) == 0 {
+		return "free"
+	}
+
+	first := holders[0]
+
+	return fmt.Sprint("held ", orDash(first.Fence), " ", orDash(first.Host), " ", orDash(first.PID), " ",
+		first.Age.Milliseconds(), " ", first.TTL.Milliseconds(), " ", orDash(first.Label))
+}
+
+// orDash stands for a value that is absent.
+func orDash[T comparable](value T) string {
+	var absent T
+	if value == absent {
+		return "-"
+	}
+
+	return fmt.Sprint(value)
 }
 
 // parseRequest reads KEY TTL WAIT [OPTION ...].
@@ -105,6 +149,8 @@ func parseRequest(words []string) *request {
 			r.options.Shared = true
 		case "limit":
 			r.options.Limit, _ = strconv.Atoi(value)
+		case "label":
+			r.options.Label = value
 		case "also":
 			r.keys = append(r.keys, value)
 		}

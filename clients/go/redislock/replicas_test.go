@@ -1,0 +1,216 @@
+package redislock_test
+
+// Bursts and quarantines on a server with the setting replicas.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"redislock"
+)
+
+func withReplicas() string {
+	return strings.TrimSpace(withModule()) + " replicas 1 max-ttl 3600000\nrepl-diskless-sync-delay 0\n"
+}
+
+func startReplica(t *testing.T, primary *server) *server {
+	return startServer(t, withReplicas()+fmt.Sprintf("replicaof 127.0.0.1 %d\n", primary.port))
+}
+
+func startGroup(t *testing.T) (primary, replica *server) {
+	primary = startServer(t, withReplicas())
+	replica = startReplica(t, primary)
+	until(t, func() bool { return primary.Do(background, "LOCK.QUARANTINE", "END").Val() == int64(1) })
+
+	return primary, replica
+}
+
+// counting returns a client that counts the commands for which counts is true, when they have returned.
+func (s *server) counting(t *testing.T, counts func(command string) bool) (*redis.Client, *atomic.Int64) {
+	var count atomic.Int64
+
+	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, PoolSize: 20}))
+	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		err := next(ctx, cmd)
+		if counts(cmd.String()) {
+			count.Add(1)
+		}
+
+		return err
+	}))
+
+	return client, &count
+}
+
+// burst takes so many free keys at once.
+func burst(t *testing.T, locker *redislock.Client, prefix string, size int, opt *redislock.Options) {
+	t.Helper()
+	outcomes := make(chan error, size)
+
+	for i := range size {
+		go func() {
+			_, err := locker.Obtain(background, fmt.Sprint(prefix, i), time.Hour, opt)
+			outcomes <- err
+		}()
+	}
+
+	for range size {
+		ok(t, receive(t, outcomes))
+	}
+}
+
+func TestABurstSharesItsConfirmations(t *testing.T) {
+	const size = 200
+
+	t.Parallel()
+	primary, _ := startGroup(t)
+	obtain(t, redislock.New(primary.Client), "lone", waiting)
+	equal(t, primary.privateConnections(), 0)
+
+	for name, opt := range map[string]*redislock.Options{"try": nil, "wait": waiting} {
+		var blocked, plain atomic.Int64
+		confirmed, confirm := context.WithCancel(t.Context())
+		defer confirm()
+
+		// Two requests block their connections during the whole burst, as if the replica were very far away.
+		client := primary.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			switch command := cmd.String(); {
+			case strings.HasPrefix(command, "LOCK.REENTER blocked"):
+				blocked.Add(1)
+				<-confirmed.Done()
+			case strings.HasPrefix(command, "LOCK.REENTER") && !strings.Contains(command, " VIA "):
+				plain.Add(1)
+			}
+
+			return next(ctx, cmd)
+		})
+		locker := redislock.New(client)
+
+		first := visit(background, locker, "blocked first "+name, waiting)
+		second := visit(background, locker, "blocked second "+name, waiting)
+		until(t, func() bool { return blocked.Load() >= 2 })
+
+		burst(t, locker, name, size, opt)
+		confirm()
+		ok(t, errors.Join(receive(t, first), receive(t, second)))
+
+		if plain.Load() > size/4 {
+			t.Fatalf("%d requests have blocked a connection", plain.Load())
+		}
+	}
+}
+
+func TestABurstNeedsNoMailboxWithoutTheSettingAndNoRightForOne(t *testing.T) {
+	s, locker := setUp(t)
+	burst(t, locker, "k", 200, nil)
+	equal(t, s.calls("lock.next"), 0)
+
+	primary, _ := startGroup(t)
+	ok(t, primary.Do(background, "ACL", "SETUSER", "default", "-lock.next").Err())
+
+	locker, log := logged(primary)
+	burst(t, locker, "k", 200, nil)
+	ok(t, locker.Close())
+	equal(t, log.count("+lock.next"), 0)
+}
+
+func TestOnlyLeasesThatAreKnownToRunAreReclaimed(t *testing.T) {
+	t.Parallel()
+	primary, replica := startGroup(t)
+	client, reclaims := primary.counting(t, func(command string) bool { return strings.Contains(command, "RECLAIM") })
+	locker := redislock.New(client)
+
+	one := obtain(t, locker, "one", waiting)
+	two, err := locker.ObtainMulti(background, []string{"a", "b"}, time.Hour, waiting)
+	ok(t, err)
+	session := obtain(t, locker, "session", &redislock.Options{Wait: time.Hour, Session: true})
+	taken, err := locker.TakeOver(background, "taken", obtain(t, locker, "taken", waiting).Token(), time.Hour, nil)
+	ok(t, err)
+
+	// A primary that has lost its only replica may have lost grants.
+	ok(t, replica.process.Kill())
+	startReplica(t, primary)
+	until(t, func() bool {
+		return strings.HasPrefix(fmt.Sprint(primary.Do(background, "LOCK.RENEW", "free", "x", 1).Err()), "QUARANTINE")
+	})
+
+	refusals := make(chan error)
+	for _, lock := range []*redislock.Lock{session, taken} {
+		go func() { refusals <- lock.Refresh(background, time.Hour, nil) }()
+	}
+	says(t, receive(t, refusals), "QUARANTINE")
+	says(t, receive(t, refusals), "QUARANTINE")
+	equal(t, reclaims.Load(), 0)
+
+	for _, lock := range []*redislock.Lock{one, two} {
+		ok(t, lock.Refresh(background, 10*time.Minute, nil))
+		equal(t, primary.PTTL(background, lock.Key()).Val() <= 10*time.Minute, true)
+	}
+	for _, lock := range []*redislock.Lock{one, two, session, taken} {
+		ok(t, lock.Release(background))
+	}
+}
+
+// serverError is an error reply that a hook puts in place of the real one.
+type serverError string
+
+func (e serverError) Error() string { return string(e) }
+
+func (serverError) RedisError() {}
+
+func TestAnOlderModuleAndAReleaseAllowNoReclaim(t *testing.T) {
+	s, _ := setUp(t)
+
+	var reclaims atomic.Int64
+	var onRenewal atomic.Pointer[func()]
+	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr}))
+	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if strings.Contains(cmd.String(), "RECLAIM") {
+			reclaims.Add(1)
+			return serverError("ERR unknown option 'RECLAIM'")
+		}
+		if cmd.Name() != "lock.renew" {
+			return next(ctx, cmd)
+		}
+
+		action := onRenewal.Swap(nil)
+		if action == nil {
+			return next(ctx, cmd)
+		}
+		(*action)()
+
+		return serverError("QUARANTINE this server may have lost grants")
+	}))
+	lock := obtain(t, redislock.New(client), "k", nil)
+
+	nothing := func() {}
+	onRenewal.Store(&nothing)
+	ok(t, lock.Refresh(background, time.Hour, nil))
+	equal(t, reclaims.Load(), 1)
+
+	release := func() { _ = lock.Release(background) }
+	onRenewal.Store(&release)
+	equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
+	equal(t, reclaims.Load(), 1)
+}
+
+func TestARenewalThatReturnsALowerTokenIsALoss(t *testing.T) {
+	s, locker := setUp(t)
+	first := obtain(t, locker, "k", nil)
+	older := s.Dump(background, "k").Val()
+
+	ok(t, s.Do(background, "LOCK.FENCE", "k", first.Token(), first.Fence()+1).Err())
+	lock, err := locker.TakeOver(background, "k", first.Token(), time.Hour, nil)
+	ok(t, err)
+	ok(t, lock.Refresh(background, time.Hour, nil))
+
+	ok(t, s.RestoreReplace(background, "k", 0, older).Err())
+	equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
+	equal(t, s.holds("k"), true)
+}
