@@ -110,7 +110,7 @@ final class Engine implements Link.Observer {
     }
 
     private void noticeClosedClient() {
-        if (!clientClosed.get() && link.driver().isClosed() && !clientClosed.getAndSet(true)) {
+        if (!clientClosed.get() && link.isClientClosed() && !clientClosed.getAndSet(true)) {
             waits.forEach(abort -> abort.accept(LockException.clientClosed()));
         }
     }

@@ -364,7 +364,8 @@ public final class Lease implements AutoCloseable {
         check();
 
         try {
-            return engine.link.sendOnce(claim.key(), Use.SESSION, new Command(words, Command.ANSWER_TIME));
+            var guard = new Command(words, Command.ANSWER_TIME);
+            return engine.link.call(claim.key(), Use.SESSION, guard, error -> !guard.wasWritten());
         } catch (LockException error) {
             if (error.code().equals("NOTHELD")) {
                 loseInServer(NOT_HELD);

@@ -7,6 +7,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
@@ -77,21 +78,34 @@ final class Link {
         return target.driver();
     }
 
-    boolean isClientDisposed() {
-        return driver().isDisposed();
+    boolean isClientClosed() {
+        return isClient(Driver::isClosed);
     }
 
-    /** Sends a command that is safe to repeat, and whose second word is its key. It outlasts a short outage. */
+    boolean isClientDisposed() {
+        return isClient(Driver::isDisposed);
+    }
+
+    /** The program may have closed the client of the last command because it has a new one. */
+    private boolean isClient(Predicate<Driver> state) {
+        try {
+            return state.test(driver()) && state.test(drivers.get());
+        } catch (RuntimeException unusable) {
+            // The next command reports that.
+            return false;
+        }
+    }
+
+    /** Sends a command that is safe to repeat, and whose second word is its key. */
     @Nullable
     Object ask(String... words) {
-        return Tasks.join(Retries.briefly(() -> send(words[1], Use.COMMON, Command.of(words))))
-                .value();
+        return call(words[1], Use.COMMON, Command.of(words), error -> true);
     }
 
-    /** Sends a command that must not run twice. It outlasts a short outage only if that precedes the write. */
+    /** Blocks for the reply. In a short outage, the command is repeated after the errors that {@code isSafe} allows. */
     @Nullable
-    Object sendOnce(String key, Use use, Command command) {
-        var reply = Retries.repeat(Retries.SHORT_OUTAGE, error -> !command.wasWritten(), () -> send(key, use, command));
+    Object call(String key, Use use, Command command, Predicate<LockException> isSafe) {
+        var reply = Retries.repeat(Retries.SHORT_OUTAGE, isSafe, () -> send(key, use, command));
         return Tasks.join(reply).value();
     }
 

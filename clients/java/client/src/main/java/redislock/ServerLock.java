@@ -359,7 +359,10 @@ public final class ServerLock implements Lock {
         List<Lease> local = holds.leasesOfKey(key);
 
         // A second LOCK.BREAK would remove the next holder.
-        boolean removed = Replies.count(engine.link.sendOnce(key, Use.COMMON, Command.of("LOCK.BREAK", key))) > 0;
+        var command = Command.of("LOCK.BREAK", key);
+        Object ended = engine.link.call(key, Use.COMMON, command, error -> !command.mayHaveRun(error));
+
+        boolean removed = Replies.count(ended) > 0;
         local.forEach(ServerLock::takeAway);
         return removed;
     }

@@ -4,10 +4,12 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
 import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
@@ -88,7 +90,13 @@ class ShortOutageTest extends Fixture {
     void aGuardedWriteThatWasNeverWrittenIsSentOnce() throws Exception {
         // Guarded writes have a connection of their own. This is the first, so it finds none that is just ending.
         Lease lease = far.acquire("k");
-        assertEquals(1L, inAnOutage(() -> lease.guarded("INCR", "count")));
+        Callable<Object> write = () -> lease.guarded("INCR", "count");
+
+        if (server.says("INFO server", "redis_version:6.")) {
+            assertSays(ExecutionException.class, "needs Redis 7.0", () -> inAnOutage(write));
+        } else {
+            assertEquals(1L, inAnOutage(write));
+        }
         assertEquals(1, proxy.countRequests("LOCK.GUARD"));
     }
 }

@@ -9,6 +9,8 @@ import static redislock.tests.Support.until;
 import io.lettuce.core.RedisClient;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -55,6 +57,19 @@ class ShutdownTest extends Fixture {
 
         until(() -> !lease.isHeld());
         assertSays(LockLostException.class, "lease ended without a renewal", lease::check);
+    }
+
+    @Test
+    void aClientThatIsReplacedEndsNoRenewal() throws Exception {
+        var current = new AtomicReference<>(client());
+        Supplier<AutoCloseable> clients = current::get;
+        AutoCloseable next = keep(client());
+        Lease lease = keep(Locks.of(clients)).acquire("k", locks.options().ttl(Duration.ofSeconds(9)));
+
+        current.getAndSet(next).close();
+        server.call("CONFIG RESETSTAT");
+        until(() -> server.says("INFO commandstats", "lock.renew") || !lease.isHeld());
+        lease.close();
     }
 
     @Test
