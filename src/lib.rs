@@ -30,10 +30,10 @@ use ffi::string::Argv;
 use ffi::{Ctx, config, data_type, events, info};
 use server::settings;
 
-/// Rust allocates through the server, so that INFO MEMORY and `maxmemory` count it. Unit tests have no server.
+/// Unit tests have no server.
 #[cfg(not(test))]
 #[global_allocator]
-static ALLOCATOR: redis_module::alloc::RedisAlloc = redis_module::alloc::RedisAlloc;
+static ALLOCATOR: ffi::allocator::Allocator = ffi::allocator::Allocator;
 
 ffi::load::entry_point!(crate::load);
 

@@ -9,6 +9,8 @@
 //! Read `context.rs` first, which has the calls to the server, and then `callbacks.rs`, which has the calls from it. In
 //! SAFETY comments, a context or reply is *living* while the server has not freed it.
 
+#[cfg(not(test))]
+pub(crate) mod allocator;
 pub(crate) mod api;
 pub(crate) mod blocked;
 pub(crate) mod callbacks;

@@ -38,6 +38,15 @@ def test_a_lock_is_handed_off_and_expires(tmp_path: Path) -> None:
         assert server.call("LOCK.ACQUIRE", "k", "cleo", LONG, "WAIT", 0) > bens.result()
 
 
+def test_hash_tables_work_with_the_servers_allocator(tmp_path: Path) -> None:
+    """A server with musl's malloc aligns its blocks to 8 bytes only, and hash tables need 16."""
+    keys = [f"key {number}" for number in range(300)]
+
+    with serve(SERVER, tmp_path, LOAD) as server:
+        assert server.call("LOCK.MACQUIRE", len(keys), *keys, "anna", LONG)
+        assert server.call("EXISTS", *keys) == len(keys)
+
+
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_locks_survive_a_crash(tmp_path: Path, preamble: str) -> None:
     settings = [*LOAD, "--appendonly", "yes", "--appendfsync", "always", "--aof-use-rdb-preamble", preamble]
