@@ -11,10 +11,10 @@ use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
 use redis::sentinel::SentinelClient;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError};
+use redislock_redlock::Error;
 
 pub(crate) use self::access::{Access, Login};
 use self::query::Query;
-use crate::error::Error;
 
 const SENTINEL_SCHEMES: [&str; 2] = ["redis-sentinel://", "rediss-sentinel://"];
 const CLUSTER_SCHEMES: [&str; 2] = ["redis-cluster://", "rediss-cluster://"];

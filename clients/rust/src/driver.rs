@@ -12,6 +12,7 @@ use std::task::{Poll, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
 use redis::{Cmd, Value};
+use redislock_redlock::{Id, Moment, Vote};
 use rustc_hash::FxHashMap;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
@@ -19,15 +20,14 @@ use tokio::task::{JoinHandle, coop::unconstrained};
 use tokio::time::{sleep, timeout};
 
 use crate::address::{Address, Place};
-use crate::clock::Moment;
+use crate::clock;
 use crate::engine::Engine;
-use crate::engine::context::{Id, Outcome};
+use crate::engine::context::Outcome;
 use crate::engine::links::{Io, Opening};
 use crate::engine::lock::{Input, Lock};
 use crate::engine::report::Report;
 use crate::net::{self, Dial, Opened, Wire, cluster, sentinel::Primary};
 use crate::reporter::{self, Reporter};
-use crate::votes::Vote;
 
 /// A handle to the engine. When the last one is dropped, the thread finishes the releases, and ends.
 #[derive(Clone)]
@@ -112,7 +112,7 @@ impl std::ops::Deref for Driver {
 impl Core {
     /// The clock is read under the mutex, so that no later step has an earlier time, and revives a lease.
     pub(crate) fn look<T>(&self, lock: Id, look: impl FnOnce(&Lock, Moment) -> T) -> T {
-        look(self.state().engine.lock(lock), Moment::now())
+        look(self.state().engine.lock(lock), clock::now())
     }
 
     /// Gives the engine an input whose outcome nobody waits for.
@@ -196,7 +196,7 @@ impl Core {
 
     fn step<T>(self: &Arc<Self>, is_awaited: bool, input: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
-        state.engine.cx.now = Moment::now();
+        state.engine.cx.now = clock::now();
         if self.addresses.len() > 1 {
             state.engine.cx.wall = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64);
         }
@@ -227,8 +227,8 @@ impl Core {
                     let connect = self.clone().connect(id, opening);
                     state.tasks.insert(id, self.thread.spawn(connect));
                 }
-                (Io::Write(key, question), Some(wire)) => {
-                    wire.send(key, question.into_commands());
+                (Io::Write(key, message), Some(wire)) => {
+                    wire.send(key, message.commands());
                     written.push(id);
                 }
                 _ => {

@@ -2,10 +2,11 @@
 //!
 //! Calls, replies and the time come in. Work for the network and the outcomes of calls go out. The driver connects the
 //! engine to real sockets, and the simulation connects the same engine to a simulated world.
+//!
+//! The crate `redislock-redlock` decides on rounds, votes and fences. The engine adds callers, nested holds and sessions
+//! ([`lock`]), and chooses the connections ([`links`]).
 
-pub(crate) mod acquisition;
 pub(crate) mod context;
-pub(crate) mod lease;
 pub(crate) mod links;
 pub(crate) mod lock;
 pub(crate) mod report;
@@ -17,25 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Cmd;
+use redislock_redlock::{
+    Answer, Ask, Error, Id, Identity, Moment, OwnerId, Question, Terms, Votes, Wait,
+};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use self::context::{Answer, Context, Id, Outcome, Question};
+use self::context::{Context, Outcome};
 use self::links::{Answered, Event, Links};
 use self::lock::{Input, Lock};
-use crate::clock::Moment;
-use crate::error::Error;
-use crate::owner::Owner;
-use crate::terms::{Ask, Terms, Wait};
-use crate::votes::{Vote, Votes};
+use crate::commands::{Errand, vote};
 
 /// How long a key counts as contended.
 const CONTENTION: Duration = Duration::from_secs(5);
 
 /// How often the connections of sessions are used. A server's shortest `timeout` for idle connections is a second.
 const KEEP_SESSIONS: Duration = Duration::from_millis(500);
-
-/// What a server says of itself: its port and its `run_id`.
-pub(crate) type Identity = (u16, String);
 
 pub(crate) struct Engine {
     pub(crate) cx: Context,
@@ -46,12 +43,11 @@ pub(crate) struct Engine {
     locks: FxHashMap<Id, (Moment, Box<Lock>)>,
     agenda: BTreeSet<(Moment, Id)>,
     /// The locks of given owners, by owner and key.
-    given: BTreeSet<(Owner, Vec<u8>, Id)>,
+    given: BTreeSet<(OwnerId, Vec<u8>, Id)>,
     /// The locks of generated owners that were granted. The program may give such an owner to another request.
-    generated: FxHashMap<Owner, Id>,
+    generated: FxHashMap<OwnerId, Id>,
     /// Stray requests, by the time of their next release: for which lock, and after which pause.
     repeats: BTreeMap<(Moment, Id), (Id, Duration, Question)>,
-    identities: Vec<Option<Identity>>,
     /// Until when a key counts as contended, by its hash. Keys that share a slot cost a round trip, never correctness.
     contended: [Moment; 256],
     ping_at: Moment,
@@ -59,10 +55,10 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn new(cx: Context, max_waits: usize) -> Self {
-        let (links, identities) = (Links::new(cx.names.len(), max_waits), vec![None; cx.names.len()]);
+        let links = Links::new(cx.names.len(), max_waits);
         let (closing, locks, agenda, given, generated, repeats) = Default::default();
         let (contended, ping_at) = ([Moment::default(); 256], Moment::NEVER);
-        Self { cx, links, closing, locks, agenda, given, generated, repeats, identities, contended, ping_at }
+        Self { cx, links, closing, locks, agenda, given, generated, repeats, contended, ping_at }
     }
 
     /// A lock is there for as long as it has a hold.
@@ -75,7 +71,7 @@ impl Engine {
         let id = if terms.own { call } else { self.join(&terms).unwrap_or(call) };
         let mut queues = Vec::new();
         if terms.own {
-            terms.owner = Owner::random_at(&self.cx.origin, &terms.label);
+            terms.owner = self.cx.new_owner(&terms.label);
             queues = self.queues_to_join_at_once(&terms);
         } else if id == call {
             self.given.extend(terms.keys.iter().map(|key| (terms.owner.clone(), key.clone(), id)));
@@ -103,14 +99,14 @@ impl Engine {
         id
     }
 
-    /// The nodes that are in reach, if others wanted this lock lately. See [`acquisition::Acquisition::start`].
+    /// The nodes that are in reach, if others wanted this lock lately. See [`redislock_redlock::Acquisition::start`].
     fn queues_to_join_at_once(&self, terms: &Terms) -> Vec<usize> {
         if terms.wait == Wait::Try || self.contended[slot(terms)] <= self.cx.now {
             return Vec::new();
         }
 
         let is_in_reach = |node: &usize| self.links.trouble(*node, terms, &self.cx).is_none();
-        let nodes: Vec<usize> = self.cx.order.iter().copied().filter(is_in_reach).collect();
+        let nodes: Vec<usize> = self.cx.order().iter().copied().filter(is_in_reach).collect();
         // A request that blocks costs a connection, even if the lock is free. Over several nodes that is the lesser evil:
         // a first round would take the other nodes away from the waiter that the first one has just granted.
         let would_only_block = self.cx.names.len() == 1 && !self.links.has_mailbox(0, terms, &self.cx);
@@ -149,7 +145,7 @@ impl Engine {
         }
 
         let locks = self.locks_of_given_owner(terms);
-        // What a lapse releases must be sent before the new request.
+        // What an expiry releases must be sent before the new request.
         locks.iter().for_each(|id| self.step(*id, Input::Time));
         // A reentrant request also waits for a first hold that is under way. Otherwise both would be hold 1.
         let fits = |lock: &Lock| lock.is_held() || terms.nth.is_some() && lock.is_in_use();
@@ -200,7 +196,8 @@ impl Engine {
     /// Sends a caller's own commands to a node.
     pub(crate) fn send(&mut self, call: Id, node: usize, slot: Option<u16>, commands: Vec<Cmd>) -> Id {
         let question = self.cx.question(node, Arc::default(), Ask::Other);
-        self.links.submit(call, Question { commands: Some(commands.into()), slot, ..question }, &mut self.cx);
+        let errand = Errand::Commands { commands: commands.into(), slot };
+        self.links.submit_errand(call, question, errand, &mut self.cx);
         call
     }
 
@@ -257,15 +254,8 @@ impl Engine {
 
     /// A connection is open. `identity` names its server, if there are several nodes and the connection carries votes.
     pub(crate) fn opened(&mut self, connection: Id, node: usize, identity: Option<Identity>) {
-        if identity.is_some() {
-            // It would vote twice, and two clients could each find a majority.
-            if self.identities.iter().enumerate().any(|(other, known)| other != node && *known == identity) {
-                let why = Vote::Rejected("is the same server as another node: its vote counts once".into());
-                return self.links.close(connection, &why, &mut self.cx);
-            }
-            // This order is the same for all clients, however they spell the nodes.
-            self.identities[node] = identity;
-            self.cx.order.sort_by_key(|node| (&self.identities[*node], *node));
+        if let Some(Err(why)) = identity.map(|identity| self.cx.identify(node, identity)) {
+            return self.links.close(connection, &why, &mut self.cx);
         }
         self.links.opened(connection, &mut self.cx);
     }
@@ -335,14 +325,14 @@ impl Engine {
     fn answered(&mut self, Answered { asker, question, replies, sent, lease_start }: Answered) {
         let Question { node, serial, terms, ask, asked, .. } = question;
         match ask {
-            Ask::Other => self.cx.outcomes.push((asker, Outcome::Replies(replies))),
+            Ask::Other if asker != 0 => self.cx.outcomes.push((asker, Outcome::Replies(replies))),
             // The server keeps the connection for a while longer.
             Ask::Ping if asker == 0 && replies.is_ok() => {
                 self.sessions().into_iter().for_each(|id| self.step(id, Input::Time));
             }
             _ if asker == 0 => {}
             _ => {
-                let vote = replies.map_or_else(|why| why, |replies| terms.vote(ask, replies));
+                let vote = replies.map_or_else(|why| why, |replies| vote(&terms, ask, &replies));
                 self.step(asker, Input::Answer(ask, Answer { node, serial, asked, vote, sent, lease_start }));
             }
         }

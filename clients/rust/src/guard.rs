@@ -7,16 +7,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use redis::Value;
+use redislock_redlock::{Error, Id, LossReason, Vote, Votes, millis};
 
-use crate::clock::millis;
+use crate::commands::{self, refusal};
 use crate::driver::Driver;
-use crate::engine::context::{Id, Outcome};
+use crate::engine::context::Outcome;
 use crate::engine::links::cluster::slot_of;
 use crate::engine::lock::{Input, Lock};
-use crate::error::{Error, LossReason};
 use crate::owner::Owner;
-use crate::terms::refusal;
-use crate::votes::{Vote, Votes};
 
 /// A held lock, or one hold of it.
 ///
@@ -90,7 +88,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn owner(&self) -> Owner {
-        self.driver.look(self.lock, |lock, _| lock.terms.owner.clone())
+        self.driver.look(self.lock, |lock, _| Owner(lock.terms.owner.clone()))
     }
 
     /// How long the lock may still be relied on, by this machine's clock: what is left of the lease, counted from
@@ -371,7 +369,7 @@ impl Guard {
             return Err(Error::Configuration(why.into()));
         };
         let guarded = |command: C| {
-            let guard = terms.command("LOCK.GUARD", "");
+            let guard = commands::command(&terms, "LOCK.GUARD", "");
             command.into_iter().fold(guard, |mut guard, part| guard.arg(part.as_ref()).take())
         };
         let commands = commands.into_iter().map(guarded).collect();

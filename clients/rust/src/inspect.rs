@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use redis::{Cmd, FromRedisValue, ParsingError, Value, cmd};
+use redislock_redlock::{Error, Vote, Votes};
 
-use crate::error::Error;
 use crate::locker::Locker;
 use crate::owner::{Owner, Parts};
 use crate::server::Server;
-use crate::votes::{Vote, Votes};
 
 /// The state of one lock at one node.
 #[derive(Clone, Debug, PartialEq, Eq)]

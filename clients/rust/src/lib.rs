@@ -130,10 +130,10 @@ mod address;
 pub mod blocking;
 #[allow(unexpected_cfgs, reason = "`--cfg redislock_steady_clock` tests what other systems have")]
 mod clock;
+mod commands;
 mod driver;
 mod endpoint;
 mod engine;
-mod error;
 mod guard;
 mod inspect;
 mod locker;
@@ -145,21 +145,19 @@ mod request;
 mod server;
 #[cfg(test)]
 mod simulation;
-mod terms;
-mod votes;
 
 pub use address::node_urls;
 pub use endpoint::Endpoint;
-pub use error::{Error, LossReason};
 pub use guard::Guard;
 pub use inspect::{HolderInfo, LockInfo, WaiterInfo};
 pub use locker::{Locker, LockerBuilder};
 pub use owner::Owner;
 /// The `redis` crate in the version that this one takes clients of, and gives replies of.
 pub use redis;
+#[doc(inline)]
+pub use redislock_redlock::{Error, LossReason, Vote, Votes};
 pub use request::LockRequest;
 pub use server::Server;
-pub use votes::{Vote, Votes};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::SentinelClient;
+use redislock_redlock::{Error, MAX_MILLIS, Terms};
 
 use crate::address::{Access, Address, Login, node_urls};
-use crate::clock::MAX_MILLIS;
 use crate::driver::Driver;
 use crate::engine::{Engine, context::Context};
-use crate::error::Error;
 use crate::guard::Guard;
 use crate::origin::{origin, readable};
 use crate::request::LockRequest;
-use crate::terms::Terms;
 
 /// Takes locks on one node, or on a majority of several.
 ///
@@ -416,8 +414,9 @@ impl LockerBuilder {
         let (node_timeout, connect_timeout) =
             (self.node_timeout.min(longest), self.connect_timeout.min(longest));
         let names = nodes.iter().map(|node| node.name.clone()).collect();
-        let cx = Context::new(names, node_timeout, origin(self.program.as_deref()), rand::make_rng());
-        let mut engine = Engine::new(cx, self.max_waits);
+        let origin = origin(self.program.as_deref());
+        let coordinator = redislock_redlock::Context::new(names, node_timeout, origin, rand::random());
+        let mut engine = Engine::new(Context::new(coordinator), self.max_waits);
         for node in (0..nodes.len()).filter(|node| nodes[*node].is_cluster()) {
             engine.links.make_cluster(node);
         }

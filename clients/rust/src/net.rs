@@ -14,12 +14,11 @@ use futures_util::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, ErrorKind, InfoDict, ProtocolVersion};
 use redis::{RedisError, RedisResult, ServerError, Value, cmd};
+use redislock_redlock::{Identity, Vote};
 
 use crate::address::kept_alive;
-use crate::engine::Identity;
+use crate::commands::refusal;
 use crate::engine::links::Key;
-use crate::terms::refusal;
-use crate::votes::Vote;
 
 /// One connection. No function blocks, and any thread may call them.
 pub(crate) trait Wire: Send {

@@ -1,9 +1,9 @@
 //! Who holds a lock.
 
 use std::fmt;
-use std::sync::Arc;
 
-use crate::error::Error;
+use redislock_redlock::{Error, OwnerId, generated_owner};
+
 use crate::origin::origin;
 
 /// The longest owner that the server takes, in bytes.
@@ -15,7 +15,7 @@ const MAX_BYTES: usize = 512;
 /// no late message of an earlier hold fits a newer one. Give one where a task takes several locks (deadlock detection
 /// then sees that they belong together), or takes one again while it holds it.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Owner(Arc<[u8]>);
+pub struct Owner(pub(crate) OwnerId);
 
 impl Owner {
     /// An owner that says where it is, and is like no other: host, process, program, and 128 random bits, as in
@@ -28,20 +28,7 @@ impl Owner {
     /// assert!(Owner::random().to_string().contains(&format!("/{}/", std::process::id())));
     /// ```
     pub fn random() -> Self {
-        Self::random_at(&origin(None), "")
-    }
-
-    pub(crate) fn random_at(origin: &str, label: &str) -> Self {
-        let bits: u128 = rand::random();
-        let digits: [u8; 32] =
-            std::array::from_fn(|at| b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16]);
-        let separator = if label.is_empty() { "" } else { " " };
-        Self([origin.as_bytes(), b"/", &digits, separator.as_bytes(), label.as_bytes()].concat().into())
-    }
-
-    /// Stands in until an owner is generated.
-    pub(crate) fn nobody() -> Self {
-        Self(Arc::default())
+        Self(generated_owner(&origin(None), rand::random(), ""))
     }
 
     /// An owner of your own making: any 1 to 512 bytes.

@@ -3,16 +3,17 @@
 use std::fmt;
 use std::time::Duration;
 
+use redislock_redlock::{
+    Error, LossReason, MAX_MILLIS, Mode, Moment, Replicas, Terms, Wait, millis, validity,
+};
 use tracing::{Instrument, debug_span};
 
-use crate::clock::{MAX_MILLIS, Moment, millis};
+use crate::clock;
 use crate::driver::Driver;
-use crate::engine::{Engine, context::Outcome, lease::validity};
-use crate::error::{Error, LossReason};
+use crate::engine::{Engine, context::Outcome};
 use crate::guard::Guard;
 use crate::owner::Owner;
 use crate::reporter::contained;
-use crate::terms::{Mode, Replicas, Terms, Wait};
 
 /// The longest label, in bytes.
 const MAX_LABEL: usize = 256;
@@ -68,7 +69,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub fn owner(mut self, owner: &Owner) -> Self {
-        (self.terms.owner, self.terms.own) = (owner.clone(), false);
+        (self.terms.owner, self.terms.own) = (owner.0.clone(), false);
         self
     }
 
@@ -346,7 +347,7 @@ impl LockRequest {
         if self.terms.own {
             return Err(Error::Configuration("a lock is taken over from an owner".into()));
         }
-        match self.take(Terms { takes_over: true, ..self.checked(Wait::Try)? }, Moment::now()).await {
+        match self.take(Terms { takes_over: true, ..self.checked(Wait::Try)? }, clock::now()).await {
             Err(Error::Refused { votes }) => Err(Error::Lost(LossReason::Taken { votes })),
             outcome => outcome,
         }
@@ -359,10 +360,10 @@ impl LockRequest {
             return Err(Error::TooSlow { ttl: terms.ttl, spent: Duration::ZERO });
         }
         let span = debug_span!("redislock.acquire", key = terms.name(), ttl = ?terms.ttl);
-        let began = Moment::now();
+        let began = clock::now();
         let outcome = self.take(terms, began).instrument(span).await;
         let label = outcome_label(&outcome);
-        let spent = Moment::now().since(began).as_secs_f64();
+        let spent = clock::now().since(began).as_secs_f64();
         contained(|| {
             metrics::counter!("redislock_acquisitions_total", "outcome" => label).increment(1);
             metrics::histogram!("redislock_acquire_seconds", "outcome" => label).record(spent);
@@ -374,7 +375,7 @@ impl LockRequest {
         loop {
             let (mut lock, mut call, mut rest) = (0, 0, terms.clone());
             if let Wait::UpTo(limit) = &mut rest.wait {
-                *limit = limit.saturating_sub(Moment::now().since(began));
+                *limit = limit.saturating_sub(clock::now().since(began));
             }
             let start = |engine: &mut Engine, id| {
                 (lock, call) = (engine.acquire(id, rest), id);
@@ -386,7 +387,7 @@ impl LockRequest {
                 // This future was not polled for a whole lease.
                 (Some(LossReason::Lapsed), _) if terms.wait != Wait::Try => {}
                 (Some(LossReason::Lapsed), ttl) => {
-                    return Err(Error::TooSlow { ttl, spent: Moment::now().since(began) });
+                    return Err(Error::TooSlow { ttl, spent: clock::now().since(began) });
                 }
                 // Of nested holds the longer ttl counts.
                 (_, ttl) if ttl < terms.ttl => return guard.renew_for(terms.ttl).await.map(|_| guard),

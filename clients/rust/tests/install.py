@@ -32,14 +32,21 @@ def cargo(folder: Path, *arguments: str | Path) -> str:
 
 
 def unpacked_package(folder: Path) -> Path:
-    """Makes the package that a registry would get, and unpacks it in this folder."""
-    cargo(ROOT, "package", "--package", "redislock-client", "--no-verify", "--allow-dirty")
+    """Makes the packages that a registry would get, unpacks them in this folder, and returns that of the client."""
+    # The coordinator is in no registry here, so cargo is told where it is.
+    patch = "patch.crates-io.redislock-redlock.path = {}"
+    in_checkout = patch.format(json.dumps(str(ROOT / "crates/redlock")))
 
     packages = json.loads(cargo(ROOT, "metadata", "--no-deps", "--format-version", "1"))["packages"]
     version = next(package["version"] for package in packages if package["name"] == "redislock-client")
-    with tarfile.open(BUILD / f"package/redislock-client-{version}.crate") as package:
-        package.extractall(folder)
 
+    for name in ("redislock-redlock", "redislock-client"):
+        cargo(ROOT, "--config", in_checkout, "package", "--package", name, "--no-verify", "--allow-dirty")
+        with tarfile.open(BUILD / f"package/{name}-{version}.crate") as package:
+            package.extractall(folder)
+
+    (folder / ".cargo").mkdir()
+    (folder / ".cargo/config.toml").write_text(patch.format(json.dumps(f"redislock-redlock-{version}")))
     return folder / f"redislock-client-{version}"
 
 
@@ -64,14 +71,17 @@ async def main() -> None:
 
     async with start(server) as port:
         with tempfile.TemporaryDirectory() as name:
-            folder = Path(name)
+            folders = {kind: Path(name, kind) for kind in ("package", "git")}
+            for folder in folders.values():
+                folder.mkdir()
+
             sources: dict[str, list[str | Path]] = {
-                "package": ["--path", unpacked_package(folder)],
+                "package": ["--path", unpacked_package(folders["package"])],
                 "git": ["--git", ROOT.as_uri()],
             }
 
             for kind, source in sources.items():
-                printed = run_first_lock(folder / f"from-{kind}", source, port)
+                printed = run_first_lock(folders[kind] / f"from-{kind}", source, port)
                 assert re.fullmatch(r"writing with fence \d+\n", printed), printed
                 assert await ask(port, "DBSIZE") == 0, "the lock was not released"
                 print(f"from {kind}: {printed}", end="")

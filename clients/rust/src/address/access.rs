@@ -3,9 +3,9 @@
 use std::fmt;
 
 use redis::ConnectionInfo;
+use redislock_redlock::Error;
 
 use super::{Address, Place, Seeds, Sentinels};
-use crate::error::Error;
 
 #[derive(Clone, Default)]
 pub(crate) struct Access {

@@ -2,9 +2,9 @@
 
 use percent_encoding::percent_decode_str;
 use redis::ConnectionInfo;
+use redislock_redlock::Error;
 
 use super::wrong;
-use crate::error::Error;
 
 /// Parts of names by which other clients are tuned. They change neither the lock nor its protection, and programs share
 /// their URLs with such clients.

@@ -23,17 +23,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
+use redislock_redlock::{Ask, Id, Moment, OwnerId, Question, Vote};
 use rustc_hash::FxHashMap;
 
 use self::cluster::{Cluster, Endpoint};
 use self::health::Health;
 use self::mailbox::Mailbox;
 use self::sessions::Sessions;
-use super::context::{Context, Id, Question};
-use crate::clock::Moment;
-use crate::owner::Owner;
-use crate::terms::{Ask, refusal};
-use crate::votes::Vote;
+use super::context::Context;
+use crate::commands::{Errand, Message, Via, refusal};
 
 /// How long a silent connection is kept while a new one is silent, too. A server that resumes answers in order.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -50,7 +48,7 @@ pub(crate) struct Key {
 /// What the network has to do for a connection.
 pub(crate) enum Io {
     Open(Opening),
-    Write(Key, Question),
+    Write(Key, Message),
     Close,
 }
 
@@ -93,6 +91,11 @@ pub(crate) struct Answered {
 
 struct Request {
     question: Question,
+    errand: Option<Errand>,
+    /// The mailbox that it names.
+    via: Option<Via>,
+    /// Whether a cluster has redirected it with `ASK`.
+    follows_ask: bool,
     deadline: Moment,
     /// The server that it was last routed to.
     server: usize,
@@ -149,7 +152,7 @@ struct Leaving {
 struct Node {
     /// Whether any connection was ever made. Otherwise there is nothing to release.
     was_reached: bool,
-    leaving: FxHashMap<Owner, Leaving>,
+    leaving: FxHashMap<OwnerId, Leaving>,
     cluster: Option<Cluster>,
     sessions: Sessions,
 }
@@ -179,6 +182,9 @@ impl Request {
             deadline: now.after(question.limit),
             server: question.node,
             question,
+            errand: None,
+            via: None,
+            follows_ask: false,
             target: None,
             on: 0,
             is_told: false,
@@ -186,6 +192,16 @@ impl Request {
             lease_start: None,
             redirects: 0,
             earlier_replies: Vec::new(),
+        }
+    }
+
+    fn message(&self) -> Message {
+        let Self { question, errand, via, follows_ask, .. } = self;
+        Message {
+            question: question.clone(),
+            errand: errand.clone(),
+            via: via.clone(),
+            follows_ask: *follows_ask,
         }
     }
 }
@@ -233,10 +249,18 @@ impl Links {
         }
     }
 
-    /// Sends a request of the locker's own to one server.
-    fn ask_server(&mut self, server: usize, ask: Ask, cx: &mut Context) {
+    /// Sends a caller's own commands.
+    pub(crate) fn submit_errand(&mut self, asker: Id, question: Question, errand: Errand, cx: &mut Context) {
+        let request = Request { errand: Some(errand), ..Request::new(question, cx.now) };
+        let key = self.register(asker, request, cx);
+        self.route(key, cx);
+    }
+
+    /// Sends a request of the locker's own to one server: an errand, or else a ping.
+    fn ask_server(&mut self, server: usize, errand: Option<Errand>, cx: &mut Context) {
+        let ask = if errand.is_some() { Ask::Other } else { Ask::Ping };
         let question = cx.question(self.servers[server].node, Arc::default(), ask);
-        let request = Request { target: Some(server), ..Request::new(question, cx.now) };
+        let request = Request { errand, target: Some(server), ..Request::new(question, cx.now) };
         let key = self.register(0, request, cx);
         self.route(key, cx);
     }
@@ -278,9 +302,10 @@ impl Links {
 
         let Some(request) = self.requests.get(&key).filter(|request| request.on == id) else { return };
         let ask = request.question.ask;
-        let is_demoted = ask != Ask::Other && replies.iter().any(says_replica);
+        let is_demoted =
+            !matches!(request.errand, Some(Errand::Commands { .. })) && replies.iter().any(says_replica);
         if role == Role::Shared {
-            self.note_answer(server, ask, request.question.asked, &replies, cx);
+            self.note_answer(server, key, &replies, cx);
         }
         if let Some(replies) = self.follow_redirect(key, replies, cx) {
             self.take_replies(key, replies, cx);
@@ -295,8 +320,8 @@ impl Links {
     }
 
     fn take_replies(&mut self, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        let question = &self.requests[&key].question;
-        if question.via.is_some() {
+        let Request { question, via, .. } = &self.requests[&key];
+        if via.is_some() {
             return self.wait_replied(key, replies, cx);
         }
 
@@ -305,7 +330,7 @@ impl Links {
         let server = self.requests[&key].server;
         self.finish(key, Ok(replies), cx);
         if let Some(question) = stray {
-            self.went_astray(key.asker, server, question, cx);
+            self.went_astray(key.asker, server, question, false, cx);
         }
     }
 
@@ -325,7 +350,8 @@ impl Links {
             let Some(request) = self.requests.get_mut(&key) else { continue };
             request.on = 0;
             request.target = None;
-            request.question.follows_ask = false;
+            request.follows_ask = false;
+            let used_mailbox = request.via.is_some();
             let question = request.question.clone();
 
             if question.ask.gives_back() && cx.now.since(question.asked) < question.terms.ttl {
@@ -337,21 +363,28 @@ impl Links {
                 self.finish(key, Err(why.clone()), cx);
             }
             if is_open {
-                strays.push((key.asker, question));
+                strays.push((key.asker, question, used_mailbox));
             }
         }
 
-        for (asker, question) in strays {
-            self.went_astray(asker, server, question, cx);
+        for (asker, question, used_mailbox) in strays {
+            self.went_astray(asker, server, question, used_mailbox, cx);
         }
         self.serve_crowd(cx);
     }
 
     /// The request may still take effect, or a release has not.
-    fn went_astray(&mut self, asker: Id, server: usize, question: Question, cx: &mut Context) {
+    fn went_astray(
+        &mut self,
+        asker: Id,
+        server: usize,
+        question: Question,
+        used_mailbox: bool,
+        cx: &mut Context,
+    ) {
         self.note_late_binding(&question, cx);
         // A generated owner is released again later. A given one can't be, so its wait has to end with the mailbox.
-        if !question.terms.own && (question.via.is_some() || question.ends_wait) {
+        if !question.terms.own && (used_mailbox || question.ends_wait) {
             self.replace_mailbox(server, cx);
         }
         self.events.push_back(Event::Stray(asker, question));
@@ -541,7 +574,7 @@ impl Links {
 
         if connection.is_open {
             request.sent += 1;
-            self.io.push((id, Io::Write(key, request.question.clone())));
+            self.io.push((id, Io::Write(key, request.message())));
         }
     }
 
@@ -578,14 +611,16 @@ impl Links {
     fn finish(&mut self, key: Key, replies: Result<Vec<Value>, Vote>, cx: &mut Context) {
         let has_failed = replies.is_err();
         self.tell(key, replies);
-        let Some(Request { question, on, server, .. }) = self.requests.remove(&key) else { return };
+        let Some(Request { question, errand, on, server, .. }) = self.requests.remove(&key) else { return };
         self.dequeue(key, on);
 
-        match question.ask {
-            Ask::Queue { .. } => self.servers[server].mailbox.forget(key, cx.now),
-            Ask::IdleLimit if has_failed => self.nodes[question.node].sessions.doubt_idle_limit(),
-            Ask::Slots => self.send_what_awaited_slots(question.node, cx),
-            Ask::Release | Ask::Downgrade => self.release_ended(&question, cx),
+        match (question.ask, errand) {
+            (Ask::Queue { .. }, _) => self.servers[server].mailbox.forget(key, cx.now),
+            (Ask::Release | Ask::Downgrade, _) => self.release_ended(&question, cx),
+            (_, Some(Errand::IdleLimit)) if has_failed => {
+                self.nodes[question.node].sessions.doubt_idle_limit()
+            }
+            (_, Some(Errand::Slots)) => self.send_what_awaited_slots(question.node, cx),
             _ => {}
         }
     }

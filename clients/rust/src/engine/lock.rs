@@ -6,14 +6,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquisition::{Acquisition, At, Standing, Step, WRONG_HOLD, Won};
-use super::context::{Answer, Context, Id, Outcome};
-use super::lease::Lease;
+use redislock_redlock::{
+    Acquisition, Answer, Ask, At, Error, HolderRound, Id, Lease, LossReason, Mode, Moment, Standing, Step,
+    Terms, Vote, Wait, Won,
+};
+
+use super::context::{Context, Outcome};
 use super::report::Report;
-use crate::clock::Moment;
-use crate::error::{Error, LossReason};
-use crate::terms::{Ask, Mode, Terms, Wait};
-use crate::votes::{Vote, Votes};
 
 /// What can happen to a lock. Each `Id` names a call, which gets one [`Outcome`].
 pub(crate) enum Input {
@@ -44,16 +43,14 @@ pub(crate) enum Input {
     Time,
 }
 
-/// A holder's question to all nodes.
+/// A renewal, a downgrade or a release that is under way.
 struct Round {
     ask: Ask,
-    /// Who waits for the verdict; `None` once there is one.
+    /// Who waits for the result; `None` once there is one.
     call: Option<Id>,
-    started: Moment,
     /// The fence of the lock when the round began.
     fence: u64,
-    awaited: Vec<Id>,
-    votes: Votes,
+    voting: HolderRound,
 }
 
 /// What is known of the lock at one node.
@@ -61,7 +58,7 @@ struct Round {
 struct Place {
     may_hold: bool,
     /// When the request was made that the node last granted over the present connection.
-    tied: Option<Moment>,
+    bound: Option<Moment>,
     /// A writer's owner may be a reader there: the node has missed an upgrade, or the release of an earlier lock. A
     /// renewal does not tell the mode, so the node has no vote until it grants the request with this serial.
     doubt: Option<Id>,
@@ -124,16 +121,18 @@ impl Lock {
             Input::Answer(ask, answer) => self.answered(ask, answer, cx),
             Input::Close => self.close(cx),
             Input::Waiting(serial, vote) => {
-                if let Some((_, acquisition)) = &mut self.asking {
-                    acquisition.note_waiting(serial, vote, cx);
-                }
+                let note = |acquisition: &mut Acquisition, _: &mut Context| {
+                    acquisition.note_waiting(serial, vote);
+                    None
+                };
+                self.advance(note, cx);
             }
             Input::Failover => {
                 self.is_unconfirmed = true;
                 self.lease.renew_at = self.lease.renew_at.min(cx.now);
             }
-            Input::Disconnected(node) => self.places[node].tied = None,
-            Input::Time => self.advance(Acquisition::woken, cx),
+            Input::Disconnected(node) => self.places[node].bound = None,
+            Input::Time => self.advance(|acquisition, cx| acquisition.woken(cx), cx),
         }
         if self.terms.session && self.is_held() {
             self.check_session(cx);
@@ -146,14 +145,14 @@ impl Lock {
     pub(crate) fn wake_at(&self) -> Moment {
         let asking = self.asking.iter().map(|(_, acquisition)| acquisition.wake_at());
         let end = self.lease.valid_until.min(self.session_ends.unwrap_or(Moment::NEVER));
-        let lapse = self.is_held().then_some(end);
-        asking.chain(lapse).chain(self.next.iter().map(|next| next.2)).fold(self.renew_at(), Moment::min)
+        let expiry = self.is_held().then_some(end);
+        asking.chain(expiry).chain(self.next.iter().map(|next| next.2)).fold(self.renew_at(), Moment::min)
     }
 
     /// Why the lock is lost, if it is. The clock decides, whether or not a step has noticed it.
     pub(crate) fn loss(&self, now: Moment) -> Option<LossReason> {
         let silence = || self.session_ends.filter(|end| *end <= now).map(|_| LossReason::SessionEnded);
-        self.lost.clone().or_else(|| self.lease.lapse(now)).or_else(silence)
+        self.lost.clone().or_else(|| self.lease.expiry(now)).or_else(silence)
     }
 
     pub(crate) fn validity(&self, now: Moment) -> Duration {
@@ -192,7 +191,7 @@ impl Lock {
     /// not count: it would end the lease too early.
     fn is_bound(&self, node: usize) -> bool {
         let place = &self.places[node];
-        place.tied >= Some(self.lease.began) && place.doubt.is_none()
+        place.bound >= Some(self.lease.began) && place.doubt.is_none()
     }
 
     /// A session lasts while it is bound at a majority, and their servers surely keep the connections.
@@ -279,6 +278,9 @@ impl Lock {
     fn advance(&mut self, step: impl FnOnce(&mut Acquisition, &mut Context) -> Step, cx: &mut Context) {
         let Some((_, acquisition)) = &mut self.asking else { return };
         let step = step(acquisition, cx);
+        if let Some(votes) = acquisition.outage_to_report.take() {
+            cx.report_outage(&acquisition.terms, votes);
+        }
         self.met_others = step.is_some() && acquisition.met_others;
         if self.holds == 0 {
             // It may have a new owner.
@@ -326,7 +328,9 @@ impl Lock {
             (self.fence, Arc::make_mut(&mut self.terms).mode) = (won.fence, Mode::Exclusive);
             // A renewal that ran beside the upgrade may have counted a node that missed it.
             self.lease.cut(terms.ttl, won.started);
-            self.rounds.iter_mut().for_each(|round| round.started = round.started.min(won.started));
+            for round in &mut self.rounds {
+                round.voting.started = round.voting.started.min(won.started);
+            }
             // The next one wins such a node back.
             self.renewals.extend(nodes.iter().any(|node| node.at != At::Held).then_some((0, None)));
         }
@@ -427,75 +431,54 @@ impl Lock {
     }
 
     fn begin_round(&mut self, call: Id, terms: Arc<Terms>, ask: Ask, cx: &mut Context) {
-        // The first node comes last: its queue hands the lock off, and by then the others should be free.
-        let nodes = cx.order.clone().into_iter().rev();
-        let nodes = nodes.filter(|node| self.places[*node].may_hold || !ask.gives_back());
-        // SESSION goes only where it is needed: in a late renewal it would bind the lease to a broken connection.
-        let ask_at = |node| match ask {
-            Ask::Renew { ttl, .. } => Ask::Renew { ttl, binds: !self.is_bound(node), reclaim: None },
-            ask => ask,
+        let ask_at = |node: usize| match ask {
+            // SESSION goes only where it is needed: in a late renewal it would bind the lease to a broken connection.
+            Ask::Renew { ttl, .. } => Some(Ask::Renew { ttl, binds: !self.is_bound(node), reclaim: None }),
+            ask => self.places[node].may_hold.then_some(ask),
         };
-        let awaited = nodes.map(|node| cx.ask(node, &terms, ask_at(node))).collect();
-        let (fence, votes) = (self.fence, cx.no_votes());
-        self.rounds.push(Round { ask, call: Some(call), started: cx.now, fence, awaited, votes });
+
+        let voting = HolderRound::start(terms, ask_at, cx);
+        self.rounds.push(Round { ask, call: Some(call), fence: self.fence, voting });
     }
 
-    fn answered(&mut self, ask: Ask, answer: Answer, cx: &mut Context) {
+    fn answered(&mut self, ask: Ask, mut answer: Answer, cx: &mut Context) {
         let place = &mut self.places[answer.node];
         if let (Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { .. }, Vote::Granted(_)) =
             (ask, &answer.vote)
         {
             place.may_hold |= self.holds > 0;
             // A renewal without SESSION keeps a binding, but makes none.
-            if self.terms.binds(ask) || self.holds > 0 && place.tied.is_some() {
-                place.tied = Some(answer.asked);
+            if self.terms.binds(ask) || self.holds > 0 && place.bound.is_some() {
+                place.bound = Some(answer.asked);
             }
             place.doubt.take_if(|serial| *serial == answer.serial);
         }
-        let Some(index) = self.rounds.iter().position(|round| round.awaited.contains(&answer.serial)) else {
+
+        let Some(index) = self.rounds.iter().position(|round| round.voting.awaits(answer.serial)) else {
             return self.advance(|acquisition, cx| acquisition.answer(answer, cx), cx);
         };
         let mut round = self.rounds.swap_remove(index);
-        round.awaited.retain(|serial| *serial != answer.serial);
 
-        let is_lower = answer.vote.fence().is_some_and(|token| token < round.fence);
-        if is_lower && place.had_fence && !ask.gives_back() {
-            place.doubt = Some(0);
+        if let (Ask::Renew { .. }, Vote::Granted(token)) = (ask, &answer.vote) {
+            if *token < round.fence && place.had_fence {
+                place.doubt = Some(0);
+            }
+            if place.doubt.is_some() {
+                answer.vote = Vote::Refused;
+            }
         }
 
-        let is_quarantined = answer.vote.says("QUARANTINE");
-        let is_reclaim = matches!(ask, Ask::Renew { reclaim: Some(_), .. });
-        let vote = match answer.vote {
-            // The first copy of the release has probably arrived.
-            Vote::Refused if ask == Ask::Release && answer.sent > 1 => Vote::Granted(0),
-            // The node has lost a nested hold or its release. The last release ends whatever it counts.
-            vote if ask == Ask::Release && vote.says(WRONG_HOLD) => Vote::Granted(0),
-            Vote::Granted(_) if !ask.gives_back() && place.doubt.is_some() => Vote::Refused,
-            // Another value has replaced the lock.
-            vote if vote.says("WRONGTYPE") => Vote::Refused,
-            // The module is older than RECLAIM, so its answer to the plain renewal stands.
-            vote if is_reclaim && vote.says("ERR") => round.votes.get(answer.node).cloned().unwrap_or(vote),
-            vote => vote,
-        };
-        round.votes.set(answer.node, vote);
-
-        if let Ask::Renew { ttl, reclaim: None, .. } = ask
-            && is_quarantined
-            && self.may_reclaim()
+        let token = self.may_reclaim().then_some(self.fence);
+        if let Some(result) = round.voting.answer(ask, answer, token, cx)
+            && let Some(call) = round.call.take()
         {
-            let reclaim = Ask::Renew { ttl, binds: false, reclaim: Some(self.fence) };
-            round.awaited.push(cx.ask(answer.node, &self.terms, reclaim));
-            return self.rounds.push(round);
+            self.decide(call, ask, round.voting.started, result, cx);
         }
 
-        let is_decided = round.votes.are_won() || round.votes.are_blocked_by(|vote| vote.fence().is_none());
-        if let Some(call) = round.call.take_if(|_| is_decided || round.awaited.is_empty()) {
-            self.decide(call, ask, round.started, verdict(&round.votes), cx);
-        }
-        if !round.awaited.is_empty() {
+        if !round.voting.is_complete() {
             self.rounds.push(round);
-        } else if !ask.gives_back() && round.votes.are_won() && self.is_held() && self.can_nest() {
-            self.win_back(&round.votes, cx);
+        } else if !ask.gives_back() && self.is_held() && self.can_nest() {
+            self.win_back(round.voting.nodes_without_the_lease(), cx);
         }
     }
 
@@ -505,7 +488,7 @@ impl Lock {
     /// previous holder of a lock that was taken over may have released it.
     fn may_reclaim(&self) -> bool {
         let may_have_ended = self.terms.session || self.terms.takes_over || self.may_be_released;
-        self.places.len() == 1 && self.is_held() && !may_have_ended
+        self.is_held() && !may_have_ended
     }
 
     fn decide(&mut self, call: Id, ask: Ask, started: Moment, verdict: Result<(), Error>, cx: &mut Context) {
@@ -538,11 +521,10 @@ impl Lock {
         if self.is_unconfirmed { usual.min(Duration::from_secs(2)) } else { usual }
     }
 
-    /// A node that holds nothing while a majority has renewed has restarted without its memory, or was out of reach.
-    /// It is asked for the lock again, and told the fence. Otherwise the lock would end with the next such nodes.
-    fn win_back(&mut self, votes: &Votes, cx: &mut Context) {
-        for node in (0..self.places.len()).filter(|node| votes.get(*node) == Some(&Vote::Refused)) {
-            (self.places[node].may_hold, self.places[node].tied) = (true, None);
+    /// Asks these nodes for the lock again, and tells them its fence.
+    fn win_back(&mut self, nodes: Vec<usize>, cx: &mut Context) {
+        for node in nodes {
+            (self.places[node].may_hold, self.places[node].bound) = (true, None);
             self.places[node].had_fence = false;
             if self.places[node].doubt.is_some() {
                 cx.ask(node, &self.terms, Ask::Release);
@@ -554,18 +536,5 @@ impl Lock {
                 self.places[node].doubt = self.places[node].doubt.and(Some(serial));
             }
         }
-    }
-}
-
-/// What the answers to a holder come to.
-fn verdict(votes: &Votes) -> Result<(), Error> {
-    if votes.are_won() {
-        Ok(())
-    } else if votes.are_blocked_by(|vote| *vote == Vote::Refused) {
-        Err(Error::Lost(LossReason::Taken { votes: votes.clone() }))
-    } else if votes.are_blocked_by(|vote| matches!(vote, Vote::Rejected(_))) {
-        Err(Error::Rejected { votes: votes.clone() })
-    } else {
-        Err(Error::NoQuorum { votes: votes.clone() })
     }
 }

@@ -4,11 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
+use redislock_redlock::{Ask, Error, LossReason, Terms, Vote, Votes};
 use tracing::{debug, info, warn};
-
-use crate::error::{Error, LossReason};
-use crate::terms::{Ask, Terms};
-use crate::votes::{Vote, Votes};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Report {
@@ -38,11 +35,11 @@ impl Report {
         match self {
             Self::Granted => gauge!("redislock_held").increment(1),
             Self::Lost(terms, fence, reason) => {
-                counter!("redislock_lost_total", "reason" => reason.label()).increment(1);
-                warn!(key = terms.name(), owner = %terms.owner, fence, %reason, "lock lost");
+                counter!("redislock_lost_total", "reason" => label(&reason)).increment(1);
+                warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), fence, %reason, "lock lost");
             }
             Self::Ended(terms, held) => {
-                debug!(key = terms.name(), owner = %terms.owner, "lock no longer held");
+                debug!(key = terms.name(), owner = %terms.owner.escape_ascii(), "lock no longer held");
                 gauge!("redislock_held").decrement(1);
                 histogram!("redislock_held_seconds").record(held);
             }
@@ -57,7 +54,7 @@ impl Report {
             }
             Self::Verdict(..) => {}
             Self::NotRenewed(terms, error) => {
-                warn!(key = terms.name(), owner = %terms.owner, %error, "a renewal failed");
+                warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), %error, "a renewal failed");
             }
             Self::Outage(terms, votes) => warn!(key = terms.name(), %votes, "a request waits for a server"),
             Self::NoMailbox(node, cause) => warn!(
@@ -80,5 +77,14 @@ impl Report {
             Self::ConnectionLost(node, why) => debug!(node, %why, "connection lost"),
             Self::NoConnection(node, why) => warn!(node, %why, "no connection"),
         }
+    }
+}
+
+fn label(reason: &LossReason) -> &'static str {
+    match reason {
+        LossReason::Lapsed => "lapsed",
+        LossReason::MaxHold => "max_hold",
+        LossReason::SessionEnded => "session_ended",
+        _ => "taken",
     }
 }

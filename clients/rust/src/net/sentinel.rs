@@ -15,13 +15,13 @@ use redis::sentinel::SentinelClient;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionInfo, ErrorKind, PushInfo, PushKind, RedisResult, Value, cmd,
 };
+use redislock_redlock::Vote;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Bell, choose_cryptography, failure, prepared};
 use crate::address::{Sentinels, moved_to};
-use crate::votes::Vote;
 
 /// The Sentinel that leads a failover announces `+switch-master` only at its end, long after the promotion.
 const ANNOUNCEMENTS: [&str; 2] = ["+switch-master", "+promoted-slave"];

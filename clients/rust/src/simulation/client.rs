@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use redislock_redlock::{Id, Mode, Moment, Terms, Wait, millis};
 
 use super::node::{Nanos, nanos};
-use crate::clock::{Moment, millis};
 use crate::engine::Engine;
-use crate::engine::context::{Context, Id, Outcome};
+use crate::engine::context::{Context, Outcome};
 use crate::engine::lock::Input;
-use crate::owner::Owner;
-use crate::terms::{Mode, Terms, Wait};
-use crate::votes;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -55,11 +52,10 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(id: usize, nodes: usize, (rate, wall): (f64, u64), seed: u64, habit: Habit) -> Self {
-        let cx =
-            Context::new(votes::names(nodes), NODE_TIMEOUT, id.to_string(), SmallRng::seed_from_u64(!seed));
+        let cx = Context::new(super::context(nodes, NODE_TIMEOUT, id, !seed));
         let mut terms = Terms { keys: [b"k".to_vec()].into(), ..Terms::default() };
         if matches!(habit, Habit::Any) && id % 2 == 1 {
-            terms = Terms { owner: Owner::new(id.to_string()).unwrap(), own: false, ..terms };
+            terms = Terms { owner: id.to_string().as_bytes().into(), own: false, ..terms };
         }
         terms.session = matches!(habit, Habit::Any) && seed.is_multiple_of(3);
         Self {

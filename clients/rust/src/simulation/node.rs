@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use redis::{Arg, Cmd, Value};
+use redislock_redlock::{Ask, Id, Mode, Terms};
 
 use super::mailbox::{Letter, Mailbox, Via};
-use crate::engine::context::{Id, Question};
-use crate::terms::{Ask, Mode, Terms};
+use crate::commands::{Errand, Message, commands};
 
 /// Nanoseconds.
 pub(super) type Nanos = u64;
@@ -26,6 +26,7 @@ pub(super) struct Command {
     is_shared: bool,
     ties: bool,
     downgrades: bool,
+    reads_mailbox: bool,
     pub(super) via: Option<Via>,
 }
 
@@ -36,16 +37,17 @@ impl Command {
             _ => terms.ttl,
         };
         let sends = |word: &[u8]| {
-            terms.commands(ask, None).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
+            commands(terms, ask, None).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
         };
         let (ties, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
         let downgrades = ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades;
-        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades, via: None }
+        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades, reads_mailbox: false, via: None }
     }
 
-    pub(super) fn of(question: &Question) -> Self {
+    pub(super) fn of(Message { question, errand, via, .. }: &Message) -> Self {
         let mut command = Self::new(&question.terms, question.ask);
-        if let Some(via) = &question.via {
+        command.reads_mailbox = matches!(errand, Some(Errand::Read));
+        if let Some(via) = via {
             let mailbox =
                 String::from_utf8_lossy(&via.mailbox).parse().expect("a simulated server has named it");
             command.via = Some(Via { mailbox, number: via.number });
@@ -283,9 +285,11 @@ impl Node {
             return Some(Reply::Error("BUSY"));
         }
         match command.ask {
-            Ask::Read if self.is_old => return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'")),
-            Ask::Read => return self.read(now, sender, command.via),
-            Ask::IdleLimit => return Some(Reply::NoIdleLimit),
+            Ask::Other if command.reads_mailbox && self.is_old => {
+                return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'"));
+            }
+            Ask::Other if command.reads_mailbox => return self.read(now, sender, command.via),
+            Ask::Other => return Some(Reply::NoIdleLimit),
             Ask::Ping => {}
             // Whatever the reply is, it may show the grant.
             _ => self.holder(owner).into_iter().for_each(|mine| mine.unshown_in = None),

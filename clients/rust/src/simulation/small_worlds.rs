@@ -8,17 +8,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
+use redislock_redlock::{Acquisition, Answer, Ask, At, Context, Moment, Step, Terms, Vote, Wait, validity};
 
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
-use crate::clock::Moment;
-use crate::engine::acquisition::{Acquisition, At, Step};
-use crate::engine::context::{Answer, Context};
-use crate::engine::lease::validity;
-use crate::owner::Owner;
-use crate::terms::{Ask, Terms, Wait};
-use crate::votes::{self, Vote};
+use crate::commands::vote;
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_millis(100);
@@ -83,12 +76,7 @@ impl World {
         };
         for client in 0..2 {
             let terms = Arc::new(Terms { ttl: TTL, wait: Wait::Unlimited, ..Terms::default() });
-            let mut cx = Context::new(
-                votes::names(NODES),
-                TIMEOUT,
-                String::new(),
-                SmallRng::seed_from_u64(client as u64),
-            );
+            let mut cx = super::context(NODES, TIMEOUT, client, client as u64);
             cx.wall = 1_000_000;
             let machine = Acquisition::start(terms, if contended { &[0, 1, 2] } else { &[] }, &mut cx);
             this.clients[client].phase = Phase::Acquiring(Box::new((machine, cx)));
@@ -136,7 +124,7 @@ impl World {
     fn answer(&mut self, client: usize, node: usize, serial: u64, reply: Option<Reply>) {
         self.clients[client].timed.retain(|(_, _, other)| *other != serial);
         let vote =
-            reply.map_or(Vote::silent(TIMEOUT), |reply| Terms::default().vote(Ask::Other, reply.values()));
+            reply.map_or(Vote::silent(TIMEOUT), |reply| vote(&Terms::default(), Ask::Other, &reply.values()));
         self.step(client, |machine, cx| {
             machine.answer(Answer { node, serial, asked: cx.now, vote, sent: 1, lease_start: None }, cx)
         });
@@ -148,13 +136,13 @@ impl World {
         let (machine, cx) = &mut **both;
         (cx.now, cx.wall) = (now, self.now / 1000 + 1_000_000);
         let outcome = step(machine, cx);
-        cx.reports.clear();
+        machine.outage_to_report = None;
         // What is random, or has no effect here, would make equal worlds look different.
-        let owner = std::mem::replace(&mut Arc::make_mut(&mut machine.terms).owner, Owner::nobody());
+        let owner = std::mem::take(&mut Arc::make_mut(&mut machine.terms).owner);
         (machine.met_others, cx.now, cx.wall) = Default::default();
         let at = machine.nodes.iter().map(|node| node.at).collect();
         self.carry_out(client);
-        self.clients[client].owner += if owner == Owner::nobody() { 0 } else { 10 };
+        self.clients[client].owner += if owner.is_empty() { 0 } else { 10 };
         if let Some(outcome) = outcome {
             let won = outcome.expect("it waits without limit");
             assert!(won.fence > self.highest, "a fence that does not rise: {self:#?}");

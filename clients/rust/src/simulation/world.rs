@@ -5,15 +5,12 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use redislock_redlock::{Ask, Id, Mode, OwnerId, Vote};
 
 use super::client::{Client, Habit};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
 use crate::engine::Engine;
-use crate::engine::context::Id;
 use crate::engine::links::{Io, Key, Opening};
-use crate::owner::Owner;
-use crate::terms::{Ask, Mode};
-use crate::votes::Vote;
 
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
 const QUARANTINE: Duration = Duration::from_millis(3100);
@@ -135,7 +132,7 @@ pub(super) struct World {
     nodes: Vec<Node>,
     clients: Vec<Client>,
     pipes: BTreeMap<End, Pipe>,
-    owners: HashMap<Owner, u64>,
+    owners: HashMap<OwnerId, u64>,
     cut: HashSet<(usize, usize)>,
     tells_identities: bool,
     overtakes: bool,
@@ -431,16 +428,17 @@ impl World {
                     self.pipe(end).stalled_until = self.now + nanos(after);
                     self.send_up(end, Up::Hello);
                 }
-                Io::Write(key, question) => {
+                Io::Write(key, message) => {
+                    let question = &message.question;
                     let next = self.owners.len() as u64;
                     let owner = *self.owners.entry(question.terms.owner.clone()).or_insert(next);
                     match question.ask {
-                        Ask::Queue { .. } if question.via.is_some() => self.history.mailbox_waits += 1,
+                        Ask::Queue { .. } if message.via.is_some() => self.history.mailbox_waits += 1,
                         Ask::Queue { .. } => self.history.blocking_waits += 1,
                         Ask::Renew { .. } | Ask::Confirm { .. } => self.history.renewals += 1,
                         _ => {}
                     }
-                    self.send_up(end, Up::Request(key, owner, Command::of(&question)));
+                    self.send_up(end, Up::Request(key, owner, Command::of(&message)));
                 }
                 Io::Close => self.sever(end, self.faults.network && !self.healed),
             }

@@ -7,11 +7,11 @@ use std::mem::take;
 use std::time::Duration;
 
 use redis::{Value, from_redis_value_ref};
+use redislock_redlock::{Ask, Moment, Terms};
 
 use super::{Key, Links, Server};
-use crate::clock::Moment;
+use crate::commands::Errand;
 use crate::engine::context::Context;
-use crate::terms::{Ask, Terms};
 
 const SLOTS: u16 = 16_384;
 
@@ -88,17 +88,17 @@ impl Links {
             (None, None) => node,
             (None, Some(Cluster { table: table @ Table::Unread, .. })) => {
                 *table = Table::Reading(vec![key]);
-                self.ask_server(node, Ask::Slots, cx);
+                self.ask_server(node, Some(Errand::Slots), cx);
                 return None;
             }
             (None, Some(Cluster { table: Table::Reading(waiting), .. })) => {
                 waiting.push(key);
                 return None;
             }
-            (None, Some(cluster)) => match request.question.slot {
-                Some(slot) => cluster.servers[usize::from(slot)],
-                None if request.question.terms.keys.is_empty() => self.healthy_member(node, 0),
-                None => self.server_for(node, &request.question.terms),
+            (None, Some(cluster)) => match request.errand {
+                Some(Errand::Commands { slot: Some(slot), .. }) => cluster.servers[usize::from(slot)],
+                _ if request.question.terms.keys.is_empty() => self.healthy_member(node, 0),
+                _ => self.server_for(node, &request.question.terms),
             },
         };
 
@@ -129,12 +129,14 @@ impl Links {
         }
 
         // Every second reply is that of ASKING.
-        let step = if request.question.follows_ask { 2 } else { 1 };
+        let step = if request.follows_ask { 2 } else { 1 };
         let latest: Vec<Value> = replies.into_iter().skip(step - 1).step_by(step).collect();
         let redirect = latest.iter().find_map(Redirect::parse).filter(|_| request.redirects < MOST_REDIRECTS);
 
         // A caller's command must not run twice, so only the redirected ones are sent again.
-        if let Some(commands) = request.question.commands.as_mut().filter(|_| redirect.is_some()) {
+        if let Some(Errand::Commands { commands, .. }) =
+            request.errand.as_mut().filter(|_| redirect.is_some())
+        {
             let again = commands.iter().zip(&latest).filter(|(_, reply)| Redirect::parse(reply).is_some());
             *commands = again.map(|(command, _)| command.clone()).collect();
         }
@@ -157,8 +159,8 @@ impl Links {
         let (from, on) = (request.server, take(&mut request.on));
         request.redirects += 1;
         request.sent -= 1;
-        request.question.via = None;
-        request.question.follows_ask = !redirect.is_permanent;
+        request.via = None;
+        request.follows_ask = !redirect.is_permanent;
         self.dequeue(key, on);
         self.servers[from].mailbox.forget(key, cx.now);
 
@@ -190,7 +192,7 @@ impl Links {
         cluster.refreshes += 1;
 
         let turn = cluster.refreshes;
-        self.ask_server(self.healthy_member(node, turn), Ask::Slots, cx);
+        self.ask_server(self.healthy_member(node, turn), Some(Errand::Slots), cx);
 
         // The next read does not wait for this one, which may have gone to a member that hangs.
         if self.members(node).any(|server| self.is_in_doubt(server)) {

@@ -7,12 +7,11 @@
 use std::mem::{replace, take};
 use std::time::Duration;
 
+use redislock_redlock::{Ask, Id, Moment, Question, Terms, Vote};
+
 use super::{Event, Links, Role};
-use crate::clock::Moment;
-use crate::engine::context::{Context, Id, Question};
+use crate::engine::context::Context;
 use crate::engine::report::Report;
-use crate::terms::{Ask, Terms};
-use crate::votes::Vote;
 
 const FIRST_RECONNECT: Duration = Duration::from_millis(20);
 const LONGEST_RECONNECT: Duration = Duration::from_secs(1);
@@ -104,7 +103,7 @@ impl Links {
     pub(super) fn went_quiet(&mut self, server: usize, question: &Question, cx: &mut Context) {
         if self.servers[server].health.quiet_since.is_none() {
             // The ping stays in the queue, and ends the connection if the silence lasts.
-            self.ask_server(server, Ask::Ping, cx);
+            self.ask_server(server, None, cx);
             self.servers[server].health.quiet_since = Some(question.asked);
         }
         self.suspect_failover(server, cx);

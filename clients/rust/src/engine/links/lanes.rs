@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use redislock_redlock::{Ask, Id, Vote};
+
 use super::{Key, Links, Role};
-use crate::engine::context::{Context, Id};
+use crate::engine::context::Context;
 use crate::engine::report::Report;
-use crate::terms::Ask;
-use crate::votes::Vote;
 
 /// How many idle lanes to a server are kept for later waits for replicas.
 const IDLE: usize = 16;

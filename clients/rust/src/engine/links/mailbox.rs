@@ -11,16 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Value, from_redis_value_ref};
+use redislock_redlock::{ASK_AGAIN, Ask, Id, Moment, Terms, Vote};
 
 use super::{Event, Io, Key, Links, Role, says_replica};
-use crate::clock::Moment;
-use crate::engine::context::{Context, Id};
+use crate::commands::{Errand, LONGEST_READ, Message, Via, refusal};
+use crate::engine::context::Context;
 use crate::engine::report::Report;
-use crate::terms::{Ask, LONGEST_READ, Terms, Via, refusal};
-use crate::votes::Vote;
-
-/// How a vote begins that tells a waiter to ask again at once. That keeps its position, if it still has one.
-pub(crate) const ASK_AGAIN: &str = "NOMAILBOX";
 
 /// How long the reader goes on after the last wait, for the next one.
 const LINGER: Duration = Duration::from_secs(5);
@@ -118,7 +114,7 @@ impl Links {
     }
 
     fn send_wait(&mut self, key: Key, server: usize, mailbox: Arc<[u8]>, cx: &mut Context) {
-        self.request(key).question.via = Some(Via { mailbox, number: key.number });
+        self.request(key).via = Some(Via { mailbox, number: key.number });
         self.send_shared(key, server, cx);
     }
 
@@ -151,15 +147,17 @@ impl Links {
 
     /// Sends the next read, which also acknowledges the outcomes of the last one.
     pub(super) fn read_mailbox(&mut self, server: usize, cx: &mut Context) {
-        let mut question = cx.question(self.servers[server].node, Arc::default(), Ask::Read);
+        let question = cx.question(self.servers[server].node, Arc::default(), Ask::Other);
         let mailbox = &mut self.servers[server].mailbox;
-        question.via = mailbox.name.clone().map(|name| Via { mailbox: name, number: mailbox.cursor });
+        let via = mailbox.name.clone().map(|name| Via { mailbox: name, number: mailbox.cursor });
 
         let late = if mailbox.is_patient { LATE.max(cx.node_timeout) } else { LATE };
         let due = cx.now.after(LONGEST_READ).after(late);
         mailbox.read = Some(Read { sent: cx.now, due });
 
-        self.io.push((mailbox.reader, Io::Write(Key { asker: 0, number: question.serial }, question)));
+        let key = Key { asker: 0, number: question.serial };
+        let message = Message { question, errand: Some(Errand::Read), via, follows_ask: false };
+        self.io.push((mailbox.reader, Io::Write(key, message)));
         self.wake_by(due);
     }
 

@@ -10,16 +10,13 @@
 use std::time::Duration;
 
 use redis::Value;
+use redislock_redlock::{Ask, Moment, OwnerId, Question, RoundTrip, Vote, drift};
 use rustc_hash::FxHashMap;
 
-use super::{Links, SILENCE};
-use crate::clock::Moment;
-use crate::engine::context::{Context, Question, RoundTrip};
-use crate::engine::lease::drift;
+use super::{Key, Links, Request, SILENCE};
+use crate::commands::Errand;
+use crate::engine::context::Context;
 use crate::engine::report::Report;
-use crate::owner::Owner;
-use crate::terms::Ask;
-use crate::votes::Vote;
 
 /// How often the server's `timeout` is read again.
 const REREAD: Duration = Duration::from_secs(5);
@@ -35,7 +32,7 @@ pub(super) struct Sessions {
     /// When the newest request was made that the server has answered. Older ones may be answered after it.
     last_asked: Moment,
     /// Until when a late request of this owner may still bind its lease.
-    late_bindings: FxHashMap<Owner, Moment>,
+    late_bindings: FxHashMap<OwnerId, Moment>,
 }
 
 impl Sessions {
@@ -51,31 +48,28 @@ impl Links {
     /// Uses the shared connection to a node, so that the server does not close it for being idle.
     pub(crate) fn keep_alive(&mut self, node: usize, cx: &mut Context) {
         self.read_idle_limit(node, cx);
-        self.ask_server(node, Ask::Ping, cx);
+        self.ask_server(node, None, cx);
     }
 
     pub(crate) fn read_idle_limit(&mut self, node: usize, cx: &mut Context) {
         let sessions = &mut self.nodes[node].sessions;
         if sessions.read_limit_at <= cx.now {
             sessions.read_limit_at = cx.now.after(REREAD);
-            self.ask_server(node, Ask::IdleLimit, cx);
+            self.ask_server(node, Some(Errand::IdleLimit), cx);
         }
     }
 
     /// Learns what an answer on the shared connection tells about the server.
-    pub(super) fn note_answer(
-        &mut self,
-        server: usize,
-        ask: Ask,
-        asked: Moment,
-        replies: &[Value],
-        cx: &mut Context,
-    ) {
-        let node = self.servers[server].node;
-        match (ask, replies.first()) {
-            (Ask::Ping, _) => cx.round_trips[node] = RoundTrip { asked, took: cx.now.since(asked) },
-            (Ask::IdleLimit, Some(reply)) => self.learn_idle_limit(node, reply, cx),
-            (Ask::Slots, Some(reply)) => self.learn_slots(server, reply, cx),
+    pub(super) fn note_answer(&mut self, server: usize, key: Key, replies: &[Value], cx: &mut Context) {
+        let Request { question, errand, .. } = &self.requests[&key];
+        let Question { node, ask, asked, .. } = *question;
+
+        match (errand, replies.first()) {
+            (None, _) if ask == Ask::Ping => {
+                cx.round_trips[node] = RoundTrip { asked, took: cx.now.since(asked) }
+            }
+            (Some(Errand::IdleLimit), Some(reply)) => self.learn_idle_limit(node, reply, cx),
+            (Some(Errand::Slots), Some(reply)) => self.learn_slots(server, reply, cx),
             _ => {}
         }
 

@@ -19,11 +19,10 @@ use std::time::Duration;
 
 use self::fence::Raising;
 use self::queue::Queued;
-use super::context::{Answer, Context, Id};
-use crate::clock::{Moment, millis};
+use crate::context::{Answer, Context, Id};
 use crate::error::Error;
-use crate::owner::Owner;
 use crate::terms::{Ask, Terms, Wait};
+use crate::time::{Moment, millis};
 use crate::votes::{Vote, Votes};
 
 /// The longest pause while too few nodes are in reach.
@@ -34,23 +33,26 @@ pub(crate) const WRONG_HOLD: &str = "ERR HOLD does not fit";
 
 /// A lock that was won.
 #[derive(Clone, Debug)]
-pub(crate) struct Won {
-    pub(crate) fence: u64,
+pub struct Won {
+    /// Its fencing token.
+    pub fence: u64,
     /// The lease lasts for its ttl from this moment.
-    pub(crate) started: Moment,
+    pub started: Moment,
 }
 
 /// `Some` when the acquisition is over. After an error its user must call [`Acquisition::cancel`].
-pub(crate) type Step = Option<Result<Won, Error>>;
+pub type Step = Option<Result<Won, Error>>;
 
 /// What this owner may have at a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum At {
+pub enum At {
+    /// No lease, and no position in the queue.
     Nothing,
     /// It was asked, and may have granted, or may yet.
     Asked,
     /// As `Asked`, but what came of it will never be known: if this owner holds there, it may be by this request.
     Unsure,
+    /// A lease.
     Held,
     /// A release has not been answered. Until it is, nothing may be asked there for this owner: the release could
     /// arrive after the grant, and end it unnoticed.
@@ -59,10 +61,11 @@ pub(crate) enum At {
 
 /// Where the acquisition stands with one node.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
-    pub(crate) at: At,
+pub struct Standing {
+    /// What the owner may have there.
+    pub at: At,
     /// The request that is out, whose answer counts.
-    pub(crate) awaited: Option<Id>,
+    pub awaited: Option<Id>,
     /// Whether the owner may be in the node's queue.
     has_queued: bool,
     raising: Option<Raising>,
@@ -88,12 +91,17 @@ enum Obstacle {
     Delay(Duration),
 }
 
+/// One request for a lock, until it is granted or has failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Acquisition {
-    pub(crate) terms: Arc<Terms>,
-    pub(crate) nodes: Vec<Standing>,
+pub struct Acquisition {
+    /// What is asked for. A generated owner is replaced at each pause.
+    pub terms: Arc<Terms>,
+    /// Where it stands with each node.
+    pub nodes: Vec<Standing>,
     /// Whether somebody else was found to want the lock, too.
-    pub(crate) met_others: bool,
+    pub met_others: bool,
+    /// The votes of an outage that keeps the request waiting. The driver takes them for its log.
+    pub outage_to_report: Option<Votes>,
     begun: Moment,
     state: State,
     /// When the present round or wait began.
@@ -104,7 +112,7 @@ pub(crate) struct Acquisition {
     outage: Option<Votes>,
     /// How many rounds were lost since everything was released.
     lost_rounds: usize,
-    /// How often that were too many.
+    /// How often it has backed off after losing too many rounds.
     crowded: u32,
     pauses: u32,
     /// How many rounds in a row were too slow for the ttl, and when the last of them ended.
@@ -113,15 +121,18 @@ pub(crate) struct Acquisition {
 }
 
 impl Acquisition {
+    /// Asks the first questions. `queues` is usually empty.
+    ///
     /// If others wanted the lock lately, `queues` has the nodes that are in reach, and the request waits at the first of
     /// them at once. A first round would cost a round trip, and disturb a hand-off that is under way.
-    pub(crate) fn start(terms: Arc<Terms>, queues: &[usize], cx: &mut Context) -> Self {
+    pub fn start(terms: Arc<Terms>, queues: &[usize], cx: &mut Context) -> Self {
         let at = if terms.takes_over { At::Held } else { At::Nothing };
         let standing = Standing { at, awaited: None, has_queued: false, raising: None, ceiling: u64::MAX };
         let mut this = Self {
             terms,
             nodes: vec![standing; cx.names.len()],
             met_others: false,
+            outage_to_report: None,
             begun: cx.now,
             state: State::Round,
             started: cx.now,
@@ -151,7 +162,8 @@ impl Acquisition {
         this
     }
 
-    pub(crate) fn answer(&mut self, answer: Answer, cx: &mut Context) -> Step {
+    /// Goes on with the answer to one of its questions.
+    pub fn answer(&mut self, answer: Answer, cx: &mut Context) -> Step {
         let node = answer.node;
         self.note_ping(&answer, cx);
         self.nodes[node].awaited.take_if(|awaited| *awaited == answer.serial)?;
@@ -175,7 +187,7 @@ impl Acquisition {
     }
 
     /// When [`Self::woken`] has something to do.
-    pub(crate) fn wake_at(&self) -> Moment {
+    pub fn wake_at(&self) -> Moment {
         let next = match &self.state {
             State::Round => Moment::NEVER,
             State::Queued(queued) => queued.wake_at(),
@@ -184,7 +196,8 @@ impl Acquisition {
         next.min(self.deadline())
     }
 
-    pub(crate) fn woken(&mut self, cx: &mut Context) -> Step {
+    /// Goes on at the time that [`Self::wake_at`] has named.
+    pub fn woken(&mut self, cx: &mut Context) -> Step {
         if cx.now >= self.deadline() {
             return Some(Err(self.out_of_time(cx)));
         }
@@ -198,14 +211,14 @@ impl Acquisition {
     }
 
     /// Releases at every node that may hold something, whatever it answered: a reply may have been lost.
-    pub(crate) fn cancel(&mut self, cx: &mut Context) {
+    pub fn cancel(&mut self, cx: &mut Context) {
         if !self.terms.takes_over {
             self.release_where(|_, _| true, cx);
         }
     }
 
     /// The token that this node has granted in the last round.
-    pub(crate) fn token_at(&self, node: usize) -> Option<u64> {
+    pub fn token_at(&self, node: usize) -> Option<u64> {
         self.votes.get(node)?.fence()
     }
 
@@ -281,7 +294,8 @@ impl Acquisition {
 
         if self.terms.own {
             // No late release fits a new owner.
-            Arc::make_mut(&mut self.terms).owner = Owner::random_at(&cx.origin, &self.terms.label);
+            let owner = cx.new_owner(&self.terms.label);
+            Arc::make_mut(&mut self.terms).owner = owner;
             for standing in &mut self.nodes {
                 standing.at = At::Nothing;
                 standing.awaited = None;

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use super::{Acquisition, At, Obstacle, State, Step, Won};
-use crate::clock::{Moment, millis};
-use crate::engine::context::{Answer, Context, Id};
-use crate::engine::lease::validity;
-use crate::engine::links::mailbox::ASK_AGAIN;
+use crate::context::{Answer, Context, Id};
 use crate::error::Error;
+use crate::lease::validity;
 use crate::terms::{Ask, Wait};
-use crate::votes::Vote;
+use crate::time::{Moment, millis};
+use crate::votes::{ASK_AGAIN, Vote};
 
 /// The longest lease that a waiter asks for. If it dies right after the grant, the lock is blocked for so long.
 const LONGEST_LEASE: Duration = Duration::from_secs(30);
@@ -94,7 +93,7 @@ impl Acquisition {
     }
 
     /// The node has put the request with this serial into its queue (`Refused`), or has gone out of reach.
-    pub(crate) fn note_waiting(&mut self, serial: Id, vote: Vote, cx: &mut Context) {
+    pub fn note_waiting(&mut self, serial: Id, vote: Vote) {
         let State::Queued(queued) = &mut self.state else { return };
         if self.nodes[queued.home].awaited != Some(serial) {
             return;
@@ -112,7 +111,7 @@ impl Acquisition {
         self.obstacle = Obstacle::Holder;
         if self.votes.are_blocked_by(Vote::is_out_of_reach) {
             self.obstacle = Obstacle::Outage;
-            cx.report_outage(&self.terms, &self.votes);
+            self.outage_to_report = Some(self.votes.clone());
         }
     }
 
@@ -205,7 +204,7 @@ impl Acquisition {
         }
 
         let is_up = |node: &&usize| !self.votes.get(**node).is_some_and(Vote::is_out_of_reach);
-        let rest_suffices = cx.order[below..].iter().filter(is_up).count() >= self.votes.quorum();
+        let rest_suffices = cx.order()[below..].iter().filter(is_up).count() >= self.votes.quorum();
 
         // A client that can't reach the nodes below needs only the rest, and should not have to wait for us. Otherwise
         // what is held is needed, unless others take the nodes in another order, and wait for it.

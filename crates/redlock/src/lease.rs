@@ -2,34 +2,37 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
 use crate::error::LossReason;
+use crate::time::Moment;
 
 /// What is taken off every lease for clocks that run at different rates.
-pub(crate) fn drift(ttl: Duration) -> Duration {
+pub fn drift(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 
 /// What is left of a lease of `ttl` when `spent` has passed since before the first request was sent; `None` when
 /// nothing that could be trusted is left.
-pub(crate) fn validity(ttl: Duration, spent: Duration) -> Option<Duration> {
+pub fn validity(ttl: Duration, spent: Duration) -> Option<Duration> {
     let left = ttl.checked_sub(spent)?.checked_sub(drift(ttl))?;
     (!left.is_zero()).then_some(left)
 }
 
+/// The times of a lock that is held.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lease {
+pub struct Lease {
     /// The start of the last round that a majority granted.
-    pub(crate) began: Moment,
-    pub(crate) valid_until: Moment,
-    pub(crate) renew_at: Moment,
+    pub began: Moment,
+    /// Until when the holder may rely on the lock.
+    pub valid_until: Moment,
+    /// When the next renewal is due.
+    pub renew_at: Moment,
     /// The end of the maximum hold.
-    pub(crate) at_most: Moment,
+    pub at_most: Moment,
 }
 
 impl Lease {
     /// A majority has granted `ttl`, in a round that began at `started`.
-    pub(crate) fn prolong(&mut self, ttl: Duration, started: Moment) {
+    pub fn prolong(&mut self, ttl: Duration, started: Moment) {
         let end = started.after(ttl.saturating_sub(drift(ttl)));
         self.valid_until = self.valid_until.max(end).min(self.at_most);
         self.began = self.began.max(started);
@@ -38,13 +41,13 @@ impl Lease {
     }
 
     /// A shorter ttl counts from the request on: the nodes may cut the lease even if their answers get lost.
-    pub(crate) fn cut(&mut self, ttl: Duration, now: Moment) {
+    pub fn cut(&mut self, ttl: Duration, now: Moment) {
         self.valid_until = self.valid_until.min(now.after(ttl.saturating_sub(drift(ttl))));
         self.renew_at = now.after(ttl / 3);
     }
 
     /// Why the time is over, if it is.
-    pub(crate) fn lapse(&self, now: Moment) -> Option<LossReason> {
+    pub fn expiry(&self, now: Moment) -> Option<LossReason> {
         let reason = if self.valid_until == self.at_most { LossReason::MaxHold } else { LossReason::Lapsed };
         (now >= self.valid_until).then_some(reason)
     }

@@ -68,7 +68,7 @@ pub enum Error {
         /// Why the lock was lost.
         reason: LossReason,
     },
-    /// The request waited when [`Locker::close`](crate::Locker::close) was called. It has left the queue.
+    /// The request waited when `Locker::close` was called. It has left the queue.
     #[error("the locker was closed while the request waited")]
     Closed,
     /// The request or the configuration is wrong; no server was asked.
@@ -81,8 +81,7 @@ impl Error {
     /// of reach or a deadlock broken; false when the request itself is wrong.
     ///
     /// ```
-    /// use redislock_client::{Error, LossReason};
-    ///
+    /// # use redislock_redlock::{Error, LossReason};
     /// assert!(Error::Lost(LossReason::Lapsed).is_retryable());
     /// assert!(!Error::Configuration("no nodes".into()).is_retryable());
     /// ```
@@ -124,25 +123,13 @@ pub enum LossReason {
     SessionEnded,
 }
 
-impl LossReason {
-    /// For metrics.
-    pub(crate) fn label(&self) -> &'static str {
-        match self {
-            Self::Lapsed => "lapsed",
-            Self::Taken { .. } => "taken",
-            Self::MaxHold => "max_hold",
-            Self::SessionEnded => "session_ended",
-        }
-    }
-}
-
 impl fmt::Display for LossReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lapsed => f.write_str("its time ended"),
             Self::Taken { votes } => write!(f, "the nodes say that this owner no longer holds it ({votes})"),
             Self::MaxHold => f.write_str("the maximum hold was reached"),
-            Self::SessionEnded => f.write_str("the connection that it was tied to has ended"),
+            Self::SessionEnded => f.write_str("the connection that it was bound to has ended"),
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Acquisition, At, Obstacle, State, Step, WRONG_HOLD, Won};
-use crate::engine::context::{Answer, Context};
-use crate::engine::lease::validity;
+use crate::context::{Answer, Context};
 use crate::error::Error;
+use crate::lease::validity;
 use crate::terms::{Ask, Wait};
 use crate::votes::Vote;
 
@@ -101,7 +101,7 @@ impl Acquisition {
 
         let is_lost = self.votes.are_blocked_by(|vote| vote.fence().is_none());
         if !is_lost {
-            return if self.have_voted(&cx.order) { self.overrule_highest_fence(cx) } else { None };
+            return if self.have_voted(cx.order()) { self.overrule_highest_fence(cx) } else { None };
         }
 
         if let Some(error) = self.hopeless() {
@@ -150,7 +150,7 @@ impl Acquisition {
         self.obstacle = Obstacle::Outage;
         self.outage = Some(self.votes.clone());
         if self.terms.wait != Wait::Try {
-            cx.report_outage(&self.terms, &self.votes);
+            self.outage_to_report = Some(self.votes.clone());
         }
 
         // The nodes may answer after all, but always later than this ttl allows.
@@ -175,7 +175,7 @@ impl Acquisition {
     fn lost_to_holder(&mut self, cx: &mut Context) -> Step {
         self.obstacle = Obstacle::Holder;
         self.slow_rounds = 0;
-        let is_complete = self.have_voted(&cx.order);
+        let is_complete = self.have_voted(cx.order());
 
         if self.terms.wait == Wait::Try {
             let is_refused = self.votes.are_blocked_by(|vote| *vote == Vote::Refused);
@@ -183,7 +183,7 @@ impl Acquisition {
         }
 
         let lowest_refusal =
-            cx.order.iter().copied().find(|node| self.votes.get(*node) == Some(&Vote::Refused));
+            cx.order().iter().copied().find(|node| self.votes.get(*node) == Some(&Vote::Refused));
         match lowest_refusal {
             // A lower node may still refuse.
             Some(home) if !self.have_voted(cx.below(home)) => {}

@@ -4,7 +4,7 @@
 //! Every later majority then has a node that grants a higher one.
 
 use super::{Acquisition, Step};
-use crate::engine::context::Context;
+use crate::context::Context;
 use crate::terms::Ask;
 use crate::votes::Vote;
 

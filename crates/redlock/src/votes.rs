@@ -4,6 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How a [`Vote::Unreachable`] begins that tells a waiter to ask again at once. That keeps its position, if it still
+/// has one.
+pub const ASK_AGAIN: &str = "NOMAILBOX";
+
 /// One node's answer in a round. Never one bool: a node that refuses and a node that can't be reached call for
 /// different things.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,11 +29,12 @@ pub enum Vote {
 
 impl Vote {
     /// Nothing came within this time.
-    pub(crate) fn silent(limit: Duration) -> Self {
+    pub fn silent(limit: Duration) -> Self {
         Self::Unreachable(format!("no answer within {limit:?}"))
     }
 
-    pub(crate) fn fence(&self) -> Option<u64> {
+    /// The token of a grant.
+    pub fn fence(&self) -> Option<u64> {
         match self {
             Self::Granted(fence) => Some(*fence),
             _ => None,
@@ -37,11 +42,11 @@ impl Vote {
     }
 
     /// Whether the node has answered with an error that begins with these words.
-    pub(crate) fn says(&self, beginning: &str) -> bool {
+    pub fn says(&self, beginning: &str) -> bool {
         matches!(self, Self::Unreachable(text) | Self::Rejected(text) if text.starts_with(beginning))
     }
 
-    /// Whether asking this node again later may have another outcome, but waiting in its line has none.
+    /// Whether asking this node again later may have another outcome, but waiting in its queue has none.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Rejected(_))
     }
@@ -68,28 +73,18 @@ pub struct Votes {
 }
 
 impl Votes {
-    pub(crate) fn new(names: Arc<[String]>) -> Self {
+    /// No votes yet, of nodes with these names.
+    pub fn new(names: Arc<[String]>) -> Self {
         Self { votes: vec![None; names.len()], names }
     }
 
     /// The nodes by their addresses, each with its vote; `None` where the round was over before the node answered.
-    ///
-    /// ```
-    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
-    /// use redislock_client::{Error, Locker, Vote};
-    ///
-    /// let locker = Locker::connect(&url)?;
-    /// let guard = locker.lock("k").acquire().await?;
-    /// let Err(Error::Refused { votes }) = locker.lock("k").try_acquire().await else { panic!("it is held") };
-    /// assert!(votes.iter().all(|(_, vote)| vote == Some(&Vote::Refused)));
-    /// # guard.release().await?;
-    /// # Ok(()) });
-    /// ```
     pub fn iter(&self) -> impl Iterator<Item = (&str, Option<&Vote>)> {
         self.names.iter().map(String::as_str).zip(self.votes.iter().map(Option::as_ref))
     }
 
-    pub(crate) fn set(&mut self, node: usize, vote: Vote) {
+    /// Records a node's vote.
+    pub fn set(&mut self, node: usize, vote: Vote) {
         self.votes[node] = Some(vote);
     }
 
@@ -98,26 +93,28 @@ impl Votes {
         self.votes[node] = None;
     }
 
-    pub(crate) fn get(&self, node: usize) -> Option<&Vote> {
+    /// A node's vote, if it has one.
+    pub fn get(&self, node: usize) -> Option<&Vote> {
         self.votes[node].as_ref()
     }
 
     /// How many votes win: half of the nodes, rounded down, and one.
-    pub(crate) fn quorum(&self) -> usize {
+    pub fn quorum(&self) -> usize {
         self.votes.len() / 2 + 1
     }
 
-    pub(crate) fn count(&self, is: impl Fn(&Vote) -> bool) -> usize {
+    /// How many nodes voted like this.
+    pub fn count(&self, is: impl Fn(&Vote) -> bool) -> usize {
         self.votes.iter().flatten().filter(|vote| is(vote)).count()
     }
 
     /// Whether a majority granted.
-    pub(crate) fn are_won(&self) -> bool {
+    pub fn are_won(&self) -> bool {
         self.count(|vote| vote.fence().is_some()) >= self.quorum()
     }
 
     /// Whether so many nodes voted like this that the others are no majority.
-    pub(crate) fn are_blocked_by(&self, is: impl Fn(&Vote) -> bool) -> bool {
+    pub fn are_blocked_by(&self, is: impl Fn(&Vote) -> bool) -> bool {
         self.count(is) > self.votes.len() - self.quorum()
     }
 }
@@ -136,15 +133,14 @@ impl fmt::Display for Votes {
 }
 
 #[cfg(test)]
-pub(crate) fn names(count: usize) -> Arc<[String]> {
-    (0..count).map(|node| format!("node{node}")).collect()
-}
-
-#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn names(count: usize) -> Arc<[String]> {
+        (0..count).map(|node| format!("node{node}")).collect()
+    }
 
     #[test]
     fn b65_majority_is_of_the_configured_nodes() {

@@ -1,0 +1,156 @@
+//! The second part of a lock's life: the holder renews, downgrades or releases it at a majority.
+
+use std::sync::Arc;
+
+use crate::acquisition::WRONG_HOLD;
+use crate::context::{Answer, Context, Id};
+use crate::error::{Error, LossReason};
+use crate::terms::{Ask, Terms};
+use crate::time::Moment;
+use crate::votes::{Vote, Votes};
+
+/// A holder's question to all nodes. It succeeds as soon as a majority agrees.
+#[derive(Debug)]
+pub struct HolderRound {
+    /// A renewed lease counts from this moment.
+    pub started: Moment,
+    terms: Arc<Terms>,
+    awaited: Vec<Id>,
+    votes: Votes,
+    is_decided: bool,
+}
+
+impl HolderRound {
+    /// Asks each node what `ask_at` says. A node for which it says nothing has no vote.
+    pub fn start(terms: Arc<Terms>, ask_at: impl Fn(usize) -> Option<Ask>, cx: &mut Context) -> Self {
+        // The first node comes last: its queue hands the lock off, and by then the others should be free.
+        let nodes = cx.order().to_vec().into_iter().rev();
+        let awaited = nodes.filter_map(|node| Some(cx.ask(node, &terms, ask_at(node)?))).collect();
+
+        Self { started: cx.now, terms, awaited, votes: cx.no_votes(), is_decided: false }
+    }
+
+    /// Whether the answer with this serial belongs to this round.
+    pub fn awaits(&self, serial: Id) -> bool {
+        self.awaited.contains(&serial)
+    }
+
+    /// Whether all nodes have answered.
+    pub fn is_complete(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    /// Counts the answer to the question `ask`. Returns the result of the round, once, as soon as it is certain.
+    ///
+    /// A node in quarantine refuses a plain renewal. If the holder is sure that its lease has not ended, it passes its
+    /// `token`, and the round reclaims the lease with it. That is not done over several nodes.
+    pub fn answer(
+        &mut self,
+        ask: Ask,
+        answer: Answer,
+        token: Option<u64>,
+        cx: &mut Context,
+    ) -> Option<Result<(), Error>> {
+        let Answer { node, serial, vote, sent, .. } = answer;
+        self.awaited.retain(|other| *other != serial);
+
+        let vote = match (ask, vote) {
+            // The first copy of the release has probably arrived.
+            (Ask::Release, Vote::Refused) if sent > 1 => Vote::Granted(0),
+            // The node has lost a nested hold or its release. The last release ends whatever it counts.
+            (Ask::Release, vote) if vote.says(WRONG_HOLD) => Vote::Granted(0),
+            // Another value has replaced the lock.
+            (_, vote) if vote.says("WRONGTYPE") => Vote::Refused,
+            (Ask::Renew { ttl, reclaim: None, .. }, vote)
+                if vote.says("QUARANTINE") && token.is_some() && cx.names.len() == 1 =>
+            {
+                self.votes.set(node, vote);
+                self.awaited.push(cx.ask(
+                    node,
+                    &self.terms,
+                    Ask::Renew { ttl, binds: false, reclaim: token },
+                ));
+                return None;
+            }
+            // The module is older than RECLAIM, so its answer to the plain renewal stands.
+            (Ask::Renew { reclaim: Some(_), .. }, vote) if vote.says("ERR") => {
+                self.votes.get(node).cloned().unwrap_or(vote)
+            }
+            (_, vote) => vote,
+        };
+        self.votes.set(node, vote);
+
+        let is_certain = self.votes.are_won() || self.votes.are_blocked_by(|vote| vote.fence().is_none());
+        if self.is_decided || !(is_certain || self.is_complete()) {
+            return None;
+        }
+        self.is_decided = true;
+        Some(self.result())
+    }
+
+    /// The nodes that hold nothing although a majority has renewed. They have restarted without their data, or were out
+    /// of reach. The holder should ask them for the lock again, or it would lose the lock with the next such nodes.
+    pub fn nodes_without_the_lease(&self) -> Vec<usize> {
+        if !self.votes.are_won() {
+            return Vec::new();
+        }
+
+        let votes = self.votes.iter().enumerate();
+        votes.filter(|(_, (_, vote))| *vote == Some(&Vote::Refused)).map(|(node, _)| node).collect()
+    }
+
+    fn result(&self) -> Result<(), Error> {
+        let votes = &self.votes;
+        if votes.are_won() {
+            Ok(())
+        } else if votes.are_blocked_by(|vote| *vote == Vote::Refused) {
+            Err(Error::Lost(LossReason::Taken { votes: votes.clone() }))
+        } else if votes.are_blocked_by(|vote| matches!(vote, Vote::Rejected(_))) {
+            Err(Error::Rejected { votes: votes.clone() })
+        } else {
+            Err(Error::NoQuorum { votes: votes.clone() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(30);
+
+    /// Plays a renewal in which every node is in quarantine, and answers a reclaim with `reclaimed`.
+    fn renew_in_quarantine(nodes: usize, token: Option<u64>, reclaimed: &Vote) -> Result<(), Error> {
+        let mut cx = Context::new(vec![String::new(); nodes].into(), TTL, String::new(), [1; 32]);
+        let mut round = HolderRound::start(Arc::default(), |_| Some(Ask::renew(TTL)), &mut cx);
+
+        loop {
+            let question = cx.questions.remove(0);
+            let vote = match question.ask {
+                Ask::Renew { reclaim: Some(7), .. } => reclaimed.clone(),
+                _ => Vote::Unreachable("QUARANTINE 5000".into()),
+            };
+            if let Some(result) = round.answer(question.ask, Answer::to(&question, vote), token, &mut cx) {
+                return result;
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_holder_that_is_sure_reclaims_and_only_at_a_single_node() {
+        let granted = Vote::Granted(7);
+        assert_eq!(renew_in_quarantine(1, Some(7), &granted), Ok(()));
+        assert!(matches!(renew_in_quarantine(1, None, &granted), Err(Error::NoQuorum { .. })));
+        assert!(matches!(renew_in_quarantine(3, Some(7), &granted), Err(Error::NoQuorum { .. })));
+    }
+
+    #[test]
+    fn a_module_without_reclaim_is_a_node_in_quarantine() {
+        let result = renew_in_quarantine(1, Some(7), &Vote::Rejected("ERR unknown option 'RECLAIM'".into()));
+        assert!(
+            matches!(&result, Err(Error::NoQuorum { votes }) if votes.to_string().contains("QUARANTINE"))
+        );
+    }
+}

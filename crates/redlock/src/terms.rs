@@ -1,0 +1,189 @@
+//! What is locked, and what a node can be asked about it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The bytes that name a holder.
+pub type OwnerId = Arc<[u8]>;
+
+/// Makes the owner `origin/bits label`.
+pub fn generated_owner(origin: &str, bits: u128, label: &str) -> OwnerId {
+    let digits: [u8; 32] = std::array::from_fn(|at| b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16]);
+    let separator = if label.is_empty() { "" } else { " " };
+    [origin.as_bytes(), b"/", &digits, separator.as_bytes(), label.as_bytes()].concat().into()
+}
+
+/// How many replicas must have a grant, and how long they are waited for.
+#[derive(Clone, Copy, Debug)]
+pub struct Replicas {
+    /// The number of replicas.
+    pub count: usize,
+    /// The longest wait for them.
+    pub within: Duration,
+}
+
+/// How long a request may wait for the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Not at all.
+    Try,
+    /// At most so long.
+    UpTo(Duration),
+    /// Without limit.
+    Unlimited,
+}
+
+/// Who may hold the lock at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// One holder.
+    Exclusive,
+    /// Any number of shared holders.
+    Shared,
+    /// At most so many shared holders: a semaphore.
+    Limited(u32),
+}
+
+/// What a node is asked about one lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Take the lock, without waiting.
+    Take {
+        /// A fence to raise the granted token to, in the same round trip.
+        propose: Option<u64>,
+    },
+    /// Wait in the queue.
+    Queue {
+        /// The lease to ask for.
+        ttl: Duration,
+        /// The lease to ask for if the request blocks its connection, because the node offers no mailbox.
+        blocking_ttl: Duration,
+        /// The longest wait in milliseconds, or 0 for no limit.
+        timeout: u64,
+    },
+    /// As `Take`, where the owner holds the lock already.
+    Confirm {
+        /// As for `Take`.
+        propose: Option<u64>,
+    },
+    /// Restart the lease.
+    Renew {
+        /// Its new length.
+        ttl: Duration,
+        /// Whether to bind it to this connection.
+        binds: bool,
+        /// The token of the lease, for a node in quarantine.
+        reclaim: Option<u64>,
+    },
+    /// Raise the token of this owner's lease.
+    Raise {
+        /// The lowest token that it may have afterwards.
+        to: u64,
+    },
+    /// Make an exclusive hold a shared one.
+    Downgrade,
+    /// Release what this owner holds, and end its wait.
+    Release,
+    /// Give a sign of life.
+    Ping,
+    /// Something that only the driver knows. The coordinator never asks this.
+    Other,
+}
+
+impl Ask {
+    /// A renewal without options.
+    pub fn renew(ttl: Duration) -> Self {
+        Self::Renew { ttl, binds: false, reclaim: None }
+    }
+
+    /// Whether this is a release or a downgrade. These may be sent twice, and are sent until they are answered.
+    pub fn gives_back(self) -> bool {
+        matches!(self, Self::Release | Self::Downgrade)
+    }
+}
+
+/// What is locked, how, and for whom.
+#[derive(Clone, Debug)]
+pub struct Terms {
+    /// The keys. Over several nodes there is only one.
+    pub keys: Arc<[Vec<u8>]>,
+    /// Who asks.
+    pub owner: OwnerId,
+    /// Whether the owner is generated for this acquisition. Then all that it holds comes from here.
+    pub own: bool,
+    /// The text at the end of a generated owner.
+    pub label: String,
+    /// Whether the owner holds the lock already, in another task or process.
+    pub takes_over: bool,
+    /// How long the request may wait.
+    pub wait: Wait,
+    /// Whether the watchdog renews the lease.
+    pub renews: bool,
+    /// After this time the lock is lost, however often it was renewed.
+    pub max_hold: Duration,
+    /// The replicas that must have a grant before it counts.
+    pub replicas: Option<Replicas>,
+    /// Who may hold the lock beside this owner.
+    pub mode: Mode,
+    /// The length of the lease.
+    pub ttl: Duration,
+    /// Whether the lease ends with the connection that it was taken over.
+    pub session: bool,
+    /// Which hold this is, where holds can be nested.
+    pub nth: Option<u32>,
+    /// Whether this hold makes a shared lock an exclusive one.
+    pub upgrades: bool,
+    /// The fence of the hold that this one is nested in.
+    pub fence: Option<u64>,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            keys: Arc::default(),
+            owner: OwnerId::default(),
+            own: true,
+            label: String::new(),
+            takes_over: false,
+            wait: Wait::Try,
+            renews: true,
+            // A guard that was leaked, or whose task hangs, gives the lock up after a server's longest default lease.
+            max_hold: Duration::from_secs(24 * 60 * 60),
+            replicas: None,
+            mode: Mode::Exclusive,
+            ttl: Duration::ZERO,
+            session: false,
+            nth: None,
+            upgrades: false,
+            fence: None,
+        }
+    }
+}
+
+impl Terms {
+    /// For logs and errors: the keys as text.
+    pub fn name(&self) -> String {
+        let keys: Vec<_> = self.keys.iter().map(|key| key.escape_ascii().to_string()).collect();
+        keys.join(" ")
+    }
+
+    /// Whether this is a hold inside another one.
+    pub fn is_nested(&self) -> bool {
+        self.nth > Some(1)
+    }
+
+    /// Whether this request is sent with `SESSION`. A wait never is: the renewal after its grant binds the lease.
+    pub fn binds(&self, ask: Ask) -> bool {
+        self.session && matches!(ask, Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { binds: true, .. })
+    }
+
+    /// Whether this request would also bind a lease that the owner has already. `LOCK.ACQUIRE` gets `HELD` instead.
+    pub fn moves_binding(&self, ask: Ask) -> bool {
+        self.binds(ask) && (self.nth.is_some() || !matches!(ask, Ask::Take { .. }))
+    }
+
+    /// The replicas that this request has to wait for.
+    pub fn replicas_for(&self, ask: Ask) -> Option<Replicas> {
+        self.replicas.filter(|_| matches!(ask, Ask::Take { .. } | Ask::Confirm { .. } | Ask::Raise { .. }))
+    }
+}
