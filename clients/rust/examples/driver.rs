@@ -62,7 +62,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     answer(id, Ok(()));
                 }
             }
-            _ => return Err(format!("unknown order: {line}").into()),
+            [id, ..] => println!("{id} error unknown order: {line}"),
+            [] => {}
         }
     }
     Ok(())

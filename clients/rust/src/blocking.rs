@@ -231,7 +231,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        wait(self.shared.locker.driver.within(limit, self.guard.lost()))
+        wait(self.shared.locker.driver.here().within(limit, self.guard.lost()))
     }
 
     /// Renews the lease by hand; as [`crate::Guard::renew`].

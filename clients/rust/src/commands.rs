@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Cmd, ServerError, Value, cmd, from_redis_value_ref};
-use redislock_redlock::{Ask, Mode, Question, Replicas, Terms, Vote, millis};
+use redislock_redlock::{Ask, Mode, Question, Replicas, Terms, UNACKNOWLEDGED, Vote, millis};
 
 /// The longest that a read of a mailbox blocks.
 pub(crate) const LONGEST_READ: Duration = Duration::from_secs(2);
@@ -151,11 +151,17 @@ fn release(terms: &Terms) -> Vec<Cmd> {
     [release].into_iter().chain(downgrade).collect()
 }
 
-/// The vote of a node, from the replies to [`commands`].
+/// The vote of a node, from the replies to [`commands`]. There is at least one.
 pub(crate) fn vote(terms: &Terms, ask: Ask, replies: &[Value]) -> Vote {
     let proposes = matches!(ask, Ask::Take { propose: Some(_) } | Ask::Confirm { propose: Some(_) });
     let (grant, rest) = replies.split_at(replies.len().min(if proposes { 2 } else { 1 }));
-    let vote = raised(grant);
+    let vote = match (read(terms, ask, &grant[0]), grant.get(1)) {
+        // What the fence was raised to. A reply of another kind leaves it as it was granted.
+        (Vote::Granted(fence), Some(Value::Int(raised))) => {
+            Vote::Granted(u64::try_from(*raised).unwrap_or(0).max(fence))
+        }
+        (vote, _) => vote,
+    };
     if vote.fence().is_none() {
         return vote;
     }
@@ -167,7 +173,7 @@ pub(crate) fn vote(terms: &Terms, ask: Ask, replies: &[Value]) -> Vote {
         let count = rest.last().and_then(|count| from_redis_value_ref(count).ok()).unwrap_or(0);
         if count < wanted {
             return Vote::Unreachable(format!(
-                "acknowledged by {count} of {wanted} replicas within {within:?}"
+                "{UNACKNOWLEDGED} {count} of {wanted} replicas within {within:?}"
             ));
         }
     }
@@ -182,31 +188,42 @@ fn is_shared(info: &Value) -> bool {
         .is_some_and(|mut fields| fields.any(|(name, value)| is(name, "mode") && is(value, "shared")))
 }
 
-/// What a node answered.
-fn raised(replies: &[Value]) -> Vote {
-    let Some((first, raised)) = replies.split_first() else { return Vote::Refused };
-    match (read(first), raised) {
-        // What the fence was raised to; an answer of another kind leaves it as it was granted.
-        (Vote::Granted(fence), [Value::Int(raised)]) => {
-            Vote::Granted(u64::try_from(*raised).unwrap_or(0).max(fence))
+/// Reads the reply to the first command of a question. A reply that this command never gives is an error.
+fn read(terms: &Terms, ask: Ask, reply: &Value) -> Vote {
+    let has_several_keys = terms.keys.len() > 1;
+    let renews = matches!(ask, Ask::Renew { .. } | Ask::Confirm { .. });
+    let reenters = terms.nth.is_some() && matches!(ask, Ask::Take { .. } | Ask::Queue { .. });
+
+    let vote = match reply {
+        Value::SimpleString(text) if ask == Ask::Ping && text == "PONG" => Some(Vote::Granted(0)),
+        Value::Array(each) if has_several_keys && (renews || ask == Ask::Release) => {
+            read_each(ask, each).filter(|_| each.len() == terms.keys.len())
         }
-        (vote, _) => vote,
+        Value::Array(pair) if reenters => match &pair[..] {
+            [Value::Int(1..), token @ Value::Int(_)] => read_one(ask, token),
+            _ => None,
+        },
+        Value::Int(_) if has_several_keys && renews => None,
+        _ => read_one(ask, reply),
+    };
+    vote.unwrap_or_else(|| Vote::Rejected(format!("an answer of unknown shape: {reply:?}")))
+}
+
+/// Reads a token, the number of holds that a release has left, Null, or an error.
+fn read_one(ask: Ask, reply: &Value) -> Option<Vote> {
+    match reply {
+        Value::Int(number @ 1..) => Some(Vote::Granted(number.unsigned_abs())),
+        Value::Int(0) if matches!(ask, Ask::Release | Ask::Ping | Ask::Other) => Some(Vote::Granted(0)),
+        Value::Nil => Some(Vote::Refused),
+        Value::ServerError(error) => Some(refusal(error)),
+        _ => None,
     }
 }
 
-fn read(reply: &Value) -> Vote {
-    match reply {
-        Value::Nil => Vote::Refused,
-        Value::Int(number) if *number >= 0 => Vote::Granted(number.unsigned_abs()),
-        // REENTER: hold count and fence. Commands over several keys: an answer for each.
-        Value::Array(items) => match items.last() {
-            Some(last) if !items.contains(&Value::Nil) => read(last),
-            _ => Vote::Refused,
-        },
-        Value::SimpleString(text) if text == "PONG" => Vote::Granted(0),
-        Value::ServerError(error) => refusal(error),
-        other => Vote::Unreachable(format!("an answer of unknown shape: {other:?}")),
-    }
+/// The worst of the replies for several keys: Null, or else an error, or else the lowest token.
+fn read_each(ask: Ask, replies: &[Value]) -> Option<Vote> {
+    let votes: Vec<Vote> = replies.iter().map(|reply| read_one(ask, reply)).collect::<Option<_>>()?;
+    votes.into_iter().min_by_key(|vote| (*vote != Vote::Refused, vote.fence()))
 }
 
 /// A server's error, in its own words where they say what to do.
@@ -271,6 +288,12 @@ mod tests {
         redis::parse_redis_value(wire.as_bytes()).unwrap()
     }
 
+    /// The vote that these replies to a request for one key stand for.
+    fn taken(replies: &[Value]) -> Vote {
+        let terms = terms(&["k"], Mode::Exclusive, false, Some(1));
+        vote(&terms, Ask::Take { propose: (replies.len() > 1).then_some(9) }, replies)
+    }
+
     #[test]
     fn commands_are_spelled_as_the_contract_says() {
         let plain = terms(&["k"], Mode::Exclusive, false, None);
@@ -310,30 +333,46 @@ mod tests {
     #[test]
     fn b102_nulls_and_integers_read_alike_in_both_protocols() {
         for null in ["$-1\r\n", "*-1\r\n", "_\r\n"] {
-            assert_eq!(raised(&[parsed(null)]), Vote::Refused, "{null:?}");
+            assert_eq!(taken(&[parsed(null)]), Vote::Refused, "{null:?}");
         }
-        assert_eq!(raised(&[parsed(":9007199254740991\r\n")]), Vote::Granted((1 << 53) - 1));
-        assert_eq!(raised(&[parsed("*2\r\n:1\r\n:7\r\n")]), Vote::Granted(7));
-        assert_eq!(raised(&[parsed(":5\r\n"), parsed(":9\r\n")]), Vote::Granted(9));
-        assert_eq!(raised(&[parsed(":5\r\n"), parsed("-ERR token is too far ahead\r\n")]), Vote::Granted(5));
+        assert_eq!(taken(&[parsed(":9007199254740991\r\n")]), Vote::Granted((1 << 53) - 1));
+        assert_eq!(taken(&[parsed("*2\r\n:1\r\n:7\r\n")]), Vote::Granted(7));
+        assert_eq!(taken(&[parsed(":5\r\n"), parsed(":9\r\n")]), Vote::Granted(9));
+        assert_eq!(taken(&[parsed(":5\r\n"), parsed("-ERR token is too far ahead\r\n")]), Vote::Granted(5));
     }
 
     #[test]
-    fn b104_queued_is_no_grant() {
-        assert!(matches!(raised(&[parsed("+QUEUED\r\n")]), Vote::Unreachable(_)));
-        assert!(matches!(raised(&[parsed("+OK\r\n")]), Vote::Unreachable(_)));
+    fn b104_a_reply_that_the_contract_does_not_name_is_an_error() {
+        let one = terms(&["k"], Mode::Exclusive, false, None);
+        let two = terms(&["x", "y"], Mode::Exclusive, false, None);
+        let (take, renew) = (Ask::Take { propose: None }, Ask::renew(one.ttl));
+        let is_error = |terms, ask, wire| matches!(vote(terms, ask, &[parsed(wire)]), Vote::Rejected(_));
+
+        for wire in
+            ["+QUEUED\r\n", "+OK\r\n", "+PONG\r\n", ":-1\r\n", "$1\r\n7\r\n", "*0\r\n", "*1\r\n:7\r\n"]
+        {
+            for ask in [take, renew, Ask::Release, Ask::Downgrade] {
+                assert!(is_error(&one, ask, wire) && is_error(&two, ask, wire), "{ask:?} {wire:?}");
+            }
+        }
+        assert!(is_error(&one, take, ":0\r\n") && is_error(&one, renew, ":0\r\n"));
+        assert!(is_error(&two, renew, ":7\r\n") && is_error(&two, renew, "*2\r\n+OK\r\n:7\r\n"));
+
+        assert_eq!(vote(&one, Ask::Release, &[parsed(":0\r\n")]), Vote::Granted(0));
+        assert_eq!(vote(&two, renew, &[parsed("*2\r\n:5\r\n:7\r\n")]), Vote::Granted(5));
+        assert_eq!(vote(&two, renew, &[parsed("*2\r\n_\r\n:7\r\n")]), Vote::Refused);
     }
 
     #[test]
     fn b11_b83_what_is_wrong_is_told_from_what_may_pass() {
         for error in ["ERR ttl must be between 1 and 5 milliseconds", "WRONGTYPE Operation", "NOPERM no"] {
-            assert_eq!(raised(&[parsed(&format!("-{error}\r\n"))]), Vote::Rejected(error.into()));
+            assert_eq!(taken(&[parsed(&format!("-{error}\r\n"))]), Vote::Rejected(error.into()));
         }
         for error in
             ["UNBLOCKED the role changed", "READONLY You can't", "LOADING Redis is", "QUARANTINE 5000"]
         {
-            assert_eq!(raised(&[parsed(&format!("-{error}\r\n"))]), Vote::Unreachable(error.into()));
+            assert_eq!(taken(&[parsed(&format!("-{error}\r\n"))]), Vote::Unreachable(error.into()));
         }
-        assert_eq!(raised(&[parsed("-HELD 42 by this owner\r\n")]), Vote::Held(42));
+        assert_eq!(taken(&[parsed("-HELD 42 by this owner\r\n")]), Vote::Held(42));
     }
 }

@@ -3,8 +3,11 @@
 //! The engine is behind a mutex. A caller, a listener of a connection or the locker's thread gives it an input, and
 //! writes what follows to the connections. The locker's thread makes the connections and has the only timer. So locks
 //! are renewed and released while the callers' runtimes are busy, stand still or have ended.
+//!
+//! A forked child has no such thread, and its connections are those of its parent. So it leaves an inherited driver
+//! alone, and starts one of its own.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,29 +24,49 @@ use tokio::time::{sleep, timeout};
 
 use crate::address::{Address, Place};
 use crate::clock;
+use crate::commands::Errand;
 use crate::engine::Engine;
-use crate::engine::context::Outcome;
+use crate::engine::context::{Context, Outcome};
 use crate::engine::links::{Io, Opening};
 use crate::engine::lock::{Input, Lock};
 use crate::engine::report::Report;
 use crate::net::{self, Dial, Opened, Wire, cluster, sentinel::Primary};
+use crate::origin::{origin, random_bytes};
 use crate::reporter::{self, Reporter};
+
+/// The bounds of the pauses after a transient error.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// A handle to the engine. When the last one is dropped, the thread finishes the releases, and ends.
 #[derive(Clone)]
 pub(crate) struct Driver {
     core: Arc<Core>,
     _end: Arc<oneshot::Sender<()>>,
+    /// The driver that takes its place in a forked child.
+    successor: Arc<OnceLock<Driver>>,
+}
+
+/// What a driver is started with, beside its addresses.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) node_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) retry_for: Duration,
+    pub(crate) max_waits: usize,
+    pub(crate) program: Option<String>,
 }
 
 pub(crate) struct Core {
     pub(crate) addresses: Vec<Address>,
+    pub(crate) settings: Settings,
+    /// The process in which the thread runs.
+    process: u32,
     /// Whether the next wait without limit says on stderr that it reaches no server.
     pub(crate) explains: AtomicBool,
     /// For each node with Sentinels: what they say, from its first connection on.
     primaries: Vec<OnceLock<Arc<Primary>>>,
     reporter: Reporter,
-    connect_timeout: Duration,
     thread: Handle,
     /// Tells the thread that it has to wake up sooner.
     sooner: Notify,
@@ -68,11 +91,8 @@ struct Call<'a> {
 }
 
 impl Driver {
-    pub(crate) fn start(
-        engine: Engine,
-        addresses: Vec<Address>,
-        connect_timeout: Duration,
-    ) -> std::io::Result<Self> {
+    pub(crate) fn start(addresses: Vec<Address>, settings: Settings) -> std::io::Result<Self> {
+        let engine = new_engine(&addresses, &settings);
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (tasks, wires, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
         let state = Mutex::new(State { engine, tasks, wires, waiting, outcomes, sleeps_until });
@@ -84,7 +104,8 @@ impl Driver {
             primaries,
             reporter,
             explains,
-            connect_timeout,
+            settings,
+            process: std::process::id(),
             thread,
             sooner,
             state,
@@ -97,8 +118,32 @@ impl Driver {
             runtime.block_on(there.settled());
             there.state().wires.clear();
         })?;
-        Ok(Self { core, _end: Arc::new(end) })
+        Ok(Self { core, _end: Arc::new(end), successor: Arc::default() })
     }
+
+    /// The driver of the calling process. Every new call has to go there.
+    pub(crate) fn here(&self) -> &Self {
+        if !self.is_inherited() {
+            return self;
+        }
+
+        let start = || Self::start(self.addresses.clone(), self.settings.clone());
+        self.successor.get_or_init(|| start().expect("a forked child can start a thread")).here()
+    }
+}
+
+fn new_engine(addresses: &[Address], settings: &Settings) -> Engine {
+    let names = addresses.iter().map(|address| address.name.clone()).collect();
+    let origin = origin(settings.program.as_deref());
+    let mut coordinator =
+        redislock_redlock::Context::new(names, settings.node_timeout, origin, random_bytes());
+    coordinator.retry_for = settings.retry_for;
+
+    let mut engine = Engine::new(Context::new(coordinator), settings.max_waits);
+    for node in (0..addresses.len()).filter(|node| addresses[*node].is_cluster()) {
+        engine.links.make_cluster(node);
+    }
+    engine
 }
 
 impl std::ops::Deref for Driver {
@@ -110,6 +155,11 @@ impl std::ops::Deref for Driver {
 }
 
 impl Core {
+    /// Whether this process is a forked child of the one that runs the engine. It must not touch the engine then.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.process != std::process::id()
+    }
+
     /// The clock is read under the mutex, so that no later step has an earlier time, and revives a lease.
     pub(crate) fn look<T>(&self, lock: Id, look: impl FnOnce(&Lock, Moment) -> T) -> T {
         look(self.state().engine.lock(lock), clock::now())
@@ -146,12 +196,14 @@ impl Core {
         .await
     }
 
-    /// Sends a caller's own commands to a node, and waits for the replies no longer than the node timeout.
+    /// Sends a caller's own commands to a node, at most once. Waits for the replies no longer than the node timeout, or, if they
+    /// are `patient`, as long as transient errors are repeated.
     pub(crate) async fn send(
         self: &Arc<Self>,
         node: usize,
         slot: Option<u16>,
         commands: Vec<Cmd>,
+        patient: bool,
     ) -> Result<Vec<Value>, Vote> {
         // The server would not answer, and every later reply would be taken for another request's.
         if commands.iter().any(|command| command.args_iter().len() == 0) {
@@ -159,9 +211,33 @@ impl Core {
         } else if commands.is_empty() {
             return Ok(Vec::new());
         }
-        match self.call(|engine, call| engine.send(call, node, slot, commands)).await {
+
+        let errand = Errand::Commands { commands: commands.into(), slot };
+        match self.call(|engine, call| engine.send(call, node, errand, patient)).await {
             Outcome::Replies(replies) => replies,
             _ => unreachable!("commands get replies"),
+        }
+    }
+
+    /// Repeats an attempt with growing pauses while its result `is_transient`, for as long as the settings say.
+    pub(crate) async fn retrying<F: Future>(
+        &self,
+        attempt: impl Fn() -> F,
+        is_transient: impl Fn(&F::Output) -> bool,
+    ) -> F::Output {
+        let end = clock::now().after(self.settings.retry_for);
+        let mut pause = FIRST_PAUSE;
+
+        loop {
+            let result = attempt().await;
+            let left = end.since(clock::now());
+            if left.is_zero() || !is_transient(&result) {
+                return result;
+            }
+
+            let random = pause.mul_f64(rand::random_range(0.5..1.0));
+            self.within(random.min(left), pending::<()>()).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
 
@@ -254,9 +330,13 @@ impl Core {
         let dial = Dial {
             name: self.state().engine.cx.origin.clone(),
             identifies: opening.identifies && self.addresses.len() > 1,
-            bell: Arc::new(move || core.step(false, |state| state.receive(id))),
+            bell: Arc::new(move || {
+                if !core.is_inherited() {
+                    core.step(false, |state| state.receive(id));
+                }
+            }),
         };
-        let limit = self.connect_timeout;
+        let limit = self.settings.connect_timeout;
         let opened = timeout(limit, Box::pin(self.dial(&opening, &dial))).await;
 
         match opened.unwrap_or_else(|_| Err(Vote::Unreachable(format!("no connection within {limit:?}")))) {
@@ -294,7 +374,7 @@ impl Core {
                         core.fail_over(node);
                     }
                 });
-                let follow = || Primary::follow(sentinels, self.connect_timeout, on_failover);
+                let follow = || Primary::follow(sentinels, self.settings.connect_timeout, on_failover);
                 self.primaries[node].get_or_init(follow).address().await?
             }
         };
@@ -336,7 +416,7 @@ impl State {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        if self.id != 0 {
+        if self.id != 0 && !self.core.is_inherited() {
             let _waker = self.core.step(false, |state| {
                 state.outcomes.remove(&self.id);
                 state.engine.step(self.lock, Input::Withdraw(self.id));

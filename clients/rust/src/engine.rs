@@ -17,10 +17,7 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Cmd;
-use redislock_redlock::{
-    Answer, Ask, Error, Id, Identity, Moment, OwnerId, Question, Terms, Votes, Wait,
-};
+use redislock_redlock::{Answer, Ask, Error, Id, Identity, Moment, OwnerId, Question, Terms, Votes, Wait};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::context::{Context, Outcome};
@@ -193,10 +190,13 @@ impl Engine {
         votes.are_blocked_by(|_| true).then_some(votes)
     }
 
-    /// Sends a caller's own commands to a node.
-    pub(crate) fn send(&mut self, call: Id, node: usize, slot: Option<u16>, commands: Vec<Cmd>) -> Id {
-        let question = self.cx.question(node, Arc::default(), Ask::Other);
-        let errand = Errand::Commands { commands: commands.into(), slot };
+    /// Sends a caller's own commands to a node, at most once. If they are `patient`, they wait for it in an outage.
+    pub(crate) fn send(&mut self, call: Id, node: usize, errand: Errand, patient: bool) -> Id {
+        let mut question = self.cx.question(node, Arc::default(), Ask::Other);
+        if patient {
+            question.retry_until = self.cx.now.after(self.cx.retry_for);
+        }
+
         self.links.submit_errand(call, question, errand, &mut self.cx);
         call
     }
@@ -205,7 +205,12 @@ impl Engine {
         if matches!(input, Input::HandOver) {
             self.stop_repeats(id);
         }
-        let Some((wake_at, lock)) = self.locks.get_mut(&id) else { return };
+        let Some((wake_at, lock)) = self.locks.get_mut(&id) else {
+            if matches!(input, Input::Withdraw(_)) {
+                self.links.withdraw_commands(id, &mut self.cx);
+            }
+            return;
+        };
         if matches!(input, Input::Claim(_)) && lock.terms.own {
             self.generated.insert(lock.terms.owner.clone(), id);
         }

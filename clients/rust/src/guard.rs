@@ -3,11 +3,12 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use redis::Value;
-use redislock_redlock::{Error, Id, LossReason, Vote, Votes, millis};
+use redislock_redlock::{Error, Id, LossReason, Moment, Terms, Vote, Votes, millis};
 
 use crate::commands::{self, refusal};
 use crate::driver::Driver;
@@ -27,7 +28,7 @@ use crate::owner::Owner;
 /// **What it does not.** Between asking and acting any time may pass. Whatever must never be written by two holders
 /// has to check the [`fence`](Self::fence).
 ///
-/// A guard does not survive `fork`: the child has no thread that renews, and must neither use nor drop it.
+/// After `fork` the lock stays with the parent. In the child the guard is lost, and dropping it does nothing.
 ///
 /// [`release`](Self::release) gives the lock back and tells what came of it. Dropping the guard releases it in the
 /// background and never blocks. At the end of a program wait for that with [`Locker::close`](crate::Locker::close).
@@ -35,6 +36,9 @@ use crate::owner::Owner;
 pub struct Guard {
     driver: Driver,
     lock: Id,
+    /// The terms and the fence of the grant. Keys and owner never change.
+    terms: Arc<Terms>,
+    first_fence: u64,
     /// Whether the hold was given back or handed over.
     is_spent: bool,
 }
@@ -42,11 +46,29 @@ pub struct Guard {
 impl Guard {
     /// Takes the hold that this call was granted.
     pub(crate) fn claim(driver: Driver, lock: Id, call: Id) -> Self {
-        driver.act(|engine| engine.step(lock, Input::Claim(call)));
-        Self { driver, lock, is_spent: false }
+        let (terms, first_fence) = driver.act(|engine| {
+            engine.step(lock, Input::Claim(call));
+            (engine.lock(lock).terms.clone(), engine.lock(lock).fence)
+        });
+        Self { driver, lock, terms, first_fence, is_spent: false }
+    }
+
+    /// Reads the state of the lock; `None` in a forked child.
+    fn look<T>(&self, look: impl FnOnce(&Lock, Moment) -> T) -> Option<T> {
+        (!self.driver.is_inherited()).then(|| self.driver.look(self.lock, look))
+    }
+
+    async fn renew_with(&self, ttl: Option<Duration>) -> Result<Duration, Error> {
+        let attempt = || self.call(move |call| Input::Renew(call, ttl));
+        self.driver.retrying(attempt, |result| matches!(result, Err(Error::NoQuorum { .. }))).await?;
+        Ok(self.validity())
     }
 
     async fn call(&self, input: impl FnOnce(Id) -> Input) -> Result<(), Error> {
+        if self.driver.is_inherited() {
+            return Err(Error::Lost(LossReason::Forked));
+        }
+
         let outcome = self.driver.call(|engine, call| {
             engine.step(self.lock, input(call));
             self.lock
@@ -73,7 +95,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn fence(&self) -> u64 {
-        self.driver.look(self.lock, |lock, _| lock.fence)
+        self.look(|lock, _| lock.fence).unwrap_or(self.first_fence)
     }
 
     /// The owner that holds the lock.
@@ -88,7 +110,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn owner(&self) -> Owner {
-        self.driver.look(self.lock, |lock, _| Owner(lock.terms.owner.clone()))
+        Owner(self.terms.owner.clone())
     }
 
     /// How long the lock may still be relied on, by this machine's clock: what is left of the lease, counted from
@@ -105,7 +127,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn validity(&self) -> Duration {
-        self.driver.look(self.lock, Lock::validity)
+        self.look(Lock::validity).unwrap_or_default()
     }
 
     /// Whether the lock must no longer be relied on. Asks the clock, not a server: it is right even where the watchdog
@@ -138,7 +160,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn loss(&self) -> Option<LossReason> {
-        self.driver.look(self.lock, Lock::loss)
+        self.look(Lock::loss).unwrap_or(Some(LossReason::Forked))
     }
 
     /// Ends when the lock is lost, with the reason; while the server's lease still has the drift allowance to run,
@@ -195,7 +217,7 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] when the lock is no longer held; it is never won back. [`Error::NoQuorum`] when too few nodes
-    /// answered: the lease runs on to its old deadline, and asking again is right.
+    /// answered [for a few seconds](crate::LockerBuilder::retry_for): the lease runs on to its old deadline.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -206,7 +228,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn renew(&self) -> Result<Duration, Error> {
-        self.call(|call| Input::Renew(call, None)).await.map(|()| self.validity())
+        self.renew_with(None).await
     }
 
     /// Renews the lease with another ttl, which the watchdog then keeps to. A shorter one shortens the lease.
@@ -226,8 +248,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn renew_for(&self, ttl: Duration) -> Result<Duration, Error> {
-        let ttl = Duration::from_millis(millis(ttl));
-        self.call(|call| Input::Renew(call, Some(ttl))).await.map(|()| self.validity())
+        self.renew_with(Some(Duration::from_millis(millis(ttl)))).await
     }
 
     /// Takes one more hold of this lock, with the same owner, fence and lease. The lock is free when the last of its
@@ -250,9 +271,10 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn reenter(&self) -> Result<Self, Error> {
-        if self.driver.look(self.lock, |lock, _| lock.terms.keys.len() > 1) {
+        if self.terms.keys.len() > 1 {
             return Err(Error::Configuration("several keys at once are not reentrant".into()));
         }
+        self.check()?;
 
         loop {
             let mut call = 0;
@@ -362,14 +384,13 @@ impl Guard {
         C: IntoIterator<Item = A>,
         A: AsRef<[u8]>,
     {
-        let terms = self.driver.look(self.lock, |lock, _| lock.terms.clone());
-        let ([key], [node]) = (&terms.keys[..], &self.driver.addresses[..]) else {
+        let ([key], [node]) = (&self.terms.keys[..], &self.driver.addresses[..]) else {
             let why = "a guarded command needs one node and one key: over several there is no instant in which all \
                        could be checked";
             return Err(Error::Configuration(why.into()));
         };
         let guarded = |command: C| {
-            let guard = commands::command(&terms, "LOCK.GUARD", "");
+            let guard = commands::command(&self.terms, "LOCK.GUARD", "");
             command.into_iter().fold(guard, |mut guard, part| guard.arg(part.as_ref()).take())
         };
         let commands = commands.into_iter().map(guarded).collect();
@@ -379,7 +400,7 @@ impl Guard {
             votes.set(0, vote);
             votes
         };
-        let replies = self.driver.send(0, node.is_cluster().then(|| slot_of(key)), commands).await;
+        let replies = self.driver.send(0, node.is_cluster().then(|| slot_of(key)), commands, true).await;
         let replies = replies.map_err(|why| Error::NoQuorum { votes: votes(why) })?;
         // The lock is lost with the first command that was not run for want of it.
         if let Some(ran) = replies.iter().position(was_not_held) {
@@ -407,8 +428,8 @@ impl Guard {
     /// # Errors
     /// [`Error::Lost`] when the lock was no longer held: the work may have overlapped with another holder's, unless
     /// fences were checked. A release that had to be sent again can't tell that, and counts as done.
-    /// [`Error::NoQuorum`] when too few nodes answered within the node timeout. The lock then ends by its ttl at the
-    /// latest.
+    /// [`Error::NoQuorum`] when too few nodes answered [for a few seconds](crate::LockerBuilder::retry_for). The lock then
+    /// ends by its ttl at the latest.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -437,7 +458,7 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] when there is nothing to hand over any more; [`Error::Configuration`] when other holds of the
-    /// same owner stand here, or the lock is tied to a [session](crate::LockRequest::session), which would end it with
+    /// same owner stand here, or the lock is bound to a [session](crate::LockRequest::session), which would end it with
     /// this locker. In all cases the guard is dropped.
     ///
     /// ```
@@ -456,7 +477,7 @@ impl Guard {
         self.check()?;
         let owner = self.owner();
         let handed = self.driver.act(|engine| match engine.lock(self.lock) {
-            lock if lock.terms.session => Err("the lock is tied to a connection, which stays here"),
+            lock if lock.terms.session => Err("the lock is bound to a connection, which stays here"),
             lock if !lock.has_one_hold() => {
                 Err("other holds of this owner stand, and only one can be handed over")
             }
@@ -476,7 +497,7 @@ fn was_not_held(reply: &Value) -> bool {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if !self.is_spent {
+        if !self.is_spent && !self.driver.is_inherited() {
             self.driver.act(|engine| engine.step(self.lock, Input::Release(0)));
         }
     }
@@ -484,9 +505,8 @@ impl Drop for Guard {
 
 impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = self.driver.look(self.lock, |lock, _| lock.terms.name());
         f.debug_struct("Guard")
-            .field("key", &key)
+            .field("key", &self.terms.name())
             .field("owner", &self.owner())
             .field("fence", &self.fence())
             .field("validity", &self.validity())

@@ -16,7 +16,7 @@ use crate::server::Server;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockInfo {
-    /// `exclusive`, `shared`, or `free` while a line waits for a lock that nobody holds.
+    /// `exclusive`, `shared`, or `free` while requests wait for a lock that nobody holds.
     pub mode: String,
     /// The smallest limit of places, where one is set.
     pub limit: Option<u64>,
@@ -46,9 +46,9 @@ pub struct HolderInfo {
     pub ttl: Duration,
     /// For how long it has held.
     pub held: Duration,
-    /// Whether the lease is tied to a connection.
+    /// Whether the lease is bound to a connection.
     pub session: bool,
-    /// The id of the connection that the lease is tied to, or else of the one that last asked, for CLIENT LIST;
+    /// The id of the connection that the lease is bound to, or else of the one that last asked, for CLIENT LIST;
     /// `None` when it has ended, or is not known.
     pub client: Option<u64>,
 }
@@ -149,11 +149,12 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn info(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Option<LockInfo>, Vote>)> {
-        let command = cmd("LOCK.INFO").arg(key.as_ref()).take();
-        ask_each(self.servers_of(key), &command).await
+        let key = key.as_ref();
+        let command = cmd("LOCK.INFO").arg(key).take();
+        self.until_a_majority_answers(|| ask_each(self.servers_of(key), &command)).await
     }
 
-    /// Who waits for a lock, in the order of the line, at every node.
+    /// Who waits for a lock, in the order of the queue, at every node.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -162,8 +163,9 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn waiters(&self, key: impl AsRef<[u8]>) -> Vec<(String, Result<Vec<WaiterInfo>, Vote>)> {
-        let command = cmd("LOCK.WAITERS").arg(key.as_ref()).take();
-        ask_each(self.servers_of(key), &command).await
+        let key = key.as_ref();
+        let command = cmd("LOCK.WAITERS").arg(key).take();
+        self.until_a_majority_answers(|| ask_each(self.servers_of(key), &command)).await
     }
 
     /// The keys of all locks that a node keeps, by a glob-style pattern, at every node. Walks the whole key space in
@@ -179,11 +181,14 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn list(&self, pattern: &str) -> Vec<(String, Result<Vec<Vec<u8>>, Vote>)> {
-        let mut answers = Vec::new();
-        for (node, servers) in self.servers().await {
-            answers.push((node, keys(servers, pattern).await));
-        }
-        answers
+        let attempt = || async {
+            let mut answers = Vec::new();
+            for (node, servers) in self.servers().await {
+                answers.push((node, keys(servers, pattern).await));
+            }
+            answers
+        };
+        self.until_a_majority_answers(attempt).await
     }
 
     /// Takes a lock away from its holders, as an operator: from all of them, from one owner, or from one grant of it.
@@ -211,7 +216,26 @@ impl Locker {
             return Err(Error::Configuration("a grant is named by its owner and its fence".into()));
         }
         let command = cmd("LOCK.BREAK").arg(key.as_ref()).arg(owner.map(Owner::as_bytes)).arg(fence).take();
-        Ok(ask_each(self.servers_of(key), &command).await)
+
+        // A second LOCK.BREAK could hit the next holder, so it is sent once. Only a single node is waited for.
+        let mut servers = self.servers_of(key);
+        if let [server] = &mut servers[..] {
+            server.is_patient = true;
+        }
+        Ok(ask_each(servers, &command).await)
+    }
+
+    /// Repeats a query while so many nodes are out of reach that the others are no majority.
+    async fn until_a_majority_answers<T, F>(&self, query: impl Fn() -> F) -> F::Output
+    where
+        F: Future<Output = Vec<(String, Result<T, Vote>)>>,
+    {
+        let is_outage = |answers: &F::Output| {
+            let unreachable =
+                answers.iter().filter(|(_, answer)| matches!(answer, Err(Vote::Unreachable(_))));
+            2 * unreachable.count() >= answers.len()
+        };
+        self.driver.here().retrying(query, is_outage).await
     }
 }
 

@@ -16,8 +16,8 @@
 //!
 //! * A [`Locker`] connects to one or several *nodes*. A node is a server, the primary that Sentinels name, or a cluster.
 //! * [`Locker::lock`] makes a [`LockRequest`], which sets the ttl, the mode, and how long to wait.
-//! * A [`Guard`] is a held lock. It is renewed in the background, and released when it is dropped. It does not survive
-//!   `fork`.
+//! * A [`Guard`] is a held lock. It is renewed in the background, and released when it is dropped. After `fork` it
+//!   stays with the parent.
 //! * A guard's [*fence*](Guard::fence) is its fencing token: a number that rises with every grant.
 //! * The [`Owner`] names the holder. Each acquisition gets a new one, unless you give it one.
 //!
@@ -50,7 +50,8 @@
 //!
 //! Requests wait in a queue in the server, first come, first served, and get the lock as soon as it is released or
 //! expires. A locker has one connection to each server for its requests. While anybody waits, a second one reads the
-//! outcomes for all waiters. If the module is older than 0.3.0, or the user may not run `LOCK.NEXT`, each waiter blocks a
+//! outcomes for all waiters. With the module's setting `replicas`, it also reads the grants of a burst of requests, which
+//! then share their round trips to the replicas. If the module is older than 0.3.0, or the user may not run `LOCK.NEXT`, each waiter blocks a
 //! connection of its own, and the locker logs that once.
 //!
 //! [`Error::Refused`] and [`Error::TimedOut`] mean that somebody else has the lock. An outage is [`Error::NoQuorum`], with
@@ -62,6 +63,11 @@
 //!
 //! # Failures
 //!
+//! * A try, a renewal by hand, a release and a query go on [for 5 s](LockerBuilder::retry_for) after a lost connection or a
+//!   transient error.
+//! * A primary in quarantine refuses plain renewals, so the holder *reclaims* its lease. It does not do that for a
+//!   [session](LockRequest::session), after a [takeover](LockRequest::take_over), or over several nodes.
+//! * A renewal that returns a lower fence is a loss: the server has lost an upgrade.
 //! * A connection that goes silent is replaced as soon as a new one reaches the server.
 //! * With Sentinel, the locker moves to the new primary when a Sentinel announces it, even if the old one still answers.
 //!   Holders renew there, waiters queue again, and [sessions](LockRequest::session) are lost.
@@ -70,15 +76,11 @@
 //! # Several independent servers
 //!
 //! This is Redlock: a lock needs grants from a majority of the configured nodes. More nodes keep the lock available when
-//! one fails. They don't make it safer than its assumptions, and one node is faster.
+//! one fails. They don't make it safer than its assumptions, and one node is faster. The crate [`redislock_redlock`] has the
+//! algorithm, and explains it.
 //!
-//! **Fences rise.** A guard gets the highest fence of its majority, and only after a majority has recorded that fence. Any
-//! later majority includes one of those nodes, which grants a higher one. If nodes lose their data, fences fall back on the
-//! servers' clocks. A holder takes its lock again at a node that has forgotten it.
-//!
-//! **Waiters don't block each other.** All clients order the nodes alike, by the port and the id that each server reports.
-//! A client without a majority keeps its grants from the nodes before the first one that refused, and waits in that node's
-//! queue. A node that hangs costs a few node timeouts, once.
+//! Fences rise from grant to grant. If nodes lose their data, fences fall back on the servers' clocks. A holder takes its
+//! lock again at a node that has forgotten it. A node that hangs costs a few node timeouts, once.
 //!
 //! The usual objections to Redlock are answered like this:
 //!
@@ -108,7 +110,8 @@
 //! # Logs and metrics
 //!
 //! The crate logs through [`tracing`](https://docs.rs/tracing). It warns of a lost lock, a failed renewal, a server that
-//! can't be reached, and a request that waits for a server. A logger or recorder that blocks or panics stops no renewal.
+//! can't be reached, and a request that waits for a server. A lease without a watchdog that expires is no warning. A
+//! logger or recorder that blocks or panics stops no renewal.
 //!
 //! Install a recorder for the [`metrics`](https://docs.rs/metrics) facade to get these:
 //!
@@ -122,6 +125,7 @@
 //! | `redislock_waits_held_back_total` | requests that met [`max_waits`](LockerBuilder::max_waits) | |
 //!
 //! In the server, `LOCK.INFO` shows a holder as `web-7/4121/backup/3f9a0c5e...`: host, process, program, and a random part.
+//! A [label](LockRequest::label) follows after a space, and [`Locker::holders`] reads all of it.
 //! The locker's connections have the same name in `CLIENT LIST`, without the random part.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

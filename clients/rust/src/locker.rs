@@ -1,4 +1,4 @@
-//! The coordinator over one or several nodes.
+//! The locker and its settings.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -9,10 +9,10 @@ use redis::sentinel::SentinelClient;
 use redislock_redlock::{Error, MAX_MILLIS, Terms};
 
 use crate::address::{Access, Address, Login, node_urls};
-use crate::driver::Driver;
-use crate::engine::{Engine, context::Context};
+use crate::driver::{Driver, Settings};
+use crate::engine::Engine;
 use crate::guard::Guard;
-use crate::origin::{origin, readable};
+use crate::origin::readable;
 use crate::request::LockRequest;
 
 /// Takes locks on one node, or on a majority of several.
@@ -23,12 +23,12 @@ use crate::request::LockRequest;
 ///
 /// Nothing is connected until the first request, and nodes that are down then are found again by themselves. A locker
 /// has a thread of its own. So it may live in a `static`, its futures run on any runtime, and locks are renewed while
-/// all your threads are busy. Make one for the whole program, not one for each lock.
+/// all your threads are busy. Make one for the whole program, not one for each lock. In a forked child it starts a
+/// thread and connections of its own.
 #[derive(Clone)]
 pub struct Locker {
     pub(crate) driver: Driver,
     default_ttl: Duration,
-    node_timeout: Duration,
 }
 
 impl Locker {
@@ -136,13 +136,15 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn close(self) {
-        self.driver.within(self.node_timeout, self.driver.call(Engine::close)).await;
+        let driver = self.driver.here();
+        driver.within(driver.settings.node_timeout, driver.call(Engine::close)).await;
     }
 
     /// Waits for the releases that are under way, no longer than the node timeout.
     #[cfg(feature = "blocking")]
     pub(crate) async fn flush(&self) {
-        self.driver.within(self.node_timeout, self.driver.settled()).await;
+        let driver = self.driver.here();
+        driver.within(driver.settings.node_timeout, driver.settled()).await;
     }
 
     /// The addresses of the configured nodes, without logins, sorted by host and port.
@@ -168,11 +170,8 @@ impl fmt::Debug for Locker {
 #[must_use = "settings do nothing until a locker is built"]
 pub struct LockerBuilder {
     nodes: Vec<Result<Address, Error>>,
-    node_timeout: Duration,
-    connect_timeout: Duration,
-    max_waits: usize,
+    settings: Settings,
     default_ttl: Duration,
-    program: Option<String>,
     access: Access,
 }
 
@@ -180,11 +179,14 @@ impl Default for LockerBuilder {
     fn default() -> Self {
         Self {
             nodes: Vec::new(),
-            node_timeout: Duration::from_millis(500),
-            connect_timeout: Duration::from_secs(5),
-            max_waits: 1024,
+            settings: Settings {
+                node_timeout: Duration::from_millis(500),
+                connect_timeout: Duration::from_secs(5),
+                retry_for: Duration::from_secs(5),
+                max_waits: 1024,
+                program: None,
+            },
             default_ttl: Duration::from_secs(30),
-            program: None,
             access: Access::default(),
         }
     }
@@ -316,6 +318,7 @@ impl LockerBuilder {
 
     /// The longest that one node is waited for in one round, 500 ms where not set. It should be well above the
     /// slowest healthy round trip and small beside the ttl: for a request it is never more than a quarter of the ttl.
+    /// The time that a request spends behind other requests of this locker does not count.
     ///
     /// ```
     /// use std::time::Duration;
@@ -324,7 +327,24 @@ impl LockerBuilder {
     /// # let _ = builder;
     /// ```
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
-        self.node_timeout = timeout;
+        self.settings.node_timeout = timeout;
+        self
+    }
+
+    /// For how long a call that does not wait for a lock goes on after a lost connection or a transient error; 5 s where
+    /// not set. With zero it makes one attempt.
+    ///
+    /// This counts for a try, a renewal by hand, a release and a query. A guarded write waits as long for its server,
+    /// but is never sent twice.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let builder = redislock_client::Locker::builder().retry_for(Duration::ZERO);
+    /// # let _ = builder;
+    /// ```
+    pub fn retry_for(mut self, time: Duration) -> Self {
+        self.settings.retry_for = time;
         self
     }
 
@@ -338,7 +358,7 @@ impl LockerBuilder {
     /// # let _ = builder;
     /// ```
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.settings.connect_timeout = timeout;
         self
     }
 
@@ -354,7 +374,7 @@ impl LockerBuilder {
     /// # let _ = builder;
     /// ```
     pub fn max_waits(mut self, requests: usize) -> Self {
-        self.max_waits = requests;
+        self.settings.max_waits = requests;
         self
     }
 
@@ -383,7 +403,7 @@ impl LockerBuilder {
     /// # Ok(()) });
     /// ```
     pub fn program(mut self, name: impl AsRef<std::ffi::OsStr>) -> Self {
-        self.program = Some(readable(name));
+        self.settings.program = Some(readable(name));
         self
     }
 
@@ -406,23 +426,19 @@ impl LockerBuilder {
         if nodes.is_empty() {
             return wrong("a locker needs at least one node");
         }
-        if self.node_timeout.is_zero() || self.connect_timeout.is_zero() || self.max_waits == 0 {
+
+        let mut settings = self.settings;
+        if settings.node_timeout.is_zero() || settings.connect_timeout.is_zero() || settings.max_waits == 0 {
             return wrong("node timeout, connect timeout and the number of waits must not be zero");
         }
+
         // Longer than any lease, and still far from where arithmetic ends.
-        let longest = Duration::from_millis(MAX_MILLIS);
-        let (node_timeout, connect_timeout) =
-            (self.node_timeout.min(longest), self.connect_timeout.min(longest));
-        let names = nodes.iter().map(|node| node.name.clone()).collect();
-        let origin = origin(self.program.as_deref());
-        let coordinator = redislock_redlock::Context::new(names, node_timeout, origin, rand::random());
-        let mut engine = Engine::new(Context::new(coordinator), self.max_waits);
-        for node in (0..nodes.len()).filter(|node| nodes[*node].is_cluster()) {
-            engine.links.make_cluster(node);
+        for time in [&mut settings.node_timeout, &mut settings.connect_timeout, &mut settings.retry_for] {
+            *time = Duration::from_millis(MAX_MILLIS).min(*time);
         }
 
-        match Driver::start(engine, nodes, connect_timeout) {
-            Ok(driver) => Ok(Locker { driver, default_ttl: self.default_ttl, node_timeout }),
+        match Driver::start(nodes, settings) {
+            Ok(driver) => Ok(Locker { driver, default_ttl: self.default_ttl }),
             Err(error) => wrong(&format!("no thread can be started: {error}")),
         }
     }

@@ -4,6 +4,9 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::LazyLock;
 
+use rand::TryRng;
+use rand::rngs::SysRng;
+
 /// The longest host or program, in characters. With the random part of an owner all of it is far below 512 bytes.
 const LONGEST: usize = 64;
 
@@ -18,6 +21,15 @@ static PROGRAM: LazyLock<String> = LazyLock::new(|| {
 /// `web-7/4121/backup`. The process is asked for its number each time, since it may have been forked.
 pub(crate) fn origin(program: Option<&str>) -> String {
     format!("{}/{}/{}", *HOST, std::process::id(), program.unwrap_or(&PROGRAM))
+}
+
+/// Bytes from the system. The generator of a thread would give all forked children the same ones.
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    if SysRng.try_fill_bytes(&mut bytes).is_err() {
+        rand::fill(&mut bytes);
+    }
+    bytes
 }
 
 /// A part of an origin, which people can read, type, and give to a shell without quotes.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use redislock_redlock::{Error, OwnerId, generated_owner};
 
-use crate::origin::origin;
+use crate::origin::{origin, random_bytes};
 
 /// The longest owner that the server takes, in bytes.
 const MAX_BYTES: usize = 512;
@@ -28,7 +28,7 @@ impl Owner {
     /// assert!(Owner::random().to_string().contains(&format!("/{}/", std::process::id())));
     /// ```
     pub fn random() -> Self {
-        Self(generated_owner(&origin(None), rand::random(), ""))
+        Self(generated_owner(&origin(None), u128::from_ne_bytes(random_bytes()), ""))
     }
 
     /// An owner of your own making: any 1 to 512 bytes.

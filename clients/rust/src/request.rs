@@ -54,6 +54,7 @@ impl LockRequest {
     /// The owner to hold it for, instead of one that is made for each acquisition. All locks of one task may have the
     /// same owner; two tasks must not. Use one locker for an owner: a second one does not know what the owner holds
     /// through the first, nor which releases are still under way there, and a release ends whatever the owner holds.
+    /// In a quarantine this locker reclaims the lease, which is safe only if nobody else has released it.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
@@ -238,9 +239,12 @@ impl LockRequest {
 
     /// Takes the lock if it can be had now: one round trip to a majority.
     ///
+    /// After a transient error it asks again, [for a few seconds](crate::LockerBuilder::retry_for). Over several nodes it
+    /// also asks again if the vote is split, so that one of several simultaneous tries wins.
+    ///
     /// # Errors
-    /// [`Error::Refused`] when somebody else holds it, [`Error::NoQuorum`] when too few nodes answer within the node
-    /// timeout, [`Error::TooSlow`] when nothing of the lease is left, [`Error::Held`] when the given owner holds it,
+    /// [`Error::Refused`] when somebody else holds it, [`Error::NoQuorum`] when too few nodes answer in that
+    /// time, [`Error::TooSlow`] when nothing of the lease is left, [`Error::Held`] when the given owner holds it,
     /// [`Error::Rejected`] and [`Error::Configuration`] when the request is wrong. After any of them nothing is held,
     /// and what a node may have granted is released in the background.
     ///
@@ -272,7 +276,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub async fn acquire(&self) -> Result<Guard, Error> {
-        self.driver.explain_a_bad_start();
+        self.driver.here().explain_a_bad_start();
         self.acquire_with(Wait::Unlimited).await
     }
 
@@ -372,6 +376,7 @@ impl LockRequest {
     }
 
     async fn take(&self, terms: Terms, began: Moment) -> Result<Guard, Error> {
+        let driver = self.driver.here();
         loop {
             let (mut lock, mut call, mut rest) = (0, 0, terms.clone());
             if let Wait::UpTo(limit) = &mut rest.wait {
@@ -381,9 +386,9 @@ impl LockRequest {
                 (lock, call) = (engine.acquire(id, rest), id);
                 lock
             };
-            let Outcome::Done(granted) = self.driver.call(start).await else { continue };
-            let guard = granted.map(|()| Guard::claim(self.driver.clone(), lock, call))?;
-            match self.driver.look(lock, |lock, now| (lock.loss(now), lock.terms.ttl)) {
+            let Outcome::Done(granted) = driver.call(start).await else { continue };
+            let guard = granted.map(|()| Guard::claim(driver.clone(), lock, call))?;
+            match driver.look(lock, |lock, now| (lock.loss(now), lock.terms.ttl)) {
                 // This future was not polled for a whole lease.
                 (Some(LossReason::Lapsed), _) if terms.wait != Wait::Try => {}
                 (Some(LossReason::Lapsed), ttl) => {
@@ -419,9 +424,9 @@ impl LockRequest {
             "a reentrant request needs an owner"
         } else if *session && self.terms.replicas.is_some() {
             // Replicas are waited for over a connection that is used only for that. The lease would end with it.
-            "a lock that is tied to a session can't wait to be acknowledged by replicas"
+            "a lock that is bound to a session can't wait to be acknowledged by replicas"
         } else if *session && nodes.iter().any(|node| node.is_cluster()) {
-            "a lock in a cluster can't be tied to a session: its end would not be noticed; use a short ttl"
+            "a lock in a cluster can't be bound to a session: its end would not be noticed; use a short ttl"
         } else {
             return Ok(Terms { ttl: Duration::from_millis(millis(*ttl)), wait, ..self.terms.clone() });
         };

@@ -20,6 +20,8 @@ pub struct Server {
     node: usize,
     /// One of its slots, in a cluster.
     slot: Option<u16>,
+    /// Whether its commands wait for it in an outage.
+    pub(crate) is_patient: bool,
 }
 
 impl Server {
@@ -68,14 +70,14 @@ impl Server {
     /// # Ok(()) });
     /// ```
     pub async fn ask(&self, commands: &[Cmd]) -> Result<Vec<Value>, Vote> {
-        self.driver.send(self.node, self.slot, commands.to_vec()).await
+        self.driver.here().send(self.node, self.slot, commands.to_vec(), self.is_patient).await
     }
 
     /// Sends one command, and reads its reply.
     pub(crate) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Vote> {
         match self.ask(std::slice::from_ref(command)).await?.remove(0) {
             Value::ServerError(error) => Err(refusal(&error)),
-            reply => T::from_redis_value(reply).map_err(|error| Vote::Unreachable(error.to_string())),
+            reply => T::from_redis_value(reply).map_err(|error| Vote::Rejected(error.to_string())),
         }
     }
 
@@ -136,7 +138,7 @@ impl Locker {
     pub fn servers_of(&self, key: impl AsRef<[u8]>) -> Vec<Server> {
         let server = |(node, name): (usize, &str)| {
             let slot = self.driver.addresses[node].is_cluster().then(|| slot_of(key.as_ref()));
-            Server { name: name.to_owned(), driver: self.driver.clone(), node, slot }
+            Server { name: name.to_owned(), driver: self.driver.clone(), node, slot, is_patient: false }
         };
         self.nodes().enumerate().map(server).collect()
     }

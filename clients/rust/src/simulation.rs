@@ -28,7 +28,10 @@ use world::{Faults, History, World};
 /// The context of a client with so many nodes.
 fn context(nodes: usize, node_timeout: Duration, client: usize, seed: u64) -> Context {
     let names = (0..nodes).map(|node| format!("node{node}")).collect();
-    Context::new(names, node_timeout, client.to_string(), SmallRng::seed_from_u64(seed).random())
+    let mut cx =
+        Context::new(names, node_timeout, client.to_string(), SmallRng::seed_from_u64(seed).random());
+    cx.retry_for = node_timeout * 10;
+    cx
 }
 
 fn seeds(default: u64) -> std::ops::Range<u64> {

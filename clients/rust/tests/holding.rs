@@ -7,6 +7,8 @@ mod reentry;
 #[path = "holding/safety.rs"]
 mod safety;
 mod support;
+#[path = "holding/transient.rs"]
+mod transient;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -501,15 +503,16 @@ async fn b50_renewals_of_many_guards_are_grouped() {
     let server = server();
     let proxies = proxies(std::slice::from_ref(&server));
     let builder = redislock_client::Locker::builder().node(proxies[0].url());
-    let locker = builder.node_timeout(ms(1500)).build().unwrap();
+    let locker = builder.node_timeout(SOON).build().unwrap();
     proxies[0].delay(ms(100));
-    let taken = (0..1000).map(|number| {
-        let request = locker.lock(format!("k{number}")).ttl(ms(5000));
+    // One after the other, their renewals would take 40 s. More guards would need more CPU than a busy machine has.
+    let taken = (0..200).map(|number| {
+        let request = locker.lock(format!("k{number}")).ttl(ms(9000));
         async move { request.acquire_within(SOON).await.unwrap() }
     });
     let guards = futures_util::future::join_all(taken).await;
     // How late an unrelated task runs meanwhile is measured in the bench.
-    eventually("each is renewed twice", || calls(&server, "lock.renew") >= 2000).await;
+    eventually("each is renewed twice", || calls(&server, "lock.renew") >= 400).await;
     assert!(guards.iter().all(|guard| !guard.is_lost()));
     // A stall of the machine makes the locker try a spare connection.
     assert!(proxies[0].connections() < 5);

@@ -2,8 +2,12 @@
 
 #[path = "nodes/access.rs"]
 mod access;
+#[path = "nodes/bursts.rs"]
+mod bursts;
 #[path = "nodes/failover.rs"]
 mod failover;
+#[path = "nodes/replicas.rs"]
+mod replicas;
 mod support;
 
 use std::collections::HashMap;

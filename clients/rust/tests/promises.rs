@@ -364,7 +364,9 @@ fn quarantined_node() -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn b73_a_quarantined_node_is_out_of_reach_with_its_reason() {
     let good = servers(2);
-    let over = |urls: [String; 3]| Locker::builder().nodes(urls).node_timeout(PATIENT).build().unwrap();
+    let over = |urls: [String; 3]| {
+        Locker::builder().nodes(urls).node_timeout(PATIENT).retry_for(BRIEFLY).build().unwrap()
+    };
     let locker = over([good[0].url(), good[1].url(), quarantined_node()]);
     for _ in 0..5 {
         locker.lock("k").acquire().await.unwrap().release().await.unwrap();

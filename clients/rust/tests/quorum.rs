@@ -30,7 +30,7 @@ async fn nothing_is_released_where_nobody_ever_listened() {
     for port in [nobody.number, mute.local_addr().unwrap().port()] {
         let url = format!("redis://127.0.0.1:{port}");
         let locker = Locker::builder().node(url).node_timeout(ms(5000)).connect_timeout(ms(400));
-        let locker = locker.build().unwrap();
+        let locker = locker.retry_for(BRIEFLY).build().unwrap();
         for wait in [Duration::ZERO, ms(300)] {
             let request = locker.lock("k").ttl(Duration::from_secs(3600));
             let outcome = request.acquire_within(wait).await;
@@ -106,7 +106,7 @@ async fn b65_a_server_listed_twice_votes_once() {
     let servers = servers(2);
     let again = Proxy::new(servers[0].addr());
     let urls = [servers[0].url(), again.url(), servers[1].url()];
-    let locker = Locker::builder().nodes(urls).node_timeout(PATIENT).build().unwrap();
+    let locker = Locker::builder().nodes(urls).node_timeout(PATIENT).retry_for(BRIEFLY).build().unwrap();
     let guard = locker.lock("k").try_acquire().await.unwrap();
     guard.release().await.unwrap();
     servers[1].kill9();
@@ -466,4 +466,27 @@ async fn a_node_that_missed_an_upgrade_is_won_back() {
     writer.renew().await.unwrap();
     let info = || LockInfo::of(&mut servers[2].connect(), "k");
     eventually("it is exclusive there, too", || info().is_some_and(|info| info.mode == "exclusive")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_three_tries_that_split_the_vote_one_wins() {
+    let servers = servers(3);
+
+    // Each client is near another server.
+    let mut clients = Vec::new();
+    for near in 0..3 {
+        let proxies = proxies(&servers);
+        let locker = locker_behind(&proxies);
+        caught_up(&locker).await;
+        (0..3).filter(|node| *node != near).for_each(|node| proxies[node].delay(ms(15)));
+        clients.push((locker, proxies));
+    }
+
+    for round in 0..10 {
+        let requests: Vec<_> = clients.iter().map(|(locker, _)| locker.lock(format!("k{round}"))).collect();
+        let outcomes = futures_util::future::join_all(requests.iter().map(|it| it.try_acquire())).await;
+
+        let refusals = outcomes.iter().filter(|outcome| matches!(outcome, Err(Error::Refused { .. })));
+        assert_eq!((outcomes.iter().flatten().count(), refusals.count()), (1, 2), "{outcomes:?}");
+    }
 }

@@ -1,5 +1,7 @@
 //! Callers of all kinds: runtimes that stand still or end, other executors, and futures that nobody polls.
 
+#[path = "runtimes/fork.rs"]
+mod fork;
 #[path = "runtimes/logging.rs"]
 mod logging;
 mod support;

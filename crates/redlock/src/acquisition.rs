@@ -13,12 +13,11 @@
 mod fence;
 mod queue;
 mod round;
+mod tries;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::fence::Raising;
-use self::queue::Queued;
 use crate::context::{Answer, Context, Id};
 use crate::error::Error;
 use crate::terms::{Ask, Terms, Wait};
@@ -73,11 +72,56 @@ pub struct Standing {
     ceiling: u64,
 }
 
+/// A node is asked to raise the fence that it has granted.
+#[derive(Clone, Copy, Debug)]
+struct Raising {
+    granted: u64,
+    to: u64,
+}
+
 #[derive(Clone, Debug)]
 enum State {
     Round,
     Queued(Queued),
     Paused { until: Moment },
+}
+
+/// A wait in the queue of one node.
+#[derive(Clone, Debug)]
+struct Queued {
+    /// The node in whose queue the request waits.
+    home: usize,
+    since: Moment,
+    repeats: u32,
+    /// When to ping the nodes, and to renew what is held below `home`.
+    check_at: Moment,
+    /// With several nodes: when to release what is held below `home`.
+    let_go_at: Moment,
+    pings: Vec<Ping>,
+    /// How many pings in a row `home` has left unanswered.
+    unanswered: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Ping {
+    awaited: Option<Id>,
+    was_answered: bool,
+}
+
+impl Queued {
+    fn wake_at(&self) -> Moment {
+        self.check_at.min(self.let_go_at)
+    }
+}
+
+/// What a try remembers from round to round.
+#[derive(Clone, Debug, Default)]
+struct Tries {
+    /// When to go on without the votes that are missing.
+    decide_at: Option<Moment>,
+    splits: u32,
+    /// How many rounds have ended at the short limit that the ttl sets.
+    short_timeouts: u32,
 }
 
 /// What has kept the lock from this request lately. It decides the error when the time is over.
@@ -118,6 +162,7 @@ pub struct Acquisition {
     /// How many rounds in a row were too slow for the ttl, and when the last of them ended.
     slow_rounds: u32,
     last_slow_round: Moment,
+    tries: Tries,
 }
 
 impl Acquisition {
@@ -144,6 +189,7 @@ impl Acquisition {
             pauses: 0,
             slow_rounds: 0,
             last_slow_round: cx.now,
+            tries: Tries::default(),
         };
 
         if let Some(home) = queues.first() {
@@ -189,7 +235,7 @@ impl Acquisition {
     /// When [`Self::woken`] has something to do.
     pub fn wake_at(&self) -> Moment {
         let next = match &self.state {
-            State::Round => Moment::NEVER,
+            State::Round => self.tries.decide_at.unwrap_or(Moment::NEVER),
             State::Queued(queued) => queued.wake_at(),
             State::Paused { until } => *until,
         };
@@ -203,6 +249,7 @@ impl Acquisition {
         }
 
         match &self.state {
+            State::Round if self.wake_at() <= cx.now => return self.try_was_refused(cx),
             State::Paused { until } if *until <= cx.now => self.begin_round(cx),
             State::Queued(_) => self.look_after_wait(cx),
             _ => {}
@@ -215,6 +262,11 @@ impl Acquisition {
         if !self.terms.takes_over {
             self.release_where(|_, _| true, cx);
         }
+    }
+
+    /// Whether it may take longer than one round: it waits for the lock, or it is a try that has to ask again.
+    pub fn may_wait(&self) -> bool {
+        self.terms.wait != Wait::Try || self.pauses > 0
     }
 
     /// The token that this node has granted in the last round.
@@ -286,6 +338,22 @@ impl Acquisition {
     /// Releases everything, and begins again a little later: of two clients that meet, one is then likely to come back
     /// while the other still pauses.
     fn pause(&mut self, cx: &mut Context) {
+        let limit = cx.limit(self.terms.ttl);
+        let longest = match self.crowded {
+            0 => (limit / 4).saturating_mul(1 << self.pauses.min(3)).min(LONGEST_PAUSE),
+            crowded => limit.saturating_mul(2 << crowded.min(3)),
+        };
+
+        let until = cx.now.after(cx.up_to(longest));
+        self.pause_until(until.min(self.last_round_at(cx)), cx);
+    }
+
+    /// After this moment no further round begins because of an outage.
+    fn last_round_at(&self, cx: &Context) -> Moment {
+        if self.terms.wait == Wait::Try { self.begun.after(cx.retry_for) } else { self.deadline() }
+    }
+
+    fn pause_until(&mut self, until: Moment, cx: &mut Context) {
         self.cancel(cx);
         self.lost_rounds = 0;
         for standing in &mut self.nodes {
@@ -303,12 +371,7 @@ impl Acquisition {
             }
         }
 
-        let limit = cx.limit(self.terms.ttl);
-        let longest = match self.crowded {
-            0 => (limit / 4).saturating_mul(1 << self.pauses.min(3)).min(LONGEST_PAUSE),
-            crowded => limit.saturating_mul(2 << crowded.min(3)),
-        };
         self.pauses += 1;
-        self.state = State::Paused { until: cx.now.after(cx.up_to(longest)) };
+        self.state = State::Paused { until };
     }
 }

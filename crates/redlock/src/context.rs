@@ -31,6 +31,8 @@ pub struct Question {
     pub asked: Moment,
     /// After this time the driver answers [`Vote::Unreachable`], unless the request waits in a queue.
     pub limit: Duration,
+    /// Until then the driver gives no such answer, but keeps trying. Only a holder's release has time for that.
+    pub retry_until: Moment,
     /// For a release: whether the owner may still be in the queue.
     pub ends_wait: bool,
     /// For a release: the only request that can have left something to release.
@@ -80,8 +82,10 @@ pub struct Context {
     pub wall: u64,
     /// The names of the nodes, for errors.
     pub names: Arc<[String]>,
-    /// The longest that a node is waited for.
+    /// The longest that a node is waited for in one round.
     pub node_timeout: Duration,
+    /// For how long a try and a release go on after transient errors. It is zero at first.
+    pub retry_for: Duration,
     /// How generated owners begin.
     pub origin: String,
     /// For each node. The driver keeps them up to date.
@@ -104,6 +108,7 @@ impl Context {
             now: Moment::default(),
             wall: 0,
             node_timeout,
+            retry_for: Duration::ZERO,
             origin,
             round_trips: vec![RoundTrip::default(); names.len()],
             questions: Vec::new(),
@@ -189,6 +194,7 @@ impl Context {
             ask,
             asked: self.now,
             limit,
+            retry_until: self.now,
             ends_wait: false,
             undoes: None,
         }

@@ -121,6 +121,8 @@ pub enum LossReason {
     /// The connections that the lock was bound to have ended, or were silent for so long that the servers may have
     /// closed them.
     SessionEnded,
+    /// This process is a forked child of the one that holds the lock.
+    Forked,
 }
 
 impl fmt::Display for LossReason {
@@ -130,6 +132,7 @@ impl fmt::Display for LossReason {
             Self::Taken { votes } => write!(f, "the nodes say that this owner no longer holds it ({votes})"),
             Self::MaxHold => f.write_str("the maximum hold was reached"),
             Self::SessionEnded => f.write_str("the connection that it was bound to has ended"),
+            Self::Forked => f.write_str("it belongs to the process from which this one was forked"),
         }
     }
 }

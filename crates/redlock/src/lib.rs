@@ -21,11 +21,14 @@
 //!    clients never wait for each other in a cycle, and nobody polls. The grant that ends the wait starts a new round.
 //! 5. **Outages.** If too few nodes answer, the client releases everything, pauses for a random time, and starts again.
 //!    It releases at the silent nodes, too, since only their replies may have been lost.
-//! 6. **Renewal.** The holder asks all nodes again, in a [`HolderRound`]. If a majority renews, the [`Lease`] counts from
+//! 6. **Split votes.** A *try* waits in no queue. If several tries meet, each may get a minority, and nobody has the lock.
+//!    So a try that lost with some grants releases them, and asks again a few times. The earlier its first grant stands in
+//!    the order of the nodes, the sooner it comes back, so one of them finds all nodes free.
+//! 7. **Renewal.** The holder asks all nodes again, in a [`HolderRound`]. If a majority renews, the [`Lease`] counts from
 //!    the start of that round. The lock is lost when its time is over, or when so many nodes refuse that no majority is
 //!    left.
 //!
-//! An [`Acquisition`] does steps 1 to 5:
+//! An [`Acquisition`] does steps 1 to 6:
 //!
 //! ```text
 //!                       a majority has granted, and has the fence on record
@@ -107,7 +110,7 @@
 //! | `votes.rs` | the answers of the nodes, and majorities |
 //! | `lease.rs` | validity and drift |
 //! | `acquisition.rs` | the three states, and what the owner may have at each node |
-//! | `acquisition/round.rs`, `fence.rs`, `queue.rs` | a round, its fencing token, and the wait |
+//! | `acquisition/round.rs`, `fence.rs`, `queue.rs`, `tries.rs` | a round, its fencing token, the wait, and when a try asks again |
 //! | `renewal.rs` | renewals and releases |
 //! | `context.rs`, `terms.rs`, `time.rs`, `error.rs` | the types that pass between this crate and its driver |
 //!
@@ -131,4 +134,4 @@ pub use lease::{Lease, drift, validity};
 pub use renewal::HolderRound;
 pub use terms::{Ask, Mode, OwnerId, Replicas, Terms, Wait, generated_owner};
 pub use time::{MAX_MILLIS, Moment, millis};
-pub use votes::{ASK_AGAIN, Vote, Votes};
+pub use votes::{ASK_AGAIN, UNACKNOWLEDGED, Vote, Votes};

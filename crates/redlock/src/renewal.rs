@@ -24,8 +24,17 @@ impl HolderRound {
     /// Asks each node what `ask_at` says. A node for which it says nothing has no vote.
     pub fn start(terms: Arc<Terms>, ask_at: impl Fn(usize) -> Option<Ask>, cx: &mut Context) -> Self {
         // The first node comes last: its queue hands the lock off, and by then the others should be free.
-        let nodes = cx.order().to_vec().into_iter().rev();
-        let awaited = nodes.filter_map(|node| Some(cx.ask(node, &terms, ask_at(node)?))).collect();
+        let mut awaited = Vec::new();
+        for node in cx.order().to_vec().into_iter().rev() {
+            let Some(ask) = ask_at(node) else { continue };
+
+            let mut question = cx.question(node, terms.clone(), ask);
+            if ask == Ask::Release {
+                question.retry_until = cx.now.after(cx.retry_for.min(terms.ttl));
+            }
+            awaited.push(question.serial);
+            cx.questions.push(question);
+        }
 
         Self { started: cx.now, terms, awaited, votes: cx.no_votes(), is_decided: false }
     }

@@ -8,6 +8,9 @@ use std::time::Duration;
 /// has one.
 pub const ASK_AGAIN: &str = "NOMAILBOX";
 
+/// How a [`Vote::Unreachable`] begins if too few replicas have a grant within the time that the request has allowed.
+pub const UNACKNOWLEDGED: &str = "acknowledged by";
+
 /// One node's answer in a round. Never one bool: a node that refuses and a node that can't be reached call for
 /// different things.
 #[derive(Clone, Debug, PartialEq, Eq)]

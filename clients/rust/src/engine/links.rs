@@ -3,6 +3,7 @@
 //! A node is one server, or the primaries of a [`cluster`]. Each server has one *shared* connection, which carries
 //! every request that does not block, and whose [`health`] is judged for that server alone. Requests that wait for a
 //! lock get their outcomes from the server's [`mailbox`]. The few requests that must block get [`lanes`].
+//! [`bursts`] keeps requests for free locks from piling up, and [`deadlines`] decides when an answer is late.
 //!
 //! Each connection is a queue. Three rules keep the order between connections:
 //!
@@ -11,7 +12,9 @@
 //! 2. A release also follows the lock's request on another connection. Otherwise it could overtake the grant.
 //! 3. If a connection ends, its releases are sent again over the shared one, for as long as the lease may run.
 
+mod bursts;
 pub(crate) mod cluster;
+mod deadlines;
 mod health;
 mod lanes;
 pub(crate) mod mailbox;
@@ -26,7 +29,9 @@ use redis::Value;
 use redislock_redlock::{Ask, Id, Moment, OwnerId, Question, Vote};
 use rustc_hash::FxHashMap;
 
+use self::bursts::Window;
 use self::cluster::{Cluster, Endpoint};
+use self::deadlines::outlasts;
 use self::health::Health;
 use self::mailbox::Mailbox;
 use self::sessions::Sessions;
@@ -105,6 +110,8 @@ struct Request {
     on: Id,
     /// Whether the asker has had its answer.
     is_told: bool,
+    /// Whether it is sent again at its deadline, after a transient error.
+    is_paused: bool,
     sent: u32,
     lease_start: Option<Moment>,
     redirects: u32,
@@ -139,6 +146,7 @@ struct Server {
     idle_lanes: Vec<Id>,
     health: Health,
     mailbox: Mailbox,
+    window: Window,
 }
 
 /// An owner's unanswered releases at one node, and the requests that are held back behind them.
@@ -188,6 +196,7 @@ impl Request {
             target: None,
             on: 0,
             is_told: false,
+            is_paused: false,
             sent: 0,
             lease_start: None,
             redirects: 0,
@@ -256,6 +265,14 @@ impl Links {
         self.route(key, cx);
     }
 
+    /// The caller is gone, so its commands that still wait for a connection must not be sent later.
+    pub(crate) fn withdraw_commands(&mut self, asker: Id, cx: &mut Context) {
+        let mut requests = self.requests.range(keys_of(asker));
+        if let Some((key, _)) = requests.find(|(_, request)| request.errand.is_some() && request.sent == 0) {
+            self.finish(*key, Err(Vote::Unreachable("was withdrawn".into())), cx);
+        }
+    }
+
     /// Sends a request of the locker's own to one server: an errand, or else a ping.
     fn ask_server(&mut self, server: usize, errand: Option<Errand>, cx: &mut Context) {
         let ask = if errand.is_some() { Ask::Other } else { Ask::Ping };
@@ -305,6 +322,7 @@ impl Links {
         let is_demoted =
             !matches!(request.errand, Some(Errand::Commands { .. })) && replies.iter().any(says_replica);
         if role == Role::Shared {
+            self.note_progress(key, cx);
             self.note_answer(server, key, &replies, cx);
         }
         if let Some(replies) = self.follow_redirect(key, replies, cx) {
@@ -320,13 +338,20 @@ impl Links {
     }
 
     fn take_replies(&mut self, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        let Request { question, via, .. } = &self.requests[&key];
-        if via.is_some() {
+        let Request { question, via, server, .. } = &self.requests[&key];
+        if self.servers[*server].mailbox.has(key) {
             return self.wait_replied(key, replies, cx);
+        } else if via.is_some() {
+            return self.probe_replied(key, replies, cx);
         }
 
-        let stray =
-            (question.ask == Ask::Release && replies.iter().any(is_transient)).then(|| question.clone());
+        let has_not_run = question.ask == Ask::Release && replies.iter().any(is_transient);
+        if has_not_run && cx.now < question.retry_until {
+            self.request(key).sent -= 1;
+            return self.retry_later(key, cx);
+        }
+
+        let stray = has_not_run.then(|| question.clone());
         let server = self.requests[&key].server;
         self.finish(key, Ok(replies), cx);
         if let Some(question) = stray {
@@ -351,7 +376,7 @@ impl Links {
             request.on = 0;
             request.target = None;
             request.follows_ask = false;
-            let used_mailbox = request.via.is_some();
+            let used_mailbox = self.servers[server].mailbox.has(key);
             let question = request.question.clone();
 
             if question.ask.gives_back() && cx.now.since(question.asked) < question.terms.ttl {
@@ -359,6 +384,8 @@ impl Links {
                     self.set_deadline(key, cx.now.after(SILENCE));
                 }
                 self.route(key, cx);
+            } else if request.sent == 0 && outlasts(&question, why, cx) {
+                self.retry_later(key, cx);
             } else {
                 self.finish(key, Err(why.clone()), cx);
             }
@@ -388,64 +415,6 @@ impl Links {
             self.replace_mailbox(server, cx);
         }
         self.events.push_back(Event::Stray(asker, question));
-    }
-
-    pub(crate) fn woken(&mut self, cx: &mut Context) {
-        if cx.now < self.wake_at {
-            return;
-        }
-
-        let late = self.requests.iter().filter(|(_, request)| request.deadline <= cx.now);
-        for key in late.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.timed_out(key, cx);
-        }
-        for server in 0..self.servers.len() {
-            self.replace_if_silent(server, cx);
-            self.check_reader(server, cx);
-        }
-        for node in 0..self.nodes.len() {
-            self.refresh_slots_if_due(node, cx);
-        }
-
-        let requests = self.requests.values().map(|request| request.deadline);
-        let servers = self.servers.iter().flat_map(|it| [it.health.wake_at(), it.mailbox.wake_at()]);
-        let clusters = self.nodes.iter().filter_map(|node| node.cluster.as_ref()?.refresh_at);
-        self.wake_at = requests.chain(servers).chain(clusters).fold(Moment::NEVER, Moment::min);
-    }
-
-    fn timed_out(&mut self, key: Key, cx: &mut Context) {
-        let Some(request) = self.requests.get(&key).filter(|it| it.deadline <= cx.now) else { return };
-        let Request { server, on, is_told, .. } = *request;
-        let was_sent = request.sent > 0;
-        let question = request.question.clone();
-        let silent = Vote::silent(question.limit);
-
-        if on == 0 {
-            let why = if self.nodes[question.node].leaving.contains_key(&question.terms.owner) {
-                Vote::Unreachable("has not answered a release".into())
-            } else if self.crowd.contains(&key) {
-                Vote::Unreachable("the locker's limit of waits is reached".into())
-            } else {
-                silent
-            };
-            return self.finish(key, Err(why), cx);
-        }
-
-        let is_shared = on == self.servers[server].shared;
-        if is_told || !is_shared && (question.ask == Ask::Release || !was_sent) {
-            self.tell(key, Err(silent.clone()));
-            return self.close(on, &silent, cx);
-        }
-
-        if is_shared {
-            self.went_quiet(server, &question, cx);
-        }
-        if question.ask.gives_back() || was_sent && (question.ask == Ask::Ping || !is_shared) {
-            self.tell(key, Err(silent));
-            self.set_deadline(key, cx.now.after(SILENCE));
-        } else {
-            self.finish(key, Err(silent), cx);
-        }
     }
 
     fn register(&mut self, asker: Id, request: Request, cx: &mut Context) -> Key {
@@ -491,7 +460,8 @@ impl Links {
             Ask::Release | Ask::Downgrade => false,
             Ask::Renew { .. } if release.terms.is_nested() => false,
             Ask::Queue { .. } => true,
-            _ => other.sent == 0 || other.on != shared,
+            // A request that names a mailbox may be sent again, or be answered over the reader.
+            _ => other.sent == 0 || other.on != shared || other.via.is_some(),
         };
         let affected = self.of(asker, release.node).filter(|(_, other)| is_affected(other));
 
@@ -529,9 +499,12 @@ impl Links {
             let holds_nothing = is_down && !self.nodes[node].was_reached && !question.terms.takes_over;
             self.found_in_trouble(server, &question, cx);
 
-            if !ask.gives_back() || holds_nothing {
+            let has_time = outlasts(&question, &why, cx);
+            if !ask.gives_back() && has_time {
+                return self.retry_later(key, cx);
+            } else if !ask.gives_back() || holds_nothing {
                 return self.finish(key, Err(why), cx);
-            } else if is_down {
+            } else if is_down && !has_time {
                 self.tell(key, Err(why));
                 self.set_deadline(key, cx.now.after(SILENCE));
             }
@@ -544,6 +517,8 @@ impl Links {
             return self.wait_by_mailbox(key, server, cx);
         } else if waits || waits_for_replicas {
             return self.find_lane(key, server, cx);
+        } else if matches!(ask, Ask::Take { .. }) {
+            return self.send_take(key, server, cx);
         }
 
         self.send_shared(key, server, cx);
@@ -615,7 +590,8 @@ impl Links {
         self.dequeue(key, on);
 
         match (question.ask, errand) {
-            (Ask::Queue { .. }, _) => self.servers[server].mailbox.forget(key, cx.now),
+            (Ask::Take { .. }, _) if question.terms.session => self.leave_window(key, server, cx),
+            (Ask::Take { .. } | Ask::Queue { .. }, _) => self.servers[server].mailbox.forget(key, cx.now),
             (Ask::Release | Ask::Downgrade, _) => self.release_ended(&question, cx),
             (_, Some(Errand::IdleLimit)) if has_failed => {
                 self.nodes[question.node].sessions.doubt_idle_limit()

@@ -224,7 +224,7 @@ impl Lock {
         for (call, ..) in self.next.drain(..) {
             cx.done(call, Err(Error::Closed));
         }
-        if self.asking.as_ref().is_some_and(|(_, acquisition)| acquisition.terms.wait != Wait::Try) {
+        if self.asking.as_ref().is_some_and(|(_, acquisition)| acquisition.may_wait()) {
             self.stop_asking(Outcome::Done(Err(Error::Closed)), cx);
         }
     }

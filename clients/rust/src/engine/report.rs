@@ -36,7 +36,13 @@ impl Report {
             Self::Granted => gauge!("redislock_held").increment(1),
             Self::Lost(terms, fence, reason) => {
                 counter!("redislock_lost_total", "reason" => label(&reason)).increment(1);
-                warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), fence, %reason, "lock lost");
+
+                // It is a usual way to keep a job from running twice in a short time.
+                if reason == LossReason::Lapsed && !terms.renews {
+                    debug!(key = terms.name(), owner = %terms.owner.escape_ascii(), fence, "the fixed lease has expired");
+                } else {
+                    warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), fence, %reason, "lock lost");
+                }
             }
             Self::Ended(terms, held) => {
                 debug!(key = terms.name(), owner = %terms.owner.escape_ascii(), "lock no longer held");

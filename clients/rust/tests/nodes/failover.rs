@@ -172,6 +172,7 @@ fn locker_of(cluster: &Cluster) -> Locker {
     Locker::builder()
         .node(format!("redis-cluster://{}", seeds.join(",")))
         .node_timeout(PATIENT)
+        .retry_for(BRIEFLY)
         .build()
         .unwrap()
 }

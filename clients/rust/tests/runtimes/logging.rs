@@ -81,12 +81,38 @@ fn troubles_are_logged() {
     assert_eq!((count("a renewal failed"), count("+lock.next")), (1, 1));
 }
 
+#[test]
+fn a_fixed_lease_that_expires_is_no_warning() {
+    static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    if !is_alone_with("a_fixed_lease_that_expires_is_no_warning", |line| LINES.lock().unwrap().push(line)) {
+        return;
+    }
+    let losses = |key: &str| {
+        let lines = LINES.lock().unwrap();
+        lines.iter().filter(|line| line.contains("lock lost") && line.contains(key)).count()
+    };
+
+    let server = server();
+    let locker = locker([&server]);
+    let fixed = without_runtime(locker.lock("fixed").without_watchdog().acquire()).unwrap();
+    let _ = without_runtime(fixed.renew_for(ms(100)));
+    without_runtime(fixed.lost());
+    drop(fixed);
+
+    let broken = without_runtime(locker.lock("broken").without_watchdog().acquire()).unwrap();
+    cmd!(server.connect(), "LOCK.BREAK", "broken").int();
+    assert!(without_runtime(broken.renew()).is_err());
+
+    block_until("the unusual loss is logged", || losses("broken") == 1);
+    assert_eq!(losses("fixed"), 0);
+}
+
 /// The loss of one lock is logged while another needs renewals.
 fn renews_beside_a_loss() {
     let server = server();
     let locker: Locker = locker([&server]);
     let kept = without_runtime(locker.lock("kept").ttl(ms(6000)).acquire()).unwrap();
-    let lost = without_runtime(locker.lock("lost").ttl(ms(1000)).without_watchdog().acquire()).unwrap();
+    let lost = without_runtime(locker.lock("lost").max_hold(ms(1000)).acquire()).unwrap();
 
     block_until("one is lost", || lost.is_lost());
     let before = calls(&server, "lock.renew");

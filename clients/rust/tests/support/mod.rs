@@ -13,6 +13,9 @@ pub const MS: Duration = Duration::from_millis(1);
 /// A node timeout that a busy machine doesn't reach by itself.
 pub const PATIENT: Duration = Duration::from_millis(1500);
 
+/// For how long calls repeat transient errors. The default would add 5 s to each test that expects an outage.
+pub const BRIEFLY: Duration = Duration::from_millis(300);
+
 /// Long enough for everything that happens soon, on a busy machine, too. A lease of the default ttl outlasts it.
 pub const SOON: Duration = Duration::from_secs(20);
 
@@ -36,7 +39,7 @@ pub fn servers(count: usize) -> Vec<Server> {
 }
 
 pub fn builder<'a>(servers: impl IntoIterator<Item = &'a Server>) -> LockerBuilder {
-    Locker::builder().nodes(servers.into_iter().map(Server::url)).node_timeout(PATIENT)
+    Locker::builder().nodes(servers.into_iter().map(Server::url)).node_timeout(PATIENT).retry_for(BRIEFLY)
 }
 
 pub fn locker<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Locker {
@@ -52,7 +55,12 @@ pub fn proxies(servers: &[Server]) -> Vec<Proxy> {
 }
 
 pub fn locker_behind(proxies: &[Proxy]) -> Locker {
-    Locker::builder().nodes(proxies.iter().map(Proxy::url)).node_timeout(PATIENT).build().expect("a locker")
+    Locker::builder()
+        .nodes(proxies.iter().map(Proxy::url))
+        .node_timeout(PATIENT)
+        .retry_for(BRIEFLY)
+        .build()
+        .expect("a locker")
 }
 
 /// Ends the loss of bytes, and the connections that had it.

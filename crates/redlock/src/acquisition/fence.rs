@@ -3,7 +3,7 @@
 //! Each node grants with a token of its own. The lock gets the highest of a majority, once a majority has it on record.
 //! Every later majority then has a node that grants a higher one.
 
-use super::{Acquisition, Step};
+use super::{Acquisition, Raising, Step};
 use crate::context::Context;
 use crate::terms::Ask;
 use crate::votes::Vote;
@@ -12,13 +12,6 @@ use crate::votes::Vote;
 /// from its own clock when the request arrives; otherwise the highest is written back in a second round trip. It
 /// should not be much more: a node that forgets its counter falls back on its clock.
 const AHEAD: u64 = 50_000;
-
-/// A node is asked to raise the fence that it has granted.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Raising {
-    granted: u64,
-    to: u64,
-}
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {

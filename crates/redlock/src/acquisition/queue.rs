@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Acquisition, At, Obstacle, State, Step, Won};
+use super::{Acquisition, At, Obstacle, Ping, Queued, State, Step, Won};
 use crate::context::{Answer, Context, Id};
 use crate::error::Error;
 use crate::lease::validity;
@@ -22,33 +22,6 @@ const REPEATS: u32 = 3;
 /// How many pings in a row the only node may leave unanswered. Leaving its queue costs the position, and there is no
 /// other node to go to.
 const UNANSWERED_PINGS_ALONE: u32 = 5;
-
-#[derive(Clone, Debug)]
-pub(super) struct Queued {
-    /// The node in whose queue the request waits.
-    pub(super) home: usize,
-    since: Moment,
-    repeats: u32,
-    /// When to ping the nodes, and to renew what is held below `home`.
-    check_at: Moment,
-    /// With several nodes: when to release what is held below `home`.
-    let_go_at: Moment,
-    pings: Vec<Ping>,
-    /// How many pings in a row `home` has left unanswered.
-    unanswered: u32,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Ping {
-    awaited: Option<Id>,
-    was_answered: bool,
-}
-
-impl Queued {
-    pub(super) fn wake_at(&self) -> Moment {
-        self.check_at.min(self.let_go_at)
-    }
-}
 
 impl Acquisition {
     /// Waits at `home`, and keeps what is held below it.

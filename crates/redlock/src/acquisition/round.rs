@@ -10,12 +10,13 @@ use crate::terms::{Ask, Wait};
 use crate::votes::Vote;
 
 /// After so many slow rounds in a row the link is too slow for the ttl. A single one may be a stall.
-const SLOW_ROUNDS: u32 = 3;
+pub(super) const SLOW_ROUNDS: u32 = 5;
 
 impl Acquisition {
     pub(super) fn begin_round(&mut self, cx: &mut Context) {
         self.state = State::Round;
         self.started = cx.now;
+        self.tries.decide_at = None;
 
         for node in 0..self.nodes.len() {
             self.nodes[node].raising = None;
@@ -113,7 +114,7 @@ impl Acquisition {
         }
     }
 
-    fn have_voted(&self, nodes: &[usize]) -> bool {
+    pub(super) fn have_voted(&self, nodes: &[usize]) -> bool {
         nodes.iter().all(|node| self.votes.get(*node).is_some())
     }
 
@@ -151,6 +152,8 @@ impl Acquisition {
         self.outage = Some(self.votes.clone());
         if self.terms.wait != Wait::Try {
             self.outage_to_report = Some(self.votes.clone());
+        } else if self.is_futile_to_try_again(cx) {
+            return Some(Err(self.out_of_time(cx)));
         }
 
         // The nodes may answer after all, but always later than this ttl allows.
@@ -165,7 +168,7 @@ impl Acquisition {
     }
 
     fn try_again_later(&mut self, cx: &mut Context) -> Step {
-        if self.terms.wait == Wait::Try || cx.now >= self.deadline() {
+        if cx.now >= self.last_round_at(cx) {
             return Some(Err(self.out_of_time(cx)));
         }
         self.pause(cx);
@@ -175,13 +178,11 @@ impl Acquisition {
     fn lost_to_holder(&mut self, cx: &mut Context) -> Step {
         self.obstacle = Obstacle::Holder;
         self.slow_rounds = 0;
-        let is_complete = self.have_voted(cx.order());
-
         if self.terms.wait == Wait::Try {
-            let is_refused = self.votes.are_blocked_by(|vote| *vote == Vote::Refused);
-            return (is_refused || is_complete).then(|| Err(self.out_of_time(cx)));
+            return self.try_lost_to_holder(cx);
         }
 
+        let is_complete = self.have_voted(cx.order());
         let lowest_refusal =
             cx.order().iter().copied().find(|node| self.votes.get(*node) == Some(&Vote::Refused));
         match lowest_refusal {
@@ -202,5 +203,35 @@ impl Acquisition {
             None => {}
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::terms::Terms;
+
+    #[test]
+    fn the_fifth_late_grant_in_a_row_ends_the_wait() {
+        let ttl = Duration::from_millis(200);
+        let mut cx = Context::new([String::new()].into(), ttl, String::new(), [1; 32]);
+        let terms = Terms { ttl, wait: Wait::Unlimited, ..Terms::default() };
+        let mut acquisition = Acquisition::start(Arc::new(terms), &[], &mut cx);
+
+        for grant in 1..=5 {
+            let question = cx.questions.pop().expect("it asks again");
+            cx.now = cx.now.after(ttl);
+            let step = acquisition.answer(Answer::to(&question, Vote::Granted(grant)), &mut cx);
+
+            if grant == 5 {
+                assert!(matches!(step, Some(Err(Error::TooSlow { .. }))), "{step:?}");
+            } else {
+                assert!(step.is_none(), "grant {grant}: {step:?}");
+                cx.now = acquisition.wake_at();
+                acquisition.woken(&mut cx);
+            }
+        }
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Health {
     /// Since when a request has been unanswered, if nothing else has come either.
     quiet_since: Option<Moment>,
     heard: Option<Moment>,
+    /// When the server last answered a request that the next ones had to wait for.
+    pub(super) progress: Moment,
     pub(super) spare: Option<Spare>,
 }
 
@@ -50,6 +52,10 @@ impl Health {
 
     pub(super) fn is_down(&self) -> bool {
         self.down.is_some()
+    }
+
+    pub(super) fn why_down(&self) -> Option<Vote> {
+        self.down.as_ref().map(|down| down.why.clone())
     }
 
     pub(super) fn is_doubtful(&self) -> bool {

@@ -27,6 +27,9 @@ const LATE: Duration = Duration::from_secs(1);
 /// After this time without an answered read, the mailbox has expired.
 const EXPIRED: Duration = Duration::from_secs(7);
 
+/// For how long a server waits for its replicas before it answers `NOREPLICAS`.
+const CONFIRMATION: Duration = Duration::from_secs(1);
+
 /// The longest pause before another attempt to connect the reader.
 const RECONNECT: Duration = Duration::from_millis(250);
 
@@ -53,6 +56,8 @@ pub(super) struct Mailbox {
     is_out_of_reach: bool,
     /// Whether a read was late before. The link may just be slow.
     is_patient: bool,
+    /// Whether the server has the setting `replicas`, so that requests for free locks get their outcomes here, too.
+    pub(super) has_confirmations: bool,
     misses: u32,
     /// Until when requests block instead.
     unavailable_until: Option<Moment>,
@@ -76,9 +81,14 @@ impl Mailbox {
         self.failures > 0
     }
 
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.waits.contains_key(&key.number)
+    }
+
     pub(super) fn forget(&mut self, key: Key, now: Moment) {
-        self.waits.remove(&key.number);
-        self.used = now;
+        if self.waits.remove(&key.number).is_some() {
+            self.used = now;
+        }
     }
 
     pub(super) fn wake_at(&self) -> Moment {
@@ -113,6 +123,12 @@ impl Links {
         }
     }
 
+    /// Gives a request for a free lock the time that its outcome may need.
+    pub(super) fn await_confirmation(&mut self, key: Key, cx: &Context) {
+        let limit = self.requests[&key].question.limit;
+        self.set_deadline(key, cx.now.after(limit).after(CONFIRMATION));
+    }
+
     fn send_wait(&mut self, key: Key, server: usize, mailbox: Arc<[u8]>, cx: &mut Context) {
         self.request(key).via = Some(Via { mailbox, number: key.number });
         self.send_shared(key, server, cx);
@@ -127,9 +143,15 @@ impl Links {
             Some(Value::SimpleString(reply)) if reply == "PENDING" => {
                 request.on = 0;
                 request.deadline = Moment::NEVER;
+                let is_queued = matches!(request.question.ask, Ask::Queue { .. });
                 self.dequeue(key, on);
                 self.servers[server].mailbox.misses = 0;
-                self.events.push_back(Event::Waiting { lock: key.asker, serial, vote: Vote::Refused });
+
+                if is_queued {
+                    self.events.push_back(Event::Waiting { lock: key.asker, serial, vote: Vote::Refused });
+                } else {
+                    self.await_confirmation(key, cx);
+                }
             }
             Some(Value::ServerError(error)) if error.code() == "NOMAILBOX" => {
                 self.servers[server].mailbox.misses += 1;
@@ -211,7 +233,7 @@ impl Links {
             }
             (b"refused", _) => Ok(Value::Nil),
             (b"error", [Value::BulkString(text), ..]) => error_reply(text),
-            _ => Err(Vote::Unreachable(format!("an outcome of unknown shape: {outcome:?}"))),
+            _ => Err(Vote::Rejected(format!("an outcome of unknown shape: {outcome:?}"))),
         };
         self.finish(key, reply.map(|reply| vec![reply]), cx);
     }
@@ -236,7 +258,7 @@ impl Links {
         }
     }
 
-    fn note_unavailable(&mut self, server: usize, cause: String, cx: &mut Context) {
+    pub(super) fn note_unavailable(&mut self, server: usize, cause: String, cx: &mut Context) {
         let mailbox = &mut self.servers[server].mailbox;
         mailbox.misses = 0;
         if mailbox.unavailable_until.replace(cx.now.after(FALLBACK)).is_none() {
@@ -285,7 +307,12 @@ impl Links {
     /// Gives the mailbox up, and has all its requests ask again, in their order. The first of them opens a new one.
     pub(super) fn replace_mailbox(&mut self, server: usize, cx: &mut Context) {
         for key in self.drop_mailbox(server, cx) {
-            self.finish(key, Err(Vote::Unreachable(format!("{ASK_AGAIN} the mailbox has ended"))), cx);
+            let Some(request) = self.requests.get(&key) else { continue };
+            if request.on == 0 && request.sent == 0 && matches!(request.question.ask, Ask::Take { .. }) {
+                self.send_again(key, cx);
+            } else {
+                self.finish(key, Err(Vote::Unreachable(format!("{ASK_AGAIN} the mailbox has ended"))), cx);
+            }
         }
     }
 

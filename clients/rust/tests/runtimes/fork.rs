@@ -1,0 +1,60 @@
+//! A child process inherits no lock and no connection.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use redislock_client::Locker;
+
+use crate::support::*;
+
+/// Runs `work` in a forked child, and returns whether it ended without a panic.
+fn succeeds_in_a_child(work: impl FnOnce()) -> bool {
+    // SAFETY: The child runs only `work`, and exits without returning to the test harness.
+    let child = unsafe { libc::fork() };
+    assert!(child >= 0, "fork has failed");
+
+    if child == 0 {
+        // SAFETY: It has no preconditions. The signal ends a child that hangs.
+        unsafe { libc::alarm(60) };
+        let has_failed = catch_unwind(AssertUnwindSafe(work)).is_err();
+        // SAFETY: It has no preconditions.
+        unsafe { libc::_exit(has_failed.into()) };
+    }
+
+    let mut status = -1;
+    // SAFETY: `status` is valid for the call.
+    unsafe { libc::waitpid(child, &raw mut status, 0) };
+    status == 0
+}
+
+#[test]
+fn a_child_leaves_its_parents_lock_alone_and_renews_its_own() {
+    // The threads of other tests could hold a lock of the C library at the moment of the fork.
+    let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
+        let server = server();
+        let test = "fork::a_child_leaves_its_parents_lock_alone_and_renews_its_own";
+        let output = alone(test, &server.url()).output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    };
+
+    let locker = Locker::builder().node(url).node_timeout(SOON).build().unwrap();
+    let mut parents = Some(without_runtime(locker.lock("parent").ttl(ms(600_000)).acquire()).unwrap());
+    let request = locker.lock("child").ttl(ms(6000));
+
+    assert!(succeeds_in_a_child(|| {
+        let inherited = parents.take().unwrap();
+        assert!(inherited.is_lost() && without_runtime(inherited.renew()).is_err());
+        drop(inherited);
+
+        let guard = without_runtime(request.acquire()).unwrap();
+        assert!(guard.owner().to_string().contains(&format!("/{}/", std::process::id())));
+
+        let end = || std::time::Instant::now() + guard.validity();
+        let later = end() + ms(1000);
+        block_until("it is renewed", || end() > later);
+        without_runtime(guard.release()).unwrap();
+    }));
+
+    let parents = parents.unwrap();
+    without_runtime(parents.renew()).unwrap();
+    without_runtime(parents.release()).unwrap();
+}
