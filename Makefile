@@ -107,7 +107,7 @@ dist: ## make the files of a release in target/dist: archives for Linux, Debian 
 .PHONY: dist-test
 dist-test: ## try what `make dist` has made: each archive in a server of its platform, the package, the images (PLATFORMS)
 	@scripts/setup.sh build test dist dist_test
-	@$(MAKE) debug
+	$(CARGO) build $(WORKSPACE) --lib
 	$(ON_SERVERS) tests/dist/run.sh $(WORKSPACE) -- $(PLATFORMS)
 
 .PHONY: platforms
