@@ -2,7 +2,7 @@
 
 mod support;
 
-use redislock_testkit::{cmd, now_ms};
+use redislock_testkit::{Proxy, cmd, now_ms};
 use serde_json::Value;
 use support::*;
 
@@ -75,6 +75,42 @@ fn a_short_job_runs_once_with_hold_at_least() {
     let second = run(&["-n", "--hold-at-least", "10m"]);
     assert_eq!((code(&second), text(&second.stdout).as_str()), (75, ""));
     assert!((500_000..=600_000).contains(&cmd!(server.connect(), "PTTL", "k").int()));
+}
+
+/// Each machine is near another server, so each gets one vote of three at first.
+#[test]
+fn the_cron_line_of_the_readme_runs_once_after_a_split_vote() {
+    let servers = servers(3);
+    let cron_line = include_str!("../README.md").lines().find(|line| line.starts_with("0 6 * * *")).unwrap();
+    let words: Vec<_> = cron_line.split_whitespace().skip_while(|word| *word != "exec").collect();
+    let (_script, options) = words.split_last().unwrap();
+
+    // The first server that a machine reaches is its own. The others hear of it when all three have voted.
+    let distant = |machine: usize| {
+        let others = servers.iter().enumerate().map(|(index, server)| {
+            let link = Proxy::new(server.addr());
+            link.freeze(index != machine);
+            link
+        });
+        others.collect::<Vec<_>>()
+    };
+    let links: Vec<_> = (0..3).map(distant).collect();
+
+    let start = |links: &Vec<Proxy>| {
+        let mut machine = redislock(&[]);
+        for link in links {
+            machine.args(["--node", &link.url()]);
+        }
+        machine.args(["--node-timeout", "20s"]).args(options).args(["echo", "ran"]).spawn().unwrap()
+    };
+    let machines: Vec<_> = links.iter().map(start).collect();
+
+    wait_until("the vote is split", || servers.iter().all(|server| is_locked(server, "daily-report")));
+    links.iter().flatten().for_each(|link| link.freeze(false));
+
+    let outputs: Vec<_> = machines.into_iter().map(|machine| machine.wait_with_output().unwrap()).collect();
+    assert!(outputs.iter().all(|output| code(output) == 0), "{outputs:?}");
+    assert_eq!(outputs.iter().map(|output| text(&output.stdout)).collect::<String>(), "ran\n", "{outputs:?}");
 }
 
 #[test]
