@@ -6,19 +6,14 @@ import itertools
 import os
 import signal
 from contextlib import AsyncExitStack, suppress
+from typing import Any
 
 from registry import deployment
-from server import RELEASED_MODULE, ServerError, ask, start, start_sentinel
-from stage import BOUND, LONG, Order, Stage, fields, until
+from server import RELEASED_MODULE, ServerError, ask, info, start, start_sentinel
+from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine, fields, until
 
 CROWD = 10_000
 SLOTS = 16_384
-
-
-async def info(port: int, field: str) -> str:
-    """A field of INFO."""
-    lines: list[str] = (await ask(port, "INFO", "everything")).splitlines()
-    return next(line for line in lines if line.startswith(f"{field}:")).partition(":")[2]
 
 
 @deployment()
@@ -134,6 +129,61 @@ async def holders_waiters_and_sessions_follow_a_planned_sentinel_failover(s: Sta
         await s.holds_and_releases(waiter)
 
 
+@deployment()
+async def holders_reclaim_their_leases_after_a_plain_sentinel_failover(s: Stage) -> None:
+    async with AsyncExitStack() as servers:
+        old = await servers.enter_async_context(start(s.server_name, replicas=2))
+        follows = ("--replicaof", "127.0.0.1", str(old))
+        new = await servers.enter_async_context(start(s.server_name, *follows, replicas=2))
+        await servers.enter_async_context(start(s.server_name, *follows, "--replica-priority", "0", replicas=2))
+        await end_first_quarantine(old, replicas=2)
+
+        sentinel = await servers.enter_async_context(start_sentinel(s.server_name, "primary", old))
+        await s.connect_directly(old, address=sentinel, kind="sentinel=primary")
+
+        pair = [f"{s.key}:a", f"{s.key}:b"]
+        keys = [s.key, *pair]
+        locks = [s.acquire("renew"), s.acquire("renew", f"also={pair[1]}", key=pair[0])]
+        for lock in locks:
+            await lock.answers("granted")
+        await until(lambda: ask(new, "EXISTS", *keys), lambda count: count == len(keys))
+
+        # The other replica gets writes that the promoted one lacks, and its full sync causes the quarantine.
+        writing = asyncio.create_task(keep_writing(old))
+        servers.callback(writing.cancel)
+        await fail_over(sentinel, "primary", new)
+        s.network.server = new
+        await until(lambda: info(new, "lock_quarantine"), lambda left: left != "0")
+
+        async def granted_until(key: str) -> int:
+            """The end of the lease, counted from its grant."""
+            holders = await s.holders(key)
+            if not holders:
+                raise MayBeLate(f"the lease of {key} has expired")
+            return int(holders[0]["held"] + holders[0]["ttl"])
+
+        ends = {key: await granted_until(key) for key in keys}
+
+        async def are_all_renewed() -> bool:
+            return all([await granted_until(key) > ends[key] + 1000 for key in keys])
+
+        await until(are_all_renewed, bool)
+        assert await info(new, "lock_quarantine") != "0"
+
+        for lock in locks:
+            await s.order("check", lock).answers("ok")
+            await s.order("release", lock).answers("ok")
+        assert await ask(new, "EXISTS", *keys) == 0
+
+
+async def keep_writing(primary: int) -> None:
+    """Writes until the server is a replica."""
+    with suppress(ServerError, OSError, EOFError):
+        while True:
+            await ask(primary, "INCR", "writes")
+            await asyncio.sleep(0.05)
+
+
 async def fail_over(sentinel: int, name: str, replica: int) -> None:
     """Asks for a failover until Sentinel knows the replica, and waits for its end."""
 
@@ -198,6 +248,46 @@ async def a_cluster_member_that_hangs_stops_no_lock_on_the_others(s: Stage) -> N
         await until(s.holders, lambda holders: holders and holders[0]["held"] + holders[0]["ttl"] > 35_000)
         await s.order("release", holder).answers("ok")
         await s.holds_and_releases(waiter)
+
+
+@deployment()
+async def a_try_finds_the_new_primary_after_a_failover_in_a_cluster(s: Stage) -> None:
+    async with AsyncExitStack() as servers:
+        members = [start(s.server_name, "--cluster-enabled", "yes") for _ in range(3)]
+        seed, old, new = [await servers.enter_async_context(member) for member in members]
+        await form_cluster([seed, old])
+        await add_replica(new, primary=old, others=[seed])
+
+        # This tag is in slot 15495, which the second primary serves.
+        s.key = f"{{a}}{s.key}"
+        await s.connect_directly(old, address=seed, kind="cluster")
+        await s.holds_and_releases(s.acquire(wait=0))
+
+        os.kill(int(await info(old, "process_id")), signal.SIGKILL)
+        await ask(new, "CLUSTER", "FAILOVER", "TAKEOVER")
+        s.network.server = new
+        await until(lambda: ask(seed, "CLUSTER", "SLOTS"), lambda ranges: new in primaries_in(ranges))
+        await until(lambda: ask(new, "CLUSTER", "INFO"), lambda text: "state:ok" in text)
+
+        # The replica may lack the release of the first key.
+        s.key = f"{s.key}:next"
+        await s.holds_and_releases(s.acquire(wait=0))
+
+
+def primaries_in(ranges: list[Any]) -> list[int]:
+    """The ports of the primaries in a reply of CLUSTER SLOTS."""
+    return [port for _, _, (_, port, *_), *_ in ranges]
+
+
+async def add_replica(replica: int, primary: int, others: list[int]) -> None:
+    """Adds a node to a cluster, and waits until it has the primary's data."""
+    primary_id = await ask(primary, "CLUSTER", "MYID")
+    for node in (primary, *others):
+        await ask(replica, "CLUSTER", "MEET", "127.0.0.1", node)
+
+    await until(lambda: ask(replica, "CLUSTER", "INFO"), lambda text: f"slots_ok:{SLOTS}" in text)
+    await ask(replica, "CLUSTER", "REPLICATE", primary_id)
+    await until(lambda: ask(replica, "ROLE"), lambda role: "connected" in role)
 
 
 async def form_cluster(nodes: list[int]) -> None:

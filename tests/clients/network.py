@@ -35,7 +35,7 @@ class Network:
     """All connections of one client.
 
     A `word` is a command or an option. TAKE is any command that takes a lock, WAIT is one that may wait, and READ is a
-    read of a mailbox that may block.
+    read of a mailbox that may block. RENEW is any renewal without RECLAIM, and RELEASE is any release.
     """
 
     def __init__(self, server: int, note: Callable[[str], None]) -> None:
@@ -43,10 +43,13 @@ class Network:
         self._links: list[Link] = []
         self.errors: dict[str, list[str]] = {}
         """For each word, the error codes that the next requests with it get. The server does not run these requests."""
+        self.replies: dict[str, list[str]] = {}
+        """The same for any other reply, as an expression in Lua."""
         self.seen: list[str] = []
         """The words of all LOCK requests so far."""
         self._note = note
         self._silent = False
+        self._is_away = False
         self.traps: dict[str, tuple[str, asyncio.Future[Link]]] = {}
 
     async def listen(self) -> int:
@@ -65,8 +68,14 @@ class Network:
         for link in self._links:
             link.silence()
 
+    def go_away(self) -> None:
+        """Cuts all links, and closes each new one at once."""
+        self._is_away = True
+        self.cut()
+
     def resume(self) -> None:
         self._silent = False
+        self._is_away = False
         for link in self._links:
             if not link.is_dropped:
                 link.resume()
@@ -77,7 +86,14 @@ class Network:
             link.cut()
             link.is_dropped = True
 
+    async def open_links(self) -> int:
+        return sum(not link.client.is_closing() for link in self._links)
+
     async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        if self._is_away:
+            client.close()
+            return
+
         link = Link(client)
         self._links.append(link)
         if not self._silent:
@@ -113,6 +129,10 @@ class Network:
         self._note(f"connection {link.client.get_extra_info('peername')[1]}: {' '.join(request)}")
         if words[0] in ("LOCK.ACQUIRE", "LOCK.REENTER", "LOCK.MACQUIRE"):
             words.append("TAKE")
+        elif words[0] in ("LOCK.RENEW", "LOCK.MRENEW") and "RECLAIM" not in words:
+            words.append("RENEW")
+        elif words[0] in ("LOCK.RELEASE", "LOCK.MRELEASE"):
+            words.append("RELEASE")
         elif words[0] == "LOCK.NEXT":
             words = ["LOCK.NEXT", "READ"] if "WAIT" in words and "NEW" not in words else ["LOCK.NEXT"]
         self.seen += words
@@ -125,4 +145,6 @@ class Network:
             if self.errors.get(word):
                 # The server sends the error, so that it has its place among the other replies.
                 return ["EVAL", "return {err = ARGV[1]}", "0", f"{self.errors[word].pop(0)} not now"]
+            if self.replies.get(word):
+                return ["EVAL", f"return {self.replies[word].pop(0)}", "0"]
         return request

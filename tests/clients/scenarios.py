@@ -6,10 +6,11 @@ import re
 import signal
 import time
 from asyncio import sleep
+from collections.abc import Callable
 
 from registry import rule
 from server import ask, start
-from stage import BOUND, Order, Stage, until
+from stage import BOUND, LONG, Order, Stage, until
 
 TRANSIENT = [
     "LOADING",
@@ -27,6 +28,7 @@ TRANSIENT = [
 ]
 READ_ERRORS = ["NOMAILBOX", "UNBLOCKED", "READONLY", "BUSY", "LOADING"]
 STORM_WORDS = ["TAKE", "WAIT", "READ", "LOCK.RENEW", "LOCK.RELEASE", "LOCK.GUARD"]
+QUEUED = "{ok = 'QUEUED'}"
 
 
 @rule(1)
@@ -39,6 +41,42 @@ async def each_acquisition_has_a_new_owner(s: Stage) -> None:
         await s.holds_and_releases(lock)
     assert len(set(owners)) == 3, owners
     assert all(re.fullmatch(r".+/\d+/.+/.{16,}", owner) for owner in owners), owners
+
+
+@rule(1)
+async def a_label_is_part_of_the_owner_and_the_holders_show_it(s: Stage) -> None:
+    label = "report/2026:7"
+    lock = await s.holding(f"label={label}")
+    [holder] = await s.holders()
+    owner = re.fullmatch(rf"([^/]+)/(\d+)/.+/[^/ ]{{16,}} {label}", holder["owner"])
+    assert owner, holder
+
+    await sleep(0.5)
+    answer = await s.order("holders", s.port, s.key).answers("held")
+    _, fence, host, process, age, left, shown_label = answer.split()
+    assert (int(fence), host, process, shown_label) == (lock.fence, *owner.groups(), label), answer
+
+    [later] = await s.holders()
+    assert holder["held"] < int(age) <= later["held"], answer
+    assert holder["ttl"] > int(left) >= later["ttl"], answer
+
+    await s.holds_and_releases(lock)
+    await s.order("holders", s.port, s.key).answers("free")
+
+
+@rule(1)
+async def a_label_has_at_most_256_bytes(s: Stage) -> None:
+    await s.acquire("label=" + "x" * 257).answers("error")
+    await s.holds_and_releases(s.acquire("label=" + "x" * 256))
+
+
+@rule(1)
+async def an_owner_of_another_form_has_no_host_process_or_label(s: Stage) -> None:
+    for owner in ("rival", "a rival", "not/a/process/id label"):
+        token = await s.ask("LOCK.ACQUIRE", owner, LONG)
+        answer = await s.order("holders", s.port, s.key).answers("held")
+        assert re.fullmatch(rf"held {token} - - \d+ \d+ -", answer), f"{owner}: {answer}"
+        await s.ask("LOCK.RELEASE", owner)
 
 
 @rule(2, "", "session")
@@ -105,7 +143,7 @@ async def no_renewal_follows_a_hand_off(s: Stage) -> None:
 
 @rule(2, "calm", "cut")
 async def a_request_for_two_keys_holds_nothing_while_it_waits(s: Stage, trouble: str) -> None:
-    second = f"{s.key}:second"
+    second = s.second_key
     await s.rival_takes()
     lock = s.acquire(f"also={second}")
     await until(s.waiters, bool)
@@ -210,6 +248,78 @@ async def a_grant_that_comes_after_its_lease_is_none(s: Stage) -> None:
     await lock.answers("refused", "error")
 
 
+@rule(3)
+async def the_fifth_late_grant_ends_the_wait(s: Stage) -> None:
+    caught = s.network.hold("replies", "TAKE")
+    lock = s.acquire(ttl=200)
+
+    for _ in range(5):
+        link = await lock.reaches(caught)
+        await sleep(0.4)
+        caught = s.network.hold("replies", "TAKE")
+        link.resume()
+
+    await lock.answers("error")
+    assert not caught.done(), "the client asks a sixth time"
+
+
+@rule(3)
+async def only_a_token_is_a_grant(s: Stage) -> None:
+    for reply, wait in [(QUEUED, 0), (QUEUED, 1500), ("{1, 0}", 0), ("{}", 0)]:
+        s.network.replies["TAKE"] = [reply] * 10_000
+        await s.acquire(wait=wait).answers("error")
+
+    s.network.replies.clear()
+    await s.holds_and_releases(s.acquire())
+
+
+@rule(3, "one-key", "two-keys")
+async def only_a_token_is_a_renewal(s: Stage, keys: str) -> None:
+    lock = await s.holding_keys(keys)
+
+    # The last reply has no token, or too few.
+    for reply in (QUEUED, "0" if keys == "one-key" else f"{{{lock.fence}}}"):
+        s.network.replies["RENEW"] = [reply] * 10_000
+        await s.order("renew", lock).answers("error")
+
+    s.network.replies.clear()
+    await s.order("renew", lock).answers("ok")
+    await s.holds_and_releases(lock)
+
+
+@rule(3, "one-key", "two-keys")
+async def an_unknown_reply_to_a_release_or_a_query_is_an_error(s: Stage, keys: str) -> None:
+    lock = await s.holding_keys(keys)
+    await s.order("holders", s.port, s.key).answers("held")
+
+    s.network.replies["LOCK.INFO"] = [QUEUED] * 10_000
+    await s.order("holders", s.port, s.key).answers("error")
+
+    s.network.replies["RELEASE"] = [QUEUED] * 10_000
+    await s.order("release", lock).answers("error")
+    s.network.replies.clear()
+
+
+@rule(4, "one-key", "two-keys")
+async def a_renewal_with_a_lower_token_is_a_loss(s: Stage, keys: str) -> None:
+    lock = await s.holding_keys(keys)
+    lower = lock.fence - 1
+    s.network.replies["RENEW"] = [str(lower) if keys == "one-key" else f"{{{lock.fence}, {lower}}}"]
+
+    for verb in ("renew", "check", "watch"):
+        await s.order(verb, lock).answers("lost")
+
+
+@rule(4)
+async def two_keys_are_lost_with_one_and_the_other_is_released(s: Stage) -> None:
+    lock = await s.holding_keys("two-keys")
+    await ask(s.network.server, "LOCK.BREAK", s.second_key)
+
+    await s.order("renew", lock).answers("lost")
+    await s.has_lost(lock)
+    await s.is_free()
+
+
 @rule(4, "silent", "cut")
 async def a_holder_without_a_network_knows_before_the_next_grant(s: Stage, trouble: str) -> None:
     lock = await s.holding("renew")
@@ -280,6 +390,23 @@ async def a_grant_whose_reply_is_lost_is_one_hold(s: Stage) -> None:
     await s.holds_and_releases(lock)
 
 
+@rule(5, "intact", "broken")
+async def held_counts_only_if_the_owner_has_both_keys(s: Stage, second_key: str) -> None:
+    caught = s.network.hold("replies", "TAKE")
+    lock = s.acquire(f"also={s.second_key}")
+    await until(s.holders, bool)
+
+    if second_key == "broken":
+        await ask(s.network.server, "LOCK.BREAK", s.second_key)
+    (await caught).cut()
+
+    await lock.answers("granted")
+    assert [it["fence"] for it in await s.holders(s.second_key)] == [lock.fence], "the client lacks the second key"
+
+    await s.holds_and_releases(lock)
+    await until(lambda: s.holders(s.second_key), lambda holders: not holders)
+
+
 @rule(5, "READ", "LOCK.RENEW")
 async def a_hand_off_whose_reply_is_lost_is_one_hold(s: Stage, request: str) -> None:
     caught = s.network.hold("replies", request)
@@ -323,6 +450,33 @@ async def a_wait_outlasts_transient_errors(s: Stage, request: str) -> None:
 
     await s.rival_releases()
     await s.holds_and_releases(lock)
+
+
+@rule(5, "away", "LOADING")
+async def calls_that_do_not_wait_outlast_a_short_outage(s: Stage, trouble: str) -> None:
+    async def in_an_outage(request: str, call: Callable[[], Order]) -> Order:
+        if trouble == "LOADING":
+            s.network.errors[request] = ["LOADING"] * 2
+            return call()
+
+        s.network.go_away()
+        order = call()
+        await sleep(0.5)
+        s.network.resume()
+        return order
+
+    lock = await in_an_outage("TAKE", lambda: s.acquire(wait=0))
+    await lock.answers("granted")
+
+    renewal = await in_an_outage("RENEW", lambda: s.order("renew", lock))
+    await renewal.answers("ok")
+
+    query = await in_an_outage("LOCK.INFO", lambda: s.order("holders", s.port, s.key))
+    await query.answers("held")
+
+    release = await in_an_outage("RELEASE", lambda: s.order("release", lock))
+    await release.answers("ok")
+    assert not await s.holders(), "the release has not reached the server"
 
 
 @rule(5, "OOM", "READONLY", "NOREPLICAS")
@@ -388,7 +542,7 @@ async def in_a_storm_no_two_hold_and_no_write_counts_twice(s: Stage) -> None:
             if random.random() < 0.2:
                 asyncio.get_running_loop().call_later(random.random() / 10, s.order, "cancel", lock)
             if (await lock.answers("granted", "refused", "cancelled", "error")).startswith("granted"):
-                fence = int(lock.result().split()[1])
+                fence = lock.fence
                 # The end of a session reaches its holder and the server at the same time, so either may be first.
                 held.update({} if options else {fence: lock})
                 async with checking:
@@ -558,3 +712,18 @@ async def a_guarded_write_runs_once_and_only_under_the_lock(s: Stage) -> None:
     await s.order("guard", lock, counter).answers("lost")
     await s.has_lost(lock)
     assert await ask(s.network.server, "GET", counter) == "2"
+
+
+@rule(9)
+async def a_closed_client_renews_nothing_and_keeps_no_connection(s: Stage) -> None:
+    await s.holding("renew", "shared")
+    s.acquire()
+    await until(s.waiters, bool)
+
+    await s.order("close", s.port).answers("ok")
+    s.network.seen.clear()
+
+    # The first renewal would come after ten seconds.
+    await sleep(12)
+    assert "RENEW" not in s.network.seen, "the client renews after it was closed"
+    await until(s.network.open_links, lambda count: count == 0)

@@ -49,11 +49,20 @@ async def ask(port: int, *command: object) -> Any:
         return await read(reader)
 
 
+async def info(port: int, field: str) -> str:
+    """A field of INFO."""
+    lines: list[str] = (await ask(port, "INFO", "everything")).splitlines()
+    return next(line for line in lines if line.startswith(f"{field}:")).partition(":")[2]
+
+
 @asynccontextmanager
-async def start(name: str, *options: str, module: Path | None = None) -> AsyncIterator[int]:
-    """Runs the server of this name with these further options, and gives its port."""
+async def start(name: str, *options: str, module: Path | None = None, replicas: int = 0) -> AsyncIterator[int]:
+    """Runs the server of this name with these further options and the setting `replicas`, and gives its port."""
+    settings = ["replicas", str(replicas), "max-ttl", "600000"] if replicas else []
+    loading = ["--loadmodule", str(module or MODULE), *settings]
+
     # A child process that saves would outlive the server, and write into the folder while that is removed.
-    arguments = ["--save", "", "--repl-diskless-sync-delay", "0", "--loadmodule", str(module or MODULE), *options]
+    arguments = ["--save", "", "--repl-diskless-sync-delay", "0", *loading, *options]
 
     async with _run(name, "", arguments) as port:
         yield port

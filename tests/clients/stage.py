@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 from typing import Any
 
-from network import Network
-from server import ask
+from network import Link, Network
+from server import ServerError, ask
 
 # How long the suite waits for what must happen soon, in seconds.
 BOUND = 40
@@ -36,6 +36,19 @@ class Order(asyncio.Future[str]):
             failure = AssertionError if word in ("granted", "ok") else MayBeLate
             raise failure(f"expected {' or '.join(expected)}, got {answer}")
         return answer
+
+    async def reaches(self, caught: asyncio.Future[Link]) -> Link:
+        """Waits until the proxy catches a request of this order."""
+        either: list[asyncio.Future[Any]] = [self, caught]
+        await asyncio.wait(either, timeout=BOUND, return_when=asyncio.FIRST_COMPLETED)
+        if not caught.done():
+            raise MayBeLate(f"expected a request, got {self.result() if self.done() else 'none'}")
+        return caught.result()
+
+    @property
+    def fence(self) -> int:
+        """The token of an `acquire` that was granted."""
+        return int(self.result().split()[1])
 
 
 class Driver:
@@ -98,12 +111,26 @@ async def until(look: Callable[[], Awaitable[Any]], wanted: Callable[[Any], obje
         await asyncio.sleep(min(0.02 + waited / 4, 1))
 
 
+async def end_first_quarantine(primary: int, replicas: int) -> None:
+    """Waits until a new primary with the setting `replicas` has them all, and lets it grant."""
+
+    async def grants() -> bool:
+        with suppress(ServerError):
+            await ask(primary, "LOCK.QUARANTINE", "END")
+            return bool(await ask(primary, "LOCK.REENTER", "first", "suite", 1000))
+        return False
+
+    await until(lambda: ask(primary, "INFO", "replication"), lambda text: text.count("state=online") == replicas)
+    await until(grants, bool)
+
+
 class Stage:
     """The rival is the suite itself: it talks to the server directly."""
 
     def __init__(self, driver: Driver, server_name: str, server: int) -> None:
         self.driver, self.server_name = driver, server_name
         self.key = f"key:{next(_numbers)}"
+        self.second_key = f"{self.key}:second"
         self.log: list[str] = []
         self.network = Network(server, self._note)
         self.began = time.monotonic()
@@ -138,6 +165,11 @@ class Stage:
         await lock.answers("granted")
         return lock
 
+    async def holding_keys(self, keys: str, *options: str) -> Order:
+        """Lets the client hold `one-key` or `two-keys`."""
+        further = [f"also={self.second_key}"] if keys == "two-keys" else []
+        return await self.holding(*options, *further)
+
     async def waiting(self, *options: str) -> Order:
         """Lets the client wait behind the rival."""
         await self.rival_takes()
@@ -170,8 +202,9 @@ class Stage:
     async def rival_releases(self) -> None:
         await self.ask("LOCK.RELEASE", "rival")
 
-    async def holders(self) -> list[dict[str, Any]]:
-        return [fields(holder) for holder in fields(await self.ask("LOCK.INFO") or []).get("holders", [])]
+    async def holders(self, key: str | None = None) -> list[dict[str, Any]]:
+        info = await ask(self.network.server, "LOCK.INFO", key or self.key)
+        return [fields(holder) for holder in fields(info or []).get("holders", [])]
 
     async def waiters(self) -> list[dict[str, Any]]:
         return [fields(waiter) for waiter in await self.ask("LOCK.WAITERS")]

@@ -12,18 +12,22 @@ import traceback
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import deployments  # noqa: F401 (adds its scenarios)
-import scenarios  # noqa: F401 (adds its scenarios)
+import bursts
+import deployments
+import reclaims
+import scenarios
 from registry import SCENARIOS
 from server import start
 from stage import BOUND, Driver, MayBeLate, Stage, drive
 
 HERE = Path(__file__).resolve().parent
+# Importing these files adds their scenarios.
+SCENARIO_FILES = [module.__file__ for module in (bursts, deployments, reclaims, scenarios)]
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
 # These scenarios start several servers, or thousands of threads.
-DEPLOYING = asyncio.Semaphore(6)
+DEPLOYING = asyncio.Semaphore(8)
 stalls: list[float] = []
 
 
@@ -47,7 +51,7 @@ async def play(name: str, driver: Driver, server: str, port: int, again: bool = 
         return ""
     except Exception as error:
         frames = list(traceback.extract_tb((error.__cause__ or error).__traceback__))
-        frames = [it for it in frames if Path(it.filename).name in ("scenarios.py", "deployments.py")]
+        frames = [it for it in frames if it.filename in SCENARIO_FILES]
         places = [f"{Path(it.filename).name}:{it.lineno}: {it.line}" for it in frames]
         report = "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
         if again or not isinstance(error, MayBeLate | TimeoutError):

@@ -1,0 +1,108 @@
+"""A burst of requests under the setting `replicas`, measured in rounds of confirmation."""
+
+import asyncio
+import itertools
+import time
+from contextlib import AsyncExitStack, closing, suppress
+
+from registry import deployment
+from server import start
+from stage import BOUND, LONG, Order, Stage, end_first_quarantine
+
+BURST = 2000
+MOST_ROUNDS = 50
+MOST_ROUNDS_FOR_A_GET = 3
+# In seconds. The module gives up on a confirmation after one second.
+QUIET = 0.1
+LONGEST_ROUND = 0.4
+
+
+class DistantLink:
+    """The link from a primary to its replica. It delivers the stream in rounds, and counts those with a lease.
+
+    With a fixed delay, the number of rounds would measure the speed of the machine. So a round lasts until the primary
+    has been quiet for a moment: the client has then sent all that it can send without a confirmation.
+    """
+
+    def __init__(self, primary: int, key_prefix: str) -> None:
+        self.rounds = 0
+        self.has_lease = asyncio.Event()
+        """Set while the current round holds a lease back."""
+        self._primary = primary
+        self._key_prefix = key_prefix.encode()
+
+    async def serve(self, acks: asyncio.StreamReader, replica: asyncio.StreamWriter) -> None:
+        with closing(replica), suppress(OSError, asyncio.CancelledError):
+            stream, primary = await asyncio.open_connection("127.0.0.1", self._primary)
+            with closing(primary):
+                await asyncio.gather(self._forward(acks, primary), self._deliver_in_rounds(stream, replica))
+
+    async def _forward(self, acks: asyncio.StreamReader, primary: asyncio.StreamWriter) -> None:
+        while data := await acks.read(65536):
+            primary.write(data)
+        primary.close()
+
+    async def _deliver_in_rounds(self, stream: asyncio.StreamReader, replica: asyncio.StreamWriter) -> None:
+        while data := await stream.read(65536):
+            if self._key_prefix in data:
+                self.has_lease.set()
+                data += await self._rest_of_round(stream)
+                self.has_lease.clear()
+                self.rounds += 1
+
+            replica.write(data)
+        replica.close()
+
+    async def _rest_of_round(self, stream: asyncio.StreamReader) -> bytes:
+        end = time.monotonic() + LONGEST_ROUND
+        rest = b""
+
+        with suppress(TimeoutError):
+            while time.monotonic() < end and not stream.at_eof():
+                rest += await asyncio.wait_for(stream.read(1 << 20), QUIET)
+        return rest
+
+
+@deployment()
+async def a_burst_shares_its_confirmations_and_delays_nothing_else(s: Stage) -> None:
+    numbers = itertools.count()
+
+    def burst(size: int, wait: int) -> list[Order]:
+        return [s.acquire(key=f"{s.key}:{next(numbers)}", ttl=30_000, wait=wait) for _ in range(size)]
+
+    async def rounds_until(orders: list[Order], answer: str, most: int, what: str) -> None:
+        limit = link.rounds + most
+        end = time.monotonic() + BOUND
+
+        while not all(order.done() for order in orders) and time.monotonic() < end:
+            waiting = sum(not order.done() for order in orders)
+            assert link.rounds <= limit, f"after {most} rounds, {waiting} {what} still wait"
+            await asyncio.wait(orders, timeout=QUIET / 2)
+
+        for order in orders:
+            await order.answers(answer, within=0)
+
+    async with AsyncExitStack() as servers:
+        primary = await servers.enter_async_context(start(s.server_name, replicas=1))
+        link = DistantLink(primary, s.key)
+        listener = servers.enter_context(closing(await asyncio.start_server(link.serve, "127.0.0.1", 0)))
+        follows = ("--replicaof", "127.0.0.1", str(listener.sockets[0].getsockname()[1]))
+        await servers.enter_async_context(start(s.server_name, *follows, replicas=1))
+        await end_first_quarantine(primary, replicas=1)
+
+        await s.connect_directly(primary)
+        earlier = await s.holding("renew")
+
+        # This burst is small, so that the GET waits for the connection, and not for a driver that is busy.
+        locks = burst(200, wait=0)
+        await asyncio.wait_for(link.has_lease.wait(), BOUND)
+        await rounds_until([s.order("get", s.port, "text")], "ok", MOST_ROUNDS_FOR_A_GET, "GETs")
+        await rounds_until(locks, "granted", MOST_ROUNDS, "tries")
+
+        for wait, what in [(0, "tries"), (LONG, "waits")]:
+            locks = burst(BURST, wait)
+            renewal = s.order("renew", earlier)
+            await rounds_until(locks, "granted", MOST_ROUNDS, what)
+            await renewal.answers("ok")
+
+        await s.holds_and_releases(earlier)
