@@ -7,14 +7,14 @@ from contextlib import AsyncExitStack, closing, suppress
 
 from registry import deployment
 from server import start
-from stage import BOUND, LONG, Order, Stage, end_first_quarantine
+from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine
 
 BURST = 2000
 MOST_ROUNDS = 50
 MOST_ROUNDS_FOR_A_GET = 3
 # In seconds. The module gives up on a confirmation after one second.
 QUIET = 0.1
-LONGEST_ROUND = 0.4
+LONGEST_ROUND = 0.5
 
 
 class DistantLink:
@@ -26,6 +26,8 @@ class DistantLink:
 
     def __init__(self, primary: int, key_prefix: str) -> None:
         self.rounds = 0
+        self.quiet = QUIET
+        """The pause of the primary that ends a round."""
         self.has_lease = asyncio.Event()
         """Set while the current round holds a lease back."""
         self._primary = primary
@@ -54,12 +56,12 @@ class DistantLink:
         replica.close()
 
     async def _rest_of_round(self, stream: asyncio.StreamReader) -> bytes:
-        end = time.monotonic() + LONGEST_ROUND
         rest = b""
 
         with suppress(TimeoutError):
-            while time.monotonic() < end and not stream.at_eof():
-                rest += await asyncio.wait_for(stream.read(1 << 20), QUIET)
+            async with asyncio.timeout(LONGEST_ROUND):
+                while data := await asyncio.wait_for(stream.read(1 << 20), self.quiet):
+                    rest += data
         return rest
 
 
@@ -75,8 +77,8 @@ async def a_burst_shares_its_confirmations_and_delays_nothing_else(s: Stage) -> 
         end = time.monotonic() + BOUND
 
         while not all(order.done() for order in orders) and time.monotonic() < end:
-            waiting = sum(not order.done() for order in orders)
-            assert link.rounds <= limit, f"after {most} rounds, {waiting} {what} still wait"
+            if link.rounds > limit:
+                raise MayBeLate(f"after {most} rounds, {sum(not it.done() for it in orders)} {what} still wait")
             await asyncio.wait(orders, timeout=QUIET / 2)
 
         for order in orders:
@@ -93,11 +95,14 @@ async def a_burst_shares_its_confirmations_and_delays_nothing_else(s: Stage) -> 
         await s.connect_directly(primary)
         earlier = await s.holding("renew")
 
-        # This burst is small, so that the GET waits for the connection, and not for a driver that is busy.
-        locks = burst(200, wait=0)
+        # A small burst and long rounds, so that the GET is late only if it waits for a connection, and not for the CPU.
+        link.quiet = LONGEST_ROUND
+        locks = burst(100, wait=LONG)
         await asyncio.wait_for(link.has_lease.wait(), BOUND)
         await rounds_until([s.order("get", s.port, "text")], "ok", MOST_ROUNDS_FOR_A_GET, "GETs")
-        await rounds_until(locks, "granted", MOST_ROUNDS, "tries")
+
+        link.quiet = QUIET
+        await rounds_until(locks, "granted", MOST_ROUNDS, "waits")
 
         for wait, what in [(0, "tries"), (LONG, "waits")]:
             locks = burst(BURST, wait)

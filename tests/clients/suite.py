@@ -111,13 +111,15 @@ async def main() -> bool:
     parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
     parser.add_argument("languages", nargs="*", help=f"some of {', '.join(LANGUAGES)}; all by default")
     parser.add_argument("--driver", metavar="COMMAND", help="the shell command that starts your own driver")
-    parser.add_argument("-k", metavar="TEXT", default="", help="only scenarios with this in their name, such as rule6")
+    parser.add_argument(
+        "-k", metavar="TEXT", action="append", help="only scenarios with this in their name; repeatable"
+    )
     parser.add_argument("--rules", action="store_true", help="leave out the deployments: crowd, Sentinel, cluster")
     options = parser.parse_intermixed_args()
     if unknown := set(options.languages) - set(LANGUAGES):
         parser.error(f"no driver for {', '.join(unknown)}; there are {', '.join(LANGUAGES)}")
-    if not (names := [name for name in SCENARIOS if options.k in name]):
-        parser.error(f"no scenario has '{options.k}' in its name")
+    if not (names := [name for name in SCENARIOS if any(text in name for text in options.k or [""])]):
+        parser.error(f"no scenario has '{' or '.join(options.k)}' in its name")
     drivers = {"your driver": options.driver} if options.driver else {}
     for language in options.languages or ([] if drivers else LANGUAGES):
         drivers |= build(language)
