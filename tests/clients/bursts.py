@@ -5,16 +5,16 @@ import itertools
 import time
 from contextlib import AsyncExitStack, closing, suppress
 
-from registry import deployment
+from registry import measurement
 from server import start
 from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine
 
 BURST = 2000
 MOST_ROUNDS = 50
 MOST_ROUNDS_FOR_A_GET = 3
-# In seconds. The module gives up on a confirmation after one second.
+# In seconds. A request may need two rounds, and the module gives up on it after one second.
 QUIET = 0.1
-LONGEST_ROUND = 0.5
+LONGEST_ROUND = 0.35
 
 
 class DistantLink:
@@ -65,7 +65,7 @@ class DistantLink:
         return rest
 
 
-@deployment()
+@measurement()
 async def a_burst_shares_its_confirmations_and_delays_nothing_else(s: Stage) -> None:
     numbers = itertools.count()
 

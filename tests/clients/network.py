@@ -45,6 +45,8 @@ class Network:
         """For each word, the error codes that the next requests with it get. The server does not run these requests."""
         self.replies: dict[str, list[str]] = {}
         """The same for any other reply, as an expression in Lua."""
+        self.delay = 0.0
+        """For how many seconds each reply waits."""
         self.seen: list[str] = []
         """The words of all LOCK requests so far."""
         self._note = note
@@ -115,6 +117,8 @@ class Network:
     async def _replies(self, link: Link, replies: asyncio.StreamReader) -> None:
         with suppress(OSError):
             while data := await replies.read(65536):
+                if self.delay:
+                    await asyncio.sleep(self.delay)
                 await link.replies.wait()
                 if not link.client.is_closing():
                     link.client.write(data)

@@ -4,8 +4,11 @@ from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple
 
 Play = Callable[..., Awaitable[None]]
-Company = Literal["together", "alone", "deployment"]
-"""How a scenario shares its driver process: with others at once, with others in turn, or not at all."""
+Company = Literal["together", "alone", "deployment", "measurement"]
+"""How a scenario shares its driver process: with others at once, with others in turn, or not at all.
+
+A measurement is a deployment that other deployments would disturb.
+"""
 
 
 class Scenario(NamedTuple):
@@ -25,6 +28,11 @@ def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], N
 def deployment(*variants: str) -> Callable[[Play], None]:
     """Adds a scenario that starts its own servers, and gets its own driver process."""
     return _register("deployment", variants, "deployment")
+
+
+def measurement() -> Callable[[Play], None]:
+    """Adds a deployment that runs when the others are over."""
+    return _register("deployment", (), "measurement")
 
 
 def _register(prefix: str, variants: tuple[str, ...], company: Company) -> Callable[[Play], None]:

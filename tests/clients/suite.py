@@ -27,7 +27,7 @@ LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
 # These scenarios start several servers, or thousands of threads.
-DEPLOYING = asyncio.Semaphore(8)
+SLOTS = {"deployment": asyncio.Semaphore(8), "measurement": asyncio.Semaphore(2)}
 stalls: list[float] = []
 
 
@@ -82,7 +82,7 @@ async def judge(driver: str, command: str, names: list[str], server: str) -> lis
     """Plays scenarios with one driver, and gives the reports of those that fail."""
 
     async def deploy(name: str, port: int) -> list[str]:
-        async with DEPLOYING:
+        async with SLOTS[SCENARIOS[name].company]:
             return await play_in_one_process(command, [name], server, port)
 
     def named(company: str) -> list[str]:
@@ -92,7 +92,7 @@ async def judge(driver: str, command: str, names: list[str], server: str) -> lis
         groups = [group for group in (named("together"), named("alone")) if group]
         results = await asyncio.gather(
             *(play_in_one_process(command, group, server, port) for group in groups),
-            *(deploy(name, port) for name in named("deployment")),
+            *(deploy(name, port) for name in names if SCENARIOS[name].company in SLOTS),
         )
 
     reports = [report for result in results for report in result]
@@ -126,11 +126,14 @@ async def main() -> bool:
     results = []
     noting = asyncio.create_task(note_stalls())
     servers = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
-    rules = [name for name in names if SCENARIOS[name].company != "deployment"]
-    deployed = [name for name in names if name not in rules and not options.rules]
+    rules = [name for name in names if SCENARIOS[name].company not in SLOTS]
+    phases = [(server, rules) for server in servers]
 
     # The deployments load the machine, so they run after the rules, and on one server.
-    for server, chosen in [*((server, rules) for server in servers), (servers[0], deployed)]:
+    if not options.rules:
+        phases += [(servers[0], [name for name in names if SCENARIOS[name].company == kind]) for kind in SLOTS]
+
+    for server, chosen in phases:
         if chosen:
             results += await asyncio.gather(*(judge(*driver, chosen, server) for driver in drivers.items()))
     noting.cancel()
