@@ -56,12 +56,16 @@ class DistantLink:
         replica.close()
 
     async def _rest_of_round(self, stream: asyncio.StreamReader) -> bytes:
+        now = asyncio.get_running_loop().time
+        end = now() + LONGEST_ROUND
         rest = b""
 
         with suppress(TimeoutError):
-            async with asyncio.timeout(LONGEST_ROUND):
-                while data := await asyncio.wait_for(stream.read(1 << 20), self.quiet):
+            async with asyncio.timeout(self.quiet) as pause:
+                while data := await stream.read(1 << 20):
                     rest += data
+                    if not pause.expired():
+                        pause.reschedule(min(now() + self.quiet, end))
         return rest
 
 
@@ -75,11 +79,12 @@ async def a_burst_shares_its_confirmations_and_delays_nothing_else(s: Stage) -> 
     async def rounds_until(orders: list[Order], answer: str, most: int, what: str) -> None:
         limit = link.rounds + most
         end = time.monotonic() + BOUND
+        answered = asyncio.gather(*orders)
 
-        while not all(order.done() for order in orders) and time.monotonic() < end:
+        while not answered.done() and time.monotonic() < end:
             if link.rounds > limit:
                 raise MayBeLate(f"after {most} rounds, {sum(not it.done() for it in orders)} {what} still wait")
-            await asyncio.wait(orders, timeout=QUIET / 2)
+            await asyncio.wait([answered], timeout=QUIET / 2)
 
         for order in orders:
             await order.answers(answer, within=0)
