@@ -21,7 +21,8 @@ class DistantLink:
     """The link from a primary to its replica. It delivers the stream in rounds, and counts those with a lease.
 
     With a fixed delay, the number of rounds would measure the speed of the machine. So a round lasts until the primary
-    has been quiet for a moment: the client has then sent all that it can send without a confirmation.
+    has been quiet for a moment: the client has then sent all that it can send without a confirmation. A round that
+    must end while the client still sends is not counted, since that client waits for the CPU.
     """
 
     def __init__(self, primary: int, key_prefix: str) -> None:
@@ -50,22 +51,27 @@ class DistantLink:
                 self.has_lease.set()
                 data += await self._rest_of_round(stream)
                 self.has_lease.clear()
-                self.rounds += 1
 
             replica.write(data)
         replica.close()
 
     async def _rest_of_round(self, stream: asyncio.StreamReader) -> bytes:
         now = asyncio.get_running_loop().time
-        end = now() + LONGEST_ROUND
+        last_read = now()
+        end = last_read + LONGEST_ROUND
         rest = b""
 
         with suppress(TimeoutError):
             async with asyncio.timeout(self.quiet) as pause:
                 while data := await stream.read(1 << 20):
                     rest += data
+                    last_read = now()
                     if not pause.expired():
-                        pause.reschedule(min(now() + self.quiet, end))
+                        pause.reschedule(min(last_read + self.quiet, end))
+
+        # A timer may fire a moment early.
+        if now() - last_read > 0.9 * QUIET:
+            self.rounds += 1
         return rest
 
 
