@@ -4,6 +4,7 @@ use crate::ffi::Ctx;
 use crate::ffi::main_thread::MainThread;
 use crate::keyspace::loading::Load;
 use crate::logging::{Condition, Logger};
+use crate::server::cluster;
 use crate::server::planned_failover::PlannedFailover;
 use crate::server::replay_rights::ReplayRights;
 use crate::server::resync::Resync;
@@ -14,6 +15,9 @@ use once_cell::sync::OnceCell;
 use redislock_core::quorum::Quorum;
 use redislock_core::{Engine, Millis, Provisional};
 use std::cell::RefMut;
+
+/// How many holders of a key LOCK.BUSY shows.
+pub(crate) const BUSY_HOLDERS: usize = 10;
 
 static STATE: OnceCell<MainThread<State>> = OnceCell::new();
 
@@ -63,8 +67,14 @@ pub(crate) struct Majority {
 
 /// Creates the state when the module is loaded.
 pub(crate) fn start(ctx: Ctx<'_>, arguments: Arguments) {
+    // In such a transaction, LOCK.BUSY can't read the holders from the keys.
+    let mut engine = Engine::default();
+    if cluster::confines_transactions(ctx) {
+        engine.copy_holders(BUSY_HOLDERS);
+    }
+
     let state = State {
-        engine: Engine::default(),
+        engine,
         clients: Clients::new(ctx),
         quorum: Quorum::new(settings::of_quorum(), is_primary()),
         majority: Majority::default(),

@@ -1,19 +1,16 @@
 //! LOCK.BUSY: shows the longest queues.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use super::info::inspect;
+use super::info::{inspect, view_of};
 use crate::server::cluster;
 use crate::shared::clock;
-use crate::state;
+use crate::state::{self, BUSY_HOLDERS};
 use redislock_core::{Key, KeyBuf};
 
 pub(super) struct Busy;
 
 /// How many keys are shown without COUNT.
 const KEYS: usize = 10;
-
-/// How many holders of a key are shown.
-const HOLDERS: usize = 10;
 
 impl Command for Busy {
     const SPEC: Spec = Spec {
@@ -29,10 +26,7 @@ impl Command for Busy {
 
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let most = args.options()?.most(KEYS);
-        if cluster::may_be_confined_to_slot(call.ctx) {
-            return Err(Error::new("ERR in a cluster, LOCK.BUSY can't be used in MULTI or a script"));
-        }
-
+        let can_open_keys = !(call.ctx.denies_blocking() && cluster::confines_transactions(call.ctx));
         let now = clock().now();
         let mut state = state::borrow().ok_or(Error::BUSY)?;
 
@@ -41,9 +35,14 @@ impl Command for Busy {
         let busiest: Vec<KeyBuf> = state.engine.queues().busiest(most).into_iter().map(Key::to_buf).collect();
 
         for key in busiest.iter().map(KeyBuf::as_key) {
-            call.ctx.select(key.db);
-            let holders = inspect(call.ctx, &mut state.engine, key, now, HOLDERS)
-                .map_or(Vec::new(), |view| view.holders);
+            let holders = if can_open_keys {
+                call.ctx.select(key.db);
+                inspect(call.ctx, &mut state.engine, key, now, BUSY_HOLDERS)
+                    .map_or(Vec::new(), |view| view.holders)
+            } else {
+                let copy = state.engine.queues().lock_copy(key).cloned();
+                view_of(copy.as_ref(), &mut state.engine, key, now, BUSY_HOLDERS).holders
+            };
 
             let mut waiters = state.engine.queues().waiters(key).map(|(_, waiter)| waiter);
             queues.push(Reply::Map(vec![

@@ -84,6 +84,17 @@ pub(super) fn inspect(
         }
     };
 
+    Ok(view_of(lock, engine, key, now, most))
+}
+
+/// Describes a lock with up to `most` holders. Their grants count as shown.
+pub(super) fn view_of(
+    lock: Option<&Lock>,
+    engine: &mut Engine,
+    key: Key<'_>,
+    now: Millis,
+    most: usize,
+) -> LockView {
     let mut view = LockView { mode: "free", limit: None, holders: Vec::new() };
 
     // A lease that has ended may still be in the value, since a read changes nothing.
@@ -114,7 +125,7 @@ pub(super) fn inspect(
         ]));
     }
 
-    Ok(view)
+    view
 }
 
 /// The id of a connection while it is open, otherwise 0.

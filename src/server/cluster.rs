@@ -17,17 +17,17 @@ pub(crate) fn is_enabled() -> bool {
     IS_ENABLED.get() == Some(&true)
 }
 
-/// Whether a command without keys may be confined to one slot: that of the transaction or script that runs it.
+/// Whether a transaction or script can only open the keys of one slot.
 ///
 /// From Redis 7.4 and Valkey 8 on, a node stores each slot separately, and looks for every key in the slot of the running
 /// command. It does not tell a module which slot that is.
-pub(crate) fn may_be_confined_to_slot(ctx: Ctx<'_>) -> bool {
+pub(crate) fn confines_transactions(ctx: Ctx<'_>) -> bool {
     let stores_slots_separately = || match Release::of(ctx) {
         Some(Release::Redis(version) | Release::Valkey(version)) => version >= Version::new(7, 4, 0),
         None => true,
     };
 
-    is_enabled() && ctx.denies_blocking() && stores_slots_separately()
+    is_enabled() && stores_slots_separately()
 }
 
 /// Whether another node of the cluster serves this key: its slot has not arrived yet, or has left.

@@ -90,6 +90,30 @@ every_server! {
         confirmed.array()[1].nil();
     }
 
+    fn lock_busy_shows_the_current_holders_in_a_transaction_of_a_cluster(version) {
+        let cluster = Cluster::start(version, 1);
+        let mut client = cluster.node(0).connect();
+        let mut other = cluster.node(0).connect();
+        let mut holders = || {
+            let replies = at_once(&mut other, &["MULTI", "GET other", "LOCK.BUSY", "EXEC"]);
+            replies[3].array()[1].array()[0].field("holders").array().to_vec()
+        };
+
+        for reader in 10..22 {
+            cmd!(client, "LOCK.ACQUIRE", "k", format!("r{reader}"), 600_000, "SHARED").int();
+        }
+        let _waiters = ["B", "C"].map(|owner| waiter(cluster.node(0), "k", owner));
+        assert_eq!(holders().len(), 10);
+
+        at_once(&mut client, &["LOCK.RELEASE k r10", "LOCK.RENEW k r11 9000000"]);
+        let first = holders().remove(0);
+        assert_eq!(first.field("owner").text(), "r11");
+        assert!(first.field("ttl").int() > 600_000);
+
+        cmd!(client, "DEL", "k").int();
+        eventually(SOON, || holders().first().is_some_and(|holder| holder.field("owner").text() == "B"));
+    }
+
     /// Newer servers look for every key in the slot of the transaction, and Valkey can assert that it belongs there.
     fn no_command_in_a_transaction_opens_a_key_of_another_slot(version) {
         let has_assertions = version.is_valkey() && version.release() >= (8, 0);
@@ -108,11 +132,7 @@ every_server! {
         };
 
         let busy = in_transaction("LOCK.BUSY");
-        if version.release() >= (7, 4) {
-            assert_eq!(busy.error(), "ERR in a cluster, LOCK.BUSY can't be used in MULTI or a script");
-        } else {
-            assert_eq!(busy.array()[0].field("holders").array().len(), 1);
-        }
+        assert_eq!(busy.array()[0].field("holders").array()[0].field("owner").text(), "A");
 
         // The deadlock search of this wait leads to k, because B holds a lock in the slot of the transaction.
         in_transaction("LOCK.ACQUIRE {other}lock B 600000").int();

@@ -230,6 +230,18 @@ impl Lock {
         one.into_iter().chain(many.into_iter().flatten())
     }
 
+    /// A copy with only the first `count` holders; `None` for 0.
+    pub(crate) fn first_holders(&self, count: usize) -> Option<Self> {
+        let mut holders = self.iter().take(count);
+        let (owner, lease) = holders.next()?;
+        let mut copy = Self::new(owner.clone(), *lease);
+
+        for (owner, lease) in holders {
+            copy.set(owner.as_bytes(), *lease);
+        }
+        Some(copy)
+    }
+
     /// The holder that follows `after` in the order of owners, or the first holder for `None`.
     pub(crate) fn next_holder(&self, after: Option<&Owner>) -> Option<(&Owner, &Lease)> {
         match &self.holders {

@@ -22,7 +22,7 @@ impl Engine {
         match event {
             DeferredEvent::Key(key) => {
                 if let Some(queue) = self.queues.queue_of(key.as_key()) {
-                    self.queues.mark(queue);
+                    self.queues.mark_changed(queue);
                 }
 
                 if self.bindings.of_key(&key).next().is_some() {

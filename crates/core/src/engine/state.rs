@@ -101,6 +101,11 @@ impl Engine {
         Self { max_waiters, ..Self::default() }
     }
 
+    /// Makes each queue keep a copy of up to `count` holders of its lock, for [`Queues::lock_copy`].
+    pub fn copy_holders(&mut self, count: usize) {
+        self.queues.copied_holders = count;
+    }
+
     /// The waiters.
     pub fn queues(&self) -> &Queues {
         &self.queues

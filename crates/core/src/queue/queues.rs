@@ -3,6 +3,7 @@
 use super::positions::Positions;
 use super::waiter::{Position, QueueId, Waiter};
 use crate::key::{Db, Key, KeyBuf};
+use crate::lock::Lock;
 use crate::owner::Owner;
 use crate::request::{AcquireParams, Arrival, User, Wait, WaiterId};
 use crate::time::Millis;
@@ -26,6 +27,8 @@ pub(super) struct Queue {
     pub(super) due: Option<Millis>,
     /// Who holds the lock. This may be out of date while the queue is marked.
     pub(super) holders: Holders,
+    /// The first holders with their leases, if [`Queues::copied_holders`] asks for them.
+    pub(super) lock_copy: Option<Box<Lock>>,
 }
 
 /// Who holds the lock of a queue.
@@ -70,6 +73,8 @@ pub struct Queues {
     pub(super) by_due: BTreeSet<(Millis, QueueId)>,
     pub(super) backlog: Option<Backlog>,
     pub(super) positions: usize,
+    /// How many holders of its lock each queue copies. Usually none.
+    pub(crate) copied_holders: usize,
     /// One counter numbers the requests, the queues and the marks.
     pub(super) last_number: u64,
 }
@@ -108,6 +113,12 @@ impl Queues {
         lengths.sort_unstable();
 
         lengths.into_iter().map(|(_, queue)| self.key(queue)).collect()
+    }
+
+    /// The first holders of a key with waiters, for a command that can't open the key.
+    /// [`Engine::copy_holders`](crate::Engine::copy_holders) turns these copies on.
+    pub fn lock_copy(&self, key: Key<'_>) -> Option<&Lock> {
+        self.all[&self.queue_of(key)?].lock_copy.as_deref()
     }
 
     /// The waiters of a key, in order.

@@ -9,6 +9,7 @@ use crate::key::Db;
 use crate::lock::Lock;
 use crate::request::WaiterId;
 use crate::time::Millis;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// Marks.
@@ -24,12 +25,18 @@ impl Queues {
         }
     }
 
+    /// Marks a queue whose key another command has deleted or replaced.
+    pub(crate) fn mark_changed(&mut self, queue: QueueId) {
+        queue_mut(&mut self.all, queue).lock_copy = None;
+        self.mark(queue);
+    }
+
     /// Marks the queues of this key name in all databases.
     pub(crate) fn mark_name(&mut self, name: &[u8]) {
         let queues: Vec<_> = self.by_key.values().filter_map(|names| names.get(name)).copied().collect();
 
         for queue in queues {
-            self.mark(queue);
+            self.mark_changed(queue);
         }
     }
 
@@ -39,7 +46,7 @@ impl Queues {
         let queues: Vec<_> = in_database.map(|(id, _)| *id).collect();
 
         for queue in queues {
-            self.mark(queue);
+            self.mark_changed(queue);
         }
     }
 
@@ -69,6 +76,11 @@ impl Queues {
     /// Updates a queue's summary of its lock: who holds it, and when the next lease expires.
     pub(crate) fn watch(&mut self, queue: QueueId, lock: Option<&Lock>) {
         self.set_due(queue, lock.map(Lock::earliest));
+
+        if self.copied_holders > 0 {
+            let copy = lock.and_then(|lock| lock.first_holders(self.copied_holders));
+            queue_mut(&mut self.all, queue).lock_copy = copy.map(Box::new);
+        }
 
         let holders = &mut queue_mut(&mut self.all, queue).holders;
         let is_exclusive = lock.is_some_and(Lock::is_exclusive);
