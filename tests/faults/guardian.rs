@@ -30,7 +30,8 @@ impl<'s> Guardian<'s> {
         let url = |server| login::url(stage.port_of(server, is_far));
         let settings = redislock_client::Locker::builder()
             .nodes((0..stage.servers().len()).map(url))
-            .node_timeout(Duration::from_millis(150));
+            .node_timeout(Duration::from_millis(150))
+            .retry_for(Duration::from_millis(150));
         let locker = Locker::new(settings).expect("good settings");
         let rng = Rng::with_seed(seed.wrapping_mul(1_000).wrapping_add(index as u64));
         Self { stage, index, rng, life: 0, locker, events: Vec::new() }
