@@ -245,7 +245,7 @@ demo-failover: build ## cut off a primary under Sentinel, and count two holders 
 	$(ON_SERVERS) python3 -B benches/failover/overlaps.py
 
 .PHONY: bench-failover
-bench-failover: ## overlaps and pauses in four failovers, and what the setting replicas costs a grant
+bench-failover: ## overlaps and pauses in five failovers, and what the setting replicas costs a grant
 	$(MAKE) bench-peers TABLES="failovers price"
 
 .PHONY: bench

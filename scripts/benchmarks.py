@@ -10,8 +10,10 @@ import math
 import sys
 import textwrap
 from collections import defaultdict
+from collections.abc import Iterator
 from html import escape
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 from pictures import FOLDER, STYLE, WIDTH
@@ -31,8 +33,11 @@ LABELS = {
     "spring-polling": "Spring, polling",
     "spring-pubsub": "Spring, pub/sub",
 }
-# The tables that also show what hand-offs cost the server, and their order.
-DETAILED = ("commands", "rust", "node", "python", "go", "java")
+LANGUAGES = {"python": "Python", "node": "Node.js", "java": "Java", "go": "Go", "rust": "Rust"}
+# The tables whose figures are lines of Markdown already.
+FINISHED = ("growth", "failovers", "price")
+# The only table that also shows what hand-offs cost the server, and their order.
+DETAILED = "commands"
 # The figures of each contestant, by its name. The others are compared with the first.
 Column = dict[str, dict[str, float]]
 
@@ -67,31 +72,96 @@ def details(lines: list[Column], name: str) -> list[str]:
 
 
 def table(title: str, columns: dict[str, Column]) -> str:
-    rows = [[title, *columns, *(["commands", "server", "passed"] if title in DETAILED else [])]]
+    heads = [f"{head} waiting" if head[0].isdigit() else head for head in columns]
+    rows = [[title, *heads, *(["commands", "server", "passed"] if title == DETAILED else [])]]
     for name in next(iter(columns.values())):
         cells = [cell(column, name, compared=title != "killed") for column in columns.values()]
-        more = details(list(lines_of(columns).values()), name) if title in DETAILED else []
+        more = details(list(lines_of(columns).values()), name) if title == DETAILED else []
         rows.append([LABELS.get(name, name), *cells, *more])
     return markdown(rows[0], rows[1:])
 
 
-def link_table(title: str, columns: dict[str, Column]) -> str:
-    """Hand-offs between separate clients, and a hot key."""
-    (clients, hand_offs), (_, hot_key) = columns.items()
-    head = [title, f"hand-off, {clients}", "commands", "hot key: grants/s", "longest wait", "commands", "connections"]
+def by_language(results: dict[str, Any], suffix: str = "") -> Iterator[tuple[str, dict[str, Column]]]:
+    """The name of each language that was measured, and the columns of its table."""
+    for language, title in LANGUAGES.items():
+        if result := results.get(language + suffix):
+            yield title, result["figures"]
 
-    rows = []
-    for name, hot in hot_key.items():
-        commands = f"{hand_offs[name]['commands']:,.0f}" if hand_offs[name] else ""
-        rows.append([
-            LABELS.get(name, name),
-            cell(hand_offs, name),
-            commands,
-            f"{hot['grants a second']:,}",
+
+def library(language: str, name: str) -> str:
+    """The head of a row. Ours are bold, since each begins the rows of its language."""
+    label = f"{language}: {LABELS.get(name, name)}"
+    return f"**{label}**" if name == "redislock" else label
+
+
+def time_and_ratio(column: Column, name: str) -> str:
+    time = cell(column, name, compared=False)
+    ratio = cell(column, name)
+    return time if ratio == time else f"{time} ({ratio})"
+
+
+def hot_key_table(results: dict[str, Any]) -> str:
+    head = ["library", "longest wait", "grants a second", "server commands for a grant", "connections"]
+
+    rows = [
+        [
+            library(language, name),
             duration(hot["longest wait"]),
+            f"{hot['grants a second']:,}",
             f"{hot['commands']:,.0f}",
             f"{hot['connections']:,}",
-        ])
+        ]
+        for language, columns in by_language(results, "-link")
+        for name, hot in columns["hot key"].items()
+    ]
+    return markdown(head, rows)
+
+
+def free_lock_table(results: dict[str, Any]) -> str:
+    rows = [
+        [library(language, name), time_and_ratio(columns["free"], name)]
+        for language, columns in by_language(results)
+        for name in columns["free"]
+    ]
+    return markdown(["library", "time to take and release"], rows)
+
+
+def hand_off_table(results: dict[str, Any]) -> str:
+    head = ["library", "time of a hand-off", "server commands for it", "earlier waiters passed over"]
+
+    rows = []
+    for language, columns in by_language(results, "-link"):
+        hand_offs = next(iter(columns.values()))
+
+        for name, figures in hand_offs.items():
+            details = [f"{figures['commands']:,.0f}", f"{figures['passed over']:.0%}"] if figures else ["", ""]
+            rows.append([library(language, name), time_and_ratio(hand_offs, name), *details])
+
+    return markdown(head, rows)
+
+
+def differences(now: dict[str, Column], earlier: dict[str, Column]) -> Iterator[float]:
+    """By how much each time or rate of a table differs between two runs, as a part of the smaller one."""
+    for head, column in now.items():
+        for name, figures in column.items():
+            before = earlier.get(head, {}).get(name, {})
+
+            for field in {"typical", "grants a second"} & figures.keys() & before.keys():
+                low, high = sorted([figures[field], before[field]])
+                yield high / low - 1
+
+
+def spread_table(results: dict[str, Any]) -> str:
+    head = ["table", "figures", "those within 15 %", "median difference", "largest difference"]
+
+    rows = []
+    for name, result in results.items():
+        if name in FINISHED:
+            continue
+
+        if found := list(differences(result["figures"], result.get("earlier", {}))):
+            close = sum(difference <= 0.15 for difference in found)
+            rows.append([name, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
 
     return markdown(head, rows)
 
@@ -122,14 +192,21 @@ class Parts(dict[str, str]):
 
 
 def page(results: dict[str, Any]) -> str:
-    parts = Parts(title=CHART["title"], where=where(results))
+    parts = Parts(
+        title=CHART["title"],
+        where=where(results),
+        hot_key=hot_key_table(results),
+        free_lock=free_lock_table(results),
+        hand_off=hand_off_table(results),
+        spread=spread_table(results),
+    )
+
     for name, result in results.items():
-        if name in ("growth", "failovers", "price"):
+        if name in FINISHED:
             parts[name] = "\n".join(result["figures"])
-        elif name.endswith("-link"):
-            parts[name] = link_table(name, result["figures"])
-        else:
+        elif name.removesuffix("-link") not in LANGUAGES:
             parts[name] = table(name, result["figures"])
+
     return (DOCS.parent / "benches/peers/page.md").read_text().format_map(parts)
 
 

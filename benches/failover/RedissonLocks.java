@@ -6,6 +6,7 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
@@ -18,14 +19,27 @@ import org.redisson.config.ReadMode;
 /**
  * Lets overlaps.py use Redisson's {@code RLock} with its default settings.
  *
- * <p>The arguments are the ports of the servers. It prints its own port when it is ready, and there it reads lines of
- * the forms {@code acquire PORT KEY TTL} and {@code release PORT KEY}. Its replies are those of Redis.
+ * <p>The arguments are the port of a Sentinel, and those of the servers. It prints its own port when it is ready, and
+ * there it reads lines of the forms {@code acquire PORT KEY TTL} and {@code release PORT KEY}. {@code hold PORT KEY} takes
+ * a lock that Redisson's watchdog renews, and {@code check PORT KEY} asks whether it is still held; these two follow the
+ * Sentinel. Its replies are those of Redis.
  */
 public final class RedissonLocks {
+    /** The thread id under which all long locks are held. */
+    private static final long HOLDER = 1;
+
+    private final RedissonClient following;
     private final Map<String, RedissonClient> clients = new HashMap<>();
 
     private RedissonLocks(String[] ports) {
-        for (String port : ports) {
+        Config sentinel = new Config().setLockWatchdogTimeout(10_000);
+        sentinel.useSentinelServers()
+                .setMasterName("locks")
+                .addSentinelAddress("redis://127.0.0.1:" + ports[0])
+                .setReadMode(ReadMode.MASTER);
+        following = Redisson.create(sentinel);
+
+        for (String port : Arrays.copyOfRange(ports, 1, ports.length)) {
             // With useSingleServer(), Redisson would not wait for the replicas.
             Config config = new Config();
             config.useMasterSlaveServers().setMasterAddress("redis://127.0.0.1:" + port).setReadMode(ReadMode.MASTER);
@@ -36,7 +50,7 @@ public final class RedissonLocks {
     /**
      * Serves until the process is killed.
      *
-     * @param ports the ports of all servers that may be the primary
+     * @param ports the port of a Sentinel, and those of all servers that may be the primary
      * @throws IOException if it can't listen
      */
     public static void main(String[] ports) throws IOException {
@@ -70,6 +84,12 @@ public final class RedissonLocks {
         RLock lock = clients.get(words[1]).getLock(words[2]);
 
         try {
+            if (words[0].equals("hold")) {
+                return following.getLock(words[2]).tryLockAsync(HOLDER).toCompletableFuture().join() ? ":1" : ":0";
+            }
+            if (words[0].equals("check")) {
+                return following.getLock(words[2]).isHeldByThread(HOLDER) ? ":1" : ":0";
+            }
             if (words[0].equals("release")) {
                 lock.unlock();
                 return "+OK";

@@ -1,4 +1,5 @@
-"""Clients contend for locks while the primary fails. Prints how often two held a lock at once, and the longest pause.
+"""Clients contend for locks while the primary fails. Prints how often two held a lock at once, how many long
+holders lost their locks, and the longest pause.
 
 Without arguments it plays the first event with the module alone: `make demo-failover`. `--all` plays everything, and
 prints Markdown.
@@ -6,6 +7,7 @@ prints Markdown.
 
 import contextlib
 import itertools
+import math
 import random
 import sys
 import threading
@@ -18,11 +20,13 @@ from deployment import VERSION, Connection, Deployment, ServerError, ask, deploy
 from redisson import redisson
 
 TTL = 4_000
-MAX_TTL = 5_000
+LONG_TTL = 10_000
+LONG_HOLDERS = 4
 CLIENTS = 12
 KEYS = 8
 
 RELEASE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end"
+RENEW = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end"
 
 
 # Opens a connection to a port, with a timeout.
@@ -34,11 +38,21 @@ def directly(_: Deployment) -> AbstractContextManager[Connect]:
 
 
 @dataclass
+class LongLock:
+    """A lock that is held for a whole run. Its key is its owner, too."""
+
+    key: str
+    token: int = 0
+
+
+@dataclass
 class Contestant:
     name: str
     settings: str
     acquire: Callable[[Connection, str, str], bool]
     release: Callable[[Connection, str, str], object]
+    # Takes a long lock if it has no token yet, and else renews it. Returns its token, or None if it is lost.
+    keep: Callable[[Connection, LongLock], int | None]
     start: Callable[[Deployment], AbstractContextManager[Connect]] = directly
 
 
@@ -70,12 +84,40 @@ def release(connection: Connection, key: str, owner: str) -> object:
     return connection.call("LOCK.RELEASE", key, owner)
 
 
+def keep_by_script(connection: Connection, lock: LongLock) -> int | None:
+    if lock.token:
+        return connection.call("EVAL", RENEW, 1, lock.key, lock.key, LONG_TTL)
+    return connection.call("SET", lock.key, lock.key, "NX", "PX", LONG_TTL) and 1
+
+
+def keep_by_watchdog(connection: Connection, lock: LongLock) -> int | None:
+    return connection.call("check" if lock.token else "hold", lock.key) or None
+
+
+def keep_by_renewal(connection: Connection, lock: LongLock) -> int | None:
+    return connection.call("LOCK.RENEW" if lock.token else "LOCK.ACQUIRE", lock.key, lock.key, LONG_TTL)
+
+
+def keep_by_reclaim(connection: Connection, lock: LongLock) -> int | None:
+    try:
+        return keep_by_renewal(connection, lock)
+    except ServerError as error:
+        if not lock.token or not str(error).startswith("QUARANTINE"):
+            raise
+        return connection.call("LOCK.RENEW", lock.key, lock.key, LONG_TTL, "RECLAIM", lock.token)
+
+
+REPLICAS = f"replicas 2 quarantine-time {LONG_TTL}"
+WITHOUT_REPLICAS = Contestant("redislock", "", acquire, release, keep_by_renewal)
+WITH_REPLICAS = Contestant("redislock, replicas 2", REPLICAS, acquire, release, keep_by_reclaim)
+
 CONTESTANTS = [
-    Contestant("SET NX PX", "", set_nx, delete),
-    Contestant("SET NX PX, WAIT 1", "", set_nx_and_wait, delete),
-    Contestant("Redisson RLock", "", try_lock, unlock, redisson),
-    Contestant("LOCK.ACQUIRE", "", acquire, release),
-    Contestant("LOCK.ACQUIRE, replicas 2", f"replicas 2 max-ttl {MAX_TTL}", acquire, release),
+    Contestant("SET NX PX", "", set_nx, delete, keep_by_script),
+    Contestant("SET NX PX, WAIT 1", "", set_nx_and_wait, delete, keep_by_script),
+    Contestant("Redisson RLock", "", try_lock, unlock, keep_by_watchdog, redisson),
+    WITHOUT_REPLICAS,
+    WITH_REPLICAS,
+    Contestant("the same, without RECLAIM", REPLICAS, acquire, release, keep_by_renewal),
 ]
 
 
@@ -101,6 +143,7 @@ class Scene:
 class Result:
     overlaps: int
     leases: int
+    lost: int
     longest_pause: float
 
 
@@ -143,6 +186,42 @@ class Client(threading.Thread):
         self.contestant.release(connection, key, owner)
 
 
+class LongHolder(threading.Thread):
+    """Keeps one lock at the primary that the Sentinels name. It renews as the packages do."""
+
+    def __init__(self, scene: Scene, key: str):
+        super().__init__(daemon=True)
+        self.scene = scene
+        self.lock = LongLock(key)
+        self.confirmed = 0.0
+        self.is_lost = False
+        self.is_done = threading.Event()
+
+    def run(self) -> None:
+        lease = LONG_TTL / 1000
+        pause = 0.0
+
+        while not self.is_lost and not self.is_done.wait(pause):
+            asked = time.monotonic()
+            deadline = self.confirmed + 0.99 * lease if self.lock.token else math.inf
+
+            try:
+                token = self.ask()
+            except (OSError, ServerError):
+                self.is_lost = time.monotonic() > deadline
+                pause = lease / 10
+                continue
+
+            self.is_lost = token is None or time.monotonic() > deadline
+            self.lock.token = token or 0
+            self.confirmed = asked
+            pause = lease / 3
+
+    def ask(self) -> int | None:
+        with contextlib.closing(self.scene.connect(self.scene.servers.primary_port(), 1.5)) as connection:
+            return self.scene.contestant.keep(connection, self.lock)
+
+
 def await_promotion(servers: Deployment) -> None:
     until(lambda: any(replica.says("role:master") for replica in servers.replicas), "a replica is promoted")
 
@@ -181,7 +260,13 @@ def restart_empty(servers: Deployment) -> None:
     servers.primary.start()
 
 
-EVENTS = [cut_off, crash, promote_lagging, restart_empty]
+def switch(servers: Deployment) -> None:
+    """A plain SENTINEL FAILOVER"""
+    until(lambda: ask(servers.sentinels[0].port, "SENTINEL", "FAILOVER", "locks"), "a failover begins")
+    until(lambda: servers.primary_port() != servers.network.port, "the Sentinel names the new primary")
+
+
+EVENTS = [cut_off, crash, promote_lagging, restart_empty, switch]
 
 
 def count_overlaps(leases: list[Lease]) -> int:
@@ -198,23 +283,32 @@ def play(contestant: Contestant, event: Callable[[Deployment], None]) -> Result:
         # Its keys are always free, so the time between its grants is the pause.
         probe = Client(scene, [], 0, near=False)
 
-        for client in [*clients, probe]:
-            client.start()
+        holders = [LongHolder(scene, f"leader:{number}") for number in range(LONG_HOLDERS)]
+        threads = [*clients, probe, *holders]
+
+        for thread in threads:
+            thread.start()
+        until(lambda: all(holder.lock.token for holder in holders), "the long holders have their locks")
         time.sleep(2)
 
         event(servers)
         happened = time.monotonic()
         until(lambda: probe.leases[-1].start > happened, "grants go on")
+        until(lambda: all(holder.is_lost or holder.confirmed > happened for holder in holders), "the holders know")
         time.sleep(3)
 
-        for client in [*clients, probe]:
-            client.is_done.set()
-        for client in [*clients, probe]:
-            client.join()
+        # After a switch, the old primary may grant for a moment before the pause begins. The run must outlast that pause.
+        waited = time.monotonic()
+        until(lambda: probe.leases[-1].start > waited, "grants still go on")
+
+        for thread in threads:
+            thread.is_done.set()
+        for thread in threads:
+            thread.join()
 
     leases = [lease for client in clients for lease in client.leases]
     pause = max(later.start - earlier.start for earlier, later in itertools.pairwise(probe.leases))
-    return Result(count_overlaps(leases), len(leases), pause)
+    return Result(count_overlaps(leases), len(leases), sum(holder.is_lost for holder in holders), pause)
 
 
 def pause_after_promotion(contestant: Contestant) -> float:
@@ -232,22 +326,30 @@ def print_demo() -> None:
     print(f"{VERSION}: a primary, two replicas, three Sentinels. {CLIENTS} clients contend for {KEYS} locks.")
     print(f"\n{cut_off.__doc__}:")
 
-    for contestant in CONTESTANTS[-2:]:
+    for contestant in [WITHOUT_REPLICAS, WITH_REPLICAS]:
         print(f"  {contestant.name:26}", end="", flush=True)
         result = play(contestant, cut_off)
         print(f"{result.overlaps:3} overlaps in {result.leases:3} leases, longest pause {result.longest_pause:.1f} s")
 
 
 def print_table() -> None:
-    print("| failovers | " + " | ".join(event.__doc__ for event in EVENTS) + " |")
-    print("|---|" + "---:|" * len(EVENTS))
+    head = ["failovers", "lock", "two holders", "long holders that lost the lock", "longest pause"]
+    print("| " + " | ".join(head) + " |")
+    print("|---|---|---:|---:|---:|")
 
-    for contestant in CONTESTANTS:
-        results = [play(contestant, event) for event in EVENTS]
-        cells = [f"{result.overlaps} in {result.leases}; {result.longest_pause:.1f} s" for result in results]
-        print(f"| {contestant.name} | " + " | ".join(cells) + " |", flush=True)
+    for event in EVENTS:
+        for contestant in CONTESTANTS:
+            result = play(contestant, event)
+            cells = [
+                event.__doc__ if contestant is CONTESTANTS[0] else "",
+                contestant.name,
+                f"{result.overlaps} of {result.leases} leases",
+                f"{result.lost} of {LONG_HOLDERS}",
+                f"{result.longest_pause:.1f} s",
+            ]
+            print("| " + " | ".join(map(str, cells)) + " |", flush=True)
 
-    pauses = [pause_after_promotion(CONTESTANTS[-1]) for _ in range(5)]
+    pauses = [pause_after_promotion(WITH_REPLICAS) for _ in range(5)]
     span = f"{min(pauses):.1f} to {max(pauses):.1f} s"
     print(f"\nIn five more crashes with `replicas 2`, grants went on {span} after the promotion.")
 

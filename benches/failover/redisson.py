@@ -28,7 +28,8 @@ def classpath() -> str:
 @contextlib.contextmanager
 def redisson(servers: Deployment) -> Iterator[Callable[[int, float], Connection]]:
     """Starts Redisson. Gives a function that connects through it, as `Connection` does directly."""
-    ports = [servers.network.port, servers.primary.port, *(replica.port for replica in servers.replicas)]
+    ports = [servers.sentinels[0].port, servers.network.port, servers.primary.port]
+    ports += [replica.port for replica in servers.replicas]
     source = ROOT / "benches/failover/RedissonLocks.java"
     command = ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath(), source, *map(str, ports)]
 

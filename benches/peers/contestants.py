@@ -5,7 +5,7 @@
   part of the line was passed over.
 - `apart NAME URLS WAITERS`: as `line`, but each waiter has a client of its own, as if it were another process.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
-  long each one waited for each grant, when the last has had its turn.
+  long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Rust and Python need it.
 
 The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how

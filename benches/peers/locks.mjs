@@ -142,7 +142,7 @@ async function hot(make, orders, workers) {
     while (performance.now() < end) {
       const start = performance.now();
       await lock.acquire();
-      waits.push(micros(start));
+      waits.push((Math.min(performance.now(), end) - start) * 1000);
 
       await sleep(HOT_WORK);
       await lock.release();

@@ -221,7 +221,7 @@ def hot(make: Callable[[], Any], workers: int) -> None:
     def work(lock: Any) -> None:
         while (start := time.perf_counter()) < end:
             lock.acquire()
-            waits.append((time.perf_counter() - start) * 1e6)
+            waits.append((min(time.perf_counter(), end) - start) * 1e6)
 
             time.sleep(HOT_WORK)
             lock.release()

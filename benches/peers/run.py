@@ -43,7 +43,6 @@ LIBRARIES = {
     "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
     "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
 }
-SIZES = [1, 10, 100]
 HOT_WORKERS = 50
 Table = dict[str, Column]
 
@@ -54,18 +53,21 @@ def named(language: str, names: list[str], *servers: Server) -> list[Contestant]
 
 def contest(contestants: list[Contestant], sizes: list[int], only_alone: Sequence[Contestant] = ()) -> Table:
     table = {"free": alone([*contestants, *only_alone])}
-    return table | {f"{size:,}": hand_offs(contestants, size) for size in (sizes[-1:] if SMOKE else sizes)}
+    columns = hand_offs(contestants, sizes[-1:] if SMOKE else sizes)
+
+    return table | {f"{size:,}": column for size, column in columns.items()}
 
 
 def commands() -> Table:
     with redis_server() as server:
         ways = named("rust", ["LOCK", "BLPOP", "SET DELEX", "publish"], server)
-        return contest(ways, [*SIZES, 1_000], named("rust", ["SET", "PING"], server))
+        return contest(ways, [1, 10, 100, 1_000], named("rust", ["SET", "PING"], server))
 
 
 def libraries(language: str) -> Table:
+    """A free lock on loopback, where no network hides what the library itself costs."""
     with redis_server() as server:
-        return contest(named(language, LIBRARIES[language], server), SIZES)
+        return {"free": alone(named(language, LIBRARIES[language], server))}
 
 
 def over_a_link(language: str) -> Table:
@@ -76,7 +78,7 @@ def over_a_link(language: str) -> Table:
         clients = 3 if SMOKE else 20 if language == "java" else 100
 
         return {
-            f"{clients} clients": hand_offs(contestants, clients, "apart"),
+            f"{clients} clients": hand_offs(contestants, [clients], "apart")[clients],
             "hot key": {contestant.name: hot_key(contestant, HOT_WORKERS) for contestant in contestants},
         }
 
@@ -154,11 +156,17 @@ TABLES: dict[str, tuple[Callable[[], object], list[str]]] = {
 
 def measure(name: str) -> None:
     table, needs = TABLES[name]
-    measured = {"machine": machine(), "versions": versions(needs), "figures": table()}
+    measured: dict[str, object] = {"machine": machine(), "versions": versions(needs), "figures": table()}
     folder = PACKAGES / "smoke" if SMOKE else ROOT / "docs"
     (folder / "pictures").mkdir(parents=True, exist_ok=True)
     path = folder / "benchmarks.json"
     results = json.loads(path.read_text()) if path.exists() else {}
+
+    # The page states how far two runs differ.
+    earlier = results.get(name, {})
+    if all(earlier.get(part) == measured[part] for part in ("machine", "versions")):
+        measured["earlier"] = earlier["figures"]
+
     path.write_text(json.dumps(results | {name: measured}, indent=1, ensure_ascii=False) + "\n")
     subprocess.run([sys.executable, ROOT / "scripts/benchmarks.py", folder], check=True)
 

@@ -4,6 +4,7 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from itertools import product
 from statistics import mean
 from typing import TypeVar
 
@@ -13,12 +14,16 @@ from servers import Server
 SMOKE = bool(os.environ.get("SMOKE"))
 ROUNDS = int(os.environ.get("ROUNDS") or 1)
 # How often a quick measurement is made.
-TURNS = 1 if SMOKE else 15 * ROUNDS
-# How many hand-offs are seen in a round, and after how many seconds it is enough.
-HAND_OFFS = (2 if SMOKE else 24, 3)
+TURNS = 1 if SMOKE else 60 * ROUNDS
+# How often each queue is set up anew. The speed of a machine drifts, so no cell is measured in one piece.
+QUEUES = 1 if SMOKE else 3 * ROUNDS
+# How many hand-offs are seen in each, and after how many seconds it is enough.
+HAND_OFFS = (2 if SMOKE else 40, 6)
+# For how many seconds a runtime may compile the code of a free lock before it is measured.
+WARM_UP = {"java": 12, "node": 2}
 LEASE = 1_000
 # For how many seconds workers contend for a hot key.
-HOT_SECONDS = 0.3 if SMOKE else 2 * ROUNDS
+HOT_SECONDS = 0.3 if SMOKE else 20 * ROUNDS
 
 # The figures of each contestant, by its name. Who never had the lock has none.
 Column = dict[str, dict[str, float]]
@@ -44,11 +49,10 @@ def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: N
     with ExitStack() as stack:
         programs = [stack.enter_context(Program(each, "alone")) for each in contestants]
         for each, program in zip(contestants, programs, strict=True):
-            compiles_for = {"java": 3, "node": 0.7}.get(each.language, 0.1)
-            program.ask(1 if SMOKE else 100_000, compiles_for)
+            program.ask(1 if SMOKE else 1_000_000, WARM_UP.get(each.language, 0.1))
         fault()
         # Seconds for each. Who has used them up is not asked again.
-        budget = dict.fromkeys(programs, 3.0 * ROUNDS)
+        budget = dict.fromkeys(programs, 6.0 * ROUNDS)
         for program in in_turns(programs, TURNS):
             if budget[program] > 0:
                 pairs = program.ask(200, 0.1, limit=5)
@@ -60,11 +64,14 @@ def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: N
     return {name: typical(pairs) for name, pairs in samples.items()}
 
 
-def hand_offs(contestants: list[Contestant], waiters: int, what: str = "line") -> Column:
-    seen: dict[str, list[list[float]]] = {each.name: [] for each in contestants}
-    for each in in_turns(contestants, ROUNDS):
-        seen[each.name] += line(each, waiters, what)
-    return {name: summary(rows) if rows else {} for name, rows in seen.items()}
+def hand_offs(contestants: list[Contestant], sizes: list[int], what: str = "line") -> dict[int, Column]:
+    """One column for each number of waiters. The columns are measured in turns, too, since readers compare them."""
+    seen: dict[int, dict[str, list[list[float]]]] = {size: {each.name: [] for each in contestants} for size in sizes}
+
+    for size, each in in_turns(list(product(sizes, contestants)), QUEUES):
+        seen[size][each.name] += line(each, size, what)
+
+    return {size: {name: summary(rows) for name, rows in column.items()} for size, column in seen.items()}
 
 
 def line(contestant: Contestant, waiters: int, what: str) -> list[list[float]]:
@@ -84,6 +91,9 @@ def work_of(servers: Sequence[Server]) -> list[float]:
 
 
 def summary(rows: list[list[float]]) -> dict[str, float]:
+    if not rows:
+        return {}
+
     times, *others = zip(*rows, strict=True)
     means = zip(("passed over", "commands", "server"), (round(mean(each), 2) for each in others), strict=True)
     return typical(times) | {"count": len(times), "slowest": round(max(times))} | dict(means)
@@ -99,20 +109,23 @@ def hot_key(contestant: Contestant, workers: int) -> dict[str, float]:
         program.say(0, HOT_SECONDS)
 
         connections = 0
-        while (waits := program.answer(0.1)) is None:
+        while (left := began + HOT_SECONDS - time.perf_counter()) > 0:
             connections = max(connections, server.connections())
-            if time.perf_counter() > began + HOT_SECONDS + 120:
-                raise TimeoutError(f"{contestant.name} does not end")
+            time.sleep(min(left, 0.5))
 
-        # The workers that still wait at the end count for the longest wait, but not for the rate.
-        grants_in_time = max(len(waits) - workers, 1)
+        # Only what happens under load counts. The program answers later, when each worker has had its last grant.
         commands_after, _ = server.work()
+        waits = program.answer(120)
+        if waits is None:
+            raise TimeoutError(f"{contestant.name} does not end")
 
     server.clear()
+
+    grants = max(len(waits) - workers, 1)
     return {
-        "grants a second": round(grants_in_time / HOT_SECONDS),
+        "grants a second": round(grants / HOT_SECONDS),
         "longest wait": round(max(waits)),
-        "commands": round((commands_after - commands_before) / len(waits), 1),
+        "commands": round((commands_after - commands_before) / grants, 1),
         "connections": connections,
     }
 

@@ -72,16 +72,17 @@ func alone(ctx context.Context, lock acquire, count int, seconds float64) (pairs
 
 // hot lets the workers contend for so many seconds, and returns how long each grant was waited for.
 func hot(ctx context.Context, lock acquire, workers int, seconds float64) []float64 {
-	began := time.Now()
+	end := time.Now().Add(time.Duration(seconds * float64(time.Second)))
 	waits := make([][]float64, workers)
 
 	var group sync.WaitGroup
 	for worker := range workers {
 		group.Go(func() {
-			for time.Since(began).Seconds() < seconds {
+			for time.Now().Before(end) {
 				start := time.Now()
 				release := lock(ctx)
-				waits[worker] = append(waits[worker], micros(start))
+				waited := min(time.Since(start), end.Sub(start))
+				waits[worker] = append(waits[worker], waited.Seconds()*1e6)
 
 				time.Sleep(hotWork)
 				release()

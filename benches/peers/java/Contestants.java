@@ -44,7 +44,7 @@ final class Contestants {
         });
         int number = Integer.parseInt(args[3]);
         var make = contestant(args[1], args[2], args[0].equals("take") ? number : LEASE);
-        warmUp(make, List.of("line", "apart", "hot").contains(args[0]) ? Integer.getInteger("warmup", 2000) : 0);
+        warmUp(make, List.of("line", "apart", "hot").contains(args[0]) ? Integer.getInteger("warmup", 6000) : 0);
         switch (args[0]) {
             case "alone" -> alone(make.apply(KEY));
             case "take" -> take(make.apply(KEY));
@@ -163,7 +163,7 @@ final class Contestants {
                 while (micros(began) < order.micros) {
                     long start = System.nanoTime();
                     contender.lock.run();
-                    waits.add(micros(start));
+                    waits.add(Math.min(micros(start), order.micros - (start - began) / 1e3));
 
                     sleep(HOT_WORK);
                     contender.unlock.run();

@@ -100,7 +100,7 @@ async fn take(contestant: &Contestant, orders: &mut Orders) {
 async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
     println!("[]");
     let Some((_, seconds)) = orders.next().await else { return };
-    let began = Instant::now();
+    let end = Instant::now() + Duration::from_secs_f64(seconds);
 
     let mut running = JoinSet::new();
     for _ in 0..workers {
@@ -109,10 +109,10 @@ async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
         running.spawn_local(async move {
             let mut waits = Vec::new();
 
-            while began.elapsed().as_secs_f64() < seconds {
+            while Instant::now() < end {
                 let start = Instant::now();
                 lock.acquire().await;
-                waits.push(micros(start));
+                waits.push((Instant::now().min(end) - start).as_secs_f64() * 1e6);
 
                 sleep(HOT_WORK).await;
                 lock.release().await;
