@@ -24,7 +24,9 @@ const faults = {
     return reply;
   },
 
-  "4-takes-null-for-a-renewal": async (words, send) => (await send(words)) ?? (words[0] === "LOCK.RENEW" ? 1 : null),
+  // A low token would be a loss again.
+  "4-takes-null-for-a-renewal": async (words, send) =>
+    (await send(words)) ?? (words[0] === "LOCK.RENEW" ? Number.MAX_SAFE_INTEGER : null),
 
   "5-counts-a-repeat-twice": (words, send) =>
     send(words.includes("HOLD") ? words.toSpliced(words.indexOf("HOLD"), 2) : words),
