@@ -297,7 +297,7 @@ def play(contestant: Contestant, event: Callable[[Deployment], None]) -> Result:
         until(lambda: all(holder.is_lost or holder.confirmed > happened for holder in holders), "the holders know")
         time.sleep(3)
 
-        # After a switch, the old primary may grant for a moment before the pause begins. The run must outlast that pause.
+        # After a switch, the old primary may grant for a moment before the pause begins. The run must outlast it.
         waited = time.monotonic()
         until(lambda: probe.leases[-1].start > waited, "grants still go on")
 
