@@ -5,10 +5,11 @@ mod support;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use redislock_testkit::{
-    Builder, Clock, Cluster, Server, Version, cmd, every_server, follow, heed_signals, login, newest_module,
-    wait_in_sync,
+    Builder, Clock, Cluster, Server, Version, cmd, eventually, every_server, follow, heed_signals, login,
+    newest_module, wait_in_sync,
 };
 use serde_json::Value;
 use support::*;
@@ -500,6 +501,9 @@ fn a_replica_that_refuses_the_login_is_not_well() {
     let primary = with_quarantine(good(Version::first()).config("min-replicas-to-write", 1));
     let replica = with_quarantine(good(Version::first()));
     follow(&replica, &primary);
+
+    // The primary counts a replica a moment after the replica reports its link.
+    eventually(Duration::from_secs(60), || primary.info("min_slaves_good_slaves") == "1");
     let url = user_with(&primary, "operator", "+@all");
 
     let found = doctor(&[&url], &[]);
