@@ -163,7 +163,10 @@ def spread_table(results: dict[str, Any]) -> str:
             close = sum(difference <= 0.15 for difference in found)
             rows.append([name, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
 
-    return markdown(head, rows)
+    if not rows:
+        return "Each table is from one run. After a second run on the same machine, this page shows how far the two differ."
+
+    return "A second run on the same machine shows how exact the times and rates are:\n\n" + markdown(head, rows)
 
 
 def markdown(head: list[str], rows: list[list[str]]) -> str:
