@@ -21,6 +21,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - run: make version-check dist dist-test TAG="$GITHUB_REF_NAME"
+        env:
+          # The maintainer of the Debian packages, from variables of the repository.
+          DEBFULLNAME: ${{ vars.DEBFULLNAME }}
+          DEBEMAIL: ${{ vars.DEBEMAIL }}
       - uses: actions/upload-artifact@v4
         with: {name: dist, path: target/dist}
 

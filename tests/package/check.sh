@@ -81,7 +81,9 @@ apt-get update -qq
 apt_install redis-server lintian man-db
 
 step "lintian"
-lintian --allow-root --fail-on error "$package" || die "lintian has found errors"
+# Without DEBEMAIL, a package of `make dist` names the user who built it, which may be root on a machine without a domain.
+builder=${BUILT:+--suppress-tags=bogus-mail-host,bogus-mail-host-in-debian-changelog,root-in-contact}
+lintian --allow-root --fail-on error ${builder:+"$builder"} "$package" || die "lintian has found errors"
 
 step "installing the package"
 apt_install "$package"
