@@ -3,7 +3,7 @@
 # images.sh push REGISTRY: pushes them to a place such as registry.example.org/team. With REGISTRY_USER and
 # REGISTRY_PASSWORD, it logs in first.
 #
-# It needs buildah, and for the other processor qemu-user-static. ARCHITECTURES=amd64 leaves one out, and SERVER names
+# It needs buildah, and for the other processor qemu-user-static. ARCHITECTURES=amd64 leaves one out, and BASE_IMAGE names
 # another official image.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -23,7 +23,7 @@ build_for() { # ARCHITECTURE
     "${build[@]}" --tag "localhost/$modules-$1" --file packaging/modules.Dockerfile "$dist"
     # buildah 1.28 needs SYSTEM although the Dockerfile has a default.
     "${build[@]}" --tag "localhost/$server-$1" --build-arg "MODULES=localhost/$modules-$1" --build-arg SYSTEM=debian \
-        --build-arg "SERVER=${SERVER:-redis:8}" .
+        --build-arg "SERVER=${BASE_IMAGE:-redis:8}" .
 }
 
 build() {
