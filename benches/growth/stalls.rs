@@ -190,7 +190,12 @@ fn worst_scene_stall(waits: usize) -> String {
     let stall = worst_scene(waits, |load, waits| {
         load.longest_stall(|load| {
             load.queue(waits.len(), |n| waits[n].clone());
-            load.wait_until_idle();
+
+            // The probe's PINGs keep the server from being idle, so the deferred searches get a fixed time.
+            for _ in 0..waits.len() / 300 {
+                thread::sleep(Duration::from_millis(100));
+                load.read(&[]);
+            }
         })
     });
 
