@@ -222,7 +222,7 @@ clients: debug ## hold the clients to the rules of docs/clients.md (LANGUAGES="p
 	$(ON_SERVERS) tests/clients/run.sh $(LANGUAGES)
 
 .PHONY: clients-planted
-clients-planted: debug ## let that suite find a planted fault in each rule
+clients-planted: debug ## let that suite find a planted fault in each of the rules 1 to 8
 	$(ON_SERVERS) tests/clients/test.sh
 
 .PHONY: package-test

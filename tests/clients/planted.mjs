@@ -39,6 +39,9 @@ const faults = {
     words[0] === "LOCK.RELEASE" && isRepeated(words[2]) ? null : send(words),
 
   "7-repeats-a-guarded-write": (words, send, sendAnew) => send(words).catch(() => sendAnew(words)),
+
+  "8-never-reclaims": (words, send) =>
+    send(words.includes("RECLAIM") ? words.toSpliced(words.indexOf("RECLAIM"), 2) : words),
 };
 
 const fault = faults[process.env.PLANTED];

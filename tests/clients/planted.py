@@ -1,4 +1,4 @@
-"""Tests the suite: with a fault of planted.mjs in any of the seven rules, it must fail, and say why."""
+"""Tests the suite: with a fault of planted.mjs in any of the rules 1 to 8, it must fail, and say why."""
 
 import os
 import shlex
@@ -27,6 +27,7 @@ CAUGHT_BY = {
     "6-leaves-a-cancelled-wait": Catch("a_cancelled_wait_leaves_the_queue_while", "the server still shows"),
     "6-never-repeats-a-release": Catch("a_request_that_arrives_after_the_release", "the server still shows"),
     "7-repeats-a-guarded-write": Catch("a_guarded_write", "expected error, got ok"),
+    "8-never-reclaims": Catch("a_reclaim_that_is_refused_is_a_transient_error not-on-record", "does not reclaim"),
 }
 
 

@@ -83,15 +83,19 @@ async def nothing_is_reclaimed_after_a_release_was_sent(s: Stage) -> None:
 
 @rule(8)
 async def a_reclaim_that_is_answered_after_the_deadline_does_not_count(s: Stage) -> None:
-    lock = await s.holding(ttl=12_000)
-    deadline = asyncio.create_task(sleep(12))
+    lock = await s.holding(ttl=24_000)
+    deadline = asyncio.create_task(sleep(24))
     begin_quarantine(s)
 
-    # The new lease lasts well beyond the old deadline, and the reply is held for less than a client's timeout.
-    await sleep(8)
+    # The new lease lasts well beyond the old deadline. The reply is held for 4 s, which is less than a client's timeout:
+    # the shortest is Rust's, a quarter of the ttl.
+    await sleep(20)
     caught = s.network.hold("replies", "RECLAIM")
     renewal = s.order("renew", lock)
     link = await renewal.reaches(caught)
+
+    # A client may ask again on another connection. A reply that it got there in time would rightly count.
+    s.network.errors["RECLAIM"] = ["QUARANTINE"] * 10_000
 
     await deadline
     link.resume()
