@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::cmd;
-use crate::gossip::{members_known_to, wait_until_members_agree};
+use crate::gossip::{meet, members_known_to, wait_until_members_agree};
 use crate::server::Server;
 use crate::version::Version;
 use crate::wait::eventually;
@@ -48,9 +48,8 @@ impl Cluster {
             let mut args = vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()];
             args.extend((SLOTS * index / count..SLOTS * (index + 1) / count).map(|slot| slot.to_string()));
             client.cmd(&args).ok();
-            for peer in &nodes[..index] {
-                cmd!(client, "CLUSTER", "MEET", "127.0.0.1", peer.port()).ok();
-            }
+            let earlier: Vec<u16> = nodes[..index].iter().map(Server::port).collect();
+            meet(node, &earlier);
         }
         let cluster = Cluster { nodes };
         cluster.wait_until_ok();
@@ -80,11 +79,11 @@ impl Cluster {
     #[track_caller]
     pub fn add_replica(&self, primary: usize, settings: impl FnOnce(Builder) -> Builder) -> Server {
         let replica = settings(Server::builder(self.nodes[primary].version()).cluster()).start();
-        let mut client = replica.connect();
-        for member in members_known_to(self.nodes[primary].port()) {
-            cmd!(client, "CLUSTER", "MEET", "127.0.0.1", member.port).ok();
-        }
+        let members = members_known_to(self.nodes[primary].port());
+        let ports: Vec<u16> = members.iter().map(|member| member.port).collect();
+        meet(&replica, &ports);
 
+        let mut client = replica.connect();
         let id = self.id(primary);
         eventually(PATIENCE, || !cmd!(client, "CLUSTER", "REPLICATE", &id).is_error());
         eventually(PATIENCE, || client.info("master_link_status").as_deref() == Some("up"));

@@ -37,15 +37,48 @@ impl Member {
             slots: slots.iter().map(ToString::to_string).collect(),
         }
     }
+
+    fn is_in_handshake(&self) -> bool {
+        self.flags.contains("handshake")
+    }
 }
 
 /// The members as the one on this port sees them, in the order of their ports.
 pub(crate) fn members_known_to(port: u16) -> Vec<Member> {
-    let nodes = cmd!(Client::connect(port), "CLUSTER", "NODES");
+    members_known_by(&mut Client::connect(port))
+}
+
+fn members_known_by(client: &mut Client) -> Vec<Member> {
+    let nodes = cmd!(client, "CLUSTER", "NODES");
 
     let mut members: Vec<Member> = nodes.text().lines().map(Member::parse).collect();
     members.sort_by_key(|member| member.port);
     members
+}
+
+/// Introduces a new server to the members on these ports, and waits until it knows them all.
+///
+/// A server gives up a handshake after `cluster-node-timeout`, which a stalled machine can exceed. So MEET is repeated.
+#[track_caller]
+pub(crate) fn meet(server: &Server, ports: &[u16]) {
+    let mut client = server.connect();
+
+    eventually(PATIENCE, || {
+        let members = members_known_by(&mut client);
+        if members.iter().any(Member::is_in_handshake) {
+            return false;
+        }
+
+        // Members are counted, since they may announce other ports. The list includes the server itself.
+        if members.len() > ports.len() {
+            return true;
+        }
+
+        for port in ports {
+            cmd!(client, "CLUSTER", "MEET", "127.0.0.1", *port).ok();
+        }
+        false
+    });
 }
 
 /// Waits until all members of this server's cluster know the same members, roles and slots. All must be running.
