@@ -497,6 +497,36 @@ fn sentinels_without_a_quorum_are_found() {
 }
 
 #[test]
+fn a_primary_that_a_sentinel_takes_for_down_is_found() {
+    let primary = good(Version::first()).start();
+    let sentinel = sentinel(&primary);
+    let url = format!("redis-sentinel://{}/primary", sentinel.addr());
+    is_well(&[&url]);
+
+    // The primary runs, but gives no valid reply to this Sentinel's PING.
+    let mut admin = sentinel.connect();
+    cmd!(admin, "SENTINEL", "SET", "primary", "rename-command", "PING", "NO-PING").ok();
+    cmd!(admin, "SENTINEL", "SET", "primary", "down-after-milliseconds", 100).ok();
+    wait_until("it is down", || cmd!(sentinel.connect(), "INFO", "sentinel").text().contains("status=odown"));
+
+    assert_eq!(doctor(&[&url], &[]).rules(), ["sentinel-primary"]);
+}
+
+#[test]
+fn a_replica_that_the_sentinels_name_as_primary_is_found() {
+    let [primary, other] = [(); 2].map(|()| good(Version::first()).start());
+    let sentinel = sentinel(&primary);
+    let url = format!("redis-sentinel://{}/primary", sentinel.addr());
+    passes_the_probe(&[&url]);
+
+    follow(&primary, &other);
+    is_out_of_order(&url, "demoted");
+
+    cmd!(primary.connect(), "REPLICAOF", "NO", "ONE").ok();
+    passes_the_probe(&[&url]);
+}
+
+#[test]
 fn a_replica_that_refuses_the_login_is_not_well() {
     let primary = with_quarantine(good(Version::first()).config("min-replicas-to-write", 1));
     let replica = with_quarantine(good(Version::first()));
