@@ -339,7 +339,12 @@ def print_table() -> None:
 
     for event in EVENTS:
         for contestant in CONTESTANTS:
-            result = play(contestant, event)
+            try:
+                result = play(contestant, event)
+            except TimeoutError as error:
+                error.add_note(f"in this row: {event.__doc__}; {contestant.name}")
+                raise
+
             cells = [
                 event.__doc__ if contestant is CONTESTANTS[0] else "",
                 contestant.name,
