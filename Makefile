@@ -23,7 +23,7 @@ THREADS ?= $(shell echo $$((2 * $$(nproc))))
 # One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
 TEST ?=
 SOAK_SECONDS ?= 600
-# Where the setup puts actionlint, and Node.js if the system has none or one that is too old.
+# Where the setup puts actionlint, and Node.js if the system lacks a recent version.
 export PATH := $(CURDIR)/target/node/bin:$(CURDIR)/target/tools/bin:$(PATH)
 # The module that tests load. `make test` takes the debug build, and `make test-all` adds the release build.
 MODULE ?= $(DEBUG_MODULE)

@@ -33,7 +33,7 @@ fn server(version: Version) -> Server {
     Server::builder(version).config("maxclients", 15_000).start()
 }
 
-/// Clients in a queue that goes round: whoever was served queues again.
+/// Clients that wait for one key. Each queues again after it has had the lock.
 struct Queue {
     waiters: VecDeque<(String, Client)>,
     control: Client,

@@ -213,8 +213,8 @@ export class Lock {
   }
 
   /**
-   * With the setting `replicas`, each renewal blocks the program's connection for a round trip to the replicas. So those
-   * that are due together go a few at a time, and the program's commands get in between. One that is overdue goes at once.
+   * With the setting `replicas`, each renewal blocks the program's connection for a round trip to the replicas. So only
+   * a few renewals are sent at a time, and the program's commands get in between. An overdue renewal is sent at once.
    */
   #renewWhenThereIsRoom(): Promise<void> {
     const { key, request, session, deadline } = this.#lease;

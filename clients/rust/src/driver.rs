@@ -155,7 +155,7 @@ impl std::ops::Deref for Driver {
 }
 
 impl Core {
-    /// Whether this process is a forked child of the one that runs the engine. It must not touch the engine then.
+    /// Whether this process has inherited the engine by a fork. The child must not touch its parent's engine.
     pub(crate) fn is_inherited(&self) -> bool {
         self.process != std::process::id()
     }

@@ -48,8 +48,8 @@ pub struct HolderInfo {
     pub held: Duration,
     /// Whether the lease is bound to a connection.
     pub session: bool,
-    /// The id of the connection that the lease is bound to, or else of the one that last asked, for CLIENT LIST;
-    /// `None` when it has ended, or is not known.
+    /// The connection's id in CLIENT LIST: the lease's session, or else the connection of the holder's latest request.
+    /// `None` if that connection has closed, or is not known.
     pub client: Option<u64>,
 }
 

@@ -121,7 +121,7 @@ pub enum LossReason {
     /// The connections that the lock was bound to have ended, or were silent for so long that the servers may have
     /// closed them.
     SessionEnded,
-    /// This process is a forked child of the one that holds the lock.
+    /// This process has inherited the guard by a fork. Its parent holds the lock.
     Forked,
 }
 

@@ -1,4 +1,4 @@
-//! Sends a server a request for a lock. That finds every reason for a refusal, also one that no rule knows.
+//! Sends a server a request for a lock. The reply shows a refusal even if no other check knows its reason.
 
 use std::ops::RangeInclusive;
 

@@ -21,8 +21,9 @@ class Hold:
     in_block: bool = False
     # The thread or task that called `acquire`.
     caller: object = None
-    # The acquisition by which a child task has taken the lock again, and the one that this has replaced in that way.
+    # If a child task has taken the lock again on the same object: the child's hold.
     successor: "Hold | None" = None
+    # In that child's hold: the parent's hold.
     replaced: "weakref.ref[Hold] | None" = None
     # Whether the caller queued behind the hold that it has replaced. Then it wanted the lock for itself.
     is_rival: bool = False

@@ -252,7 +252,7 @@ public final class Locks implements AutoCloseable {
      * @param options the ttl, and whether to renew
      * @return the lease, to be closed
      * @throws LockLostException if that owner does not hold the lock
-     * @throws IllegalArgumentException if the options set a label of their own: the owner keeps the one that it has
+     * @throws IllegalArgumentException if the options set another label; a takeover can't change the owner's label
      */
     public Lease takeOver(String key, String owner, LockOptions options) {
         Objects.requireNonNull(options, "options");
