@@ -276,6 +276,16 @@ pub(crate) fn quarantine_changed(ctx: Ctx<'_>, change: Option<Notice>) {
     notice(ctx, &text);
 }
 
+/// Logs the quarantine that `quarantine yes` keeps or begins when the setting `replicas` is turned off.
+pub(crate) fn replicas_turned_off(ctx: Ctx<'_>, quarantine: Option<Running>) {
+    if let Some(Running { left, .. }) = quarantine {
+        notice(
+            ctx,
+            &format!("quarantine after replicas was turned off: no new holder for {left} milliseconds"),
+        );
+    }
+}
+
 /// Warns if this replica's primary has other settings, and either of them waits for replicas.
 pub(crate) fn compare_settings(ctx: Ctx<'_>, own: Settings, primary: Settings) {
     if own == primary || (own.replicas == 0 && primary.replicas == 0) {

@@ -42,8 +42,13 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
     engine.log.max_len = usize::try_from(settings::LOG_MAX_LEN.get()).unwrap_or(usize::MAX);
     engine.log.long_wait = Some(settings::LOG_WAIT.get()).filter(|wait| *wait > 0);
 
-    let failed = state.quorum.configure(current, settings::QUARANTINE.is_on());
-    state.fail(failed, &Outcome::Fault(Fault::NoMajority), clock().now());
+    let now = clock().now();
+    let failed = state.quorum.configure(current, settings::QUARANTINE.is_on(), now);
+    state.fail(failed, &Outcome::Fault(Fault::NoMajority), now);
+
+    if previous.replicas > 0 && current.replicas == 0 {
+        logging::replicas_turned_off(ctx, state.quorum.quarantine(now));
+    }
 
     if previous.replicas != current.replicas {
         state.majority.full_syncs = links::full_syncs(ctx);

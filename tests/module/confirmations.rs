@@ -260,6 +260,25 @@ every_server! {
         assert_eq!(replica.info("lock_failover_ready"), "0");
     }
 
+    fn turning_replicas_off_ends_no_quarantine_of_quarantine_yes(version) {
+        if !version.has_config() {
+            return;
+        }
+
+        for replicas_at_the_start in ["0", "1"] {
+            let settings = ["quarantine", "yes", "quarantine-time", "600000", "replicas", replicas_at_the_start];
+            let server = Server::builder(version).module_args(settings).start();
+            let mut client = server.connect();
+
+            cmd!(client, "CONFIG", "SET", "lock.replicas", 1).ok();
+            cmd!(client, "CONFIG", "SET", "lock.replicas", 0).ok();
+            assert_eq!(say(&mut client, "LOCK.ACQUIRE k A 600000").error_code(), "QUARANTINE");
+
+            say(&mut client, "LOCK.QUARANTINE END");
+            say(&mut client, "LOCK.ACQUIRE k A 600000").int();
+        }
+    }
+
     fn a_surplus_replica_stops_grants(version) {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();

@@ -115,7 +115,8 @@ impl<T> Quorum<T> {
     }
 
     /// Applies the settings, and the setting `quarantine`. Returns the replies that fail.
-    pub fn configure(&mut self, settings: Settings, is_quarantine_on: bool) -> Vec<T> {
+    pub fn configure(&mut self, settings: Settings, is_quarantine_on: bool, now: Millis) -> Vec<T> {
+        let had_majority = self.has_majority();
         let previous = core::mem::replace(&mut self.settings, settings);
         self.is_quarantine_on = is_quarantine_on;
 
@@ -126,8 +127,11 @@ impl<T> Quorum<T> {
             return Vec::new();
         }
 
-        if !self.has_replicas() {
+        if !self.uses_quarantine() {
             self.quarantine.clear();
+        } else if self.has_only_quarantine() && !had_majority {
+            // Only a majority could have shown that this server has lost nothing.
+            self.quarantine.extend(now.plus(settings.quarantine_time), Cause::Start);
         }
 
         // Majorities of different counts need not overlap. Even without the setting, a beacon must void the last one.

@@ -10,6 +10,7 @@ use std::vec::Vec;
 
 const QUARANTINE_TIME: u64 = 1_000;
 const SETTINGS: Settings = Settings { replicas: 0, max_ttl: 60_000, quarantine_time: QUARANTINE_TIME };
+const WITH_REPLICAS: Settings = Settings { replicas: 1, ..SETTINGS };
 const OFFSET: Offset = Offset(1_000_000);
 
 #[derive(Clone, Copy, Debug)]
@@ -27,11 +28,15 @@ enum Step {
     },
     /// The primary crashes. The replica crashes, too, and is started as the primary from its AOF.
     StartReplicaAsPrimary,
+    /// An administrator turns the setting `replicas` on at the primary, and off again.
+    TryReplicas,
+    /// The primary crashes, and starts without data and with `replicas`. That is turned off before it has a majority.
+    RestartWithReplicas,
     /// Two thirds of a lease pass.
     Age,
 }
 
-const STEPS: [Step; 8] = [
+const STEPS: [Step; 10] = [
     Step::Grant,
     Step::Sync,
     Step::Restart { has_aof: true },
@@ -39,6 +44,8 @@ const STEPS: [Step; 8] = [
     Step::FailOver { is_planned: true },
     Step::FailOver { is_planned: false },
     Step::StartReplicaAsPrimary,
+    Step::TryReplicas,
+    Step::RestartWithReplicas,
     Step::Age,
 ];
 
@@ -54,7 +61,7 @@ struct Server {
 impl Server {
     fn start(now: Millis, is_primary: bool, aof: Option<&Self>) -> Self {
         let mut quorum = Quorum::new(SETTINGS, is_primary);
-        quorum.configure(SETTINGS, true);
+        quorum.configure(SETTINGS, true, now);
         quorum.started(now);
 
         let Some(aof) = aof else { return Self { quorum, grants: Vec::new(), end_in_aof: 0 } };
@@ -131,6 +138,17 @@ impl World {
                 let primary = Server::start(self.now, true, Some(&self.replica));
                 self.replica = Server::start(self.now, false, Some(&self.primary));
                 self.primary = primary;
+            }
+            Step::TryReplicas => {
+                self.primary.quorum.configure(WITH_REPLICAS, true, self.now);
+                self.primary.quorum.configure(SETTINGS, true, self.now);
+            }
+            Step::RestartWithReplicas => {
+                let mut quorum = Quorum::new(WITH_REPLICAS, true);
+                quorum.started(self.now);
+                quorum.configure(SETTINGS, true, self.now);
+
+                self.primary = Server { quorum, grants: Vec::new(), end_in_aof: 0 };
             }
             Step::Age => self.now = Millis(now + 2 * QUARANTINE_TIME / 3),
         }

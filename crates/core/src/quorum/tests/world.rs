@@ -229,7 +229,8 @@ impl World {
     }
 
     pub(super) fn configure(&mut self, server: usize, settings: Settings) {
-        self.servers[server].quorum.configure(settings, false);
+        let now = self.now();
+        self.servers[server].quorum.configure(settings, false, now);
     }
 
     pub(super) fn now(&self) -> Millis {
