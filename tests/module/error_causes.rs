@@ -41,6 +41,7 @@ every_server! {
         let mut other = server.connect();
         let healthy = new_mailbox(&mut other);
         assert_eq!(say(&mut other, &wait_via("C", &healthy, 1)).text(), "PENDING");
+        assert_eq!(say(&mut other, &wait_via("C", &healthy, 2)).text(), "PENDING", "a takeover");
         let _blocked = waiter(&server, "k", "D");
 
         cmd!(faulty, "LOCK.NEXT", &mailbox, LIMIT).array();
@@ -71,7 +72,7 @@ every_server! {
         at_once(&mut client, &waits);
 
         let refused = say(&mut client, &wait_via("w0", &mailbox, LIMIT));
-        assert!(refused.error().starts_with("QUEUEFULL the mailboxes have 10 unacknowledged outcomes"), "{refused:?}");
+        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 10 unacknowledged outcomes"), "{refused:?}");
         assert_eq!((server.info("lock_places"), server.info("lock_outcomes")), ("10".into(), "10".into()));
     }
 

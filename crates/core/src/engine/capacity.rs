@@ -2,7 +2,7 @@
 //!
 //! Positions in queues and unacknowledged outcomes both take memory, so both count. But a reader that never acknowledges
 //! must not use up the room of everybody else. So the outcomes of other mailboxes don't count against a wait, unless its
-//! own reader is behind, too. That allows more than the limit in total, but never more than twice the limit.
+//! own reader is behind, too. That allows more than the limit in total. No mailbox gets a request beyond twice the limit.
 
 use super::state::Engine;
 use crate::request::{Fault, FullOf, MailboxId, WaiterId};
@@ -24,14 +24,12 @@ impl Engine {
     }
 
     /// Checks that a request may take over the position of this waiter. It needs no new position, but a waiter with a
-    /// mailbox leaves the outcome `REPLACED`.
+    /// mailbox leaves the outcome `REPLACED` there, which needs as much room.
     pub(super) fn check_room_for_takeover(&self, old: WaiterId) -> Result<(), Fault> {
-        let outcomes = self.mailboxes.outcomes();
-        if self.mailboxes.mailbox_of(old).is_none() || self.queues.positions() + outcomes < self.max_waiters {
-            return Ok(());
+        match self.mailboxes.mailbox_of(old) {
+            Some(mailbox) => self.check_room_for_wait(1, Some(mailbox)),
+            None => Ok(()),
         }
-
-        Err(Fault::QueueFull(if outcomes == 0 { FullOf::Waiters } else { FullOf::Outcomes(outcomes) }))
     }
 
     /// Checks that the unacknowledged outcomes leave room for `needed` positions or outcomes.

@@ -186,15 +186,18 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Ends the leases at one key whose connections have closed, so that no request can use them before their slice.
-    pub(super) fn end_closed_sessions_at(&mut self, key: KeyId) {
+    /// Returns how many it has ended, which is `most` at most.
+    pub(super) fn end_closed_sessions_at(&mut self, key: KeyId, most: usize) -> usize {
         let name = self.keys.name(key).to_buf();
         let closed = self.engine.bindings.of_key(&name);
         let closed = closed.filter(|(_, session)| self.engine.closed_sessions.contains(session));
-        let leases: Vec<_> = closed.map(|(owner, session)| (owner.clone(), session)).collect();
+        let leases: Vec<_> = closed.take(most).map(|(owner, session)| (owner.clone(), session)).collect();
 
-        for (owner, session) in leases {
-            self.end_bound_lease(key, &owner, session);
+        for (owner, session) in &leases {
+            self.end_bound_lease(key, owner, *session);
         }
+
+        leases.len()
     }
 
     fn end_bound_lease(&mut self, key: KeyId, owner: &Owner, session: Client) {

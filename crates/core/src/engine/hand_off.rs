@@ -75,7 +75,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let key = self.keys.open(name);
 
         if !self.engine.closed_sessions.is_empty() {
-            self.end_closed_sessions_at(key);
+            self.end_closed_sessions_at(key, usize::MAX);
         }
         if let Some(queue) = self.queue_to_examine(name) {
             self.examine(queue);
@@ -162,7 +162,13 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.spend(1);
 
         if !self.engine.closed_sessions.is_empty() {
-            self.end_closed_sessions_at(key);
+            let ended = self.end_closed_sessions_at(key, SLICE);
+
+            // There may be more, and no waiter is answered before all have ended.
+            if ended == SLICE {
+                self.spend(SLICE);
+                return self.engine.queues.mark(queue);
+            }
         }
 
         let mut is_first_step = true;

@@ -238,7 +238,7 @@ fn outcomes_that_nobody_acknowledges_count_against_the_limit() {
     // Each takeover leaves the outcome REPLACED.
     let answers: Vec<_> =
         (10..15).map(|request| server.ask("B", Mode::Exclusive, mailbox, request)).collect();
-    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::Outcomes(1)))));
+    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::OwnOutcomes(1)))));
     assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull(FullOf::OwnOutcomes(1))));
     assert_eq!(server.engine.queues().positions() + server.engine.mailboxes().outcomes(), 3);
 

@@ -213,6 +213,20 @@ fn leases_that_expire_together_on_many_keys_are_handed_off_in_slices() {
 }
 
 #[test]
+fn shared_leases_of_a_closed_session_end_in_slices_although_somebody_waits() {
+    let mut server = Server::new();
+    let session = Client::bound(7).unwrap();
+
+    server.session = Some(session);
+    (0..MANY).for_each(|number| assert!(server.try_lock("k", &format!("{number}"), SHARED, LONG)));
+    server.session = None;
+    let writer = server.wait("k", "writer", Mode::Exclusive, LONG);
+
+    server.engine.defer(DeferredEvent::Closed(session));
+    assert_eq!(granted(&server.drain()), [writer]);
+}
+
+#[test]
 fn shared_leases_that_expire_together_are_removed_in_slices() {
     let mut server = Server::new();
     (0..MANY).for_each(|number| assert!(server.try_lock("k", &format!("{number}"), SHARED, 10)));
