@@ -229,6 +229,42 @@ every_server! {
         assert_eq!(doctor(&[&knows_nothing], &["--probe"]).status, 1);
     }
 
+    fn full_memory_is_found_under_every_policy_if_nothing_can_be_evicted(version) {
+        let server = good(version).start();
+        let observer = user_with(&server, "observer", "+info +time +config +acl +command +cluster");
+        let mut admin = server.connect();
+        cmd!(admin, "SET", "without a ttl", "value").ok();
+
+        for policy in ["volatile-lru", "allkeys-lru"] {
+            cmd!(admin, "CONFIG", "SET", "maxmemory-policy", policy).ok();
+            passes_the_probe(&[&observer]);
+
+            cmd!(admin, "CONFIG", "SET", "maxmemory", 1).ok();
+            wait_until("nothing is left to evict", || {
+                cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 1).is_error()
+            });
+            is_out_of_order(&observer, "memory");
+
+            cmd!(admin, "CONFIG", "SET", "maxmemory", "200mb").ok();
+        }
+    }
+
+    fn a_tool_that_reads_the_replication_stream_is_no_replica(version) {
+        let server = good(version).start();
+        let mut tool = server.connect();
+        tool.send(&["SYNC"]);
+        wait_until("the tool is attached", || server.info("connected_slaves") == "1");
+        is_well(&[&server.url()]);
+
+        let replica = good(version).start();
+        follow(&replica, &server);
+
+        // With one replica, min-replicas-to-write would be unsafe advice.
+        let found = doctor(&[&server.url()], &[]);
+        assert_eq!((found.rules(), found.remarks.as_str()), (vec!["replicas"], ""));
+        assert_eq!(found.findings[0]["commands"], Value::Array(Vec::new()));
+    }
+
     fn a_quarantine_and_a_short_max_ttl_are_found(version) {
         let server = good(version).module_args(["quarantine", "yes", "max-ttl", "600000"]).start();
         let url = server.url();

@@ -128,9 +128,28 @@ impl Facts {
         self.info("redis_mode") == "sentinel" || self.info("server_mode") == "sentinel"
     }
 
+    /// How many replicas are connected. Tools that only read the replication stream announce no port, and don't count.
+    pub(super) fn replica_count(&self) -> u64 {
+        let connected = self.count("connected_slaves");
+        let is_tool = |index: &u64| self.info(&format!("slave{index}")).contains(",port=0,");
+
+        connected - (0..connected).filter(is_tool).count() as u64
+    }
+
+    /// Whether the server has a key that its `maxmemory-policy` lets it evict.
+    pub(super) fn can_evict(&self) -> bool {
+        let mut databases = self.info.values().filter(|value| value.starts_with("keys="));
+
+        match self.info("maxmemory_policy") {
+            "noeviction" => false,
+            policy if policy.starts_with("volatile") => databases.any(|keys| !keys.contains(",expires=0,")),
+            _ => databases.next().is_some(),
+        }
+    }
+
     /// Whether it has neither a primary nor replicas.
     pub(super) fn is_alone(&self) -> bool {
-        !self.is_replica() && self.count("connected_slaves") == 0
+        !self.is_replica() && self.replica_count() == 0
     }
 
     pub(super) fn is_replica(&self) -> bool {

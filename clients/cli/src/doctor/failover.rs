@@ -38,7 +38,7 @@ pub(super) fn has_quarantine_time(server: &Facts) -> bool {
 
 /// A quarantine together with `min-replicas-to-write` is a weaker way, which somebody has chosen.
 fn recommendation(server: &Facts) -> Option<Finding> {
-    let connected = server.count("connected_slaves");
+    let connected = server.replica_count();
     let has_chosen =
         server.setting("lock.quarantine") == Some("yes") && server.number("min-replicas-to-write") > Some(0);
 
@@ -131,7 +131,7 @@ fn min_replicas(server: &Facts, replicas: u64) -> Option<Finding> {
 }
 
 fn chain(server: &Facts) -> Option<Finding> {
-    (server.is_replica() && server.count("connected_slaves") > 0).then(|| {
+    (server.is_replica() && server.replica_count() > 0).then(|| {
         let why = "They confirm nothing, and get no full sync from this server. Point them to the primary.";
         server.finding("chain", "this replica has replicas of its own", why, Vec::new())
     })

@@ -64,12 +64,12 @@ fn cluster(server: &Facts) -> Option<Finding> {
     Some(server.finding("cluster", problem, why, Vec::new()))
 }
 
-/// Under the other policies, a server at its limit usually makes room.
+/// A server that can evict keys makes room by itself.
 fn memory(server: &Facts) -> Option<Finding> {
     let limit = server.count("maxmemory");
     let used = server.count("used_memory").saturating_sub(server.count("mem_not_counted_for_evict"));
 
-    (limit > 0 && used > limit && server.info("maxmemory_policy") == "noeviction").then(|| {
+    (limit > 0 && used > limit && !server.can_evict()).then(|| {
         let why = "As a primary it answers OOM to requests for locks. Delete data, or raise maxmemory if the machine has \
                    the memory.";
         server.finding("memory", format!("the memory is full: maxmemory is {limit} bytes"), why, Vec::new())

@@ -79,7 +79,10 @@ impl Place {
         let replica = |line: &str| {
             let field =
                 |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
-            Some(self.beside(field("ip")?.to_owned(), field("port")?.parse().ok()?, true))
+
+            // A tool that only reads the replication stream has the port 0.
+            let port = field("port")?.parse().ok().filter(|port| *port != 0)?;
+            Some(self.beside(field("ip")?.to_owned(), port, true))
         };
         lines.filter_map(replica).collect()
     }

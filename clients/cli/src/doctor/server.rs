@@ -112,7 +112,7 @@ fn link(server: &Facts) -> Option<Finding> {
 fn replicas(server: &Facts) -> Option<Finding> {
     let needs_none =
         server.number("min-replicas-to-write") == Some(0) && server.setting("lock.replicas").is_none();
-    (!server.is_replica() && server.count("connected_slaves") > 1 && needs_none).then(|| {
+    (!server.is_replica() && server.replica_count() > 1 && needs_none).then(|| {
         let why = "A primary that is cut off from its replicas goes on granting locks, and so does the replica that takes \
                    its place. With 1 it stops after min-replicas-max-lag seconds.";
         let commands = server.set(&[("min-replicas-to-write", "1")]);
