@@ -49,6 +49,11 @@ has loading:0 || not_ready "the server is loading its data"
 if has role:slave; then
     has master_link_status:up || not_ready "this replica does not follow its primary"
     ! has lock_failover_ready:0 || not_ready "this replica could not take over without a quarantine"
+
+    # Of these two fields, a replica has only the first if its primary has the setting `replicas` and it has not.
+    if has lock_settings_differ:1 && ! has lock_failover_ready:; then
+        not_ready "this replica lacks the setting replicas, so it could not take over without a quarantine"
+    fi
 else
     ! has lock_majority:0 || not_ready "no majority of the replicas confirms grants"
 fi

@@ -172,6 +172,13 @@ can_be_spared() {
     [ "$(here INFO replication | field master_link_status)" = down ] || is_group_complete
 }
 
+# With `replicas 1`, the primary confirms nothing without this replica.
+fail_if_only_replica() {
+    if [ "$expected_replicas" = 1 ] && [ "$(here INFO replication | field master_link_status)" = up ]; then
+        fail "this is the only replica: its primary refuses grants and renewals while it is away, and then has a quarantine"
+    fi
+}
+
 have_replicas_caught_up() {
     written=$(here INFO replication | field master_repl_offset)
 
@@ -272,6 +279,11 @@ resume() {
 }
 
 switch_by_sentinel() {
+    # To the promoted replica, a switch by Sentinel looks like a crash. Only the setting `replicas` can tell them apart.
+    case $expected_replicas:$settings, in
+    0:*,quarantine=yes,*) fail "with quarantine yes and without replicas, a switch by Sentinel costs a whole quarantine" ;;
+    esac
+
     [ -n "$sentinels" ] || fail "this is a primary with replicas, and REDISLOCK_SENTINELS is not set"
     find_sentinel || fail "no Sentinel answers that takes this server for a primary: $sentinels"
 
@@ -392,6 +404,7 @@ was_ready=$?
 
 if is_replica; then
     [ "$was_ready" = 0 ] || fail "another replica is missing or in a full sync, so the primary may need this one"
+    fail_if_only_replica
     say "this replica can stop"
     exit 0
 fi
@@ -411,4 +424,5 @@ else
 fi
 
 wait_for "$SETTLE_SECONDS" 0.5 has_settled || fail "$(primary) has taken over, but not all replicas and Sentinels follow it"
+fail_if_only_replica
 say "$(primary) has taken over, and this server can stop"

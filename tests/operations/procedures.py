@@ -8,7 +8,7 @@ from contextlib import closing
 from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
 from load import under_load
 from nodes import PASSWORD, Node, Site, fields, run, succeeds, until
-from server import encode, read
+from server import MODULE, encode, read
 
 Procedure = Callable[[Site], Awaitable[None]]
 PROCEDURES: list[Procedure] = []
@@ -350,6 +350,34 @@ async def a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site) -> 
 
 
 @procedure
+async def the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> None:
+    group = SentinelGroup(site, f"{MODULE} replicas 1 quarantine-time 30000")
+    primary = await group.add_server()
+    replica = await group.add_server()
+    await group.end_first_quarantine(group.servers)
+
+    hook = await replica.script("stop-hook.sh")
+    assert (hook.status, "this is the only replica" in hook.output) == (1, True), hook
+
+    await primary.stop()
+    await replica.shows(master_link_status="down")
+    assert (await replica.script("stop-hook.sh")).status == 0
+
+
+@procedure
+async def the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
+    group = SentinelGroup(site, f"{MODULE} quarantine yes quarantine-time 30000")
+    await group.start()
+    primary, replica, _ = group.servers
+
+    hook = await primary.script("stop-hook.sh")
+    assert (hook.status, "costs a whole quarantine" in hook.output) == (1, True), hook
+    await stays_an_unpaused_primary(primary)
+
+    assert (await replica.script("stop-hook.sh")).status == 0
+
+
+@procedure
 async def the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
@@ -382,6 +410,12 @@ async def the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site
     await second.start()
     await second.shows(master_link_status="up")
     await is_not_ready(second, "could not take over")
+
+    await second.stop()
+    second.edit(r"replicas 3", "replicas 0")
+    await second.start()
+    await second.shows(master_link_status="up", lock_settings_differ=1)
+    await is_not_ready(second, "lacks the setting replicas")
 
     plain = Node(site)
     plain.configure(f"requirepass {PASSWORD}")
