@@ -101,6 +101,20 @@ def test_a_lease_is_reclaimed_only_if_it_cannot_have_ended(front, proxy, doubt):
 
 
 @one_of_each
+@pytest.mark.parametrize("reply", ["arrives", "is lost"])
+def test_nothing_is_reclaimed_once_an_unanswered_renewal_may_have_ended_the_lease(front, proxy, reply):
+    lock = front.enter(front.lock(proxy.port, timeout=4))
+    proxy.lose_reply_to = b"LOCK.RENEW" if reply == "is lost" else None
+    assert front.do(lock.reacquire())
+    assert front.do(lock.extend(600, replace_ttl=True))
+
+    front.sleep(4)
+    proxy.answers[b"LOCK.RENEW"] = [QUARANTINE]
+    assert front.do(lock.extend(600, replace_ttl=True))
+    assert proxy.count(b"RECLAIM") == (reply == "arrives")
+
+
+@one_of_each
 def test_a_module_without_reclaims_has_a_transient_error(front, proxy):
     lock = front.enter(front.lock(proxy.port, timeout=600))
     proxy.answers = {b"RECLAIM": ["{err = 'ERR unknown option RECLAIM'}"], b"LOCK.RENEW": [QUARANTINE]}

@@ -250,6 +250,12 @@ impl Engine {
         }
     }
 
+    fn note_unanswered(&mut self, id: Id, ttl: Duration) {
+        if let Some((_, lock)) = self.locks.get_mut(&id) {
+            lock.unanswered_ttl = Some(lock.unanswered_ttl.map_or(ttl, |shortest| shortest.min(ttl)));
+        }
+    }
+
     /// The locks that this owner has on any of these keys.
     fn locks_of_given_owner(&self, terms: &Terms) -> Vec<Id> {
         let entry = |key: &Vec<u8>, id| (terms.owner.clone(), key.clone(), id);
@@ -316,9 +322,12 @@ impl Engine {
                 Event::Disconnected(node) => {
                     self.sessions().into_iter().for_each(|id| self.step(id, Input::Disconnected(node)));
                 }
+                Event::Stray(id, Question { ask: Ask::Renew { ttl, .. }, .. }) => {
+                    self.note_unanswered(id, ttl)
+                }
                 // A given owner is left alone: it may hold the lock again.
                 Event::Stray(id, Question { terms, .. }) if id == 0 || !terms.own => {}
-                Event::Stray(_, Question { ask: Ask::Ping | Ask::Renew { .. }, .. }) => {}
+                Event::Stray(_, Question { ask: Ask::Ping, .. }) => {}
                 Event::Stray(id, question) => self.repeat(id, Duration::from_secs(1), question),
             }
         }
@@ -338,8 +347,21 @@ impl Engine {
             _ if asker == 0 => {}
             _ => {
                 let vote = replies.map_or_else(|why| why, |replies| vote(&terms, ask, &replies));
+                if ask == Ask::Release && terms.keys.len() > 1 && vote.says("WRONGTYPE") {
+                    self.release_each_key(node, &terms);
+                }
+
                 self.step(asker, Input::Answer(ask, Answer { node, serial, asked, vote, sent, lease_start }));
             }
+        }
+    }
+
+    /// LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
+    fn release_each_key(&mut self, node: usize, terms: &Terms) {
+        for key in terms.keys.iter() {
+            let terms = Arc::new(Terms { keys: [key.clone()].into(), ..terms.clone() });
+            let release = self.cx.question(node, terms, Ask::Release);
+            self.links.submit(0, release, &mut self.cx);
         }
     }
 

@@ -39,6 +39,8 @@ class Lease:
     until = 0.0
     # When the request was sent that set these two.
     confirmed_at = -math.inf
+    # The shortest ttl of a renewal by hand that got no reply. The network may still deliver it.
+    unanswered_ttl: int | None = None
     # When the background has something to do for it.
     look_at = 0.0
     # The connection that the lease is bound to.
@@ -94,10 +96,19 @@ class Lease:
         """Notes that this object sees every release of its owner, until somebody takes the lock over."""
         _reclaimable[self.owner] = self
 
+    def note_unanswered(self, ttl: int) -> None:
+        """Notes that a renewal with this ttl was sent, and may have got no reply."""
+        self.unanswered_ttl = min(ttl, self.unanswered_ttl or ttl)
+
     def may_reclaim(self, refusal: object) -> bool:
         """Whether a quarantine has refused a renewal, and the holder is sure that its lease has not ended."""
         if not isinstance(refusal, self.link.errors.ResponseError) or code_of(refusal) != "QUARANTINE":
             return False
+
+        # An unanswered renewal may have run after the last confirmed one, and have ended the lease sooner.
+        if self.unanswered_ttl is not None and now() >= sure_end(self.confirmed_at, self.unanswered_ttl):
+            return False
+
         return _reclaimable.get(self.owner) is self and not self.released and not self.is_lost()
 
     async def renew(self, renewal: Command) -> bool:

@@ -314,8 +314,18 @@ class LockLogic:
             # The shorter lease may have begun already, and a repeat would make it last longer than was asked for.
             return not shortens or not link.may_have_run(name, error)
 
-        if await link.repeat(attempt, min(now() + link.patience(), lease.until), may_repeat):
-            return True
+        try:
+            if await link.repeat(attempt, min(now() + link.patience(), lease.until), may_repeat):
+                return True
+        except BaseException as error:
+            if link.may_have_run(name, error):
+                lease.note_unanswered(ttl)
+            raise
+        finally:
+            # The client hides why it has sent a command again, so an earlier copy may be unanswered.
+            if name.sent > 1:
+                lease.note_unanswered(ttl)
+
         self._lose(lease)
         return False
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redislock_redlock::{
     Acquisition, Answer, Ask, At, Error, HolderRound, Id, Lease, LossReason, Mode, Moment, Standing, Step,
-    Terms, Vote, Wait, Won,
+    Terms, Vote, Wait, Won, validity,
 };
 
 use super::context::{Context, Outcome};
@@ -74,6 +74,8 @@ pub(crate) struct Lock {
     pub(crate) met_others: bool,
     /// Whether a release of this owner's last hold was sent for another request or guard.
     pub(crate) may_be_released: bool,
+    /// The shortest ttl of a renewal whose connection has ended before the reply. The network may still deliver it.
+    pub(crate) unanswered_ttl: Option<Duration>,
     holds: u32,
     since: Moment,
     lease: Lease,
@@ -468,7 +470,7 @@ impl Lock {
             }
         }
 
-        let token = self.may_reclaim().then_some(self.fence);
+        let token = self.may_reclaim(cx.now).then_some(self.fence);
         if let Some(result) = round.voting.answer(ask, answer, token, cx)
             && let Some(call) = round.call.take()
         {
@@ -485,10 +487,15 @@ impl Lock {
     /// Whether this client can be sure that its lease has not ended, which a node in quarantine can't know.
     ///
     /// The lease is valid by our clock, since every step checks that first. But a session can end unnoticed, and the
-    /// previous holder of a lock that was taken over may have released it.
-    fn may_reclaim(&self) -> bool {
+    /// previous holder of a lock that was taken over may have released it. And an unanswered renewal may have run after
+    /// the last confirmed one.
+    fn may_reclaim(&self, now: Moment) -> bool {
+        let since_last_renewal = now.since(self.lease.began);
+        let may_have_expired =
+            self.unanswered_ttl.is_some_and(|ttl| validity(ttl, since_last_renewal).is_none());
         let may_have_ended = self.terms.session || self.terms.takes_over || self.may_be_released;
-        self.is_held() && !may_have_ended
+
+        self.is_held() && !may_have_expired && !may_have_ended
     }
 
     fn decide(&mut self, call: Id, ask: Ask, started: Moment, verdict: Result<(), Error>, cx: &mut Context) {

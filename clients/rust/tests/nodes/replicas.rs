@@ -1,6 +1,8 @@
 //! A primary with the setting `replicas`: quarantines, and leases that a failover has set back.
 
-use redislock_client::{Error, Guard, LossReason, Owner};
+use std::time::Duration;
+
+use redislock_client::{Error, Guard, Locker, LossReason, Owner};
 use redislock_testkit::{Builder, Proxy, Server, Version, cmd};
 
 use crate::support::*;
@@ -100,6 +102,37 @@ async fn a_holder_reclaims_its_lease_only_if_it_cannot_have_ended() {
     for guard in [&session, &taken_over, &released] {
         renew(guard).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_reclaimed_once_an_unanswered_renewal_may_have_ended_the_lease() {
+    const SHORT: Duration = Duration::from_secs(4);
+
+    let group = Group::start(|| settings(Version::first()));
+    let proxy = Proxy::new(group.primary.addr());
+    let locker =
+        Locker::builder().nodes([proxy.url()]).node_timeout(PATIENT).retry_for(SOON).build().unwrap();
+    let sure = locker.lock("sure").ttl(ms(600_000)).acquire().await.unwrap();
+    let unsure = locker.lock("unsure").ttl(ms(600_000)).acquire().await.unwrap();
+
+    proxy.drop_replies(true);
+    let lose_the_reply = async {
+        let has_run = || cmd!(group.primary.connect(), "PTTL", "unsure").int() < 60_000;
+        eventually("the renewal has run", has_run).await;
+        mend(&proxy);
+    };
+    let (renewed, ()) = tokio::join!(unsure.renew_for(SHORT), lose_the_reply);
+    renewed.unwrap();
+
+    unsure.renew_for(ms(600_000)).await.unwrap();
+    tokio::time::sleep(SHORT).await;
+
+    group.begin_quarantine();
+    renew(&sure).await.unwrap();
+    assert!(tokio::time::timeout(ms(500), unsure.renew()).await.is_err(), "it was reclaimed");
+
+    group.end_quarantine();
+    renew(&unsure).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
