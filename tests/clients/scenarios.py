@@ -312,13 +312,17 @@ async def a_renewal_with_a_lower_token_is_a_loss(s: Stage, keys: str) -> None:
         await s.order(verb, lock).answers("lost")
 
 
-@rule(4)
-async def two_keys_are_lost_with_one_and_the_other_is_released(s: Stage) -> None:
+@rule(4, "broken renew", "overwritten renew", "overwritten release")
+async def two_keys_are_lost_with_one_and_the_other_is_released(s: Stage, fate: str, call: str) -> None:
     lock = await s.holding_keys("two-keys")
-    await ask(s.network.server, "LOCK.BREAK", s.second_key)
+    if fate == "broken":
+        await ask(s.network.server, "LOCK.BREAK", s.second_key)
+    else:
+        await ask(s.network.server, "SET", s.second_key, "text")
 
-    await s.order("renew", lock).answers("lost")
-    await s.has_lost(lock)
+    await s.order(call, lock).answers("lost")
+    if call == "renew":
+        await s.has_lost(lock)
     await s.is_free()
 
 

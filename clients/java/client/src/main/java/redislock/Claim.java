@@ -23,7 +23,7 @@ final class Claim {
     private final Engine engine;
 
     /** No lease of this owner outlasts this time, so neither do the tries to release it. */
-    private final long ttl;
+    private volatile long longestTtl;
 
     /** How many requests were sent that may have been granted or queued. */
     private int openRequests;
@@ -40,7 +40,7 @@ final class Claim {
         this.engine = engine;
         this.keys = keys;
         this.owner = Objects.requireNonNull(owner, "owner");
-        this.ttl = ttl;
+        this.longestTtl = ttl;
     }
 
     /** The key that decides the server. */
@@ -145,6 +145,8 @@ final class Claim {
 
     /** Sends a renewal. Completes with the lowest token of the keys, or with null if any of them is lost. */
     CompletableFuture<@Nullable Grant> renew(Link link, Use use, Command renewal, long leaseTime) {
+        longestTtl = Math.max(longestTtl, leaseTime);
+
         return link.at(
                 key(),
                 route -> route.send(use, renewal).thenApply(reply -> {
@@ -198,9 +200,16 @@ final class Claim {
         return done;
     }
 
+    /** LOCK.MRELEASE releases nothing if another value has replaced one of the locks. */
+    private void releaseEachKey() {
+        for (String key : keys) {
+            engine.runRelease(() -> deliver(List.of("LOCK.RELEASE", key, owner, "ALL")));
+        }
+    }
+
     /** Catches a request that arrives after its release: after 1, 2, 4 s and so on, up to the ttl. */
     private void withdrawLater(long pause) {
-        if (pause < ttl) {
+        if (pause < longestTtl) {
             Tasks.later(pause, () -> {
                 if (engine.shutdown() == null) {
                     withdraw(2 * pause);
@@ -213,21 +222,25 @@ final class Claim {
     private CompletableFuture<Boolean> deliver(List<String> words) {
         var mayHaveRun = new AtomicBoolean();
         return engine.forHolder(link -> {
-            double time = link.temporary ? Retries.SHORT_OUTAGE : ttl;
+            double time = link.temporary ? Retries.SHORT_OUTAGE : longestTtl;
             return Retries.repeat(time, error -> true, () -> sendRelease(link, words, mayHaveRun));
         });
     }
 
     private CompletableFuture<Boolean> sendRelease(Link link, List<String> words, AtomicBoolean mayHaveRun) {
         var command = new Command(words, Command.ANSWER_TIME);
+        int keyCount = words.get(0).equals("LOCK.RELEASE") ? 1 : keys.size();
+
         return link.send(key(), Use.COMMON, command).handle((reply, thrown) -> {
             if (thrown == null) {
-                int keyCount = words.get(0).equals("LOCK.RELEASE") ? 1 : keys.size();
                 return Replies.lowest(reply.value(), keyCount, Replies::count) != null || mayHaveRun.get();
             }
 
             var error = LockException.of(thrown);
             if (error.meansLost()) {
+                if (keyCount > 1) {
+                    releaseEachKey();
+                }
                 return mayHaveRun.get();
             }
             if (command.mayHaveRun(error)) {

@@ -135,9 +135,7 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
             Instant earliest = lockConfiguration.getLockAtLeastUntil();
             try {
                 if (earliest.isAfter(ClockProvider.now())) {
-                    lease.renew(ttlUntil(earliest));
-                    // Nobody takes it over, so it expires.
-                    lease.handOver();
+                    expireAt(earliest);
                 } else {
                     lease.close();
                 }
@@ -147,6 +145,20 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
             } finally {
                 run.ended().complete(null);
             }
+        }
+
+        private void expireAt(Instant end) {
+            try {
+                lease.renew(ttlUntil(end));
+            } catch (LockException | LockLostException error) {
+                // The server may still have the lease for all of lockAtMostFor.
+                CompletableFuture.delayedExecutor(ttlUntil(end).toMillis(), TimeUnit.MILLISECONDS)
+                        .execute(lease::closeAsync);
+                throw error;
+            }
+
+            // Nobody takes it over, so it expires.
+            lease.handOver();
         }
 
         /** KeepAliveLockProvider never extends a lock again after an exception, so this outlasts a longer outage. */

@@ -8,12 +8,15 @@ import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
+import java.time.Duration;
+import java.time.Instant;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
@@ -58,6 +61,32 @@ class ShortOutageTest extends Fixture {
 
         job.unlock();
         assertFalse(server.has(SpringTest.JOB));
+    }
+
+    @Test
+    void aJobsLockEndsAlthoughTheOutageOutlastsLockAtLeastFor() throws Exception {
+        var configuration = new LockConfiguration(Instant.now(), "report", Duration.ofHours(1), Duration.ofSeconds(2));
+        var job = new ServerLockProvider(far, "prod").lock(configuration).orElseThrow();
+        assertTrue(server.has(SpringTest.JOB));
+
+        proxy.duringAnOutage(() -> {
+            job.unlock();
+            return null;
+        });
+        until(() -> !server.has(SpringTest.JOB));
+    }
+
+    @Test
+    void theReleaseOfAnExtendedLeaseOutlastsItsFirstTtl() throws Exception {
+        Lease lease = far.acquire("k", far.options().ttl(Duration.ofSeconds(2)));
+        lease.renew(Duration.ofHours(1));
+
+        proxy.duringAnOutage(() -> {
+            lease.closeAsync();
+            Thread.sleep(3000);
+            return null;
+        });
+        until(() -> !server.has("k"));
     }
 
     @Test
