@@ -10,6 +10,18 @@ export interface Client {
   duplicate(...options: never[]): unknown;
 }
 
+/**
+ * The client that this one was derived from, or else itself. `withCommandOptions` and `withAbortSignal` of node-redis
+ * return an object that inherits from the client, and has only other options. Programs make one for each request.
+ */
+export function originOf(client: Client): Client {
+  if (typeof client !== "object" || client === null || !Object.hasOwn(client, "_commandOptions")) return client;
+
+  const parent = Object.getPrototypeOf(client);
+  const isClass = parent === null || Object.hasOwn(parent, "constructor");
+  return isClass ? client : originOf(parent);
+}
+
 /** Recognizes the library by the client's methods, so that this package imports neither library. */
 export function driverOf(client: Client): Driver {
   const has = (method: string): boolean => typeof (client as unknown as Record<string, unknown>)[method] === "function";

@@ -53,6 +53,8 @@ export class Lease {
   /** The server may still run the renewals that it has not answered, so only the shortest ttl among them is certain. */
   #unansweredRenewals = 0;
   #certainTtl = 0;
+  /** No lease of this owner outlasts this time, so neither do the tries to release it. */
+  #longestTtl: number;
   #hasReportedEnd = false;
   #hasWarnedOfLoss = false;
 
@@ -61,6 +63,7 @@ export class Lease {
     readonly owner: string,
   ) {
     this.key = request.keys[0]!;
+    this.#longestTtl = request.terms.ttl;
   }
 
   /** Its name in messages. */
@@ -139,7 +142,7 @@ export class Lease {
    * that something was not held; a command that was sent twice can't tell.
    */
   async giveBack({ endsWait = false, repeatAfter = 1000, onFirstError }: GiveBackOptions = {}): Promise<boolean> {
-    const { link, scope, keys, terms } = this.request;
+    const { link, scope, keys } = this.request;
     const resends = link.driver.resends();
     let mayHaveRun = false;
     let end: number | undefined;
@@ -158,7 +161,7 @@ export class Lease {
         } catch (error) {
           if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
           mayHaveRun ||= !codeOf(error);
-          end ??= now() + terms.ttl;
+          end ??= now() + this.#longestTtl;
           if (!isTransient(error) || !link.driver.isOpen() || now() > end) throw error;
         }
 
@@ -228,6 +231,7 @@ export class Lease {
     // A shorter ttl counts at once, since its reply may be lost.
     this.deadline = Math.min(this.deadline, askedAt + validity(ttl));
     this.#certainTtl = this.#unansweredRenewals++ === 0 ? ttl : Math.min(this.#certainTtl, ttl);
+    this.#longestTtl = Math.max(this.#longestTtl, ttl);
 
     let replies: unknown[];
     try {

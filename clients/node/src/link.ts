@@ -1,6 +1,6 @@
 import { type EventEmitter, errorMonitor } from "node:events";
 import { isAnyArrayBuffer, isStringObject, isUint8Array } from "node:util/types";
-import { type Client, driverOf } from "./clients.js";
+import { type Client, driverOf, originOf } from "./clients.js";
 import type { SessionConnection } from "./connection.js";
 import type { Arg, Driver, Home } from "./drivers/driver.js";
 import { codeOf, explained, isTransient, messageOf, NoAnswerError, UnexpectedReplyError, wrongType } from "./errors.js";
@@ -32,7 +32,8 @@ export class Link {
   }
 
   /** One for each client, however many objects lock with it. */
-  static of(client: Client): Link {
+  static of(given: Client): Link {
+    const client = originOf(given);
     const link = Link.#links.get(client) ?? new Link(client);
     Link.#links.set(client, link);
     return link;

@@ -130,6 +130,34 @@ describe("as a guest", { concurrency: true }, () => {
     });
   }
 
+  test("clients that node-redis derives share one mailbox, and add no listeners", async (t) => {
+    const name = "derived";
+    const client = await createClient({ url: `redis://127.0.0.1:${server.port}`, name }).connect();
+    t.after(() => client.destroy());
+    const held = await new Locks(connect(t)).acquire(t.name, { renew: false, ttl: 600_000 });
+
+    const waits: Promise<void>[] = [];
+    async function waitThroughCopies(count: number): Promise<void> {
+      for (let made = 0; made < count; made++) {
+        const copy = client.withAbortSignal(AbortSignal.timeout(600_000));
+        waits.push(new Locks(copy).using(t.name, { wait: 600_000 }, () => {}));
+      }
+
+      const queued = () => server.admin.call("LOCK.WAITERS", t.name) as Promise<unknown[]>;
+      await eventually(async () => (await queued()).length === waits.length);
+    }
+
+    await waitThroughCopies(1);
+    const listeners = client.listenerCount("end");
+    await waitThroughCopies(20);
+
+    const connections = `${await server.admin.client("LIST")}`.split(`name=${name} `).length - 1;
+    assert.deepEqual([connections, client.listenerCount("end")], [2, listeners]);
+
+    await held.release();
+    await Promise.all(waits);
+  });
+
   test("a fixed lease that is left to expire is no warning, and a release that comes too late is one", async (t) => {
     const warnings: string[] = [];
     const events: string[] = [];

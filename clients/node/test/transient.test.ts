@@ -6,7 +6,7 @@ import { Locks } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { all, quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
-import { hasGuard, type Server, start } from "./servers.js";
+import { eventually, hasGuard, type Server, start } from "./servers.js";
 
 describe("a try, a renewal, a query and a release", { concurrency: true }, () => {
   let server: Server;
@@ -44,6 +44,20 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
       assert.equal(await server.info(t.name), null);
     });
   }
+
+  test("the release of an extended lock outlasts its first duration", async (t) => {
+    const relay = await Relay.to(server.port);
+    const client = quiet(new Redis(relay.port, "127.0.0.1"));
+    t.after(() => client.disconnect());
+    const lock = await (await new Redlock([client]).acquire([t.name], 2000)).extend(600_000);
+
+    const end = performance.now() + 3500;
+    relay.answer = (request) =>
+      /lock\.release/i.test(request) && performance.now() < end ? "-NOREPLICAS not now\r\n" : undefined;
+
+    await lock.release();
+    await eventually(async () => (await server.info(t.name)) === null);
+  });
 
   test("a guarded write waits for its connection, and runs once", async (t) => {
     const relay = await Relay.to(server.port);
