@@ -147,16 +147,16 @@ every_server! {
 
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", policy).ok();
             let mut written = room_for;
-            eventually(6 * SOON, || {
-                // Pipelined: with I/O threads on a busy machine, a round trip for each write takes minutes in all.
-                for _ in 0..10 {
-                    let batch = written + 1..=written + 10;
-                    batch.clone().for_each(|n| send!(client, "SET", format!("cache{n}"), &value, "EX", 1_000));
-                    batch.for_each(|_| drop(client.read()));
-                    written += 10;
-                }
-                written > 3 * room_for && number("lock_restored") >= LOCKS / 2
-            });
+
+            // The work is limited, and not its time: with I/O threads on a busy machine, that varies fifteenfold.
+            while written <= 3 * room_for || number("lock_restored") < LOCKS / 2 {
+                assert!(written < 30 * room_for, "{policy}: the server evicts too few locks");
+
+                let batch = written + 1..=written + 10;
+                batch.clone().for_each(|n| send!(client, "SET", format!("cache{n}"), &value, "EX", 1_000));
+                batch.for_each(|_| drop(client.read()));
+                written += 10;
+            }
 
             // Room for the connection that asks. Each command may make the server evict, so the proof of rest is that
             // a second passes in which it evicts nothing.
