@@ -12,6 +12,8 @@ cd "$(dirname "$0")/../.."
 # step its clock or to watch its disk.
 MODULE_TESTS=(arguments cluster confirmations copies deadlocks guard mailboxes operators ownership refusals replication
     restored sessions several sharing slots stored stories waiting)
+# This test in one of those files needs such a library, too.
+SKIPPED=(restored::a_stepped_clock_ends_no_lease)
 
 cargo_flags=()
 while [[ $1 != -- ]]; do
@@ -45,7 +47,7 @@ test_archive() { # PLATFORM
     echo "dist-test: $1"
     FOREIGN_PLATFORM=$1 FOREIGN_MODULE=$folder/libredislock.so run_pytest tests/dist/test_{archive,module}.py
     REDISLOCK_SERVERS_DIR=$target/cross/servers REDISLOCK_SERVERS=$1 REDISLOCK_MODULE=$folder/libredislock.so \
-        "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${MODULE_TESTS[@]/%/::}"
+        "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${MODULE_TESTS[@]/%/::}" "${SKIPPED[@]/#/--skip=}"
 }
 
 [[ -f $dist/SHA256SUMS ]] || die "there is nothing to test yet: run 'make dist' first"

@@ -448,8 +448,9 @@ every_server! {
         let crowd = if version.release() >= (8, 8) { 100_000 } else { 10_000 };
 
         let before = memory();
-        for batch in 0..crowd / 1_000 {
-            let mut lines: Vec<String> = (1..=1_000).map(|id| request(batch * 1_000 + id)).collect();
+        // The mailbox expires if a batch takes 5 s, as a thousand requests can in an emulator.
+        for batch in 0..crowd / 200 {
+            let mut lines: Vec<String> = (1..=200).map(|id| request(batch * 200 + id)).collect();
             lines.push(mailbox.command(""));
             at_once(&mut client, &lines);
         }
