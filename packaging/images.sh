@@ -23,7 +23,7 @@ build_for() { # ARCHITECTURE
     "${build[@]}" --tag "localhost/$modules-$1" --file packaging/modules.Dockerfile "$dist"
     # buildah 1.28 needs SYSTEM although the Dockerfile has a default.
     "${build[@]}" --tag "localhost/$server-$1" --build-arg "MODULES=localhost/$modules-$1" --build-arg SYSTEM=debian \
-        --build-arg "SERVER=${BASE_IMAGE:-redis:8}" .
+        --build-arg "SERVER=${BASE_IMAGE:-docker.io/library/redis:8}" .
 }
 
 build() {

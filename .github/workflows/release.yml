@@ -25,6 +25,10 @@ jobs:
           # The maintainer of the Debian packages, from variables of the repository.
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
+          # The files get the time of the last commit, and the checkout belongs to another user than the container's.
+          GIT_CONFIG_COUNT: 1
+          GIT_CONFIG_KEY_0: safe.directory
+          GIT_CONFIG_VALUE_0: "*"
       - uses: actions/upload-artifact@v4
         with: {name: dist, path: target/dist}
 

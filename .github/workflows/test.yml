@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 120
     # The tests take some of their servers from Debian, and mount file systems.
     container:
-      image: rust:1-bookworm
+      image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
