@@ -2,7 +2,7 @@
 
 - `alone NAME URLS 0`: takes and releases a free lock again and again. Answers how long each time took.
 - `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
-  part of the line was passed over.
+  part of the queue was passed over.
 - `apart NAME URLS WAITERS`: as `line`, but each waiter has a client of its own, as if it were another process.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.

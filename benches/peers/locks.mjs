@@ -72,7 +72,7 @@ class Line {
   waiting = new Set();
   requests = 0;
   runs = false;
-  // How long each hand-off took, and which part of the line was passed over.
+  // How long each hand-off took, and which part of the queue was passed over.
   handOffs = [];
   // Who is told when the next one has the lock, or when the measurement begins.
   granted = () => {};

@@ -154,7 +154,7 @@ class Line:
         self.waiting = {}
         self.requests = self.grants = 0
         self.released = None
-        # How long each hand-off took, and which part of the line was passed over.
+        # How long each hand-off took, and which part of the queue was passed over.
         self.hand_offs = []
 
     def turns(self, lock):
@@ -237,7 +237,7 @@ def hot(make: Callable[[], Any], workers: int) -> None:
 
 
 def end_with(error):
-    """One who fails would be missing in the line."""
+    """One who fails would be missing in the queue."""
     sys.excepthook(error.exc_type, error.exc_value, error.exc_traceback)
     os._exit(1)
 

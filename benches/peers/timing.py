@@ -75,7 +75,7 @@ def hand_offs(contestants: list[Contestant], sizes: list[int], what: str = "line
 
 
 def line(contestant: Contestant, waiters: int, what: str) -> list[list[float]]:
-    """For each hand-off: its time, the part of the line that it passed over, and its share of the servers' work."""
+    """For each hand-off: its time, the part of the queue that it passed over, and its share of the servers' work."""
     with Program(contestant, what, waiters) as program:
         contestant.servers[0].settle()
         before = work_of(contestant.servers)

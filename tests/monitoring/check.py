@@ -66,7 +66,7 @@ def get(url, **query):
 
 
 def quarrel(port):
-    """Lets a lease lapse under its owner, and fills the lines. Returns the clients that wait."""
+    """Lets a lease expire under its owner, and fills the queues. Returns the clients that wait."""
     send(port, "LOCK.ACQUIRE", "short", "slow", 20)
     until(lambda: "lock_lapses:1" in send(port, "INFO", "lock"), "the lease ends")
     assert send(port, "LOCK.RENEW", "short", "slow", 20) == ""

@@ -102,7 +102,7 @@ type line struct {
 	requests, grants int
 	runs             bool
 	released         time.Time
-	// How long each hand-off took, and which part of the line was passed over.
+	// How long each hand-off took, and which part of the queue was passed over.
 	handOffs [][2]float64
 }
 

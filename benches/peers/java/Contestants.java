@@ -192,7 +192,7 @@ final class Contestants {
     private static final class Line {
         private final AtomicInteger requests = new AtomicInteger();
         private final Set<Integer> waiting = ConcurrentHashMap.newKeySet();
-        /** How long each hand-off took, and which part of the line was passed over. */
+        /** How long each hand-off took, and which part of the queue was passed over. */
         private final Queue<List<Double>> handOffs = new ConcurrentLinkedQueue<>();
         private volatile CompletableFuture<Void> granted = new CompletableFuture<>();
         private volatile CompletableFuture<Void> started = new CompletableFuture<>();

@@ -147,7 +147,7 @@ func TestASessionOutlivesIdleConnections(t *testing.T) {
 	ok(t, lock.Release(background))
 }
 
-// slow is a socket that keeps the first tie for later, and breaks.
+// slow is a socket that keeps the first binding for later, and breaks.
 type slow struct {
 	net.Conn
 	kept chan string

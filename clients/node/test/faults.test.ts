@@ -34,9 +34,9 @@ describe("a connection", { concurrency: true }, () => {
       const lock = await locks.acquire(k);
       await assert.rejects(lock.guarded("SET", "silent", 1), /no answer/);
       await locks.using("another", {}, () => {});
-      const tied = String((await server.info(k))!.holders[0]!.client);
+      const bound = String((await server.info(k))!.holders[0]!.client);
       await lock.release();
-      await eventually(async () => !(await server.admin.call("CLIENT", "LIST", "ID", tied)));
+      await eventually(async () => !(await server.admin.call("CLIENT", "LIST", "ID", bound)));
       close();
       await server.stop();
     });

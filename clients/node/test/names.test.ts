@@ -12,7 +12,7 @@ describe("names", () => {
   before(async () => void (server = await start()));
   after(() => server.stop());
 
-  /** The names of the connections that locks with `session` are tied to. */
+  /** The names of the connections that locks with `session` are bound to. */
   async function namesWith(client: Client, key: string): Promise<{ owner: string; names: string[] }> {
     const lock = await new Locks(client).acquire(key, { session: true });
     const owner = String((await server.info(key))!.holders[0]!.owner);

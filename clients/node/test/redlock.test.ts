@@ -62,7 +62,7 @@ for (const from of ["redlock", "redislock-client/redlock"]) {
       });
     }
 
-    test("a lock from acquire lapses", async () => {
+    test("a lock from acquire expires", async () => {
       const lock = await redlock.acquire(["a", "b"], 2000);
       await eventually(async () => (await server.admin.exists("a", "b")) === 0);
       await assert.rejects(lock.extend(1000), ExecutionError);

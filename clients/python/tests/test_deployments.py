@@ -122,8 +122,8 @@ def test_a_cluster_without_the_module(front):
 def test_a_server_without_the_module(front):
     with Server(VERSIONS[0], module=False) as server:
         lock = front.lock(server.port, blocking_timeout=600)
-        tied = front.lock(server.port, session=True)
-        for call in (lock.acquire, tied.acquire, lambda: lock.acquire(token="job"), lambda: lock.do_release("job")):
+        bound = front.lock(server.port, session=True)
+        for call in (lock.acquire, bound.acquire, lambda: lock.acquire(token="job"), lambda: lock.do_release("job")):
             with pytest.raises(front.errors.ResponseError, match=r"lacks the redislock module.*--loadmodule"):
                 front.do(call())
 

@@ -111,9 +111,9 @@ def test_the_drift_allowance_is_one_per_cent_and_two_milliseconds():
 def test_the_connection_of_a_session_is_never_idle(front, proxy, timeout):
     lock = front.lock(proxy.port, timeout=timeout, session=True)
     front.do(lock.acquire())
-    tie = next(link for link in proxy.links if b"SESSION" in link.requests)
-    at_the_grant = len(tie.requests)
-    front.until(lambda: b"PING" in tie.requests[at_the_grant:])
+    binding = next(link for link in proxy.links if b"SESSION" in link.requests)
+    at_the_grant = len(binding.requests)
+    front.until(lambda: b"PING" in binding.requests[at_the_grant:])
     front.do(lock.release())
 
 
@@ -202,7 +202,7 @@ def test_all_sessions_share_one_connection_and_are_lost_with_it(front, proxy, on
 
 @one_of_each
 def test_a_session_that_is_over_leaves_no_connection(front, one_server):
-    """One lock lapses and is acquired again, another one is dropped."""
+    """One lock expires and is acquired again, another one is dropped."""
     client = front.client(one_server.port, client_name="leader")
 
     def only_the_clients_own_is_left():

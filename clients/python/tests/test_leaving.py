@@ -1,4 +1,4 @@
-"""Interrupting, forking and ending leave neither a lock nor a place in the line."""
+"""Interrupting, forking and ending leave neither a lock nor a position in the queue."""
 
 import _thread
 import asyncio
@@ -110,7 +110,7 @@ def run_forking(server, body):
 
 @pytest.mark.parametrize("state", ["waiting", "held"])
 def test_a_child_does_not_keep_the_parents_connections_open(one_server, state):
-    """The parent waits, or holds a lock tied to its connection, forks and is killed. The child lives on."""
+    """The parent waits, or holds a lock bound to its connection, forks and is killed. The child lives on."""
     if state == "waiting":
         one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "somebody", 600000)
     body = """

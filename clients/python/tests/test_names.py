@@ -10,7 +10,7 @@ from redislock._origin import origin, program, readable
 
 
 def name_of_holder(server):
-    """The name of the connection that the lock is tied to."""
+    """The name of the connection that the lock is bound to."""
     connection = server.holders("orders:42")[0]["client"]
     return next(client["name"] for client in server.admin.client_list() if int(client["id"]) == connection)
 

@@ -220,7 +220,7 @@ where
     (per_second(after.0 - before.0), per_second(after.1 - before.1))
 }
 
-/// Two hundred clients that wait in line.
+/// Two hundred clients that wait in a queue.
 async fn queue(lockers: &[Locker]) -> (f64, f64) {
     let lockers = lockers.to_vec();
     contend(200, move |number, grants| {

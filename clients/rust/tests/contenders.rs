@@ -18,7 +18,7 @@ use support::*;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(1000);
 const TTL: Duration = Duration::from_millis(4000);
-/// Each is one contender: a process that is stopped with several in line would get the lock several times.
+/// Each is one contender: a process that is stopped with several waiters would get the lock several times.
 const PROCESSES: usize = 12;
 
 /// The URLs that a process of this test contends over.

@@ -345,7 +345,7 @@ async fn a_nested_hold_leaves_the_plain_one_around_it_alone() {
 async fn b109_the_end_of_the_session_ends_its_locks_and_no_others() {
     let server = server();
     let locker = locker([&server]);
-    let tied = locker.lock("a").ttl(ms(60_000)).session().acquire().await.unwrap();
+    let bound = locker.lock("a").ttl(ms(60_000)).session().acquire().await.unwrap();
     let free = locker.lock("a-lock-b").ttl(ms(60_000)).acquire().await.unwrap();
     free.renew().await.unwrap();
     let mut admin = server.connect();
@@ -354,7 +354,7 @@ async fn b109_the_end_of_the_session_ends_its_locks_and_no_others() {
     let session = clients.lines().find(is_named).expect("the session's connection");
     let id = session.split(' ').next().and_then(|id| id.strip_prefix("id=")).expect("its id").to_owned();
     assert_eq!(cmd!(admin, "CLIENT", "KILL", "ID", id).int(), 1);
-    let reason = tokio::time::timeout(ms(10_000), tied.lost()).await.expect("told at once");
+    let reason = tokio::time::timeout(ms(10_000), bound.lost()).await.expect("told at once");
     assert_eq!(reason, LossReason::SessionEnded);
     assert!(!is_locked(&server, "a") && is_locked(&server, "a-lock-b"));
     tokio::time::sleep(ms(200)).await;

@@ -64,8 +64,8 @@ async fn a_cluster_votes_as_one_node() {
     together.release().await.unwrap();
     let apart = locker.lock_all(["a", "b"]).try_acquire().await;
     assert!(matches!(&apart, Err(Error::Rejected { .. })), "{apart:?}");
-    let tied = locker.lock("k").session().acquire().await;
-    assert!(matches!(&tied, Err(Error::Configuration(why)) if why.contains("cluster")), "{tied:?}");
+    let bound = locker.lock("k").session().acquire().await;
+    assert!(matches!(&bound, Err(Error::Configuration(why)) if why.contains("cluster")), "{bound:?}");
     replicas_are_awaited_at_the_shard_of_the_key(&cluster, &locker).await;
     if Version::first().has_guard() {
         a_guarded_command_runs_once_when_its_connection_breaks(&cluster, &locker).await;

@@ -61,7 +61,7 @@ async fn b01_the_lapsed_guard_of_an_owner_leaves_its_next_lock_alone() {
         let _ = lapsed.renew_for(ms(200)).await;
         assert_eq!(lapsed.lost().await, LossReason::Lapsed);
         caught_up(&locker).await;
-        eventually("it lapses at all nodes", || servers.iter().all(|server| !is_locked(server, "k"))).await;
+        eventually("it expires at all nodes", || servers.iter().all(|server| !is_locked(server, "k"))).await;
         let next = request.clone().ttl(ms(20_000)).acquire().await.unwrap();
         drop(lapsed);
         locker.clone().close().await;
@@ -187,12 +187,12 @@ fn a_locker_serves_runtimes_that_come_and_go() {
         }
     });
     let renewed = runtime().block_on(locker.lock("renewed").ttl(ms(2000)).acquire()).unwrap();
-    let tied = runtime().block_on(locker.lock("tied").session().acquire()).unwrap();
+    let bound = runtime().block_on(locker.lock("bound").session().acquire()).unwrap();
     std::thread::sleep(ms(2200));
     assert!(!renewed.is_lost() && is_locked(server, "renewed"));
-    assert!(!tied.is_lost() && is_locked(server, "tied"));
+    assert!(!bound.is_lost() && is_locked(server, "bound"));
     runtime().block_on(renewed.release()).unwrap();
-    drop(tied);
+    drop(bound);
     runtime().block_on(locker.clone().close());
     assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
 }

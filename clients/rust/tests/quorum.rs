@@ -379,7 +379,7 @@ async fn upgraded_at_two_of(servers: &[Server]) -> (Guard, Guard) {
     (reader, request.acquire().await.unwrap())
 }
 
-/// As if the writer's lease had lapsed at the first node. With the last one, the reader `other` has a majority.
+/// As if the writer's lease had expired at the first node. With the last one, the reader `other` has a majority.
 fn give_the_first_node_to_a_reader(servers: &[Server]) {
     cmd!(servers[0].connect(), "LOCK.BREAK", "k").int();
     cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "other", 600_000, "SHARED").int();

@@ -193,7 +193,7 @@ async fn a_busy_task_does_not_end_a_request() {
 async fn a_session_outlasts_an_idle_limit_alone_and_beside_other_requests() {
     let server = server();
     let (alone, busy) = (locker([&server]), locker([&server]));
-    let tied = [
+    let bound = [
         alone.lock("a").ttl(LONG).session().acquire().await,
         busy.lock("b").ttl(LONG).session().acquire().await,
     ];
@@ -204,7 +204,7 @@ async fn a_session_outlasts_an_idle_limit_alone_and_beside_other_requests() {
     while !cmd!(server.connect(), "CLIENT", "LIST", "ID", id).text().is_empty() {
         busy.with("other", async |_| tokio::time::sleep(ms(200)).await).await.unwrap();
     }
-    for guard in tied {
+    for guard in bound {
         guard.unwrap().release().await.unwrap();
     }
 }

@@ -41,7 +41,7 @@ async fn a_waiter_is_granted_at_release_and_at_lapse() {
         guard.release().await.unwrap();
         let next = waiter.await.unwrap().unwrap();
         std::mem::forget(next);
-        // Now by lapse: the holder's process is gone, as it were.
+        // Now by expiry: the holder's process is gone, as it were.
         let dead = short_lease(locker.lock("dead").ttl(ms(500)).without_watchdog()).await;
         let late = locker.lock("dead").acquire_within(SOON).await.unwrap();
         assert!(dead.is_lost(), "{count} nodes");
@@ -436,7 +436,7 @@ async fn an_upgrade_that_is_given_up_does_not_end_its_session() {
     reader.release().await.unwrap();
 }
 
-/// A waiter for a key that was contended goes straight into the line of the first node.
+/// A waiter for a key that was contended goes straight into the queue of the first node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_contended_key_is_remembered_for_a_while() {
     let servers = servers(3);

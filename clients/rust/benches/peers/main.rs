@@ -132,7 +132,7 @@ struct Line {
     requests: Cell<u64>,
     /// When the lock was last given back.
     released: Cell<Option<Instant>>,
-    /// How long each hand-off took, and which part of the line was passed over.
+    /// How long each hand-off took, and which part of the queue was passed over.
     hand_offs: RefCell<Vec<[f64; 2]>>,
     grants: watch::Sender<u64>,
     runs: watch::Sender<bool>,

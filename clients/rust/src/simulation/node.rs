@@ -24,7 +24,7 @@ pub(super) struct Command {
     ttl: Duration,
     nth: Option<u32>,
     is_shared: bool,
-    ties: bool,
+    binds: bool,
     downgrades: bool,
     reads_mailbox: bool,
     pub(super) via: Option<Via>,
@@ -39,9 +39,9 @@ impl Command {
         let sends = |word: &[u8]| {
             commands(terms, ask, None).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
         };
-        let (ties, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
+        let (binds, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
         let downgrades = ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades;
-        Self { ask, ttl, nth: terms.nth, is_shared, ties, downgrades, reads_mailbox: false, via: None }
+        Self { ask, ttl, nth: terms.nth, is_shared, binds, downgrades, reads_mailbox: false, via: None }
     }
 
     pub(super) fn of(Message { question, errand, via, .. }: &Message) -> Self {
@@ -112,7 +112,7 @@ pub(super) struct Holder {
     pub(super) unshown_in: Option<u64>,
     holds: u32,
     is_shared: bool,
-    tie: Option<Sender>,
+    session: Option<Sender>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -184,7 +184,7 @@ impl Node {
         self.up = false;
         self.queue.clear();
         self.mailboxes.clear();
-        self.holders.iter_mut().for_each(|holder| holder.tie = None);
+        self.holders.iter_mut().for_each(|holder| holder.session = None);
     }
 
     /// Restarts with all that was acknowledged, or with nothing: then in quarantine for so long, or at once.
@@ -217,9 +217,10 @@ impl Node {
     /// Grants a first hold or an upgrade.
     fn grant(&mut self, now: Nanos, Waiter { owner, command, sender, .. }: Waiter) -> Reply {
         let old = self.holders.extract_if(.., |holder| holder.owner == owner).next();
-        let (holds, deadline, tie) = old.map_or((1, 0, None), |old| (old.holds + 1, old.deadline, old.tie));
+        let (holds, deadline, session) =
+            old.map_or((1, 0, None), |old| (old.holds + 1, old.deadline, old.session));
         let deadline = deadline.max(self.clock(now) + nanos(command.ttl));
-        let (fence, tie) = (self.next_fence(now), command.ties.then_some(sender).or(tie));
+        let (fence, session) = (self.next_fence(now), command.binds.then_some(sender).or(session));
         self.holders.push(Holder {
             owner,
             deadline,
@@ -227,7 +228,7 @@ impl Node {
             unshown_in: None,
             holds,
             is_shared: command.is_shared,
-            tie,
+            session,
         });
         Reply::Fence(fence)
     }
@@ -240,7 +241,7 @@ impl Node {
     /// These connections have closed: their waits and their sessions end.
     pub(super) fn disconnect(&mut self, now: Nanos, is_closed: impl Fn(Sender) -> bool) {
         self.queue.retain(|waiter| waiter.command.via.is_some() || !is_closed(waiter.sender));
-        self.holders.retain(|holder| !holder.tie.is_some_and(&is_closed));
+        self.holders.retain(|holder| !holder.session.is_some_and(&is_closed));
         self.disconnect_readers(now, is_closed);
     }
 
@@ -257,7 +258,7 @@ impl Node {
         }
     }
 
-    /// Ends what has ended, and hands on. Returns the answers to waiters, and when to look again.
+    /// Ends what has ended, and hands off. Returns the answers to waiters, and when to look again.
     pub(super) fn settle(&mut self, now: Nanos) -> (Vec<(Sender, Reply)>, Option<Nanos>) {
         let clock = self.clock(now);
         self.expire_mailboxes(clock);
@@ -353,7 +354,7 @@ impl Node {
             .map_or(Reply::Null, |_| Reply::Fence(0))
     }
 
-    /// Moves the tie and raises the fence as the request says, and answers with the fence.
+    /// Moves the binding and raises the fence as the request says, and answers with the fence.
     fn confirm(&mut self, Waiter { owner, command, sender, .. }: Waiter) -> Reply {
         let Some(mine) = self.holder(owner) else { return Reply::Null };
         let fence = mine.fence.max(match command.ask {
@@ -361,7 +362,7 @@ impl Node {
             Ask::Raise { to } => to,
             _ => 0,
         });
-        (mine.fence, mine.tie) = (fence, command.ties.then_some(sender).or(mine.tie));
+        (mine.fence, mine.session) = (fence, command.binds.then_some(sender).or(mine.session));
         self.counter = self.counter.max(fence);
         Reply::Fence(fence)
     }

@@ -88,7 +88,7 @@ fn a_node_that_stays_away_costs_little() {
     }
 }
 
-/// The first clients can't reach the first node, the last ones not the last. The latter come one by one into the line
+/// The first clients can't reach the first node, the last ones not the last. The latter come one by one into the queue
 /// of the former, so with many more of them their turns would come late.
 #[test]
 fn groups_that_reach_different_nodes_all_get_their_turn() {
@@ -166,7 +166,7 @@ fn a_holder_outlasts_a_forgotten_connection() {
 }
 
 /// Why all requests of a lock share one queue: a grant that comes after its release belongs to nobody, and the others
-/// wait until it lapses.
+/// wait until it expires.
 #[test]
 fn releases_that_overtake_their_requests_are_caught() {
     let gap = |overtakes: bool, seed| {

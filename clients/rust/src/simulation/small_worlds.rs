@@ -43,7 +43,7 @@ struct Client {
     timed: Vec<(Nanos, usize, u64)>,
 }
 
-/// The requests that are under way on one connection; one that waits in line has another connection than all else.
+/// The requests that are under way on one connection; one that waits in a queue has another connection than all else.
 /// Answers arrive at once: that they may take a while shows in when the next requests arrive.
 type Connection = VecDeque<(u64, Sender, Command)>;
 

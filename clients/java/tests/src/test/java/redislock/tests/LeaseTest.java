@@ -57,9 +57,9 @@ class LeaseTest extends Fixture {
     @Test
     void aLateTieDoesNotTakeTheLeaseFromItsSession() throws Exception {
         var proxy = keep(new Proxy(server));
-        var tie = proxy.keepRequest("SESSION");
+        var binding = proxy.keepRequest("SESSION");
         try (Lease lease = connect(proxy.url()).acquire("k", locks.options().session(true))) {
-            assertNull(server.call(tie.get()));
+            assertNull(server.call(binding.get()));
             lease.renew();
         }
     }
