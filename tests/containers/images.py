@@ -91,8 +91,9 @@ class Store:
         self.buildah("commit", "--quiet", "--rm", container, name)
 
     def build(self, tag: str, *options: str | Path, **arguments: str) -> None:
-        # buildah 1.28 needs SYSTEM although the Dockerfile has a default.
-        values = [f"--build-arg={name}={value}" for name, value in ({"SYSTEM": "debian"} | arguments).items()]
+        # buildah 1.28 ignores the Dockerfile's defaults when it chooses the stages to build.
+        defaults = {"SYSTEM": "debian", "MODULES": "source"}
+        values = [f"--build-arg={name}={value}" for name, value in (defaults | arguments).items()]
         self.buildah("build", "--pull-never", "--tag", tag, *values, *options, ".")
 
 
