@@ -87,8 +87,8 @@ async def a_reclaim_that_is_answered_after_the_deadline_does_not_count(s: Stage)
     deadline = asyncio.create_task(sleep(24))
     begin_quarantine(s)
 
-    # The new lease lasts well beyond the old deadline. The reply is held for 4 s, which is less than a client's timeout:
-    # the shortest is Rust's, a quarter of the ttl.
+    # The new lease lasts well beyond the old deadline. The reply is held for 4 s, which is less than a client's
+    # timeout: the shortest is Rust's, a quarter of the ttl.
     await sleep(20)
     caught = s.network.hold("replies", "RECLAIM")
     renewal = s.order("renew", lock)
