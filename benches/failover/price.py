@@ -128,12 +128,15 @@ def print_shared_connection(deployments: dict[str, Deployment]) -> None:
     print("| one connection in Node.js | locks/s | a `GET` beside them |")
     print("|---|---:|---:|")
 
-    for (name, servers), (label, wait) in itertools.product(deployments.items(), waits.items()):
-        command = ["node", "--input-type=module", "-", str(servers.primary.port), str(wait)]
-        rate, latency = map(
-            float, subprocess.check_output(command, input=program, text=True, cwd=NODE_PACKAGES).split()
-        )
-        print(f"| {name}, {label} | {rate:,.0f} | {latency:,.0f} µs |")
+    ports = [str(servers.primary.port) for servers in deployments.values()]
+
+    for label, wait in waits.items():
+        command = ["node", "--input-type=module", "-", str(wait), *ports]
+        lines = subprocess.check_output(command, input=program, text=True, cwd=NODE_PACKAGES).splitlines()
+
+        for name, line in zip(deployments, lines, strict=True):
+            rate, latency = map(float, line.split())
+            print(f"| {name}, {label} | {rate:,.0f} | {latency:,.0f} µs |")
 
 
 def main() -> None:
