@@ -128,12 +128,16 @@ impl Facts {
         self.info("redis_mode") == "sentinel" || self.info("server_mode") == "sentinel"
     }
 
-    /// How many replicas are connected. Tools that only read the replication stream announce no port, and don't count.
-    pub(super) fn replica_count(&self) -> u64 {
-        let connected = self.count("connected_slaves");
-        let is_tool = |index: &u64| self.info(&format!("slave{index}")).contains(",port=0,");
+    /// The line of INFO for each connected replica. Tools that only read the replication stream announce no port, and are
+    /// left out.
+    pub(super) fn replica_lines(&self) -> impl Iterator<Item = &str> {
+        let lines = (0..self.count("connected_slaves")).map(|index| self.info(&format!("slave{index}")));
+        lines.filter(|line| !line.contains(",port=0,"))
+    }
 
-        connected - (0..connected).filter(is_tool).count() as u64
+    /// How many replicas are connected.
+    pub(super) fn replica_count(&self) -> u64 {
+        self.replica_lines().count() as u64
     }
 
     /// Whether the server has a key that its `maxmemory-policy` lets it evict.

@@ -75,16 +75,12 @@ impl Place {
 
     /// The replicas that this server names in INFO.
     pub(super) fn replicas(&self, facts: &Facts) -> Vec<Self> {
-        let lines = (0..facts.count("connected_slaves")).map(|index| facts.info(&format!("slave{index}")));
         let replica = |line: &str| {
             let field =
                 |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
-
-            // A tool that only reads the replication stream has the port 0.
-            let port = field("port")?.parse().ok().filter(|port| *port != 0)?;
-            Some(self.beside(field("ip")?.to_owned(), port, true))
+            Some(self.beside(field("ip")?.to_owned(), field("port")?.parse().ok()?, true))
         };
-        lines.filter_map(replica).collect()
+        facts.replica_lines().filter_map(replica).collect()
     }
 
     /// The members of this server's cluster that have no slots. CLUSTER SLOTS leaves out new primaries, and replicas that
