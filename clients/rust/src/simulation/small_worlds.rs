@@ -43,7 +43,7 @@ struct Client {
     timed: Vec<(Nanos, usize, u64)>,
 }
 
-/// The requests that are under way on one connection; one that waits in a queue has another connection than all else.
+/// The requests that are under way on one connection. A request that waits in a queue uses a separate connection.
 /// Answers arrive at once: that they may take a while shows in when the next requests arrive.
 type Connection = VecDeque<(u64, Sender, Command)>;
 
