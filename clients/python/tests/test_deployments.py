@@ -89,8 +89,13 @@ def test_a_burst_on_a_new_cluster_client_is_not_interrupted(front, cluster, capl
     client = front.client(cluster[0].port, host="127.0.0.1")
     locks = [redislock.Lock(client, f"burst:{number}", timeout=600, blocking=False) for number in range(50)]
 
-    assert all(front.result(burst) for burst in [front.start(lock.acquire) for lock in locks])
-    front.until(lambda: not front.is_async or cluster[0].calls("lock.next"))
+    # Requests open a mailbox only when they pile up, which they may never do if the server answers at once.
+    cluster[0].admin.execute_command("CLIENT PAUSE", 60_000, "WRITE")
+    burst = [front.start(lock.acquire) for lock in locks]
+    front.until(lambda: cluster[0].calls("lock.next"))
+    cluster[0].admin.execute_command("CLIENT UNPAUSE")
+
+    assert all(front.result(request) for request in burst)
     assert "burst:" not in caplog.text
 
 
