@@ -2,6 +2,8 @@
 
 mod support;
 
+use std::time::Duration;
+
 use redislock_testkit::{Proxy, cmd, now_ms};
 use serde_json::Value;
 use support::*;
@@ -90,6 +92,8 @@ fn the_cron_line_of_the_readme_runs_once_after_a_split_vote() {
         let others = servers.iter().enumerate().map(|(index, server)| {
             let link = Proxy::new(server.addr());
             link.freeze(index != machine);
+            // Otherwise a machine may release its vote before its rivals have asked, and so end the split by luck.
+            link.delay_replies(Duration::from_millis(50));
             link
         });
         others.collect::<Vec<_>>()
