@@ -135,7 +135,7 @@ async def holders_reclaim_their_leases_after_a_plain_sentinel_failover(s: Stage)
         old = await servers.enter_async_context(start(s.server_name, replicas=2))
         follows = ("--replicaof", "127.0.0.1", str(old))
         new = await servers.enter_async_context(start(s.server_name, *follows, replicas=2))
-        await servers.enter_async_context(start(s.server_name, *follows, "--replica-priority", "0", replicas=2))
+        other = await servers.enter_async_context(start(s.server_name, *follows, "--replica-priority", "0", replicas=2))
         await end_first_quarantine(old, replicas=2)
 
         sentinel = await servers.enter_async_context(start_sentinel(s.server_name, "primary", old))
@@ -148,10 +148,18 @@ async def holders_reclaim_their_leases_after_a_plain_sentinel_failover(s: Stage)
             await lock.answers("granted")
         await until(lambda: ask(new, "EXISTS", *keys), lambda count: count == len(keys))
 
-        # The other replica gets writes that the promoted one lacks, and its full sync causes the quarantine.
-        writing = asyncio.create_task(keep_writing(old))
-        servers.callback(writing.cancel)
-        await fail_over(sentinel, "primary", new)
+        async def repoint_after_a_lost_write() -> None:
+            named = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "primary")
+            await until(lambda: ask(sentinel, *named), lambda address: int(address[1]) == new)
+
+            await ask(old, "INCR", "writes")
+            await until(lambda: ask(other, "EXISTS", "writes"), bool)
+            await ask(other, "REPLICAOF", "127.0.0.1", new)
+
+        # The other replica gets a write that the promoted one lacks, and its full sync causes the quarantine. Sentinel
+        # could repoint it before that write, so the replica refuses Sentinel's transaction.
+        await ask(other, "ACL", "SETUSER", "default", "-exec")
+        await asyncio.gather(fail_over(sentinel, "primary", new), repoint_after_a_lost_write())
         s.network.server = new
         await until(lambda: info(new, "lock_quarantine"), lambda left: left != "0")
 
@@ -174,14 +182,6 @@ async def holders_reclaim_their_leases_after_a_plain_sentinel_failover(s: Stage)
             await s.order("check", lock).answers("ok")
             await s.order("release", lock).answers("ok")
         assert await ask(new, "EXISTS", *keys) == 0
-
-
-async def keep_writing(primary: int) -> None:
-    """Writes until the server is a replica."""
-    with suppress(ServerError, OSError, EOFError):
-        while True:
-            await ask(primary, "INCR", "writes")
-            await asyncio.sleep(0.05)
 
 
 async def fail_over(sentinel: int, name: str, replica: int) -> None:

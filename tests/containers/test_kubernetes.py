@@ -15,6 +15,7 @@ from typing import Any
 
 import kubernetes_validate  # type: ignore[import-untyped]
 import pytest
+import redis
 import yaml
 from support import LONG, NATIVE_MODULE, NATIVE_SERVER, ROOT, Address, free_port, private_address, wait_until
 
@@ -91,11 +92,14 @@ class Pod:
 
     def stop(self) -> None:
         """Stops it as Kubernetes does: the hook, then SIGTERM."""
-        assert self.process
         assert self.spawn(self.container["lifecycle"]["preStop"]["exec"]["command"]).wait() == 0
+        wait_until(f"{self.name} stops", self.obeys_sigterm)
 
+    def obeys_sigterm(self) -> bool:
+        """A replica ignores the signal while it writes its first append-only file, which it does after a full sync."""
+        assert self.process
         self.process.terminate()
-        self.process.wait()
+        return self.process.poll() is not None
 
     def kill(self) -> None:
         if self.process and self.process.poll() is None:
@@ -127,6 +131,22 @@ class Deployment:
         host_name, _ = self.sentinels[0].address.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks")
         (primary,) = [pod for pod in self.servers if pod.host_name == host_name]
         return primary
+
+
+def confirmed(primary: Pod, *command: object) -> Any:
+    """Repeats a command after NOREPLICAS, as a client does. The replicas share a disk, and both may be late."""
+    replies = []
+
+    def is_confirmed() -> bool:
+        try:
+            replies.append(primary.address.call(*command))
+        except redis.ResponseError as error:
+            if not str(error).startswith("NOREPLICAS"):
+                raise
+        return bool(replies)
+
+    wait_until(f"the replicas confirm {command}", is_confirmed)
+    return replies[0]
 
 
 @pytest.fixture
@@ -161,7 +181,7 @@ def test_a_lock_survives_a_rolling_update(deployment: Deployment) -> None:
 
     # The step of the manual for a new installation.
     first.address.call("LOCK.QUARANTINE", "END")
-    token = first.address.call("LOCK.ACQUIRE", "k", "anna", LONG)
+    token = confirmed(first, "LOCK.ACQUIRE", "k", "anna", LONG)
 
     for pod in reversed(deployment.servers):
         pod.stop()
@@ -171,7 +191,7 @@ def test_a_lock_survives_a_rolling_update(deployment: Deployment) -> None:
     # A quarantine would refuse this renewal.
     second = deployment.primary()
     assert second is not first
-    assert second.address.call("LOCK.RENEW", "k", "anna", LONG) == token
+    assert confirmed(second, "LOCK.RENEW", "k", "anna", LONG) == token
     assert first.address.info("master_host") == second.host_name
 
     # A Sentinel that has lost its volume learns the primary from the others.

@@ -156,15 +156,15 @@ async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
     async with under_load(group, allows_quarantine=True) as load:
         # The old primary confirms grants until Sentinel repoints the other replica. That may take only a moment, so
         # the replica that is promoted lacks a grant for sure only if the other one does not hear of the switch.
+        # It refuses Sentinel's transaction for good, since the CLIENT KILL in it could hit a connection of this test.
         promoted, other = group.servers[1:]
         await other.ask("CONFIG", "SET", "replica-priority", 0)
-        await other.ask("ACL", "SETUSER", "default", "-slaveof", "-replicaof")
+        await other.ask("ACL", "SETUSER", "default", "-exec")
         await until("the Sentinel knows that", lambda: would_promote(group.sentinels[0], promoted))
         await until("the failover begins", lambda: group.sentinels[0].ask("SENTINEL", "FAILOVER", "locks"))
 
         await promoted.shows(role="master")
-        await old.ask("LOCK.ACQUIRE", "lost", "owner", 1000)
-        await other.ask("ACL", "SETUSER", "default", "+@all")
+        await until("the other replica confirms a grant", lambda: old.ask("LOCK.ACQUIRE", "lost", "owner", 1000))
         await other.ask("REPLICAOF", "127.0.0.1", promoted.port)
 
         await promoted.shows(lock_quarantine_cause="full_sync")
