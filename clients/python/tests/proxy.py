@@ -5,6 +5,9 @@ import socket
 import threading
 import time
 
+# Sockets that keep the ports of closed proxies, and refuse connections.
+_reserved: list[socket.socket] = []
+
 
 class Proxy:
     """Passes bytes on, and does harm when told."""
@@ -33,7 +36,17 @@ class Proxy:
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
+        self._reserve_port()
         self.cut()
+
+    def _reserve_port(self) -> None:
+        """The background repeats a release for minutes, and must not reach a later proxy that gets the same port."""
+        placeholder = socket.socket()
+        placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        _reserved.append(placeholder)
+        # Another process may have taken the port just now.
+        with contextlib.suppress(OSError):
+            placeholder.bind(("127.0.0.1", self.port))
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
@@ -57,6 +70,10 @@ class Proxy:
     def count(self, word: bytes) -> int:
         """How often the clients have sent a word on the present links."""
         return sum(link.requests.count(word) for link in self.links)
+
+    def session(self) -> "_Link":
+        """The link of the present session. A lease that ends before it is bound leaves an earlier one behind."""
+        return [link for link in self.links if b"SESSION" in link.requests][-1]
 
     def silence(self) -> None:
         """Swallows all that the present links carry from now on, and leaves them open."""
@@ -104,7 +121,8 @@ class _Link:
         return True
 
     def _replaced(self, request: bytes) -> bytes:
-        for word, answers in self._proxy.answers.items():
+        # The test may add a word while a request of the background passes.
+        for word, answers in self._proxy.answers.copy().items():
             if answers and word in request:
                 script = f"return {answers.pop(0)}".encode()
                 return b"*3\r\n$4\r\nEVAL\r\n$%d\r\n%b\r\n$1\r\n0\r\n" % (len(script), script)

@@ -187,7 +187,7 @@ def test_a_late_answer_of_sentinel_ends_no_session(front, proxy):
         front.until(has_answered.is_set)
 
         # The session looks at Sentinel's answers before each PING.
-        session = next(link for link in proxy.links if b"SESSION" in link.requests)
+        session = proxy.session()
         pings = session.requests.count(b"PING")
         front.until(lambda: lock.lost or session.requests.count(b"PING") >= pings + 2)
         assert not lock.lost

@@ -2,6 +2,7 @@
 
 import gc
 import threading
+import uuid
 from contextlib import suppress
 
 import pytest
@@ -10,7 +11,7 @@ from conftest import one_of_each
 from servers import VERSIONS, Server, until
 
 import redislock
-from redislock import _clock, _lease, _lock
+from redislock import _acquisition, _clock, _lease, _lock
 
 # Long enough for a busy machine, where a process may get no processor for a while.
 LEASE = 6000
@@ -111,7 +112,7 @@ def test_the_drift_allowance_is_one_per_cent_and_two_milliseconds():
 def test_the_connection_of_a_session_is_never_idle(front, proxy, timeout):
     lock = front.lock(proxy.port, timeout=timeout, session=True)
     front.do(lock.acquire())
-    binding = next(link for link in proxy.links if b"SESSION" in link.requests)
+    binding = proxy.session()
     at_the_grant = len(binding.requests)
     front.until(lambda: b"PING" in binding.requests[at_the_grant:])
     front.do(lock.release())
@@ -119,10 +120,12 @@ def test_the_connection_of_a_session_is_never_idle(front, proxy, timeout):
 
 @pytest.mark.parametrize("end", ["closed", pytest.param("silent", marks=pytest.mark.slow)])
 @one_of_each
-def test_a_session_gets_a_new_connection_if_the_last_one_has_ended(front, proxy, one_server, end):
+def test_a_session_gets_a_new_connection_if_the_last_one_has_ended(front, proxy, one_server, end, monkeypatch):
+    # A try fails if its first lease ends before it is bound, and two seconds may pass on a busy machine.
+    monkeypatch.setattr(_acquisition, "SHORT_TTL", 600_000)
     lock = front.lock(proxy.port, timeout=600, session=True)
     front.leave(front.enter(lock))
-    old = next(link for link in proxy.links if b"SESSION" in link.requests)
+    old = proxy.session()
     old.silent = True
     if end == "closed":
         old.cut()
@@ -195,7 +198,7 @@ def test_all_sessions_share_one_connection_and_are_lost_with_it(front, proxy, on
     assert not any(lock.lost for lock in locks)
 
     # The server may end a silent connection, and the client would never hear of it.
-    next(link for link in proxy.links if b"SESSION" in link.requests).silent = True
+    proxy.session().silent = True
     front.until(lambda: len(told) == 18)
     assert all(lock.lost for lock in locks)
 
@@ -203,11 +206,13 @@ def test_all_sessions_share_one_connection_and_are_lost_with_it(front, proxy, on
 @one_of_each
 def test_a_session_that_is_over_leaves_no_connection(front, one_server):
     """One lock expires and is acquired again, another one is dropped."""
-    client = front.client(one_server.port, client_name="leader")
+    # The background release of an earlier run may have opened that run's closed client again.
+    name = uuid.uuid4().hex
+    client = front.client(one_server.port, client_name=name)
 
     def only_the_clients_own_is_left():
         front.sleep(0.01)
-        return [connection["name"] for connection in one_server.admin.client_list()].count("leader") <= 1
+        return [connection["name"] for connection in one_server.admin.client_list()].count(name) <= 1
 
     lock = redislock.Lock(client, "orders:42", session=True, timeout=0.5)
     for _ in range(2):

@@ -181,20 +181,22 @@ def test_a_wait_on_a_server_that_hangs_is_no_refusal(front, proxy, one_server):
         front.result(waiter)
 
 
-def test_a_request_that_was_never_sent_is_not_cleaned_up(front, one_server):
+def test_a_request_that_was_never_sent_is_not_cleaned_up(front):
     with Server(VERSIONS[0]) as gone:
         client = front.client(gone.port, retry=None)
-    with pytest.raises(front.errors.ConnectionError):
-        front.do(redislock.Lock(client, "orders:42", timeout=600).acquire(blocking_timeout=0.05))
 
-    # A release that is still owed would go to the client's new address.
-    before = one_server.calls("lock.release")
-    client.connection_pool.connection_kwargs["port"] = one_server.port
-    client.connection_pool.reset()
-    front.sleep(1.5)
-    assert one_server.calls("lock.release") == before
-    front.leave(front.enter(redislock.Lock(client, "orders:42", timeout=600)))
-    assert one_server.calls("lock.release") == before + 1
+    # The shared server may still get the repeated releases of earlier tests.
+    with Server(VERSIONS[0]) as server:
+        with pytest.raises(front.errors.ConnectionError):
+            front.do(redislock.Lock(client, "orders:42", timeout=600).acquire(blocking_timeout=0.05))
+
+        # A release that is still owed would go to the client's new address.
+        client.connection_pool.connection_kwargs["port"] = server.port
+        client.connection_pool.reset()
+        front.sleep(1.5)
+        assert server.calls("lock.release") == 0
+        front.leave(front.enter(redislock.Lock(client, "orders:42", timeout=600)))
+        assert server.calls("lock.release") == 1
 
 
 @pytest.mark.parametrize("token", [None, "job-7"])
