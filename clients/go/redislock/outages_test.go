@@ -230,6 +230,7 @@ func TestAPositionThatCouldNotBeWithdrawnHoldsNothing(t *testing.T) {
 	// This waiter keeps the mailbox open.
 	other := obtain(t, locker, "other", nil)
 	otherOutcome := visit(background, redislock.New(client), "other", waiting)
+	s.awaitWaiters(t, "other", 1)
 
 	quitter := redislock.New(client)
 	outcome := make(chan error, 1)

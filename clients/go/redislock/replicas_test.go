@@ -150,7 +150,9 @@ func TestOnlyLeasesThatAreKnownToRunAreReclaimed(t *testing.T) {
 
 	for _, lock := range []*redislock.Lock{one, two} {
 		ok(t, lock.Refresh(background, 10*time.Minute, nil))
-		equal(t, primary.PTTL(background, lock.Key()).Val() <= 10*time.Minute, true)
+
+		// The module has a clock of its own, so a quick PTTL may be a millisecond above the ttl.
+		equal(t, primary.PTTL(background, lock.Key()).Val().Round(time.Minute), 10*time.Minute)
 	}
 	for _, lock := range []*redislock.Lock{one, two, session, taken} {
 		ok(t, lock.Release(background))

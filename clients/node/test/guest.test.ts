@@ -102,10 +102,16 @@ describe("as a guest", { concurrency: true }, () => {
         await lock.renew();
       });
     await Promise.all(Array.from({ length: 200 }, (_, at) => storage.run(`traced ${at}`, work, `traced ${at}`)));
-    await storage
-      .run("traced 0", () => locks.using("traced 0", {}, () => locks.acquire("traced 0", { wait: 300 })))
-      .catch(() => {});
-    await eventually(async () => seen.some(({ name }) => name === "lock.next"));
+
+    // A short wait may be over before it is queued, so only this one is sure to start the reader.
+    await storage.run("traced 0", async () => {
+      const holder = await locks.acquire("traced 0");
+      const waiter = locks.using("traced 0", { wait: 600_000 }, () => {});
+      await server.until("traced 0", (info) => info?.waiters === 1);
+      await holder.release();
+      await waiter;
+    });
+    assert.ok(seen.some(({ name }) => name === "lock.next"));
 
     const commands = seen.filter(({ name }) => name.startsWith("lock."));
     assert.ok(commands.length > 800);

@@ -49,9 +49,12 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
     const relay = await Relay.to(server.port);
     const client = quiet(new Redis(relay.port, "127.0.0.1"));
     t.after(() => client.disconnect());
-    const lock = await (await new Redlock([client]).acquire([t.name], 2000)).extend(600_000);
 
-    const end = performance.now() + 3500;
+    // The first duration must outlast a stall before the extension.
+    const duration = 4000;
+    const lock = await (await new Redlock([client]).acquire([t.name], duration)).extend(600_000);
+
+    const end = performance.now() + duration + 1500;
     relay.answer = (request) =>
       /lock\.release/i.test(request) && performance.now() < end ? "-NOREPLICAS not now\r\n" : undefined;
 

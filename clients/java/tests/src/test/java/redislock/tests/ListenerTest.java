@@ -86,7 +86,9 @@ class ListenerTest extends Fixture {
 
         assertThrows(LockLostException.class, overrun::close);
         log.await("overrun was lost");
-        assertEquals(0, log.count("left-to-expire"));
+
+        // After a stall, the log may name the key for another reason: a grant that came too late.
+        assertEquals(0, log.count("left-to-expire was lost"));
     }
 
     @Test

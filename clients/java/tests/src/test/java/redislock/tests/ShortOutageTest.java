@@ -78,12 +78,14 @@ class ShortOutageTest extends Fixture {
 
     @Test
     void theReleaseOfAnExtendedLeaseOutlastsItsFirstTtl() throws Exception {
-        Lease lease = far.acquire("k", far.options().ttl(Duration.ofSeconds(2)));
+        // The first ttl must outlast a stall before the renewal.
+        Duration ttl = Duration.ofSeconds(4);
+        Lease lease = far.acquire("k", far.options().ttl(ttl));
         lease.renew(Duration.ofHours(1));
 
         proxy.duringAnOutage(() -> {
             lease.closeAsync();
-            Thread.sleep(3000);
+            Thread.sleep(ttl.plusSeconds(1).toMillis());
             return null;
         });
         until(() -> !server.has("k"));
