@@ -52,6 +52,18 @@ def test_a_timeout_that_is_shorter_than_a_round_trip_ends_the_wait(front, proxy)
     assert front.do(front.lock(proxy.port, timeout=60).acquire())
 
 
+@pytest.mark.parametrize("kind", ["chosen token", "session"])
+@one_of_each
+def test_a_try_asks_again_if_its_first_lease_has_expired(front, proxy, one_server, kind):
+    """Such a lease is short until a renewal confirms it, so a short outage outlasts it."""
+    proxy.answers = {b"LOCK.ACQUIRE": ["7"], b"LOCK.REENTER": ["{1, 7}"]}
+    lock = front.lock(proxy.port, timeout=600, session=kind == "session")
+
+    assert front.do(lock.acquire(blocking=False, token="job-7" if kind == "chosen token" else None))
+    assert one_server.holders("orders:42")[0]["fence"] == lock.fence > 7
+    front.do(lock.release())
+
+
 @pytest.fixture
 def lock(front, proxy, monkeypatch):
     """It is held. Its client would wait for ever."""

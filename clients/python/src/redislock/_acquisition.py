@@ -504,7 +504,8 @@ class Acquisition:
 
     def _note_late_grant(self) -> None:
         self._late_grants += 1
-        if self._late_grants >= LATE or now() >= self._deadline:
+        # A short outage makes a grant late, too, so a try does not give up at the first one.
+        if self._late_grants >= LATE or now() >= max(self._deadline, self._end_of_retries()):
             self._link.fail(f"The timeout is too short: {self._lease.ttl} ms were over before the grant arrived")
 
     # Leaving.
