@@ -27,6 +27,7 @@ from servers import (
     ROOT,
     Redis,
     Server,
+    cores_kept_awake,
     distant_redis_server,
     etcd,
     on,
@@ -182,7 +183,8 @@ def measure_all(names: list[str]) -> None:
     for name in names:
         start = time.monotonic()
         try:
-            measure(name)
+            with cores_kept_awake():
+                measure(name)
             print(f"{name}: measured in {time.monotonic() - start:.0f} s", flush=True)
         except Exception:
             traceback.print_exc()

@@ -8,7 +8,7 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -54,6 +54,21 @@ def running(command, folder):
     finally:
         program.kill()
         program.wait()
+
+
+@contextmanager
+def cores_kept_awake() -> Iterator[None]:
+    """Gives each core a loop that yields to every other program.
+
+    Waking an idle core takes longer than a lock does, and in a virtual machine that time depends on the host's load.
+    """
+    loop = ["chrt", "--idle", "0", "sh", "-c", "while :; do :; done"]
+
+    with ExitStack() as stack:
+        for core in CORES:
+            program = stack.enter_context(subprocess.Popen([*on([core]), *loop]))
+            stack.callback(program.kill)
+        yield
 
 
 class Server:

@@ -1,11 +1,12 @@
 """What clients wait for. Contestants are measured in turns, since only the ratios between them mean something."""
 
+import math
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import product
-from statistics import mean
+from statistics import mean, pstdev
 from typing import TypeVar
 
 from contestants import Contestant, Program
@@ -17,8 +18,12 @@ ROUNDS = int(os.environ.get("ROUNDS") or 1)
 TURNS = 1 if SMOKE else 60 * ROUNDS
 # How often each queue is set up anew. The speed of a machine drifts, so no cell is measured in one piece.
 QUEUES = 1 if SMOKE else 3 * ROUNDS
-# How many hand-offs are seen in each, and after how many seconds it is enough.
-HAND_OFFS = (2 if SMOKE else 40, 6)
+# How many hand-offs are asked for at a time, and after how many seconds fewer are enough.
+HAND_OFFS = (2 if SMOKE else 20, 3)
+# A queue is watched until the standard error of its typical time is this part of that time, or for so many seconds.
+# The hand-offs of a lock that polls come at random times, so they need ten times as many samples as the others.
+PRECISION = 0.06
+LONGEST_WATCH = 0 if SMOKE else 20
 # For how many seconds a runtime may compile the code of a free lock before it is measured.
 WARM_UP = {"java": 12, "node": 2}
 LEASE = 1_000
@@ -41,6 +46,16 @@ def typical(samples: Sequence[float]) -> dict[str, float]:
     """The mean without the quickest and the slowest quarter. A median jumps where times come in two kinds."""
     out = (len(samples) + 1) // 4
     return {"typical": round(mean(sorted(samples)[out : len(samples) - out]), 2)} if samples else {}
+
+
+def is_precise(samples: Sequence[float]) -> bool:
+    """Whether more samples would hardly change the typical one. This is the standard error of a trimmed mean."""
+    out = (len(samples) + 1) // 4
+    middle = sorted(samples)[out : len(samples) - out]
+    winsorized = [middle[0]] * out + middle + [middle[-1]] * out
+
+    standard_error = pstdev(winsorized) * math.sqrt(len(samples)) / len(middle)
+    return standard_error <= PRECISION * mean(middle)
 
 
 def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: None) -> Column:
@@ -79,11 +94,24 @@ def line(contestant: Contestant, waiters: int, what: str) -> list[list[float]]:
     with Program(contestant, what, waiters) as program:
         contestant.servers[0].settle()
         before = work_of(contestant.servers)
-        seen = program.ask(*HAND_OFFS) or []
+        seen = watch(program)
         work = [now - then for now, then in zip(work_of(contestant.servers), before, strict=True)]
     for server in contestant.servers:
         server.clear()
     return [[*hand_off, *(part / len(seen) for part in work)] for hand_off in seen]
+
+
+def watch(program: Program) -> list[list[float]]:
+    """Asks for hand-offs until there are enough of them, or none come."""
+    end = time.monotonic() + LONGEST_WATCH
+    seen: list[list[float]] = []
+
+    while more := program.ask(*HAND_OFFS):
+        seen += more
+        if time.monotonic() > end or is_precise([took for took, _ in seen]):
+            break
+
+    return seen
 
 
 def work_of(servers: Sequence[Server]) -> list[float]:
