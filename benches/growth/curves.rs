@@ -18,8 +18,8 @@ const OTHER_KEYS: &[usize] = &[0, 10, 100, 1_000];
 const LOCKS: &[usize] = &[1, 10, 100, 1_000, 5_000];
 const COLUMNS: [usize; 6] = [0, 1, 10, 100, 1_000, 5_000];
 
-/// The next point of a curve may cost a hundred times as much, which would be minutes.
-const TOO_MUCH: u64 = 5_000_000;
+/// The next point of a curve may cost a hundred times as much, which would be many minutes.
+const TOO_MUCH: u64 = 50_000_000;
 
 pub(crate) fn table() -> Table {
     let mut columns = vec!["instructions, N =".to_owned()];

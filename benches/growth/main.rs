@@ -6,7 +6,7 @@
 //!
 //! The table of bursts (`stalls.rs`) has times instead, from the first selected server.
 //!
-//! What is printed is Markdown. "too much" stands where the point before took 5 million instructions: this one could
+//! What is printed is Markdown. "too much" stands where the point before took 50 million instructions: this one could
 //! take minutes. `cargo bench --package redislock --bench growth -- renew` measures only the rows with that word in
 //! their names. `benches/peers/run.sh growth` puts all rows into docs/benchmarks.md.
 
