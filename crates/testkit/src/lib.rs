@@ -36,6 +36,7 @@ mod proxy;
 mod replication;
 mod reply;
 mod server;
+mod shard_ids;
 mod valgrind;
 mod version;
 mod wait;

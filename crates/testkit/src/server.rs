@@ -17,6 +17,7 @@ use crate::login;
 use crate::port::Port;
 use crate::process::{Process, spawn};
 use crate::reply::Reply;
+use crate::shard_ids;
 use crate::version::Version;
 use crate::wait::poll_until;
 
@@ -312,6 +313,8 @@ impl Server {
         }
         // A child that a killed server has just forked listens on the port until it first runs.
         poll_until(Instant::now() + Duration::from_secs(5), || Client::try_connect(self.port()).is_err());
+
+        shard_ids::repair(&self.dir().join("nodes.conf"));
         self.launch()
     }
 
