@@ -42,17 +42,21 @@ def in_turns(items: Sequence[T], rounds: int) -> Iterator[T]:
         yield from [*items[shift:], *items[:shift]]
 
 
-def typical(samples: Sequence[float]) -> dict[str, float]:
-    """The mean without the quickest and the slowest quarter. A median jumps where times come in two kinds."""
+def middle_half(samples: Sequence[float]) -> list[float]:
+    """The samples in order, without the quickest and the slowest quarter."""
     out = (len(samples) + 1) // 4
-    return {"typical": round(mean(sorted(samples)[out : len(samples) - out]), 2)} if samples else {}
+    return sorted(samples)[out : len(samples) - out]
+
+
+def typical(samples: Sequence[float]) -> dict[str, float]:
+    """The mean of the middle half. A median jumps where times come in two kinds."""
+    return {"typical": round(mean(middle_half(samples)), 2)} if samples else {}
 
 
 def is_precise(samples: Sequence[float]) -> bool:
     """Whether more samples would hardly change the typical one. This is the standard error of a trimmed mean."""
-    out = (len(samples) + 1) // 4
-    middle = sorted(samples)[out : len(samples) - out]
-    winsorized = [middle[0]] * out + middle + [middle[-1]] * out
+    middle = middle_half(samples)
+    winsorized = [min(max(sample, middle[0]), middle[-1]) for sample in samples]
 
     standard_error = pstdev(winsorized) * math.sqrt(len(samples)) / len(middle)
     return standard_error <= PRECISION * mean(middle)
