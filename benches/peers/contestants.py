@@ -3,6 +3,8 @@
 - `alone NAME URLS 0`: takes and releases a free lock again and again. Answers how long each time took.
 - `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
   part of the queue was passed over.
+- `quick NAME URLS WAITERS`: as `line`, without the long pauses that are needed only by a lock that polls. The holder
+  works for 2 ms and twice the time of its hand-off. Only Rust and Python need it.
 - `apart NAME URLS WAITERS`: as `line`, but each waiter has a client of its own, as if it were another process.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
@@ -16,11 +18,12 @@ import json
 import select
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
-from servers import CLIENT_CORES, NODE, PACKAGES, Server, on
+from servers import CLIENT_CORES, NODE, PACKAGES, Server, StartServer, on
 
 HERE = Path(__file__).resolve().parent
 PROGRAMS: dict[str, list[str | Path]] = {
@@ -35,16 +38,23 @@ PROGRAMS: dict[str, list[str | Path]] = {
 class Contestant(NamedTuple):
     language: str
     name: str
-    servers: Sequence[Server]
+    # What starts each of its servers.
+    starts: tuple[StartServer, ...]
+
+    @contextmanager
+    def new_servers(self) -> Iterator[list[Server]]:
+        """A program is killed after its measurement, and what it leaves in a server would disturb the next one."""
+        with ExitStack() as stack:
+            yield [stack.enter_context(start()) for start in self.starts]
 
 
 class Program:
     """A contestant that runs."""
 
-    def __init__(self, contestant: Contestant, what: str, number: int = 0) -> None:
-        language, self.name, servers = contestant
+    def __init__(self, contestant: Contestant, servers: Sequence[Server], what: str, number: int = 0) -> None:
+        self.name = contestant.name
         urls = ",".join(server.url for server in servers)
-        command = [*on(CLIENT_CORES), *PROGRAMS[language], what, self.name, urls, str(number)]
+        command = [*on(CLIENT_CORES), *PROGRAMS[contestant.language], what, self.name, urls, str(number)]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def __enter__(self) -> Self:

@@ -5,7 +5,7 @@ import time
 from contextlib import ExitStack
 
 from servers import Redis
-from timing import TURNS, Column, in_turns, typical
+from timing import TURNS, Column, Measurement, in_turns, undisturbed_times
 
 OWNER = "0123456789abcdef" * 2
 ACQUIRE, SET = f"LOCK.ACQUIRE KEY {OWNER} 600000", f"SET KEY {OWNER} NX PX 600000"
@@ -28,7 +28,7 @@ def run(server: Redis, commands: bytes, keys_after: int) -> None:
         raise RuntimeError(f"the server replies {replies[:200]!r}")
 
 
-def pipelined(server: Redis, keys: int = 1_000, batches: int = 20) -> Column:
+def pipelined(server: Redis, keys: int = 1_000, repeats: int = 5) -> Measurement:
     """Processor time for a lock and its release."""
     script = server.control.script_load(COMPARE_AND_DELETE)
     ways = {
@@ -36,13 +36,18 @@ def pipelined(server: Redis, keys: int = 1_000, batches: int = 20) -> Column:
         "SET DELEX": (SET, f"DELEX KEY IFEQ {OWNER}"),
         "SET": (SET, f"EVALSHA {script} 1 KEY {OWNER}"),
     }
-    samples: dict[str, list[float]] = {name: [] for name in ways}
-    for name in in_turns(list(ways), TURNS):
-        commands = b"".join(packed(command, range(keys)) for command in ways[name]) * batches
-        _, before = server.work()
-        run(server, commands, 0)
-        samples[name].append((server.work()[1] - before) / (keys * batches))
-    return {name: typical(times) for name, times in samples.items()}
+    turns: dict[str, list[float]] = {name: [] for name in ways}
+
+    while True:
+        for name in in_turns(list(ways), TURNS):
+            commands = b"".join(packed(command, range(keys)) for command in ways[name]) * repeats
+
+            _, before = server.work()
+            run(server, commands, 0)
+            _, after = server.work()
+            turns[name].append((after - before) / (keys * repeats))
+
+        yield undisturbed_times(turns)
 
 
 def memory(server: Redis) -> Column:
@@ -59,7 +64,7 @@ def used(server: Redis) -> int:
 
 
 def held(server: Redis, command: str, count: int = 10_000) -> float:
-    server.clear()
+    server.control.flushall()
     before = used(server)
     run(server, packed(command, range(count)), count)
     return (used(server) - before) / count

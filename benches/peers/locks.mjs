@@ -1,7 +1,7 @@
 // The contestants of `make bench-peers` that are written for Node.js: `WHAT NAME URLS NUMBER`. What it understands is
 // said in contestants.py, which starts it in the folder that has the packages.
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 import { Locks } from "redislock-client";
 import * as redlock from "redlock";
@@ -66,6 +66,14 @@ async function alone(make, orders) {
   }
 }
 
+// Timers fire together once a millisecond. If one of them ended the work, a poll would follow each release at once.
+async function workWithTheLock() {
+  await sleep(WORK);
+
+  const end = performance.now() + Math.random();
+  while (performance.now() < end) await nextIteration();
+}
+
 // Those who want one lock, and what was seen of them.
 class Line {
   // The requests that wait, in the order in which they were made.
@@ -87,7 +95,7 @@ class Line {
       if (this.released !== undefined) this.handOffs.push([micros(this.released), this.passedOver(request)]);
       this.waiting.delete(request);
       this.granted();
-      await sleep(WORK);
+      await workWithTheLock();
       if (!this.runs) await new Promise((resolve) => (this.started = resolve));
       const next = new Promise((resolve) => (this.granted = resolve));
       this.released = performance.now();

@@ -147,7 +147,8 @@ def take(make):
 class Line:
     """Those who want one lock, and what was seen of them."""
 
-    def __init__(self):
+    def __init__(self, is_quick: bool) -> None:
+        self.is_quick = is_quick
         self.changed = threading.Condition()
         self.runs = threading.Event()
         # The requests that wait, in the order in which they were made.
@@ -166,28 +167,32 @@ class Line:
                 self.waiting[request] = None
                 self.changed.notify_all()
             lock.acquire()
-            now = time.perf_counter()
+
+            hand_off = 0.0 if self.released is None else time.perf_counter() - self.released
             with self.changed:
                 if self.released is not None:
-                    self.hand_offs.append([(now - self.released) * 1e6, self.passed_over(request)])
+                    self.hand_offs.append([hand_off * 1e6, self.passed_over(request)])
                 del self.waiting[request]
                 self.grants += 1
                 mine = self.grants
                 self.changed.notify_all()
-            time.sleep(WORK)
+
+            time.sleep(STEP + 2 * hand_off if self.is_quick else WORK)
             self.runs.wait()
             self.released = time.perf_counter()
             lock.release()
+
             with self.changed:
                 self.changed.wait_for(lambda mine=mine: self.grants > mine)
-            time.sleep(random.uniform(0, RETURN))
+            if not self.is_quick:
+                time.sleep(random.uniform(0, RETURN))
 
     def passed_over(self, request):
         return sum(other < request for other in self.waiting) / len(self.waiting)
 
 
-def line(make, waiters):
-    crowd = Line()
+def line(make: Callable[[], Any], waiters: int, is_quick: bool = False) -> None:
+    crowd = Line(is_quick)
     for number in range(waiters + 1):
         threading.Thread(target=crowd.turns, args=[make()], daemon=True).start()
         with crowd.changed:
@@ -251,6 +256,7 @@ if __name__ == "__main__":
         "alone": lambda: alone(make),
         "take": lambda: take(make),
         "line": lambda: line(make, int(number)),
+        "quick": lambda: line(make, int(number), is_quick=True),
         "apart": lambda: line(lambda: CONTESTANTS[name](urls, LEASE)(), int(number)),
         "hot": lambda: hot(make, int(number)),
     }[what]()

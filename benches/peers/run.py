@@ -1,4 +1,4 @@
-"""Measures the tables that are named, and writes docs/benchmarks.json and its page after each of them.
+"""Measures the tables that are named, and writes docs/benchmarks.json and its page.
 
 run.sh starts it. With --needs it only prints what run.sh must bring for these tables.
 contestants.py describes the programs that are measured, their orders and their answers.
@@ -12,152 +12,18 @@ import subprocess
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from functools import partial
-from typing import Any
 
-import costs
-from contestants import Contestant
 from machine import machine, versions
-from servers import (
-    CLIENT_CORES,
-    CORES,
-    PACKAGES,
-    ROOT,
-    Redis,
-    Server,
-    cores_kept_awake,
-    distant_redis_server,
-    etcd,
-    on,
-    postgres,
-    redis_server,
-)
-from timing import SMOKE, Column, after_a_kill, alone, hand_offs, hot_key
-
-# The first contestant of a table is the one that the others are compared with.
-LIBRARIES = {
-    "rust": ["redislock", "rslock"],
-    "node": ["redislock", "redis-semaphore", "node-redlock"],
-    "python": ["redislock", "redis-py", "python-redis-lock"],
-    "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
-    "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
-}
-HOT_WORKERS = 50
-Table = dict[str, Column]
+from servers import CLIENT_CORES, PACKAGES, ROOT, cores_kept_awake
+from tables import TABLES, SampledTable, WholeTable
+from timing import PASSES, SMOKE, Column, measure_more
 
 
-def named(language: str, names: list[str], *servers: Server) -> list[Contestant]:
-    return [Contestant(language, name, servers) for name in names]
+def save(name: str, figures: object) -> None:
+    measured = {"machine": machine(), "versions": versions(TABLES[name].needs), "figures": figures}
 
-
-def contest(contestants: list[Contestant], sizes: list[int], only_alone: Sequence[Contestant] = ()) -> Table:
-    table = {"free": alone([*contestants, *only_alone])}
-    columns = hand_offs(contestants, sizes[-1:] if SMOKE else sizes)
-
-    return table | {f"{size:,}": column for size, column in columns.items()}
-
-
-def commands() -> Table:
-    with redis_server() as server:
-        ways = named("rust", ["LOCK", "BLPOP", "SET DELEX", "publish"], server)
-        return contest(ways, [1, 10, 100, 1_000], named("rust", ["SET", "PING"], server))
-
-
-def libraries(language: str) -> Table:
-    """A free lock on loopback, where no network hides what the library itself costs."""
-    with redis_server() as server:
-        return {"free": alone(named(language, LIBRARIES[language], server))}
-
-
-def over_a_link(language: str) -> Table:
-    """What an application sees: a network, waiters in other processes, and a key that is always wanted."""
-    with distant_redis_server() as server:
-        contestants = named(language, LIBRARIES[language], server)
-        # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
-        clients = 3 if SMOKE else 20 if language == "java" else 100
-
-        return {
-            f"{clients} clients": hand_offs(contestants, [clients], "apart")[clients],
-            "hot key": {contestant.name: hot_key(contestant, HOT_WORKERS) for contestant in contestants},
-        }
-
-
-def pipelined() -> Table:
-    table = {}
-    for setting in ("no", "yes"):
-        with redis_server("--appendonly", setting, "--auto-aof-rewrite-percentage", "0") as server:
-            table[f"`appendonly {setting}`"] = costs.pipelined(server)
-    return table
-
-
-@contextmanager
-def five_servers() -> Iterator[tuple[list[Contestant], list[Redis]]]:
-    with ExitStack() as stack:
-        servers = [stack.enter_context(redis_server()) for _ in range(5)]
-        yield named("rust", LIBRARIES["rust"], *servers) + named("node", LIBRARIES["node"][1:], *servers), servers
-
-
-def redlock() -> Table:
-    def after(fault: signal.Signals) -> Column:
-        with five_servers() as (contestants, servers):
-            return alone(contestants, lambda: [server.program.send_signal(fault) for server in servers[3:]])
-
-    with five_servers() as (contestants, _):
-        table = contest(contestants, [200])
-    return table | {"free, two killed": after(signal.SIGKILL), "free, two hang": after(signal.SIGSTOP)}
-
-
-def other(name: str, start: Callable[[], Any], *settings: str) -> Table:
-    """A server that is no Redis, beside a Redis that writes as much to the disk."""
-    with redis_server(*settings) as ours, start() as theirs:
-        return contest(named("python", ["redislock"], ours) + named("python", [name], theirs), [1, 100])
-
-
-def killed() -> Table:
-    with redis_server() as server, postgres() as second, etcd() as third:
-        ways = named("rust", ["LOCK", "LOCK SESSION", "SET", "publish"], server)
-        return {"time": after_a_kill(ways + named("python", ["PostgreSQL"], second) + named("python", ["etcd"], third))}
-
-
-def memory() -> Table:
-    with redis_server() as server:
-        return {"bytes": costs.memory(server)}
-
-
-def growth() -> list[str]:
-    """Lines of Markdown."""
-    rows = ["DEL key"] if SMOKE else []
-    return subprocess.check_output([PACKAGES / "growth", *rows], text=True).strip().splitlines()
-
-
-def failover(script: str, *arguments: str) -> list[str]:
-    """Lines of Markdown. These scripts start many servers, which need all cores."""
-    command = [*on(CORES), sys.executable, ROOT / "benches/failover" / script, *arguments]
-    return subprocess.check_output(command, text=True).strip().splitlines()
-
-
-# How each table is measured, and what it needs.
-TABLES: dict[str, tuple[Callable[[], object], list[str]]] = {
-    "pipelined": (pipelined, []),
-    "commands": (commands, ["rust"]),
-    **{language: (partial(libraries, language), [language]) for language in LIBRARIES},
-    **{f"{language}-link": (partial(over_a_link, language), [language, "delay"]) for language in LIBRARIES},
-    "redlock": (redlock, ["rust", "node"]),
-    "postgres": (partial(other, "PostgreSQL", postgres), ["python", "debian"]),
-    "etcd": (partial(other, "etcd", etcd, "--appendonly", "yes", "--appendfsync", "always"), ["python", "debian"]),
-    "killed": (killed, ["rust", "python", "debian"]),
-    "failovers": (partial(failover, "overlaps.py", "--all"), ["java"]),
-    "price": (partial(failover, "price.py"), ["node", "debian"]),
-    "memory": (memory, []),
-    "growth": (growth, ["growth"]),
-}
-
-
-def measure(name: str) -> None:
-    table, needs = TABLES[name]
-    measured: dict[str, object] = {"machine": machine(), "versions": versions(needs), "figures": table()}
     folder = PACKAGES / "smoke" if SMOKE else ROOT / "docs"
     (folder / "pictures").mkdir(parents=True, exist_ok=True)
     path = folder / "benchmarks.json"
@@ -172,25 +38,62 @@ def measure(name: str) -> None:
     subprocess.run([sys.executable, ROOT / "scripts/benchmarks.py", folder], check=True)
 
 
+@contextmanager
+def noting_failure(name: str, failed: set[str]) -> Iterator[None]:
+    """A table that fails does not cost the others their measurements."""
+    try:
+        yield
+    except Exception:
+        traceback.print_exc()
+        failed.add(name)
+
+
+def measure_in_passes(tables: dict[str, SampledTable], failed: set[str]) -> None:
+    columns = {name: table.columns() for name, table in tables.items()}
+    figures: dict[str, dict[str, Column]] = {name: {} for name in tables}
+
+    with ExitStack() as stack:
+        # Closing a measurement ends its programs and servers.
+        for measurements in columns.values():
+            for measurement in measurements.values():
+                stack.callback(measurement.close)
+
+        for number in range(1, PASSES + 1):
+            start = time.monotonic()
+
+            for name in [name for name in tables if name not in failed]:
+                with noting_failure(name, failed):
+                    figures[name] |= measure_more(columns[name])
+
+            print(f"pass {number} of {PASSES}: measured in {time.monotonic() - start:.0f} s", flush=True)
+
+    for name in tables:
+        if name not in failed:
+            save(name, figures[name])
+
+
 def measure_all(names: list[str]) -> None:
     # So that the servers end, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended"))
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    if "growth" not in names:
-        os.sched_setaffinity(0, CLIENT_CORES)
-    failed = []
-    for name in names:
-        start = time.monotonic()
-        try:
-            with cores_kept_awake():
-                measure(name)
-            print(f"{name}: measured in {time.monotonic() - start:.0f} s", flush=True)
-        except Exception:
-            traceback.print_exc()
-            failed.append(name)
+    os.sched_setaffinity(0, CLIENT_CORES)
+
+    tables = {name: TABLES[name] for name in names}
+    failed: set[str] = set()
+
+    with cores_kept_awake():
+        if sampled := {name: table for name, table in tables.items() if isinstance(table, SampledTable)}:
+            measure_in_passes(sampled, failed)
+
+        for name, table in tables.items():
+            if isinstance(table, WholeTable):
+                with noting_failure(name, failed):
+                    save(name, table.measure())
+                    print(f"{name}: measured", flush=True)
+
     if failed:
-        sys.exit(f"these tables failed: {' '.join(failed)}")
+        sys.exit(f"these tables failed: {' '.join(sorted(failed))}")
 
 
 def main() -> None:
@@ -198,7 +101,7 @@ def main() -> None:
     if unknown := [name for name in names if name not in TABLES]:
         sys.exit(f"there is no table {unknown[0]!r}, only: {' '.join(TABLES)}")
     if "--needs" in sys.argv:
-        print(*sorted({need for name in names for need in TABLES[name][1]} - {"python"}))
+        print(*sorted({need for name in names for need in TABLES[name].needs} - {"python"}))
     else:
         measure_all(names)
 

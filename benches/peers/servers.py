@@ -1,14 +1,12 @@
 """The servers of `make bench-peers`: each has a folder and a port of its own, and ends with its `with` block."""
 
-import json
 import os
 import signal
 import socket
 import subprocess
 import time
-import urllib.request
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -87,11 +85,10 @@ class Server:
 
     def settle(self):
         """Waits until nobody comes any more."""
-        time.sleep(1)
+        time.sleep(0.3)
 
-    def clear(self):
-        """Waits until everybody has gone, and frees all locks."""
-        time.sleep(0.1)
+
+StartServer = Callable[[], AbstractContextManager[Server]]
 
 
 class Redis(Server):
@@ -126,20 +123,6 @@ class Redis(Server):
         while (now := self.clients()) != before:
             before = now
             time.sleep(0.3)
-
-    def clear(self):
-        until(lambda: self.clients() == (1, 0))
-        # The waiters of a program that was killed stay in the queue until its mailboxes expire.
-        until(lambda: not self.control.info("lock").get("lock_mailboxes"))
-        self.control.flushall()
-
-
-class Etcd(Server):
-    def clear(self):
-        super().clear()
-        # All keys from the first possible one on, in Base64.
-        everything = json.dumps({"key": "AA==", "range_end": "AA=="}).encode()
-        urllib.request.urlopen(f"{self.url}/v3/kv/deleterange", everything).close()
 
 
 @contextmanager
@@ -204,4 +187,4 @@ def etcd():
         cluster = ["--initial-cluster", f"default={peer}", "--data-dir", Path(folder, "data")]
         with running([DEBIAN / "usr/bin/etcd", *ours, *theirs, *cluster], folder):
             until(lambda: "ready to serve client requests" in Path(folder, "log").read_text())
-            yield Etcd(client)
+            yield Server(client)

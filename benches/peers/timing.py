@@ -1,38 +1,53 @@
-"""What clients wait for. Contestants are measured in turns, since only the ratios between them mean something."""
+"""What clients wait for.
 
-import math
+A run makes several passes over all tables; sampling.py says why. So a measurement is a generator. Each step measures a
+little more, and yields the figures so far. It ends when they are precise enough, or the run closes it.
+"""
+
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from itertools import product
-from statistics import mean, pstdev
-from typing import TypeVar
+from functools import partial
+from statistics import mean
+from typing import NamedTuple, TypeVar
 
 from contestants import Contestant, Program
-from servers import Server
+from sampling import FEWEST_BATCHES, has_enough_batches, has_enough_samples, typical, undisturbed
+from servers import Server, StartServer
 
 SMOKE = bool(os.environ.get("SMOKE"))
 ROUNDS = int(os.environ.get("ROUNDS") or 1)
-# How often a quick measurement is made.
-TURNS = 1 if SMOKE else 60 * ROUNDS
-# How often each queue is set up anew. The speed of a machine drifts, so no cell is measured in one piece.
-QUEUES = 1 if SMOKE else 3 * ROUNDS
+PASSES = 1 if SMOKE else 12 * ROUNDS
+# How often a quick measurement is made in each pass.
+TURNS = 1 if SMOKE else 6
 # How many hand-offs are asked for at a time, and after how many seconds fewer are enough.
-HAND_OFFS = (2 if SMOKE else 20, 3)
-# A queue is watched until the standard error of its typical time is this part of that time, or for so many seconds.
-# The hand-offs of a lock that polls come at random times, so they need ten times as many samples as the others.
-PRECISION = 0.06
-LONGEST_WATCH = 0 if SMOKE else 20
+HAND_OFFS = (2 if SMOKE else 16, 3)
+# The same for a lock that wakes its waiters.
+QUICK_HAND_OFFS = (2 if SMOKE else 100, 0.5)
+# For how many seconds a queue is watched at most. Only the random hand-offs of a lock that polls need so long.
+LONGEST_WATCH = 0 if SMOKE else 8
 # For how many seconds a runtime may compile the code of a free lock before it is measured.
 WARM_UP = {"java": 12, "node": 2}
+# The lease of a holder that is killed, in milliseconds, and how many are killed for one batch.
 LEASE = 1_000
+KILLS = 4
 # For how many seconds workers contend for a hot key.
-HOT_SECONDS = 0.3 if SMOKE else 20 * ROUNDS
+HOT_SECONDS = 0.3 if SMOKE else 20
 
+Figures = dict[str, float]
 # The figures of each contestant, by its name. Who never had the lock has none.
-Column = dict[str, dict[str, float]]
+Column = dict[str, Figures]
+Measurement = Generator[Column, None, None]
 T = TypeVar("T")
+
+
+class Sample(NamedTuple):
+    """One hand-off."""
+
+    micros: float
+    # Further figures, by their names in benchmarks.json.
+    details: dict[str, float]
 
 
 def in_turns(items: Sequence[T], rounds: int) -> Iterator[T]:
@@ -42,100 +57,160 @@ def in_turns(items: Sequence[T], rounds: int) -> Iterator[T]:
         yield from [*items[shift:], *items[:shift]]
 
 
-def middle_half(samples: Sequence[float]) -> list[float]:
-    """The samples in order, without the quickest and the slowest quarter."""
-    out = (len(samples) + 1) // 4
-    return sorted(samples)[out : len(samples) - out]
+def undisturbed_times(turns: dict[str, list[float]]) -> Column:
+    """The figures of quick measurements, from the time of each contestant in each of its turns."""
+    return {name: {"typical": round(undisturbed(times), 2)} if times else {} for name, times in turns.items()}
 
 
-def typical(samples: Sequence[float]) -> dict[str, float]:
-    """The mean of the middle half. A median jumps where times come in two kinds."""
-    return {"typical": round(mean(middle_half(samples)), 2)} if samples else {}
+def alone(contestants: list[Contestant], fault: Callable[[list[Server]], None] | None = None) -> Measurement:
+    """How long it takes to take and release a free lock. The fault happens when all are connected.
 
+    The programs stay connected between the passes, so that they warm up only once.
+    """
+    turns: dict[str, list[float]] = {each.name: [] for each in contestants}
 
-def is_precise(samples: Sequence[float]) -> bool:
-    """Whether more samples would hardly change the typical one. This is the standard error of a trimmed mean."""
-    middle = middle_half(samples)
-    winsorized = [min(max(sample, middle[0]), middle[-1]) for sample in samples]
-
-    standard_error = pstdev(winsorized) * math.sqrt(len(samples)) / len(middle)
-    return standard_error <= PRECISION * mean(middle)
-
-
-def alone(contestants: list[Contestant], fault: Callable[[], object] = lambda: None) -> Column:
-    """How long it takes to take and release a free lock. The fault happens when all are connected."""
-    samples: dict[str, list[float]] = {each.name: [] for each in contestants}
     with ExitStack() as stack:
-        programs = [stack.enter_context(Program(each, "alone")) for each in contestants]
-        for each, program in zip(contestants, programs, strict=True):
+        servers: dict[Sequence[StartServer], list[Server]] = {}
+        programs = []
+
+        for each in contestants:
+            # Fewer idle servers disturb the other tables less.
+            if each.starts not in servers:
+                servers[each.starts] = stack.enter_context(each.new_servers())
+
+            program = stack.enter_context(Program(each, servers[each.starts], "alone"))
             program.ask(1 if SMOKE else 1_000_000, WARM_UP.get(each.language, 0.1))
-        fault()
-        # Seconds for each. Who has used them up is not asked again.
-        budget = dict.fromkeys(programs, 6.0 * ROUNDS)
-        for program in in_turns(programs, TURNS):
-            if budget[program] > 0:
-                pairs = program.ask(200, 0.1, limit=5)
-                samples[program.name] += pairs or []
-                budget[program] = budget[program] - sum(pairs) / 1e6 if pairs else 0
-    for each in contestants:
-        if len(each.servers) == 1:
-            each.servers[0].clear()
-    return {name: typical(pairs) for name, pairs in samples.items()}
+            programs.append(program)
+
+        if fault:
+            for group in servers.values():
+                fault(group)
+
+        while True:
+            # One contestant that waits for timeouts must not take most of the run.
+            seconds_left = dict.fromkeys(programs, 0.5)
+
+            for program in in_turns(list(programs), TURNS):
+                if program not in programs or seconds_left[program] <= 0:
+                    continue
+
+                if times := program.ask(200, 0.05, limit=5):
+                    turns[program.name].append(typical(times))
+                    seconds_left[program] -= sum(times) / 1e6
+                else:
+                    # It would go on trying, beside all later measurements.
+                    program.process.kill()
+                    programs.remove(program)
+
+            yield undisturbed_times(turns)
 
 
-def hand_offs(contestants: list[Contestant], sizes: list[int], what: str = "line") -> dict[int, Column]:
-    """One column for each number of waiters. The columns are measured in turns, too, since readers compare them."""
-    seen: dict[int, dict[str, list[list[float]]]] = {size: {each.name: [] for each in contestants} for size in sizes}
+def until_precise(measure: Callable[[], list[Sample]]) -> Iterator[Figures]:
+    """For times that are random, or mostly a delay: the typical one of all batches, until these agree."""
+    samples: list[Sample] = []
+    batches: list[list[float]] = []
 
-    for size, each in in_turns(list(product(sizes, contestants)), QUEUES):
-        seen[size][each.name] += line(each, size, what)
+    while not has_enough_batches(batches, FEWEST_BATCHES * ROUNDS):
+        batch = measure()
+        samples += batch
+        batches.append(times_of(batch))
 
-    return {size: {name: summary(rows) for name, rows in column.items()} for size, column in seen.items()}
+        yield summary(samples)
 
 
-def line(contestant: Contestant, waiters: int, what: str) -> list[list[float]]:
+def in_every_pass(measure: Callable[[], list[Sample]]) -> Iterator[Figures]:
+    """For times that depend only on the machine's speed: that of the least disturbed batches."""
+    samples: list[Sample] = []
+    times: list[float] = []
+
+    while True:
+        batch = measure()
+        samples += batch
+        times.append(typical(times_of(batch)))
+
+        yield summary(samples) | {"typical": round(undisturbed(times), 2)}
+
+
+def side_by_side(cells: dict[str, Iterator[Figures]]) -> Measurement:
+    """A column, in which each contestant is measured for as many passes as it needs."""
+    column: Column = {}
+
+    while news := measure_more(cells):
+        column |= news
+        yield column
+
+
+def measure_more(measurements: Mapping[str, Iterator[T]]) -> dict[str, T]:
+    """Takes one step of each measurement that has not ended, and returns their figures."""
+    return {name: figures for name, each in measurements.items() if (figures := next(each, None))}
+
+
+def times_of(samples: list[Sample]) -> list[float]:
+    return [sample.micros for sample in samples]
+
+
+def summary(samples: list[Sample]) -> Figures:
+    times = times_of(samples)
+    details = {name: round(mean(sample.details[name] for sample in samples), 2) for name in samples[0].details}
+
+    return {"typical": round(typical(times), 2), "count": len(times), "slowest": round(max(times))} | details
+
+
+def hand_offs(contestant: Contestant, waiters: int, what: str) -> Iterator[Figures]:
+    """How long it takes from a release until the next holder has the lock. `what` is an order of contestants.py."""
+    measure = partial(one_queue, contestant, waiters, what)
+    return in_every_pass(measure) if what == "quick" else until_precise(measure)
+
+
+def one_queue(contestant: Contestant, waiters: int, what: str) -> list[Sample]:
     """For each hand-off: its time, the part of the queue that it passed over, and its share of the servers' work."""
-    with Program(contestant, what, waiters) as program:
-        contestant.servers[0].settle()
-        before = work_of(contestant.servers)
-        seen = watch(program)
-        work = [now - then for now, then in zip(work_of(contestant.servers), before, strict=True)]
-    for server in contestant.servers:
-        server.clear()
-    return [[*hand_off, *(part / len(seen) for part in work)] for hand_off in seen]
+    with contestant.new_servers() as servers, Program(contestant, servers, what, waiters) as program:
+        servers[0].settle()
+        # The first release loads scripts, and opens connections.
+        program.ask(1, 3)
+
+        before = work_of(servers)
+        seen = watch(program, QUICK_HAND_OFFS if what == "quick" else HAND_OFFS)
+        commands, micros = (now - then for now, then in zip(work_of(servers), before, strict=True))
+
+    return [
+        Sample(took, {"passed over": passed_over, "commands": commands / len(seen), "server": micros / len(seen)})
+        for took, passed_over in seen
+    ]
 
 
-def watch(program: Program) -> list[list[float]]:
-    """Asks for hand-offs until there are enough of them, or none come."""
+def watch(program: Program, order: Sequence[float]) -> list[list[float]]:
+    """Asks for hand-offs until there are enough of them."""
     end = time.monotonic() + LONGEST_WATCH
     seen: list[list[float]] = []
 
-    while more := program.ask(*HAND_OFFS):
+    while more := program.ask(*order):
         seen += more
-        if time.monotonic() > end or is_precise([took for took, _ in seen]):
-            break
+        if time.monotonic() > end or has_enough_samples([took for took, _ in seen]):
+            return seen
 
-    return seen
+    raise TimeoutError(f"{program.name} does not hand the lock off")
 
 
 def work_of(servers: Sequence[Server]) -> list[float]:
     return [sum(part) for part in zip(*(server.work() for server in servers), strict=True)]
 
 
-def summary(rows: list[list[float]]) -> dict[str, float]:
-    if not rows:
-        return {}
+def hot_keys(contestants: list[Contestant], workers: int) -> Measurement:
+    """The load must last without a break, so each contestant has one pass. A trial has only one pass for all."""
+    column: Column = {}
 
-    times, *others = zip(*rows, strict=True)
-    means = zip(("passed over", "commands", "server"), (round(mean(each), 2) for each in others), strict=True)
-    return typical(times) | {"count": len(times), "slowest": round(max(times))} | dict(means)
+    for contestant in contestants:
+        column[contestant.name] = hot_key(contestant, workers)
+        if not SMOKE:
+            yield column
+
+    yield column
 
 
-def hot_key(contestant: Contestant, workers: int) -> dict[str, float]:
+def hot_key(contestant: Contestant, workers: int) -> Figures:
     """How well a key is used that is always wanted, and what that costs the server."""
-    server = contestant.servers[0]
-
-    with Program(contestant, "hot", workers) as program:
+    with contestant.new_servers() as [server], Program(contestant, [server], "hot", workers) as program:
         commands_before, _ = server.work()
         began = time.perf_counter()
         program.say(0, HOT_SECONDS)
@@ -151,8 +226,6 @@ def hot_key(contestant: Contestant, workers: int) -> dict[str, float]:
         if waits is None:
             raise TimeoutError(f"{contestant.name} does not end")
 
-    server.clear()
-
     grants = max(len(waits) - workers, 1)
     return {
         "grants a second": round(grants / HOT_SECONDS),
@@ -162,17 +235,33 @@ def hot_key(contestant: Contestant, workers: int) -> dict[str, float]:
     }
 
 
-def after_a_kill(contestants: list[Contestant]) -> Column:
+def after_a_kill(contestants: list[Contestant]) -> Measurement:
     """How long after the holder was killed the waiter has the lock."""
-    seen: dict[str, list[float]] = {each.name: [] for each in contestants}
-    for each in in_turns(contestants, 1 if SMOKE else 2 * ROUNDS):
-        with Program(each, "take", LEASE) as holder, Program(each, "take", LEASE) as waiter:
-            holder.ask()
+    return side_by_side({each.name: until_precise(partial(kill_holders, each)) for each in contestants})
+
+
+def kill_holders(contestant: Contestant) -> list[Sample]:
+    """Each waiter is the next holder to be killed. If it takes a lease to get the lock, one kill is enough."""
+    samples = []
+
+    with contestant.new_servers() as servers, ExitStack() as stack:
+        holder, *waiters = [stack.enter_context(Program(contestant, servers, "take", LEASE)) for _ in range(KILLS + 1)]
+        holder.ask()
+
+        for waiter in waiters:
             waiter.say()
             time.sleep(0.2)
+
             start = time.perf_counter()
             holder.process.kill()
-            if waiter.answer(5) is not None:
-                seen[each.name].append((time.perf_counter() - start) * 1e6)
-        each.servers[0].clear()
-    return {name: typical(times) for name, times in seen.items()}
+            if waiter.answer(5) is None:
+                raise TimeoutError(f"{contestant.name} does not free the lock")
+
+            seconds = time.perf_counter() - start
+            samples.append(Sample(seconds * 1e6, {}))
+            if seconds * 1000 > LEASE / 2:
+                break
+
+            holder = waiter
+
+    return samples

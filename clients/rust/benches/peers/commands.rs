@@ -6,15 +6,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{Client, Cmd, FromRedisValue, Script, Value};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::locks::KEY;
+use crate::timer::sleep_exactly;
 
 /// What those who use BLPOP pass on to each other lies here.
 const LIST: &str = "passed on";
 
-/// For how many milliseconds one who asks again and again pauses.
-const PAUSES: Range<u64> = 25..75;
+/// For how many microseconds one who asks again and again pauses.
+const PAUSES: Range<u64> = 25_000..75_000;
 
 const COMPARE_AND_DELETE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
@@ -27,7 +28,7 @@ const GIVE_HASH: &str = "if redis.call('HEXISTS', KEYS[1], ARGV[1]) == 0 then re
      if redis.call('HINCRBY', KEYS[1], ARGV[1], -1) > 0 then return 0 end \
      redis.call('DEL', KEYS[1]) redis.call('PUBLISH', KEYS[1], 'free') return 1";
 
-/// The way in which locks are taken, by its name in benches/peers/run.py.
+/// The way in which locks are taken, by its name in benches/peers/tables.py.
 pub(crate) struct Commands {
     name: String,
     client: Client,
@@ -103,7 +104,7 @@ impl Owner {
     async fn set(&mut self) {
         let words = ["SET", KEY, &self.name, "NX", "PX", &self.lease];
         while ask::<Option<String>>(&mut self.shared, &words).await.is_none() {
-            sleep(Duration::from_millis(rand::random_range(PAUSES))).await;
+            sleep_exactly(Duration::from_micros(rand::random_range(PAUSES))).await;
         }
     }
 

@@ -1,10 +1,11 @@
 //! The contestants of `make bench-peers` that are written in Rust: `peers WHAT NAME URLS NUMBER`. What it understands is
-//! said in benches/peers/run.py, which starts it.
+//! said in benches/peers/contestants.py, which starts it.
 //!
-//! Everything runs in one thread, so that the server has the other core of a small machine for itself.
+//! All work runs in one thread, so that the server has the other core of a small machine for itself.
 
 mod commands;
 mod locks;
+mod timer;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use locks::{Contestant, Lock};
+use timer::sleep_exactly;
 use tokio::io::{AsyncBufReadExt, BufReader, Stdin};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,8 +31,16 @@ const STEP: Duration = Duration::from_millis(2);
 /// For how long a hot key is held.
 const HOT_WORK: Duration = Duration::from_millis(1);
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() {
+fn main() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(timer::THREADS)
+        .build();
+
+    runtime.expect("a runtime").block_on(serve());
+}
+
+async fn serve() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     // `cargo test --benches` starts it without any.
     let [what, name, urls, number] = arguments.as_slice() else { return };
@@ -42,10 +52,11 @@ async fn main() {
         let contestant = Contestant::new(name, urls.clone(), lease).await;
         match what.as_str() {
             "alone" => alone(&contestant, &mut orders).await,
-            "line" => line(async || contestant.lock().await, number, &mut orders).await,
+            "line" => line(async || contestant.lock().await, number, Pace::Slow, &mut orders).await,
+            "quick" => line(async || contestant.lock().await, number, Pace::Quick, &mut orders).await,
             "apart" => {
                 let own_client = async || Contestant::new(name, urls.clone(), lease).await.lock().await;
-                line(own_client, number, &mut orders).await;
+                line(own_client, number, Pace::Slow, &mut orders).await;
             }
             "hot" => hot(&contestant, number, &mut orders).await,
             "take" => take(&contestant, &mut orders).await,
@@ -125,6 +136,32 @@ async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
     orders.next().await;
 }
 
+/// How soon one hand-off follows the other.
+#[derive(Clone, Copy)]
+enum Pace {
+    /// Slow enough for a lock that polls.
+    Slow,
+    /// For a lock that wakes its waiters.
+    Quick,
+}
+
+impl Pace {
+    /// Holds the lock until all others wait again. `hand_off` is how long it took to arrive.
+    async fn work(self, hand_off: Duration) {
+        match self {
+            Self::Slow => sleep_exactly(WORK + Duration::from_micros(rand::random_range(0..1_000))).await,
+            Self::Quick => sleep(STEP + 2 * hand_off).await,
+        }
+    }
+
+    /// The pause before the previous holder asks again.
+    async fn rest(self) {
+        if let Self::Slow = self {
+            sleep(Duration::from_millis(rand::random_range(0..RETURN))).await;
+        }
+    }
+}
+
 /// Those who want one lock, and what was seen of them.
 struct Line {
     /// The requests that wait, numbered as they were made.
@@ -138,7 +175,7 @@ struct Line {
     runs: watch::Sender<bool>,
 }
 
-async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Orders) {
+async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, pace: Pace, orders: &mut Orders) {
     let line = Rc::new(Line {
         waiting: RefCell::default(),
         requests: Cell::default(),
@@ -149,7 +186,7 @@ async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Order
     });
     for number in 0..=waiters {
         let lock = new_lock().await;
-        tokio::task::spawn_local(turns(line.clone(), lock));
+        tokio::task::spawn_local(turns(line.clone(), lock, pace));
         if number == 0 {
             line.grants.subscribe().wait_for(|grants| *grants == 1).await.expect("it is there");
         }
@@ -180,27 +217,32 @@ async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Order
 }
 
 /// One of them: it asks, works, gives back, and comes again when somebody else has the lock.
-async fn turns(line: Rc<Line>, mut lock: Lock) {
+async fn turns(line: Rc<Line>, mut lock: Lock, pace: Pace) {
     loop {
         let request = line.requests.get();
         line.requests.set(request + 1);
         line.waiting.borrow_mut().insert(request);
         lock.acquire().await;
+
+        // Before the bookkeeping, which takes longer in a longer queue.
+        let hand_off = line.released.get().map(|released| released.elapsed());
         {
             let mut waiting = line.waiting.borrow_mut();
             let passed = waiting.range(..request).count() as f64 / waiting.len() as f64;
             waiting.remove(&request);
-            if let Some(released) = line.released.get() {
-                line.hand_offs.borrow_mut().push([micros(released), passed]);
+            if let Some(took) = hand_off {
+                line.hand_offs.borrow_mut().push([took.as_secs_f64() * 1e6, passed]);
             }
         }
         line.grants.send_modify(|grants| *grants += 1);
         let mine = *line.grants.borrow();
-        sleep(WORK).await;
+
+        pace.work(hand_off.unwrap_or_default()).await;
         line.runs.subscribe().wait_for(|runs| *runs).await.expect("it is there");
         line.released.set(Some(Instant::now()));
         lock.release().await;
+
         line.grants.subscribe().wait_for(|grants| *grants > mine).await.expect("it is there");
-        sleep(Duration::from_millis(rand::random_range(0..RETURN))).await;
+        pace.rest().await;
     }
 }

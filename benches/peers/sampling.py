@@ -1,0 +1,59 @@
+"""How samples become a figure, and when there are enough of them.
+
+Other work on the machine, or on the host of a virtual one, slows it for seconds or minutes. Samples that follow each
+other share that error, however many they are. So each figure is made of batches that were measured minutes apart.
+"""
+
+import math
+from collections.abc import Sequence
+from statistics import mean, pstdev, stdev
+
+# The standard error at which a batch is large enough, as a part of its typical time.
+BATCH_PRECISION = 0.08
+# The same for a figure. A difference of 15 % between two runs is then four standard errors of that difference.
+FIGURE_PRECISION = 0.025
+FEWEST_BATCHES = 3
+
+Batch = Sequence[float]
+
+
+def middle_half(samples: Batch) -> list[float]:
+    """The samples in order, without the quickest and the slowest quarter."""
+    out = (len(samples) + 1) // 4
+    return sorted(samples)[out : len(samples) - out]
+
+
+def typical(samples: Batch) -> float:
+    """The mean of the middle half. A median jumps where times come in two kinds."""
+    return mean(middle_half(samples))
+
+
+def undisturbed(times: Sequence[float]) -> float:
+    """The mean of the quickest tenth. This is for work that is the same each time, where noise can only add time."""
+    return mean(sorted(times)[: math.ceil(len(times) / 10)])
+
+
+def relative_error(samples: Batch) -> float:
+    """The standard error of the typical time, as a part of it. This is the usual estimate for a trimmed mean."""
+    middle = middle_half(samples)
+    winsorized = [min(max(sample, middle[0]), middle[-1]) for sample in samples]
+
+    return pstdev(winsorized) * math.sqrt(len(samples)) / len(middle) / mean(middle)
+
+
+def has_enough_samples(batch: Batch) -> bool:
+    """Whether more samples would hardly change the typical one."""
+    return relative_error(batch) <= BATCH_PRECISION
+
+
+def has_enough_batches(batches: Sequence[Batch], fewest: int = FEWEST_BATCHES) -> bool:
+    """Whether the batches agree so well that another one would hardly change the figure."""
+    if len(batches) < fewest:
+        return False
+
+    # A few batches may agree by chance although their samples scatter, so both errors must be small.
+    times = [typical(batch) for batch in batches]
+    between_batches = stdev(times) / math.sqrt(len(times)) / mean(times)
+    between_samples = relative_error([sample for batch in batches for sample in batch])
+
+    return max(between_batches, between_samples) <= FIGURE_PRECISION

@@ -1,0 +1,175 @@
+"""The tables of the benchmarks: which contestants are compared, and on which servers."""
+
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+import costs
+from contestants import Contestant
+from servers import (
+    CORES,
+    PACKAGES,
+    ROOT,
+    Redis,
+    Server,
+    StartServer,
+    distant_redis_server,
+    etcd,
+    on,
+    postgres,
+    redis_server,
+)
+from timing import SMOKE, Column, Measurement, after_a_kill, alone, hand_offs, hot_keys, side_by_side
+
+# The first contestant of a table is the one that the others are compared with.
+LIBRARIES = {
+    "rust": ["redislock", "rslock"],
+    "node": ["redislock", "redis-semaphore", "node-redlock"],
+    "python": ["redislock", "redis-py", "python-redis-lock"],
+    "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
+    "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
+}
+# The locks that poll, among those whose hand-offs are measured on loopback.
+POLLING = {"SET DELEX", "rslock", "redis-semaphore", "node-redlock"}
+HOT_WORKERS = 50
+
+# The measurement of each column, by its head.
+Columns = dict[str, Measurement]
+
+
+class SampledTable(NamedTuple):
+    """A table that is measured a little in each pass."""
+
+    columns: Callable[[], Columns]
+    # What run.sh must bring.
+    needs: list[str]
+
+
+class WholeTable(NamedTuple):
+    """A table that is measured in one piece."""
+
+    measure: Callable[[], object]
+    needs: list[str]
+
+
+def named(language: str, names: list[str], *starts: StartServer) -> list[Contestant]:
+    return [Contestant(language, name, starts) for name in names]
+
+
+def queues(contestants: list[Contestant], sizes: list[int]) -> Columns:
+    """Hand-offs on loopback, with one column for each number of waiters."""
+    slow = POLLING
+
+    # etcd takes up to 100 ms to start watching for a new waiter. The lock beside it gets the same pace.
+    if any(each.name == "etcd" for each in contestants):
+        slow = {each.name for each in contestants}
+
+    columns = {}
+    for size in sizes[-1:] if SMOKE else sizes:
+        cells = {each.name: hand_offs(each, size, "line" if each.name in slow else "quick") for each in contestants}
+        columns[f"{size:,}"] = side_by_side(cells)
+
+    return columns
+
+
+def commands() -> Columns:
+    ways = named("rust", ["LOCK", "BLPOP", "SET DELEX", "publish"], redis_server)
+    only_free = named("rust", ["SET", "PING"], redis_server)
+
+    return {"free": alone(ways + only_free)} | queues(ways, [1, 10, 100, 1_000])
+
+
+def free_lock(language: str, start: StartServer) -> Columns:
+    return {"free": alone(named(language, LIBRARIES[language], start))}
+
+
+def over_a_link(language: str) -> Columns:
+    """What an application sees: a network, waiters in other processes, and a key that is always wanted."""
+    contestants = named(language, LIBRARIES[language], distant_redis_server)
+    # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
+    clients = 3 if SMOKE else 20 if language == "java" else 100
+
+    return {
+        f"{clients} clients": side_by_side({each.name: hand_offs(each, clients, "apart") for each in contestants}),
+        "hot key": hot_keys(contestants, HOT_WORKERS),
+    }
+
+
+def pipelined() -> Columns:
+    def column(setting: str) -> Measurement:
+        with redis_server("--appendonly", setting, "--auto-aof-rewrite-percentage", "0") as server:
+            yield from costs.pipelined(server)
+
+    return {f"`appendonly {setting}`": column(setting) for setting in ("no", "yes")}
+
+
+def redlock() -> Columns:
+    five = [redis_server] * 5
+    contestants = named("rust", LIBRARIES["rust"], *five) + named("node", LIBRARIES["node"][1:], *five)
+
+    return {
+        "free": alone(contestants),
+        **queues(contestants, [200]),
+        "free, two killed": alone(contestants, partial(signal_two, signal.SIGKILL)),
+        "free, two hang": alone(contestants, partial(signal_two, signal.SIGSTOP)),
+    }
+
+
+def signal_two(fault: signal.Signals, servers: list[Server]) -> None:
+    for server in servers[-2:]:
+        assert isinstance(server, Redis)
+        server.program.send_signal(fault)
+
+
+def other(name: str, start: StartServer, *settings: str) -> Columns:
+    """A server that is no Redis, beside a Redis that writes as much to the disk."""
+    contestants = named("python", ["redislock"], partial(redis_server, *settings)) + named("python", [name], start)
+
+    return {"free": alone(contestants)} | queues(contestants, [1, 100])
+
+
+def killed() -> Columns:
+    contestants = [
+        *named("rust", ["LOCK", "LOCK SESSION", "SET", "publish"], redis_server),
+        *named("python", ["PostgreSQL"], postgres),
+        *named("python", ["etcd"], etcd),
+    ]
+    return {"time": after_a_kill(contestants)}
+
+
+def memory() -> dict[str, Column]:
+    with redis_server() as server:
+        return {"bytes": costs.memory(server)}
+
+
+def growth() -> list[str]:
+    """Lines of Markdown."""
+    rows = ["DEL key"] if SMOKE else []
+    return subprocess.check_output([*on(CORES), PACKAGES / "growth", *rows], text=True).strip().splitlines()
+
+
+def failover(script: str, *arguments: str) -> list[str]:
+    """Lines of Markdown. These scripts start many servers, which need all cores."""
+    command = [*on(CORES), sys.executable, ROOT / "benches/failover" / script, *arguments]
+    return subprocess.check_output(command, text=True).strip().splitlines()
+
+
+SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
+TABLES: dict[str, SampledTable | WholeTable] = {
+    "pipelined": SampledTable(pipelined, []),
+    "commands": SampledTable(commands, ["rust"]),
+    **{name: SampledTable(partial(free_lock, name, redis_server), [name]) for name in LIBRARIES},
+    "distant": SampledTable(partial(free_lock, "python", distant_redis_server), ["python", "delay"]),
+    **{f"{name}-link": SampledTable(partial(over_a_link, name), [name, "delay"]) for name in LIBRARIES},
+    "redlock": SampledTable(redlock, ["rust", "node"]),
+    "postgres": SampledTable(partial(other, "PostgreSQL", postgres), ["python", "debian"]),
+    "etcd": SampledTable(partial(other, "etcd", etcd, *SYNCED), ["python", "debian"]),
+    "killed": SampledTable(killed, ["rust", "python", "debian"]),
+    "failovers": WholeTable(partial(failover, "overlaps.py", "--all"), ["java"]),
+    "price": WholeTable(partial(failover, "price.py"), ["node", "debian"]),
+    "memory": WholeTable(memory, []),
+    "growth": WholeTable(growth, ["growth"]),
+}
