@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from html import escape
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, NamedTuple
 
 from pictures import FOLDER, STYLE, WIDTH
 
@@ -40,6 +40,27 @@ FINISHED = ("growth", "failovers", "price")
 DETAILED = "commands"
 # The figures of each contestant, by its name. The others are compared with the first.
 Column = dict[str, dict[str, float]]
+
+
+class SpreadRow(NamedTuple):
+    """Figures that the page shows together, and whose spread it states."""
+
+    title: str
+    tables: list[str]
+    field: str = "typical"
+
+
+LINKS = [f"{language}-link" for language in LANGUAGES]
+SPREAD = [
+    SpreadRow("a key that everybody wants: grants a second", LINKS, "grants a second"),
+    SpreadRow("the same: longest wait", LINKS, "longest wait"),
+    SpreadRow("a free lock", [*LANGUAGES, "distant"]),
+    SpreadRow("hand-offs between processes", LINKS),
+    SpreadRow("without a library", ["commands", "pipelined"]),
+    SpreadRow("Redlock", ["redlock"]),
+    SpreadRow("other servers", ["postgres", "etcd"]),
+    SpreadRow("the holder is killed", ["killed"]),
+]
 
 
 def duration(micros: float) -> str:
@@ -140,13 +161,13 @@ def hand_off_table(results: dict[str, Any]) -> str:
     return markdown(head, rows)
 
 
-def differences(now: dict[str, Column], earlier: dict[str, Column]) -> Iterator[float]:
-    """By how much each time or rate of a table differs between two runs, as a part of the smaller one."""
-    for head, column in now.items():
+def differences(result: dict[str, Any], field: str) -> Iterator[float]:
+    """By how much this figure of each cell differs between the last two runs, as a part of the smaller one."""
+    for head, column in result["figures"].items():
         for name, figures in column.items():
-            before = earlier.get(head, {}).get(name, {})
+            before = result.get("earlier", {}).get(head, {}).get(name, {})
 
-            for field in {"typical", "grants a second"} & figures.keys() & before.keys():
+            if field in figures and field in before:
                 low, high = sorted([figures[field], before[field]])
                 yield high / low - 1
 
@@ -155,18 +176,17 @@ def spread_table(results: dict[str, Any]) -> str:
     head = ["table", "figures", "those within 15 %", "median difference", "largest difference"]
 
     rows = []
-    for name, result in results.items():
-        if name in FINISHED:
-            continue
+    for row in SPREAD:
+        found = [each for name in row.tables if name in results for each in differences(results[name], row.field)]
 
-        if found := list(differences(result["figures"], result.get("earlier", {}))):
+        if found:
             close = sum(difference <= 0.15 for difference in found)
-            rows.append([name, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
+            rows.append([row.title, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
 
     if not rows:
         return "Each table is from one run. After a second run on the same machine, this page shows how far the two differ."
 
-    return "A second run on the same machine shows how exact the times and rates are:\n\n" + markdown(head, rows)
+    return "Two runs on the same machine, one after the other, differed by this much:\n\n" + markdown(head, rows)
 
 
 def markdown(head: list[str], rows: list[list[str]]) -> str:

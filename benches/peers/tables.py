@@ -3,7 +3,7 @@
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
@@ -22,7 +22,19 @@ from servers import (
     postgres,
     redis_server,
 )
-from timing import SMOKE, Column, Measurement, after_a_kill, alone, hand_offs, hot_keys, side_by_side
+from timing import (
+    SMOKE,
+    Column,
+    Figures,
+    Measurement,
+    alone,
+    hot_keys,
+    in_every_pass,
+    kill_holders,
+    one_queue,
+    side_by_side,
+    until_precise,
+)
 
 # The first contestant of a table is the one that the others are compared with.
 LIBRARIES = {
@@ -34,6 +46,7 @@ LIBRARIES = {
 }
 # The locks that poll, among those whose hand-offs are measured on loopback.
 POLLING = {"SET DELEX", "rslock", "redis-semaphore", "node-redlock"}
+BOUND_TO_A_CONNECTION = {"LOCK SESSION", "PostgreSQL"}
 HOT_WORKERS = 50
 
 # The measurement of each column, by its head.
@@ -59,20 +72,18 @@ def named(language: str, names: list[str], *starts: StartServer) -> list[Contest
     return [Contestant(language, name, starts) for name in names]
 
 
-def queues(contestants: list[Contestant], sizes: list[int]) -> Columns:
-    """Hand-offs on loopback, with one column for each number of waiters."""
-    slow = POLLING
+def queues(contestants: list[Contestant], sizes: list[int], pace: str = "quick") -> Columns:
+    """Hand-offs on loopback, with one column for each number of waiters. `pace` is for the locks that don't poll."""
 
-    # etcd takes up to 100 ms to start watching for a new waiter. The lock beside it gets the same pace.
-    if any(each.name == "etcd" for each in contestants):
-        slow = {each.name for each in contestants}
+    def cell(contestant: Contestant, waiters: int) -> Iterator[Figures]:
+        if contestant.name in POLLING:
+            return until_precise(partial(one_queue, contestant, waiters, "line"))
+        return in_every_pass(partial(one_queue, contestant, waiters, pace))
 
-    columns = {}
-    for size in sizes[-1:] if SMOKE else sizes:
-        cells = {each.name: hand_offs(each, size, "line" if each.name in slow else "quick") for each in contestants}
-        columns[f"{size:,}"] = side_by_side(cells)
-
-    return columns
+    return {
+        f"{size:,}": side_by_side({each.name: cell(each, size) for each in contestants})
+        for size in (sizes[-1:] if SMOKE else sizes)
+    }
 
 
 def commands() -> Columns:
@@ -92,10 +103,8 @@ def over_a_link(language: str) -> Columns:
     # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
     clients = 3 if SMOKE else 20 if language == "java" else 100
 
-    return {
-        f"{clients} clients": side_by_side({each.name: hand_offs(each, clients, "apart") for each in contestants}),
-        "hot key": hot_keys(contestants, HOT_WORKERS),
-    }
+    hand_offs = {each.name: until_precise(partial(one_queue, each, clients, "apart")) for each in contestants}
+    return {f"{clients} clients": side_by_side(hand_offs), "hot key": hot_keys(contestants, HOT_WORKERS)}
 
 
 def pipelined() -> Columns:
@@ -124,11 +133,11 @@ def signal_two(fault: signal.Signals, servers: list[Server]) -> None:
         server.program.send_signal(fault)
 
 
-def other(name: str, start: StartServer, *settings: str) -> Columns:
+def other(name: str, start: StartServer, pace: str, *settings: str) -> Columns:
     """A server that is no Redis, beside a Redis that writes as much to the disk."""
     contestants = named("python", ["redislock"], partial(redis_server, *settings)) + named("python", [name], start)
 
-    return {"free": alone(contestants)} | queues(contestants, [1, 100])
+    return {"free": alone(contestants)} | queues(contestants, [1, 100], pace)
 
 
 def killed() -> Columns:
@@ -137,7 +146,13 @@ def killed() -> Columns:
         *named("python", ["PostgreSQL"], postgres),
         *named("python", ["etcd"], etcd),
     ]
-    return {"time": after_a_kill(contestants)}
+
+    cells = {}
+    for each in contestants:
+        sampling = in_every_pass if each.name in BOUND_TO_A_CONNECTION else until_precise
+        cells[each.name] = sampling(partial(kill_holders, each))
+
+    return {"time": side_by_side(cells)}
 
 
 def memory() -> dict[str, Column]:
@@ -165,8 +180,9 @@ TABLES: dict[str, SampledTable | WholeTable] = {
     "distant": SampledTable(partial(free_lock, "python", distant_redis_server), ["python", "delay"]),
     **{f"{name}-link": SampledTable(partial(over_a_link, name), [name, "delay"]) for name in LIBRARIES},
     "redlock": SampledTable(redlock, ["rust", "node"]),
-    "postgres": SampledTable(partial(other, "PostgreSQL", postgres), ["python", "debian"]),
-    "etcd": SampledTable(partial(other, "etcd", etcd, *SYNCED), ["python", "debian"]),
+    "postgres": SampledTable(partial(other, "PostgreSQL", postgres, "quick"), ["python", "debian"]),
+    # At the quick pace, a single waiter of etcd hears of a release only some 30 ms later.
+    "etcd": SampledTable(partial(other, "etcd", etcd, "line", *SYNCED), ["python", "debian"]),
     "killed": SampledTable(killed, ["rust", "python", "debian"]),
     "failovers": WholeTable(partial(failover, "overlaps.py", "--all"), ["java"]),
     "price": WholeTable(partial(failover, "price.py"), ["node", "debian"]),

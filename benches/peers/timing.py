@@ -8,7 +8,6 @@ import os
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from functools import partial
 from statistics import mean
 from typing import NamedTuple, TypeVar
 
@@ -156,14 +155,11 @@ def summary(samples: list[Sample]) -> Figures:
     return {"typical": round(typical(times), 2), "count": len(times), "slowest": round(max(times))} | details
 
 
-def hand_offs(contestant: Contestant, waiters: int, what: str) -> Iterator[Figures]:
-    """How long it takes from a release until the next holder has the lock. `what` is an order of contestants.py."""
-    measure = partial(one_queue, contestant, waiters, what)
-    return in_every_pass(measure) if what == "quick" else until_precise(measure)
-
-
 def one_queue(contestant: Contestant, waiters: int, what: str) -> list[Sample]:
-    """For each hand-off: its time, the part of the queue that it passed over, and its share of the servers' work."""
+    """For each hand-off: its time, the part of the queue that it passed over, and its share of the servers' work.
+
+    contestants.py describes the values of `what`.
+    """
     with contestant.new_servers() as servers, Program(contestant, servers, what, waiters) as program:
         servers[0].settle()
         # The first release loads scripts, and opens connections.
@@ -235,13 +231,11 @@ def hot_key(contestant: Contestant, workers: int) -> Figures:
     }
 
 
-def after_a_kill(contestants: list[Contestant]) -> Measurement:
-    """How long after the holder was killed the waiter has the lock."""
-    return side_by_side({each.name: until_precise(partial(kill_holders, each)) for each in contestants})
-
-
 def kill_holders(contestant: Contestant) -> list[Sample]:
-    """Each waiter is the next holder to be killed. If it takes a lease to get the lock, one kill is enough."""
+    """How long after the holder was killed the waiter has the lock.
+
+    Each waiter is the next holder to be killed. Where the waiter has to outwait the lease, one kill is enough.
+    """
     samples = []
 
     with contestant.new_servers() as servers, ExitStack() as stack:

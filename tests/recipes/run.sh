@@ -10,6 +10,9 @@ export PATH=$environment/bin:$PATH PYTHONDONTWRITEBYTECODE=1
 
 ruff check --no-cache --config clients/python/pyproject.toml tests/{recipes,monitoring,containers} packaging benches/{peers,failover}
 ruff format --no-cache --config clients/python/pyproject.toml --check tests/{recipes,monitoring,containers} packaging benches/{peers,failover}
+mypy --cache-dir "$environment-mypy-benches" --ignore-missing-imports benches/peers/run.py
+pytest -p no:cacheprovider --rootdir benches/peers benches/peers
+
 # A test that hangs ends the run, and shows where.
 pytest -p no:cacheprovider --rootdir tests/recipes -o faulthandler_timeout=300 -o faulthandler_exit_on_timeout=true \
     "${@:-tests/recipes}"
