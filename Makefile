@@ -36,7 +36,7 @@ OTHER_TESTS := faults $(sort $(basename $(notdir $(wildcard clients/*/tests/*.rs
 # How long `make fuzz` runs in all. What it keeps lies in target/fuzz.
 SECONDS := 600
 FUZZERS := decode_lock decode_record arguments requests
-# How often `make bench-peers` measures everything.
+# Multiplies the number of passes that `make bench-peers` makes over its tables.
 ROUNDS := 1
 # For `make faults`: the first seed (a new one), how long to go on with others, and one of the worlds (all).
 SEED ?=

@@ -186,7 +186,7 @@ def spread_table(results: dict[str, Any]) -> str:
     if not rows:
         return "Each table is from one run. After a second run on the same machine, this page shows how far the two differ."
 
-    return "Two runs on the same machine, one after the other, differed by this much:\n\n" + markdown(head, rows)
+    return "Two runs on the same machine differed by this much:\n\n" + markdown(head, rows)
 
 
 def markdown(head: list[str], rows: list[list[str]]) -> str:

@@ -24,7 +24,7 @@ import org.springframework.integration.redis.util.RedisLockRegistry;
 import org.springframework.integration.redis.util.RedisLockRegistry.RedisLockType;
 import redislock.Locks;
 
-/** The Java contestants of `make bench-peers`: WHAT NAME URL NUMBER. run.py describes the orders and the answers. */
+/** The Java contestants of `make bench-peers`: WHAT NAME URL NUMBER. contestants.py describes the orders. */
 final class Contestants {
     private static final String KEY = "contested";
     /** Nobody may lose a lock during a measurement. All times here are those of locks.mjs, in milliseconds. */
