@@ -40,7 +40,7 @@ def save(name: str, figures: object) -> None:
 
 @contextmanager
 def noting_failure(name: str, failed: set[str]) -> Iterator[None]:
-    """A table that fails does not cost the others their measurements."""
+    """Prints an error, and adds the table to `failed`, so that the run continues with the other tables."""
     try:
         yield
     except Exception:

@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 import costs
@@ -36,7 +37,7 @@ from timing import (
     until_precise,
 )
 
-# The first contestant of a table is the one that the others are compared with.
+# Keep redislock first in each list. The page divides the time of each library by the time of the first one.
 LIBRARIES = {
     "rust": ["redislock", "rslock"],
     "node": ["redislock", "redis-semaphore", "node-redlock"],
@@ -161,15 +162,17 @@ def memory() -> dict[str, Column]:
 
 
 def growth() -> list[str]:
-    """Lines of Markdown."""
     rows = ["DEL key"] if SMOKE else []
-    return subprocess.check_output([*on(CORES), PACKAGES / "growth", *rows], text=True).strip().splitlines()
+    return markdown_from(PACKAGES / "growth", *rows)
 
 
 def failover(script: str, *arguments: str) -> list[str]:
-    """Lines of Markdown. These scripts start many servers, which need all cores."""
-    command = [*on(CORES), sys.executable, ROOT / "benches/failover" / script, *arguments]
-    return subprocess.check_output(command, text=True).strip().splitlines()
+    return markdown_from(sys.executable, ROOT / "benches/failover" / script, *arguments)
+
+
+def markdown_from(*command: str | Path) -> list[str]:
+    """Runs a program that prints its tables, and returns the lines. It starts its own servers, so it gets all cores."""
+    return subprocess.check_output([*on(CORES), *command], text=True).strip().splitlines()
 
 
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]

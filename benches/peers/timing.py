@@ -73,7 +73,7 @@ def alone(contestants: list[Contestant], fault: Callable[[list[Server]], None] |
         programs = []
 
         for each in contestants:
-            # Fewer idle servers disturb the other tables less.
+            # The contestants share their servers, because each idle server slows the other measurements.
             if each.starts not in servers:
                 servers[each.starts] = stack.enter_context(each.new_servers())
 
@@ -97,7 +97,7 @@ def alone(contestants: list[Contestant], fault: Callable[[list[Server]], None] |
                     turns[program.name].append(typical(times))
                     seconds_left[program] -= sum(times) / 1e6
                 else:
-                    # It would go on trying, beside all later measurements.
+                    # This program did not get the lock in time. Its retries would slow all later measurements.
                     program.process.kill()
                     programs.remove(program)
 
@@ -193,7 +193,7 @@ def work_of(servers: Sequence[Server]) -> list[float]:
 
 
 def hot_keys(contestants: list[Contestant], workers: int) -> Measurement:
-    """The load must last without a break, so each contestant has one pass. A trial has only one pass for all."""
+    """Measures one contestant in each pass, since its load must not pause. With SMOKE, one pass measures all."""
     column: Column = {}
 
     for contestant in contestants:
