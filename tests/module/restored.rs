@@ -65,6 +65,22 @@ fn restored(server: &Server) -> i64 {
     server.info("lock_restored").parse().expect("a number")
 }
 
+/// Writes keys of 1 kB until the server refuses one, and returns how many it took. The policy must be `noeviction`.
+fn fill_cache(client: &mut Client, prefix: &str) -> usize {
+    let value = "x".repeat(1_000);
+    let mut count = 0;
+
+    loop {
+        let reply = cmd!(client, "SET", format!("{prefix}{count}"), &value, "EX", 1_000);
+        if reply.is_error() {
+            assert_eq!(reply.error_code(), "OOM");
+            return count;
+        }
+
+        count += 1;
+    }
+}
+
 every_server! {
     /// Whatever the policy: held locks stay, and the server stays quick and within its limit.
     fn evicted_locks_come_back(version) {
@@ -127,9 +143,10 @@ every_server! {
     fn eviction_settles_and_keeps_the_cache(version) {
         const LOCKS: usize = 10_000;
         const ROOM: usize = 1_500_000;
+        const INFO_BYTES: usize = 20_000;
 
         // Where only keys with a TTL are evicted, the module keeps a list of the locks that came back without one.
-        for (policy, least_percent) in [("allkeys-lru", 75), ("volatile-lru", 55)] {
+        for (policy, least_percent) in [("allkeys-lru", 75), ("volatile-lru", 65)] {
             let server = Server::start(version);
             let mut client = server.connect();
             let number = |field: &str| server.info(field).parse::<usize>().expect("a number");
@@ -140,12 +157,13 @@ every_server! {
             }
             let limit = number("used_memory") + ROOM;
             cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
+            let room_for = fill_cache(&mut client, "cache");
 
-            let value = "x".repeat(1_000);
-            let write = |client: &mut Client, n: usize| !cmd!(client, "SET", format!("cache{n}"), &value, "EX", 1_000).is_error();
-            let room_for = (0..).take_while(|n| write(&mut client, *n)).count();
-
+            // The module's memory peaks with the locks that are evicted between two ticks of the server. With rare ticks,
+            // a slow machine meets the worst case, too.
+            cmd!(client, "CONFIG", "SET", "hz", 1).ok();
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", policy).ok();
+            let value = "x".repeat(1_000);
             let mut written = room_for;
 
             // The work is limited, and not its time: with I/O threads on a busy machine, that varies fifteenfold.
@@ -160,18 +178,33 @@ every_server! {
 
             // Room for the connection that asks. Each command may make the server evict, so the proof of rest is that
             // a second passes in which it evicts nothing.
-            cmd!(client, "CONFIG", "SET", "maxmemory", limit + 100_000).ok();
+            let raised_limit = limit + 100_000;
+            cmd!(client, "CONFIG", "SET", "maxmemory", raised_limit).ok();
+            cmd!(client, "CONFIG", "SET", "hz", 10).ok();
             eventually(SOON, || {
                 let before = client.info("evicted_keys");
                 std::thread::sleep(Duration::from_secs(1));
                 client.info("evicted_keys") == before
             });
-            assert!(number("used_memory") <= limit + 100_000, "{policy}");
 
-            let cache = cmd!(client, "KEYS", "cache*").array().len();
-            assert!(100 * cache >= least_percent * room_for, "{policy}: {cache} keys, with room for {room_for}");
+            // The server evicts before a command, so the memory that INFO itself takes can be above the limit.
+            let used: usize = client.info("used_memory").expect("a size").parse().expect("bytes");
+            assert!(used <= raised_limit + INFO_BYTES, "{policy}: {used} bytes, with a limit of {raised_limit}");
+
+            let kept = cmd!(client, "KEYS", "cache*").array().len();
+            assert!(2 * kept >= room_for, "{policy}: {kept} of {room_for} keys survived the peak");
+
+            // Once all locks are back, the cache can use the memory of the peak again.
             cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
             eventually(SOON, || cmd!(client, "KEYS", "lock*").array().len() == LOCKS);
+            cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
+            cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
+
+            let room_after = kept + fill_cache(&mut client, "again");
+            assert!(
+                100 * room_after >= least_percent * room_for,
+                "{policy}: room for {room_after} keys, and for {room_for} before the evictions"
+            );
         }
     }
 
