@@ -1,7 +1,7 @@
 //! Tens of thousands of waiters or locks at once: cycles are still found, other clients are served in between, and the
 //! memory has a limit and is freed.
 
-use crate::support::{SOON, at_once, say, send_at_once};
+use crate::support::{SOON, at_once, number, say, send_at_once};
 use redislock_testkit::{Client, Fsync, Reply, Server, cmd, eventually, every_server, holders};
 use std::time::Duration;
 
@@ -60,10 +60,6 @@ impl Load {
         };
         self.outcomes.iter().map(describe).collect()
     }
-}
-
-fn number(client: &mut Client, field: &str) -> i64 {
-    client.info(field).expect("a field of INFO").parse().expect("a number")
 }
 
 /// The number of waiters in a reply to INFO.

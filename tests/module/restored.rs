@@ -1,6 +1,6 @@
 //! Locks that the server takes away while a lease in them runs come back, before anybody can see them free.
 
-use crate::support::{SOON, assert_waits_after, at_once, expire_early};
+use crate::support::{SOON, assert_waits_after, at_once, expire_early, number};
 use redislock_testkit::{
     Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, every_server,
     holders, now_ms, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
@@ -34,7 +34,7 @@ fn assert_held(client: &mut Client, fences: &[i64]) {
 
 /// Writes until the server evicts, and then as much again.
 fn fill(client: &mut Client) {
-    let used: i64 = client.info("used_memory").expect("a size").parse().expect("bytes");
+    let used = number(client, "used_memory");
     cmd!(client, "CONFIG", "SET", "maxmemory", used + 1_000_000).ok();
     let value = "x".repeat(10_000);
     for n in 0..400 {
@@ -142,20 +142,19 @@ every_server! {
     /// Locks that came back take no room from the cache, so the server comes to rest.
     fn eviction_settles_and_keeps_the_cache(version) {
         const LOCKS: usize = 10_000;
-        const ROOM: usize = 1_500_000;
-        const INFO_BYTES: usize = 20_000;
+        const ROOM: i64 = 1_500_000;
+        const INFO_BYTES: i64 = 20_000;
 
         // Where only keys with a TTL are evicted, the module keeps a list of the locks that came back without one.
         for (policy, least_percent) in [("allkeys-lru", 75), ("volatile-lru", 65)] {
             let server = Server::start(version);
             let mut client = server.connect();
-            let number = |field: &str| server.info(field).parse::<usize>().expect("a number");
 
             let takes: Vec<_> = (0..LOCKS).map(|n| format!("LOCK.ACQUIRE lock{n} A{n} {LONG}")).collect();
             for batch in takes.chunks(100) {
                 at_once(&mut client, batch);
             }
-            let limit = number("used_memory") + ROOM;
+            let limit = number(&mut server.connect(), "used_memory") + ROOM;
             cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
             let room_for = fill_cache(&mut client, "cache");
 
@@ -167,7 +166,7 @@ every_server! {
             let mut written = room_for;
 
             // The work is limited, and not its time: with I/O threads on a busy machine, that varies fifteenfold.
-            while written <= 3 * room_for || number("lock_restored") < LOCKS / 2 {
+            while written <= 3 * room_for || restored(&server) < LOCKS as i64 / 2 {
                 assert!(written < 30 * room_for, "{policy}: the server evicts too few locks");
 
                 let batch = written + 1..=written + 10;
@@ -188,7 +187,7 @@ every_server! {
             });
 
             // The server evicts before a command, so the memory that INFO itself takes can be above the limit.
-            let used: usize = client.info("used_memory").expect("a size").parse().expect("bytes");
+            let used = number(&mut client, "used_memory");
             assert!(used <= raised_limit + INFO_BYTES, "{policy}: {used} bytes, with a limit of {raised_limit}");
 
             let kept = cmd!(client, "KEYS", "cache*").array().len();

@@ -11,6 +11,11 @@ pub(crate) fn say(client: &mut Client, line: &str) -> Reply {
     client.cmd(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// Reads a numeric field of INFO on this connection. A new connection would add to `used_memory`.
+pub(crate) fn number(client: &mut Client, field: &str) -> i64 {
+    client.info(field).expect("a field of INFO").parse().expect("a number")
+}
+
 /// Sends several commands in one piece. The server runs them with nothing in between, not even a timer.
 pub(crate) fn send_at_once(client: &mut Client, lines: &[impl AsRef<str>]) {
     let piece: String = lines.iter().flat_map(|line| [line.as_ref(), "\r\n"]).collect();
