@@ -113,12 +113,14 @@ impl<'a> OpenKey<'a> {
         unsafe { required!(RedisModule_DeleteKey)(self.raw) };
     }
 
-    /// Whether the value is a string or hash with a TTL, which other clients use as a lock.
+    /// Whether the value is a string, hash or sorted set with a TTL, which other clients use as a lock.
     pub(crate) fn is_foreign_lock(&self) -> bool {
         // SAFETY: an open key, or null.
         let kind = unsafe { required!(RedisModule_KeyType)(self.raw) } as isize;
-        matches!(kind, raw::REDISMODULE_KEYTYPE_STRING | raw::REDISMODULE_KEYTYPE_HASH)
-            && self.native_end().is_some()
+        let kinds =
+            [raw::REDISMODULE_KEYTYPE_STRING, raw::REDISMODULE_KEYTYPE_HASH, raw::REDISMODULE_KEYTYPE_ZSET];
+
+        kinds.contains(&kind) && self.native_end().is_some()
     }
 
     /// When the native TTL ends, as wall time in milliseconds since 1970; `None` without one.

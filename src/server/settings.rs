@@ -27,7 +27,7 @@ pub(crate) static MAX_WAITERS: Setting =
 /// Whether a server that may have lost grants goes into quarantine, even without the setting `replicas`.
 pub(crate) static QUARANTINE: Setting = Setting::new(c"quarantine", Kind::Flag, 0);
 
-/// Whether a string or hash with a TTL counts as the lock of another library.
+/// Whether a string, hash or sorted set with a TTL counts as the lock of another library.
 pub(crate) static FOREIGN_LOCKS: Setting = Setting::new(c"foreign-locks", Kind::Flag, 0);
 
 /// How many entries LOCK.LOG keeps.
@@ -46,7 +46,10 @@ pub(crate) static REPLICAS: Setting =
 static QUARANTINE_TIME: Setting =
     Setting::new(c"quarantine-time", Kind::Number { min: 0, max: TTL_BOUND }, 0);
 
-pub(crate) static SETTINGS: [&Setting; 8] = [
+/// Whether the module is being removed: it makes no new holder, and stores nothing once the last lock is gone.
+pub(crate) static RETIRE: Setting = Setting::new(c"retire", Kind::Flag, 0);
+
+pub(crate) static SETTINGS: [&Setting; 9] = [
     &MAX_TTL,
     &MAX_WAITERS,
     &QUARANTINE,
@@ -55,6 +58,7 @@ pub(crate) static SETTINGS: [&Setting; 8] = [
     &LOG_WAIT,
     &REPLICAS,
     &QUARANTINE_TIME,
+    &RETIRE,
 ];
 
 /// What only the arguments of `loadmodule` tell.
