@@ -6,8 +6,9 @@ import time
 from contextlib import AsyncExitStack, closing, suppress
 
 from registry import measurement
-from server import start
 from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine
+
+from kit.aio import start
 
 BURST = 2000
 MOST_ROUNDS = 50

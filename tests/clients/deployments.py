@@ -9,8 +9,11 @@ from contextlib import AsyncExitStack, suppress
 from typing import Any
 
 from registry import deployment
-from server import RELEASED_MODULE, ServerError, ask, info, start, start_sentinel
 from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine, fields, until
+
+from kit.aio import ask, info, start, start_sentinel
+from kit.paths import released_module
+from kit.resp import ServerError
 
 CROWD = 10_000
 SLOTS = 16_384
@@ -66,7 +69,7 @@ async def a_process_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(s
 
 @deployment("older-module", "no-right")
 async def without_mailboxes_a_waiter_is_served_in_order(s: Stage, lack: str) -> None:
-    module = RELEASED_MODULE if lack == "older-module" else None
+    module = released_module("e8e90cb") if lack == "older-module" else None
     async with start(s.server_name, module=module) as server:
         if lack == "no-right":
             await ask(server, "ACL", "SETUSER", "default", "-lock.next")

@@ -9,8 +9,9 @@ from asyncio import sleep
 from collections.abc import Callable
 
 from registry import rule
-from server import ask, start
 from stage import BOUND, LONG, Order, Stage, until
+
+from kit.aio import ask, start
 
 TRANSIENT = [
     "LOADING",

@@ -10,8 +10,9 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 from typing import Any
 
-from network import Link, Network
-from server import ServerError, ask
+from kit.aio import ask
+from kit.network import Link, Network
+from kit.resp import ServerError
 
 # How long the suite waits for what must happen soon, in seconds.
 BOUND = 40

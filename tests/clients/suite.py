@@ -17,8 +17,9 @@ import deployments
 import reclaims
 import scenarios
 from registry import SCENARIOS
-from server import start
 from stage import BOUND, Driver, MayBeLate, Stage, drive
+
+from kit.aio import start
 
 HERE = Path(__file__).resolve().parent
 # Importing these files adds their scenarios.

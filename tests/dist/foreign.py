@@ -3,7 +3,9 @@
 import os
 from pathlib import Path
 
-from support import ROOT, TARGET, output
+from support import output
+
+from kit.paths import ROOT, TARGET
 
 PLATFORM = os.environ["FOREIGN_PLATFORM"]
 MODULE = Path(os.environ["FOREIGN_MODULE"])

@@ -3,7 +3,7 @@
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 [[ -x $target/dist-python/bin/pip ]] || python3 -m venv "$target/dist-python"
-export PATH=$target/dist-python/bin:$PATH PYTHONDONTWRITEBYTECODE=1
+export PATH=$target/dist-python/bin:$PATH PYTHONPATH=$PWD/tests PYTHONDONTWRITEBYTECODE=1
 pip install --quiet --no-compile --disable-pip-version-check 'pytest>=9,<10' 'redis>=8,<9'
 
 run_pytest() { # ARGUMENT...

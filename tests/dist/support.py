@@ -1,11 +1,7 @@
 """What the tests of tests/dist and tests/containers share."""
 
 import contextlib
-import os
-import random
-import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,13 +11,12 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+from kit.paths import ROOT, TARGET, VERSIONS, server_program
+from kit.server import Server
+from kit.waiting import until
+
 DIST = TARGET / "dist"
-SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", ROOT / "target/servers")).resolve()
-SERVER_NAMES = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
-NATIVE_SERVER = SERVERS / SERVER_NAMES[0] / "redis-server"
-NATIVE_MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
+NATIVE_SERVER = server_program(VERSIONS[0])
 
 # In seconds. An emulated server at the lowest priority on a busy machine is slow.
 PATIENCE = 600
@@ -40,25 +35,13 @@ VERSION = output(ROOT / "scripts/version.py")
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
     """Waits for a condition. While a server starts, the condition may fail to reach it."""
-    deadline = time.monotonic() + PATIENCE
 
-    while True:
+    def holds() -> object:
         with contextlib.suppress(redis.ConnectionError, redis.TimeoutError):
-            if condition():
-                return
+            return condition()
+        return False
 
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.1)
-
-
-def private_address() -> str:
-    """A loopback address that no other test uses, so that none can take its ports."""
-    return "127." + ".".join(str(random.randrange(1, 255)) for _ in range(3))
-
-
-def free_port() -> int:
-    with socket.create_server((private_address(), 0)) as listener:
-        return int(listener.getsockname()[1])
+    until(holds, what, PATIENCE, pause=0.1)
 
 
 @dataclass(frozen=True)
@@ -93,18 +76,8 @@ def serve(
     program: Path, folder: Path, arguments: Sequence[object], environment: dict[str, str] | None = None
 ) -> Iterator[Address]:
     """Runs a server with its data in this folder, and kills it at the end."""
-    address = Address(private_address(), free_port())
     folder.mkdir(exist_ok=True)
-    command = [program, *arguments, "--bind", address.host, "--port", address.port, "--dir", folder]
-    process = subprocess.Popen(list(map(str, command)), env=os.environ | (environment or {}))
+    wrapper = ["env", *(f"{name}={value}" for name, value in (environment or {}).items())]
 
-    def answers() -> Any:
-        assert process.poll() is None, f"{program} has ended"
-        return address.call("PING")
-
-    try:
-        wait_until("the server answers", answers)
-        yield address
-    finally:
-        process.kill()
-        process.wait()
+    with Server(program, *arguments, "--dir", folder, module=None, wrapper=wrapper) as server:
+        yield Address(server.host, server.port)

@@ -30,7 +30,7 @@ def test_the_tool_takes_a_lock_in_a_server_with_the_example_configuration(tmp_pa
     configuration = tmp_path / "redis.conf"
     configuration.write_text(example.replace("/usr/lib/redis/modules", str(FOLDER)))
 
-    with serve(SERVER, tmp_path, [configuration]) as server:
+    with serve(SERVER, tmp_path, ["--include", configuration]) as server:
         tool: list[str | Path] = [RUN, TOOL, "--node", f"redis://{server.host}:{server.port}", "--node-timeout", "30s"]
 
         owner = output(*tool, "acquire", "--key", "job", "--ttl", "10m")

@@ -5,7 +5,9 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from support import DIST, NATIVE_MODULE, NATIVE_SERVER, VERSION, output, serve
+from support import DIST, NATIVE_SERVER, VERSION, output, serve
+
+from kit.paths import MODULE as NATIVE_MODULE
 
 
 def test_the_wheel_takes_a_lock(tmp_path: Path) -> None:

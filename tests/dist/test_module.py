@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 import redis
 from foreign import MODULE, PLATFORM, SERVER, ZIG_TARGET
-from support import LONG, NATIVE_MODULE, NATIVE_SERVER, ROOT, output, serve, wait_until
+from support import LONG, NATIVE_SERVER, output, serve, wait_until
+
+from kit.paths import MODULE as NATIVE_MODULE
+from kit.paths import ROOT
 
 LOAD = ["--loadmodule", MODULE]
 

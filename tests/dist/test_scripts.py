@@ -6,7 +6,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support import ROOT, VERSION, output
+from support import VERSION, output
+
+from kit.paths import ROOT
 
 
 @pytest.fixture

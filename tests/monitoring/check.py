@@ -2,46 +2,26 @@
 
 import contextlib
 import json
-import os
-import random
 import re
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", ROOT / "target/servers")).resolve()
-MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
-VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
+from kit.paths import ROOT, VERSIONS
+from kit.ports import free_port
+from kit.resp import Connection, ServerError
+from kit.server import Server
+from kit.waiting import until
+
 PLACES = 2  # in the lines of each server
 SELECTOR = re.compile(r"\bredis_\w+(?:\{[^}]*\})?")
 # Metrics that only servers with the setting `replicas` have.
 OF_REPLICAS = re.compile("lock_(majority|replicas_|unconfirmed|quarantine|failover_ready|settings_differ)")
 # What Grafana puts into the expressions of the dashboard: all servers, and a time that holds several looks.
 VARIABLES = {', instance=~"$instance"': "", '{instance=~"$instance"}': "", "$__rate_interval": "1m"}
-# This suite's own. A port that the system chooses may come twice, or go to another program before ours has it.
-PORTS = random.sample(range(10_950, 11_000), 50)
-
-
-def free_port():
-    while True:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", PORTS.pop())) as probe:
-            return probe.getsockname()[1]
-
-
-def until(condition, what, seconds=60):
-    """The first answer of the condition that counts as true."""
-    end = time.monotonic() + seconds
-    while not (answer := condition()):
-        assert time.monotonic() < end, f"{what}: not after {seconds} seconds"
-        time.sleep(0.1)
-    return answer
 
 
 def start(running, folder, *command):
@@ -52,44 +32,38 @@ def start(running, folder, *command):
     running.callback(process.kill)
 
 
-def send(port, *words, seconds=None):
-    """A command. With `seconds`, it stays open for so long at most."""
-    command = ["redis-cli", "-p", str(port), *map(str, words)]
-    if seconds is None:
-        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
-    return subprocess.Popen(["timeout", str(seconds), *command], stdout=subprocess.DEVNULL)
-
-
 def get(url, **query):
     with contextlib.suppress(OSError), urllib.request.urlopen(f"{url}?{urllib.parse.urlencode(query)}") as reply:
         return reply.read().decode()
 
 
-def quarrel(port):
-    """Lets a lease expire under its owner, and fills the queues. Returns the clients that wait."""
-    send(port, "LOCK.ACQUIRE", "short", "slow", 20)
-    until(lambda: "lock_lapses:1" in send(port, "INFO", "lock"), "the lease ends")
-    assert send(port, "LOCK.RENEW", "short", "slow", 20) == ""
-    send(port, "LOCK.ACQUIRE", "a", "ann", 600000)
-    waiters = [send(port, "LOCK.ACQUIRE", "a", f"waiter:{n}", 600000, "WAIT", 0, seconds=600) for n in range(PLACES)]
-    until(lambda: f"lock_waiters:{PLACES}" in send(port, "INFO", "lock"), "the lines are full")
-    assert "QUEUEFULL" in send(port, "LOCK.ACQUIRE", "a", "one-too-many", 600000, "WAIT", 0)
-    return waiters
+def quarrel(running: contextlib.ExitStack, server: Server) -> None:
+    """Lets a lease expire under its owner, and fills the queues."""
+    server.call("LOCK.ACQUIRE", "short", "slow", 20)
+    until(lambda: server.info()["lock_lapses"] == "1", "the lease ends")
+    assert server.call("LOCK.RENEW", "short", "slow", 20) is None
+
+    server.call("LOCK.ACQUIRE", "a", "ann", 600000)
+    for number in range(PLACES):
+        waiter = running.enter_context(contextlib.closing(Connection(server.port)))
+        waiter.send("LOCK.ACQUIRE", "a", f"waiter:{number}", 600000, "WAIT", 0)
+    until(lambda: server.info()["lock_waiters"] == str(PLACES), "the queue is full")
+
+    try:
+        reply = server.call("LOCK.ACQUIRE", "a", "one-too-many", 600000, "WAIT", 0)
+    except ServerError as error:
+        reply = str(error)
+    assert "QUEUEFULL" in reply
 
 
-def start_pair(running, folder) -> list[str]:
+def start_pair(running: contextlib.ExitStack) -> list[str]:
     """Starts a primary and a replica with the setting `replicas`. Returns their addresses once the quarantine runs."""
-    primary, replica = free_port(), free_port()
-    binary = SERVERS / VERSIONS[0] / "redis-server"
-    settings = ["--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", 0]
-    module = ["--loadmodule", MODULE, "replicas", 1, "max-ttl", 600000]
+    settings = ["replicas", 1, "max-ttl", 600000]
+    primary = running.enter_context(Server(settings=settings))
+    replica = running.enter_context(Server(settings=settings, config=f"replicaof 127.0.0.1 {primary.port}"))
+    until(lambda: replica.info().get("lock_failover_ready") == "1", "the replica is in sync")
 
-    start(running, folder, binary, "--port", primary, *settings, *module)
-    follows = ["--replicaof", "127.0.0.1", primary, "--dbfilename", "replica.rdb"]
-    start(running, folder, binary, "--port", replica, *follows, *settings, *module)
-    until(lambda: "lock_failover_ready:1" in send(replica, "INFO", "lock"), "the replica is in sync")
-
-    return [f"127.0.0.1:{primary}", f"127.0.0.1:{replica}"]
+    return [primary.address, replica.address]
 
 
 # What must then be seen on each server.
@@ -155,24 +129,20 @@ def questions():
 def main():
     with contextlib.ExitStack() as running:
         folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="redislock-")))
-        servers = {f"127.0.0.1:{free_port()}": version for version in VERSIONS}
-        bare = f"127.0.0.1:{free_port()}"
-        for address, version in [*servers.items(), (bare, VERSIONS[0])]:
-            port = address.split(":")[1]
-            module = [] if address == bare else ["--loadmodule", MODULE, "max-waiters", PLACES]
-            binary = SERVERS / version / "redis-server"
-            start(running, folder, binary, "--port", port, "--bind", "127.0.0.1", "--save", "", *module)
-            until(lambda port=port: send(port, "PING") == "PONG", f"{version} starts")
-        for address in servers:
-            for process in quarrel(address.split(":")[1]):
-                running.callback(process.wait)
-                running.callback(process.terminate)
+        servers = {}
+        for version in VERSIONS:
+            server = running.enter_context(Server(version, settings=["max-waiters", PLACES]))
+            servers[server.address] = version
+            quarrel(running, server)
 
-        pair = start_pair(running, folder)
+        bare = running.enter_context(Server(module=None)).address
+        pair = start_pair(running)
         ask = prometheus(running, folder, [*servers, bare, *pair])
         everybody = {*servers, bare, *pair}
         looks = 'count_over_time(redis_script_values{key="lock_version"}[1m]) > 2'
-        until(lambda: ask("query", query=looks) and instances(ask, looks) == everybody, "Prometheus has looked")
+        until(
+            lambda: ask("query", query=looks) and instances(ask, looks) == everybody, "Prometheus has looked", pause=0.2
+        )
 
         # The exporter drops what the script returns if one value is bad, so the server without the module counts, too.
         assert instances(ask, 'redis_script_values{key="lock_version"} == 0') == {bare}
@@ -195,7 +165,11 @@ def main():
         missing += [f"'{title}' shows nothing: {query}" for title, query in questions() if not instances(ask, query)]
         assert not missing, "\n".join(missing)
 
-        until(lambda: all(rule["health"] == "ok" for rule in ask("rules")["groups"][0]["rules"]), "the rules work")
+        until(
+            lambda: all(rule["health"] == "ok" for rule in ask("rules")["groups"][0]["rules"]),
+            "the rules work",
+            pause=0.2,
+        )
         print(f"monitoring: {len(rules)} alerts and {len(list(questions()))} expressions of the dashboard use "
               f"{len(selectors)} metrics, and {len(servers)} servers have them all")  # fmt: skip
 

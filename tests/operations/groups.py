@@ -12,9 +12,7 @@ from nodes import (
     OPERATOR,
     OPERATOR_PASSWORD,
     PASSWORD,
-    ROOT,
     SENTINEL_PASSWORD,
-    TOOL,
     Node,
     Site,
     fields,
@@ -22,11 +20,12 @@ from nodes import (
     succeeds,
     until,
 )
-from server import MODULE, TARGET
+
+from kit.paths import MODULE, ROOT, TOOL, released_module
 
 PAGE = (ROOT / "docs/failover.md").read_text()
 NEW_MODULE = f"{MODULE} replicas 2 quarantine-time 30000"
-OLD_MODULE = f"{TARGET / 'variants/ba12e22'} replicas 2 max-ttl 60000"
+OLD_MODULE = f"{released_module('ba12e22')} replicas 2 max-ttl 60000"
 """Version 0.3.0 with the settings that its manual gave. `make variants` builds it."""
 UPGRADED_MODULE = f"{MODULE} replicas 2 max-ttl 60000"
 SLOTS = 16_384

@@ -9,7 +9,8 @@ from typing import Any
 
 from groups import Deployment, key_in
 from nodes import BOUND, PASSWORD, Node, fields, until
-from server import ServerError
+
+from kit.resp import ServerError
 
 TTL = 30_000
 HOLDERS_PER_SHARD = 2

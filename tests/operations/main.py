@@ -12,6 +12,8 @@ from pathlib import Path
 from nodes import BOUND, Site
 from procedures import ON_EVERY_SERVER, PROCEDURES, Procedure
 
+from kit.paths import VERSIONS
+
 # Each procedure has six to nine servers, which mostly wait.
 RUNNING = asyncio.Semaphore(11)
 # All these servers sync their files to the disk. In memory, that does not stall them or other tests.
@@ -20,7 +22,9 @@ MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 async def passes(procedure: Procedure, server: str) -> bool:
     async with RUNNING, AsyncExitStack() as cleanup:
-        folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="redislock-", dir=MEMORY))
+        folder = cleanup.enter_context(
+            tempfile.TemporaryDirectory(prefix="redislock-", dir=MEMORY, ignore_cleanup_errors=True)
+        )
         site = Site(server, Path(folder), cleanup)
         name = f"{procedure.__name__} on {server}"
         began = time.monotonic()
@@ -38,7 +42,7 @@ async def passes(procedure: Procedure, server: str) -> bool:
 async def main(word: str = "") -> bool:
     procedures = [procedure for procedure in PROCEDURES if word in procedure.__name__]
     assert procedures, f"no procedure has '{word}' in its name"
-    first, *further = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
+    first, *further = VERSIONS
 
     runs = [passes(procedure, first) for procedure in procedures]
     runs += [

@@ -4,7 +4,6 @@ import asyncio
 import os
 import re
 import shutil
-import signal
 import ssl
 import time
 from collections.abc import Awaitable, Callable
@@ -14,10 +13,11 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 from typing import Any
 
-from server import SERVERS, ServerError, _reserve_port, encode, read
+from kit.aio import launch, read
+from kit.paths import ROOT, server_program
+from kit.resp import ServerError, encode, info_fields
+from kit.server import Server
 
-ROOT = Path(__file__).resolve().parents[2]
-TOOL = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "debug/redislock"
 PASSWORD = "a-long-password"
 SENTINEL_PASSWORD = "a-sentinel-password"
 OPERATOR = "operator"
@@ -86,7 +86,7 @@ class Site:
         self.tls: ssl.SSLContext | None = None
         self.authority = folder / "ca.crt"
 
-        program = (SERVERS / server / "redis-server").resolve()
+        program = server_program(server).resolve()
         own_cli = program.with_name(program.name.replace("-server", "-cli"))
         self.cli = own_cli if own_cli != program and own_cli.exists() else Path(shutil.which("redis-cli") or "")
 
@@ -115,8 +115,7 @@ class Site:
 
     def logs(self) -> str:
         """The end of each server's log, for the report of a failure."""
-        files = {node.port: node.folder / "log" for node in self.nodes}
-        tails = {port: file.read_text().splitlines()[-25:] for port, file in files.items() if file.exists()}
+        tails = {node.port: node.server.log().splitlines()[-25:] for node in self.nodes}
 
         return "\n".join(f"    {port}: {line}" for port, lines in tails.items() for line in lines)
 
@@ -127,27 +126,29 @@ class Node:
     def __init__(self, site: Site, *, is_sentinel: bool = False) -> None:
         self.site = site
         self.is_sentinel = is_sentinel
-        self.port = site.cleanup.enter_context(_reserve_port())
-        self.address = f"127.0.0.1:{self.port}"
-        self.folder = site.folder / str(self.port)
-        self.file = self.folder / "server.conf"
-        self._process: asyncio.subprocess.Process | None = None
 
-        self.folder.mkdir()
+        # After a stall of 2 s, a Sentinel does nothing for 30 s. That of Redis 6.2 can't be told to tolerate more.
+        version = "default" if is_sentinel and site.server == "redis-6.2" else site.server
+        self.server = Server(version, module=None, is_sentinel=is_sentinel, parent=site.folder)
+        self.port = self.server.port
+        self.address = self.server.address
+        self.file = self.server.file
+
         site.nodes.append(self)
-        site.cleanup.push_async_callback(self._kill)
+        site.cleanup.callback(self.server.close)
 
     def configure(self, text: str) -> None:
         """Writes the configuration file anew."""
-        lines = [text, "bind 127.0.0.1", "logfile log", f"port {self.port}"]
+        lines = [text]
 
         if self.site.tls:
             lines += ["port 0", f"tls-port {self.port}", "tls-replication yes", "tls-auth-clients no"]
             lines += [f"tls-{kind}-file {self.site.folder}/{name}" for kind, name in CERTIFICATES.items()]
         if not self.is_sentinel:
-            lines.append("repl-diskless-sync-delay 0")
+            # As by default, the server writes a dump when it stops.
+            lines.insert(0, "save 3600 1")
 
-        self.file.write_text("\n".join(lines) + "\n")
+        self.server.configure("\n".join(lines))
 
     def edit(self, pattern: str, replacement: str) -> None:
         """Changes the configuration file."""
@@ -156,15 +157,7 @@ class Node:
         self.file.write_text(text)
 
     async def start(self) -> None:
-        # After a stall of 2 s, a Sentinel does nothing for 30 s. That of Redis 6.2 can't be told to tolerate more.
-        is_old_sentinel = self.is_sentinel and self.site.server == "redis-6.2"
-        program = SERVERS / ("default" if is_old_sentinel else self.site.server) / "redis-server"
-        options = ["--sentinel"] if self.is_sentinel else []
-
-        self._process = await asyncio.create_subprocess_exec(
-            program, self.file, *options, cwd=self.folder, start_new_session=True
-        )
-        await until(f"{self.address} starts", lambda: self.ask("PING"), pause=0.1)
+        await launch(self.server)
 
         if self.is_sentinel:
             with suppress(ServerError):
@@ -172,24 +165,7 @@ class Node:
 
     async def stop(self) -> None:
         """Stops it as systemd and Kubernetes do."""
-        process = self._process
-        assert process
-
-        # A server that is writing its first append-only file ignores the signal.
-        async def has_stopped() -> bool:
-            with suppress(ProcessLookupError):
-                process.terminate()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(process.wait(), 2)
-            return process.returncode is not None
-
-        await until(f"{self.address} stops", has_stopped)
-
-    async def _kill(self) -> None:
-        if self._process and self._process.returncode is None:
-            # The group includes a child that saves, which would write into the folder while that is removed.
-            os.killpg(self._process.pid, signal.SIGKILL)
-            await self._process.wait()
+        await asyncio.to_thread(self.server.stop)
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Opens a connection, and logs in."""
@@ -217,8 +193,7 @@ class Node:
             return await read(reader)
 
     async def info(self) -> dict[str, str]:
-        lines: list[str] = (await self.ask("INFO", "everything")).splitlines()
-        return dict(line.split(":", 1) for line in lines if ":" in line)
+        return info_fields(await self.ask("INFO", "everything"))
 
     async def shows(self, **expected: object) -> None:
         """Waits until these fields of INFO have these values."""

@@ -8,7 +8,10 @@ from contextlib import closing
 from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
 from load import under_load
 from nodes import PASSWORD, Node, Site, fields, run, succeeds, until
-from server import MODULE, encode, read
+
+from kit.aio import read
+from kit.paths import MODULE
+from kit.resp import encode
 
 Procedure = Callable[[Site], Awaitable[None]]
 PROCEDURES: list[Procedure] = []

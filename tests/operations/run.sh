@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the procedures of docs/failover.md on real servers. An argument chooses those that have it in their name.
+# Runs the procedures of the manual on real servers. An argument chooses those that have it in their name.
 # It needs Python 3.11 or later, openssl, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-PYTHONPATH=tests/clients exec python3 -B tests/operations/main.py "$@"
+PYTHONPATH=tests exec python3 -B tests/operations/main.py "$@"

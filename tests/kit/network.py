@@ -5,7 +5,8 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Literal
 
-from server import encode, read
+from .aio import read
+from .resp import encode
 
 
 class Link:

@@ -1,0 +1,8 @@
+"""Real servers and faulty networks for all tests and benchmarks in Python. It needs only the standard library.
+
+Put the folder `tests` on `PYTHONPATH` to import it.
+
+- `server` starts servers, and `resp` talks to them. `aio` offers both to asyncio programs.
+- `proxy` damages the bytes of a connection, and `network` holds back single commands.
+- `paths`, `ports` and `waiting` are what the others share.
+"""

@@ -1,0 +1,62 @@
+"""Ports that no other program gets, although several suites run side by side."""
+
+import atexit
+import socket
+from collections import deque
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+CLUSTER_BUS_OFFSET = 10_000
+KEPT_AFTER_USE = 100
+
+_used: deque[ExitStack] = deque()
+
+
+@contextmanager
+def reserved_port(host: str = "127.0.0.1") -> Iterator[int]:
+    """Keeps a port and that of its cluster bus bound. A program with SO_REUSEADDR can still listen there.
+
+    The port stays reserved for a while after the block: clients go on calling a server that has ended, and must not
+    reach the server of a later test.
+    """
+    sockets = ExitStack()
+    port = _bind(host, sockets)
+
+    try:
+        yield port
+    finally:
+        _used.append(sockets)
+        if len(_used) > KEPT_AFTER_USE:
+            _used.popleft().close()
+
+
+def free_port() -> int:
+    """A port for a program that starts right away."""
+    with reserved_port() as port:
+        return port
+
+
+def _bind(host: str, sockets: ExitStack) -> int:
+    while True:
+        server = sockets.enter_context(socket.socket())
+        bus = sockets.enter_context(socket.socket())
+        server.bind((host, 0))
+        port: int = server.getsockname()[1]
+
+        try:
+            bus.bind((host, port + CLUSTER_BUS_OFFSET))
+        except (OSError, OverflowError):
+            sockets.close()
+            continue
+
+        # This lets the server bind them. Set earlier, it would let two reservations share a port.
+        for reserved in (server, bus):
+            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+        return port
+
+
+@atexit.register
+def _close_all() -> None:
+    while _used:
+        _used.pop().close()
