@@ -14,9 +14,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(ROOT / "tests/clients"))
+sys.path.insert(0, str(ROOT / "tests"))
 
-from server import ask, start  # noqa: E402
+from kit.aio import ask, start  # noqa: E402
 
 # Both programs share their libraries, and keep them from run to run.
 BUILD = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "rust-install"

@@ -1,13 +1,8 @@
 //! One server: what a guard knows, the watchdog, and giving the lock back.
 
-#[path = "holding/holders.rs"]
 mod holders;
-#[path = "holding/reentry.rs"]
 mod reentry;
-#[path = "holding/safety.rs"]
 mod safety;
-mod support;
-#[path = "holding/transient.rs"]
 mod transient;
 
 use std::sync::Arc;
@@ -17,7 +12,8 @@ use std::time::{Duration, Instant};
 use redislock_client::redis::Value;
 use redislock_client::{Error, LossReason, Owner};
 use redislock_testkit::{Proxy, Reply, Version, cmd};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_version_grants_renews_and_frees() {
@@ -586,8 +582,9 @@ async fn b58_memory_does_not_grow_with_the_names_ever_used() {
     // The memory of other tests must not count.
     let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
         let server = server();
-        let output =
-            alone("b58_memory_does_not_grow_with_the_names_ever_used", &server.url()).output().unwrap();
+        let output = alone("holding::b58_memory_does_not_grow_with_the_names_ever_used", &server.url())
+            .output()
+            .unwrap();
         return assert!(output.status.success() && calls(&server, "lock.release") > 0, "{output:?}");
     };
     let locker = redislock_client::Locker::builder().node(url).node_timeout(SOON).build().unwrap();

@@ -3,7 +3,7 @@
 use redislock_client::{Error, Locker, LockerBuilder};
 use redislock_testkit::{Version, cmd};
 
-use crate::failover::sentinel_of;
+use super::failover::sentinel_of;
 use crate::support::*;
 
 async fn lock_once(builder: LockerBuilder) -> Result<(), Error> {
@@ -49,7 +49,7 @@ mod tls {
     use redislock_testkit::{Builder, Port};
 
     use super::*;
-    use crate::Certificates;
+    use crate::nodes::Certificates;
 
     fn secured(settings: Builder, port: &Port, certificates: &Certificates) -> Builder {
         settings

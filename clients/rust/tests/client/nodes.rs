@@ -1,14 +1,9 @@
 //! Kinds of nodes: sockets, logins, RESP3, clusters, primaries behind Sentinel.
 
-#[path = "nodes/access.rs"]
 mod access;
-#[path = "nodes/bursts.rs"]
 mod bursts;
-#[path = "nodes/failover.rs"]
 mod failover;
-#[path = "nodes/replicas.rs"]
 mod replicas;
-mod support;
 
 use std::collections::HashMap;
 use std::process::{Child, Command, Stdio};
@@ -16,7 +11,8 @@ use std::process::{Child, Command, Stdio};
 use redislock_client::redis::cluster::ClusterClientBuilder;
 use redislock_client::{Error, Guard, Locker};
 use redislock_testkit::{Cluster, Port, Proxy, Server, Version, cmd};
-use support::*;
+
+use crate::support::*;
 
 async fn works_over(url: &str) -> Guard {
     let locker = Locker::builder().node(url).node_timeout(PATIENT).build().unwrap();

@@ -44,7 +44,7 @@ fn is_alone_with(test: &str, log: fn(String)) -> bool {
         return true;
     }
 
-    let output = alone(&format!("logging::{test}"), "").output().unwrap();
+    let output = alone(&format!("runtimes::logging::{test}"), "").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
     false
 }

@@ -1,16 +1,14 @@
 //! Requests that wait in the server, and requests that are given up.
 
-#[path = "waiting/mailbox.rs"]
 mod mailbox;
-#[path = "waiting/outages.rs"]
 mod outages;
-mod support;
 
 use std::time::Duration;
 
 use redislock_client::{Error, Owner};
 use redislock_testkit::{Reply, cmd, until_waiting};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b12_tiny_waits_end_and_huge_ones_go_on() {

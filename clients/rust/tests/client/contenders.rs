@@ -3,8 +3,6 @@
 //!
 //! `REDISLOCK_CONTEND_SECONDS=600 REDISLOCK_CONTEND_SEED=7 cargo test --release --test contenders -- --nocapture`
 
-mod support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -14,7 +12,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redislock_client::Locker;
 use redislock_testkit::{Fsync, Proxy, Server, Version};
-use support::*;
+
+use crate::support::*;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(1000);
 const TTL: Duration = Duration::from_millis(4000);
@@ -83,7 +82,7 @@ impl Contenders {
     fn start(&mut self, number: usize) {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
-            .args(["contender", "--exact", "--nocapture"])
+            .args(["contenders::contender", "--exact", "--nocapture"])
             .env(NODES, &self.urls[number % self.urls.len()]);
         let mut process = command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
         let (holds, output) = (self.holds.clone(), BufReader::new(process.stdout.take().unwrap()));

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use redislock_client::{Guard, LockRequest, Locker};
 use redislock_testkit::{Version, cmd};
 
-use crate::replicas::Group;
+use super::replicas::Group;
 use crate::support::*;
 
 fn distant_group() -> Group {

@@ -1,10 +1,7 @@
 //! Callers of all kinds: runtimes that stand still or end, other executors, and futures that nobody polls.
 
-#[path = "runtimes/fork.rs"]
 mod fork;
-#[path = "runtimes/logging.rs"]
 mod logging;
-mod support;
 
 use std::io::{BufRead, BufReader};
 use std::pin::pin;
@@ -14,8 +11,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use redislock_client::{Error, Locker, Owner};
 use redislock_testkit::{Server, cmd, until_waiting};
-use support::*;
 use tokio::runtime::{Builder, Runtime};
+
+use crate::support::*;
 
 /// No test lasts so long: what is free was released.
 const LONG: Duration = Duration::from_secs(3600);
@@ -80,7 +78,8 @@ async fn another_executor_may_poll_inside_a_runtime() {
 fn a_runtime_needs_neither_timers_nor_io() {
     let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
         let server = server();
-        let output = alone("a_runtime_needs_neither_timers_nor_io", &server.url()).output().unwrap();
+        let output =
+            alone("runtimes::a_runtime_needs_neither_timers_nor_io", &server.url()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         return block_until("it has run", || calls(&server, "lock.release") >= 6);
     };
@@ -108,7 +107,8 @@ fn the_first_program_says_that_no_server_runs_and_waits_on() {
     let server = server();
     let proxy = redislock_testkit::Proxy::new(server.addr());
     proxy.refuse(true);
-    let mut command = alone("the_first_program_says_that_no_server_runs_and_waits_on", &proxy.url());
+    let mut command =
+        alone("runtimes::the_first_program_says_that_no_server_runs_and_waits_on", &proxy.url());
     let mut program = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(program.stderr.take().unwrap()).lines();
     let (sender, said) = std::sync::mpsc::channel();

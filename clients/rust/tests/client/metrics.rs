@@ -1,7 +1,5 @@
 //! What is told to the `metrics` facade.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +8,8 @@ use metrics::{
     SharedString, Unit,
 };
 use redislock_testkit::cmd;
-use support::*;
+
+use crate::support::*;
 
 /// Keeps the sum of what each figure was told, and how often a histogram was told something.
 #[derive(Clone, Default)]
@@ -94,9 +93,14 @@ impl Recorder for Figures {
     }
 }
 
-/// One test, since the recorder is that of the whole process.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_figure_of_the_front_page_is_told() {
+    // The recorder is that of the whole process.
+    if std::env::var("REDISLOCK_TEST_URL").is_err() {
+        let output = alone("metrics::every_figure_of_the_front_page_is_told", "").output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    }
+
     let figures = Figures::default();
     assert!(metrics::set_global_recorder(figures.clone()).is_ok(), "the only recorder");
     let server = server();

@@ -1,12 +1,11 @@
 //! Several servers: majorities, servers that are down or hang, fences across servers.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use redislock_client::{Error, Guard, Locker, Owner, Vote};
 use redislock_testkit::{Fsync, LockInfo, Port, Proxy, Server, Version, cmd, until_waiting};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_majority_holds_excludes_and_frees() {

@@ -1,7 +1,5 @@
 //! What the client promises where things go wrong: each test is a fault that it once had.
 
-mod support;
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::LazyLock;
@@ -10,7 +8,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use redislock_client::{Error, Locker, LossReason, Owner, Vote};
 use redislock_testkit::{LockInfo, Server, Version, cmd};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_semaphore_is_refused_over_several_nodes() {

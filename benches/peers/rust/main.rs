@@ -125,7 +125,7 @@ async fn hot(contestant: &Contestant, workers: u64, orders: &mut Orders) {
                 lock.acquire().await;
                 waits.push((Instant::now().min(end) - start).as_secs_f64() * 1e6);
 
-                sleep(HOT_WORK).await;
+                sleep_exactly(HOT_WORK).await;
                 lock.release().await;
             }
             waits

@@ -1,8 +1,6 @@
 //! The long tests: what others check on a small scale, in full. `cargo test --test soak -- --ignored --nocapture`
 //! also shows figures.
 
-mod support;
-
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +9,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use redislock_client::Locker;
 use redislock_testkit::{Client, Reply, Server, cmd};
-use support::*;
+
+use crate::support::*;
 
 /// How many connections a locker keeps for later, and a few that are about to close.
 const KEPT: i64 = 20;

@@ -31,7 +31,7 @@ fn a_child_leaves_its_parents_lock_alone_and_renews_its_own() {
     // The threads of other tests could hold a lock of the C library at the moment of the fork.
     let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {
         let server = server();
-        let test = "fork::a_child_leaves_its_parents_lock_alone_and_renews_its_own";
+        let test = "runtimes::fork::a_child_leaves_its_parents_lock_alone_and_renews_its_own";
         let output = alone(test, &server.url()).output().unwrap();
         return assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
     };
