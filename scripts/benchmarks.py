@@ -33,7 +33,7 @@ LABELS = {
     "spring-polling": "Spring, polling",
     "spring-pubsub": "Spring, pub/sub",
 }
-LANGUAGES = {"python": "Python", "node": "Node.js", "java": "Java", "go": "Go", "rust": "Rust"}
+LANGUAGES = {"python": "Python", "node": "Node.js", "java": "Java", "go": "Go", "rust": "Rust", "php": "PHP"}
 # The tables whose figures are lines of Markdown already.
 FINISHED = ("growth", "failovers", "price")
 # The only table that also shows what hand-offs cost the server, and their order.
@@ -184,7 +184,7 @@ def spread_table(results: dict[str, Any]) -> str:
             rows.append([row.title, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
 
     if not rows:
-        return "Each table is from one run. After a second run on the same machine, this page shows how far the two differ."
+        return "Each table is from one run. After a second run on the same machine, this page shows their difference."
 
     return "Two runs on the same machine differed by this much:\n\n" + markdown(head, rows)
 

@@ -10,7 +10,10 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 from typing import Any
 
-from deployment import PACKAGES, free_port, until
+from deployment import PACKAGES
+
+from kit.ports import free_port
+from kit.waiting import until
 
 BINARY = PACKAGES / "debian/usr/bin/etcd"
 

@@ -16,8 +16,12 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from deployment import VERSION, Connection, Deployment, ServerError, ask, deployment, until
+from deployment import Deployment, ask, deployment, says
 from redisson import redisson
+
+from kit.paths import VERSIONS
+from kit.resp import Connection, ServerError
+from kit.waiting import until
 
 TTL = 4_000
 LONG_TTL = 10_000
@@ -169,7 +173,7 @@ class Client(threading.Thread):
                     self.use_a_lock(connection)
 
     def port(self) -> int:
-        is_near = self.near and self.servers.primary.says("role:master")
+        is_near = self.near and says(self.servers.primary, "role:master")
         return self.servers.primary.port if is_near else self.servers.primary_port()
 
     def use_a_lock(self, connection: Connection) -> None:
@@ -223,12 +227,13 @@ class LongHolder(threading.Thread):
 
 
 def await_promotion(servers: Deployment) -> None:
-    until(lambda: any(replica.says("role:master") for replica in servers.replicas), "a replica is promoted")
+    until(lambda: any(says(replica, "role:master") for replica in servers.replicas), "a replica is promoted")
 
 
 def cut_off(servers: Deployment) -> None:
     """The primary is cut off, and then killed"""
-    servers.network.is_cut = True
+    servers.network.silent = True
+    servers.network.silence()
     await_promotion(servers)
     time.sleep(3)
     servers.primary.kill()
@@ -317,13 +322,13 @@ def pause_after_promotion(contestant: Contestant) -> float:
         crash(servers)
         promoted = time.monotonic()
 
-        primary = next(replica for replica in servers.replicas if replica.says("role:master"))
+        primary = next(replica for replica in servers.replicas if says(replica, "role:master"))
         until(lambda: ask(primary.port, "LOCK.ACQUIRE", "probe", random.random(), TTL), "the new primary grants")
         return time.monotonic() - promoted
 
 
 def print_demo() -> None:
-    print(f"{VERSION}: a primary, two replicas, three Sentinels. {CLIENTS} clients contend for {KEYS} locks.")
+    print(f"{VERSIONS[0]}: a primary, two replicas, three Sentinels. {CLIENTS} clients contend for {KEYS} locks.")
     print(f"\n{cut_off.__doc__}:")
 
     for contestant in [WITHOUT_REPLICAS, WITH_REPLICAS]:

@@ -11,8 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from deployment import PACKAGES, ROOT, Connection, Deployment, Server, deployment
+from deployment import PACKAGES, Deployment, deployment
 from etcd import EtcdConnection, Member, etcd_leader
+
+from kit.paths import ROOT
+from kit.resp import Connection
+from kit.server import Server
 
 NODE_PACKAGES = PACKAGES / "node"
 ROUNDS = 15

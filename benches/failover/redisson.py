@@ -5,7 +5,10 @@ import functools
 import subprocess
 from collections.abc import Callable, Iterator
 
-from deployment import ROOT, Connection, Deployment
+from deployment import Deployment
+
+from kit.paths import ROOT
+from kit.resp import Connection
 
 
 class RedissonConnection(Connection):

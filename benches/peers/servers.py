@@ -6,15 +6,19 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import redis
 
-ROOT = Path(__file__).resolve().parents[2]
-SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR") or ROOT / "target/servers").resolve()
-REDIS = SERVERS / (os.environ.get("REDISLOCK_SERVERS") or "default").split(",")[0] / "redis-server"
+from kit import server as kit_server
+from kit.paths import ROOT, SERVERS, VERSIONS, server_program
+from kit.ports import free_port
+from kit.waiting import until
+
+__all__ = ["ROOT", "SERVERS"]
+REDIS = server_program(VERSIONS[0])
 # What run.sh has brought.
 PACKAGES = Path(os.environ["PACKAGES"])
 DEBIAN, NODE = PACKAGES / "debian", PACKAGES / "node"
@@ -26,20 +30,6 @@ SERVER_CORES, CLIENT_CORES = CORES[:1], CORES[1:] or CORES
 def on(cores):
     """What to write before a command that is to run on these cores."""
     return ["taskset", "--cpu-list", ",".join(map(str, cores))]
-
-
-def free_port():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return free.getsockname()[1]
-
-
-def until(holds, limit=30):
-    end = time.monotonic() + limit
-    while not holds():
-        if time.monotonic() > end:
-            raise TimeoutError("what was waited for did not happen")
-        time.sleep(0.02)
 
 
 @contextmanager
@@ -98,11 +88,6 @@ class Redis(Server):
         super().__init__(f"redis://127.0.0.1:{port}")
         self.program, self.address = program, ("127.0.0.1", port)
         self.control = redis.Redis.from_url(self.url)
-        until(self.answers)
-
-    def answers(self):
-        with suppress(redis.ConnectionError):
-            return self.control.ping()
 
     def work(self):
         calls = (stats["calls"] for name, stats in self.control.info("commandstats").items() if name != "cmdstat_info")
@@ -127,13 +112,8 @@ class Redis(Server):
 
 @contextmanager
 def redis_server(*settings):
-    port = free_port()
-    options = ["--port", port, "--save", "", "--maxclients", 15_000, "--loadmodule", os.environ["REDISLOCK_MODULE"]]
-    with (
-        TemporaryDirectory() as folder,
-        running([str(word) for word in (REDIS, "--bind", "127.0.0.1", *options, *settings)], folder) as program,
-    ):
-        yield Redis(port, program)
+    with kit_server.Server(REDIS, "--maxclients", 15_000, *settings, wrapper=on(SERVER_CORES)) as server:
+        yield Redis(server.port, server.process)
 
 
 @contextmanager
