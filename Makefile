@@ -23,6 +23,8 @@ THREADS ?= $(shell echo $$((2 * $$(nproc))))
 # One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
 TEST ?=
 SOAK_SECONDS ?= 600
+# For `make test-all`: some of rust, languages and builds (all).
+PARTS ?=
 # Where the setup puts actionlint, and Node.js if the system lacks a recent version.
 export PATH := $(CURDIR)/target/node/bin:$(CURDIR)/target/tools/bin:$(PATH)
 # The module that tests load. `make test` takes the debug build, and `make test-all` adds the release build.
@@ -48,9 +50,11 @@ PLATFORMS ?=
 TAG ?=
 REGISTRY ?=
 
+# List the targets that most people need.
 .PHONY: help
-help: ## show this list
-	@grep -hE '^[a-z -]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  make %-16s %s\n", $$1, $$2 }'
+help:
+	@grep -hE '^[a-z -]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  make %-10s %s\n", $$1, $$2 }'
+	@echo "CONTRIBUTING.md and the Makefile have further targets."
 
 .PHONY: run
 run: ## start a server with the module on port PORT (6379); its data is in target/run
@@ -61,22 +65,23 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 .PHONY: test
 # The runs with faults are for `make test-all`.
 test: TEST = --skip worlds:: --skip planted::
-test: setup servers lint debug ## for each change: lints, unit tests, the module and its clients on one server
+test: setup servers debug ## test the module, the crates and the tool on one server (SERVER)
 	@# Tests on servers wait more than they compute, so they run side by side.
-	$(MAKE) --jobs 2 --output-sync --old-file debug rust-clients module unit TEST="$(TEST)"
-	$(MAKE) --jobs 3 --output-sync clients python node LANGUAGES="--rules rust python node"
+	$(MAKE) --jobs 2 --keep-going --output-sync --old-file debug rust-clients module unit TEST="$(TEST)"
 
 .PHONY: test-all
-test-all: ## that, and all servers, upgrades, faults, fuzzing, all languages, recipes, monitoring, packages and platforms
-	@scripts/setup.sh build test all
-	@scripts/test-all.sh "$(RELEASE_MODULE)"
+test-all: ## run everything, as CI does: all linters, servers, packages, faults and procedures
+	@scripts/setup.sh build test lint all
+	@scripts/test-all.sh "$(RELEASE_MODULE)" $(PARTS)
 
+# Install what `make test` needs (asks for root only where something is missing).
 .PHONY: setup
-setup: ## install what `make test` needs (asks for root only where something is missing)
+setup:
 	@scripts/setup.sh build test
 
+# Bring the server of `make test` to target/servers (all of them: SERVER="all module").
 .PHONY: servers
-servers: ## bring the server of `make test` to target/servers (all of them: SERVER="all module")
+servers:
 	@scripts/servers.sh $(SERVER)
 
 .PHONY: build
@@ -84,7 +89,7 @@ build: ## build the module: target/release/libredislock.so (on macOS .dylib)
 	$(CARGO) build --release --package redislock
 
 .PHONY: release
-release: build ## build the module and the program `redislock`, for `make install` and `make package`
+release: build ## build the module and the program `redislock`
 	$(CARGO) build --release --package redislock-cli
 
 .PHONY: install
@@ -95,69 +100,95 @@ install: ## install what `make release` has built below PREFIX (/usr/local)
 uninstall: ## remove it from there
 	@PREFIX=$(PREFIX) DESTDIR=$(DESTDIR) packaging/install.sh uninstall
 
+# Make a Debian package, and print its name.
 .PHONY: package
-package: release ## make a Debian package, and print its name
+package: release
 	@packaging/deb.sh
 
 .PHONY: dist
-dist: ## make the files of a release in target/dist: archives for Linux, Debian packages, the clients (PLATFORMS)
+dist: ## make the archives and packages of a release in target/dist
 	@scripts/setup.sh build dist
 	scripts/dist.sh $(PLATFORMS)
 
+# Try what `make dist` has made: each archive in a server of its platform, the package, the images (PLATFORMS).
 .PHONY: dist-test
-dist-test: ## try what `make dist` has made: each archive in a server of its platform, the package, the images (PLATFORMS)
+dist-test:
 	@scripts/setup.sh build test dist dist_test
 	$(CARGO) build $(WORKSPACE) --lib
 	$(ON_SERVERS) tests/dist/run.sh $(WORKSPACE) -- $(PLATFORMS)
 
+# Compile for macOS, and try an unoptimized module for ARM in a server under qemu.
 .PHONY: platforms
-platforms: ## compile for macOS, and try an unoptimized module for ARM in a server under qemu
+platforms:
 	$(ON_SERVERS) tests/dist/quick.sh
 
+# Build the images of a release from target/dist, for amd64 and arm64.
 .PHONY: images
-images: ## build the images of a release from target/dist, for amd64 and arm64
+images:
 	@scripts/setup.sh images
 	packaging/images.sh build
 
+# Attach target/dist to a draft release TAG on GitHub, and push the images to REGISTRY.
 .PHONY: publish
-publish: version-check ## attach target/dist to a draft release TAG on GitHub, and push the images to REGISTRY
+publish: version-check
 	gh release create "$(TAG)" --draft --verify-tag --title "$(TAG)" --notes "See CHANGELOG.md." $(TARGET)/dist/*
 	$(if $(REGISTRY),packaging/images.sh push "$(REGISTRY)")
 
+# Write VERSION into every file that names the version.
 .PHONY: version
-version: ## write VERSION into every file that names the version
+version:
 	scripts/version.py "$(VERSION)"
 
+# Check that all packages, the changelog and TAG name the same version.
 .PHONY: version-check
-version-check: ## check that all packages, the changelog and TAG name the same version
+version-check:
 	scripts/version.py --check $(TAG)
 
+# Check all shell scripts.
 .PHONY: lint-scripts
-lint-scripts: ## check all shell scripts
+lint-scripts:
 	find . -name target -prune -o -name node_modules -prune -o -name '*.sh' -exec shellcheck --external-sources .ci/run {} +
 
+# Check the GitHub workflows.
 .PHONY: lint-workflows
-lint-workflows: ## check the GitHub workflows
+lint-workflows:
 	actionlint .github/workflows/*.yml
 
+# Check the Rust code, the shell scripts, the pictures and the versions.
 .PHONY: lint
-lint: lint-scripts version-check ## check format, lints, pictures and versions
+lint:
+	@scripts/setup.sh build lint
+	$(MAKE) lint-scripts version-check
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	scripts/layers.py
 	scripts/pictures.py --check
 	scripts/benchmarks.py --check
 
+# Check the packages, and the scripts, tests and benchmarks in their languages.
+.PHONY: lint-languages
+lint-languages:
+	@scripts/setup.sh all
+	scripts/lint-python.sh
+	for package in python node java go php/redislock php; do clients/$$package/lint.sh; done
+	benches/lint.sh
+
+.PHONY: lint-all
+lint-all: lint doc lint-languages lint-workflows ## check the format, lints and types of every language
+
+# Build and check the documentation of the Rust code.
 .PHONY: doc
-doc: ## build and check the documentation of the Rust code
+doc:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --all-features
 
+# Run the tests that need no server: unit, property, exhaustive, simulation.
 .PHONY: unit
-unit: ## run the tests that need no server: unit, property, exhaustive, simulation
+unit:
 	$(CARGO) test $(WORKSPACE) --lib --bins
 
+# Look for inputs that break a rule, for SECONDS (600) in all.
 .PHONY: fuzz
-fuzz: ## look for inputs that break a rule, for SECONDS (600) in all
+fuzz:
 	$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	cd fuzz && $(CARGO) build --release --locked --target-dir $(TARGET)/fuzz --target "$$(rustc --print host-tuple)"
 	for name in $(FUZZERS); do \
@@ -168,111 +199,129 @@ fuzz: ## look for inputs that break a rule, for SECONDS (600) in all
 			grep -vE 'Uses:|dictionary|^Dictionary'; \
 	done
 
+# Build the module, the program and all tests without optimization: target/debug.
 .PHONY: debug
-debug: ## build the module, the program and all tests without optimization: target/debug
+debug:
 	$(CARGO) build $(WORKSPACE) --lib --bins --tests
 
+# Build earlier releases and copies with planted faults, for tests: target/variants.
 .PHONY: variants
-variants: ## build earlier releases and copies with planted faults, for tests: target/variants
+variants:
 	scripts/variants.sh $(WORKSPACE)
 
+# Run the module's tests (SERVER, TEST).
 .PHONY: module
-module: debug ## run the module's tests (SERVER, TEST)
+module: debug
 	$(ON_SERVERS) $(CARGO_TEST) --test module -- $(TEST)
 
+# Tell whether a server passes: the tests of the module, the Rust client and the program (SERVER, TEST).
 .PHONY: integration
-integration: module rust-clients ## tell whether a server passes: the tests of the module, the Rust client and the program (SERVER, TEST)
+integration: module rust-clients
 
+# Run all other Rust tests on servers: the client, the command-line tool, faults (SERVER, TEST).
 .PHONY: rust-clients
-rust-clients: debug ## run all other Rust tests on servers: the client, the command-line tool, faults (SERVER, TEST)
+rust-clients: debug
 	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST)
 	$(ON_SERVERS) $(CARGO_TEST) --doc -- $(TEST)
 
+# Run each world of `make faults` once, and let its judge find the faults of `make variants`.
 .PHONY: planted
-planted: debug ## run each world of `make faults` once, and let its judge find the faults of `make variants`
+planted: debug
 	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --include-ignored worlds:: planted::
 
+# Run some worlds of `make faults` once, with their fixed seeds (SERVER, TEST="failover cluster").
 .PHONY: worlds
-worlds: debug ## run some worlds of `make faults` once, with their fixed seeds (SERVER, TEST="failover cluster")
+worlds: debug
 	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --exact $(addprefix worlds::,$(TEST))
 
-.PHONY: python node java go
-python node java go: debug ## build, lint and test the package for this language
+# Build and test the package for this language.
+.PHONY: python node java go php
+python node java go php: debug
+	@scripts/setup.sh $@
 	$(ON_SERVERS) clients/$(patsubst go,go/redislock,$@)/test.sh
 
+# Install the Rust client outside the checkout, from its package and from git, and take a lock.
 .PHONY: rust-install
-rust-install: debug ## install the Rust client outside the checkout, from its package and from git, and take a lock
+rust-install: debug
 	$(ON_SERVERS) clients/rust/tests/install.py
 
+# Test the package for Python with its oldest libraries, and install it from a wheel and from git.
 .PHONY: python-versions
-python-versions: debug ## test the package for Python with its oldest libraries, and install it from a wheel and from git
+python-versions: debug
 	$(ON_SERVERS) clients/python/test-versions.sh
 
+# Test this part of the manual with real programs.
 .PHONY: recipes monitoring containers
-recipes monitoring containers: debug ## test this part of the manual with real programs
+recipes monitoring containers: debug
 	$(ON_SERVERS) tests/$@/run.sh
 
+# Run the procedures of the manual under load, with the stop hook (SERVER, TEST; needs `make variants`).
 .PHONY: operations
-operations: debug ## run the procedures of docs/failover.md under load, with the stop hook (SERVER, TEST; needs `make variants`)
-	tests/operations/lint.sh
+operations: debug
 	$(ON_SERVERS) tests/operations/run.sh $(TEST)
 
+# Test the scripts of the first commands, and the statistics of the benchmarks.
+.PHONY: script-tests
+script-tests: servers
+	. tests/dist/python.sh && run_pytest tests/scripts benches/peers
+
+# Hold the clients to the rules of docs/clients.md (LANGUAGES="python node" for some).
 .PHONY: clients
-clients: debug ## hold the clients to the rules of docs/clients.md (LANGUAGES="python node" for some)
+clients: debug
 	$(ON_SERVERS) tests/clients/run.sh $(LANGUAGES)
 
+# Let that suite find a planted fault in each of the rules 1 to 8.
 .PHONY: clients-planted
-clients-planted: debug ## let that suite find a planted fault in each of the rules 1 to 8
+clients-planted: debug
 	$(ON_SERVERS) tests/clients/test.sh
 
+# Install, upgrade and remove the Debian package on a copy of this machine (as root).
 .PHONY: package-test
-package-test: release ## install, upgrade and remove the Debian package on a copy of this machine (as root)
+package-test: release
 	tests/package/run.sh
 
+# Run the memory tests, on Debian's Redis: valgrind can follow its allocator.
 .PHONY: valgrind
 valgrind: SERVER = redis-7.0
-valgrind: debug ## run the memory tests, on Debian's Redis: valgrind can follow its allocator
+valgrind: debug
 	$(ON_SERVERS) $(CARGO_TEST) --test module -- --ignored valgrind
 
-demo demo-failover bench bench-peers soak faults: MODULE = $(RELEASE_MODULE)
+demo demo-failover bench-peers soak faults: MODULE = $(RELEASE_MODULE)
 
 .PHONY: demo
 demo: build ## a flash sale on real servers: without a lock, with it, with fences
 	$(ON_SERVERS) $(CARGO) run --profile bench --package redislock-client --example flash_sale
 
+# Cut off a primary under Sentinel, and count two holders without and with the setting replicas.
 .PHONY: demo-failover
-demo-failover: build ## cut off a primary under Sentinel, and count two holders without and with the setting replicas
-	$(ON_SERVERS) python3 -B benches/failover/overlaps.py
+demo-failover: build
+	$(ON_SERVERS) PYTHONPATH=tests python3 -B benches/failover/overlaps.py
 
+# Overlaps and pauses in five failovers, and what the setting replicas costs a grant.
 .PHONY: bench-failover
-bench-failover: ## overlaps and pauses in five failovers, and what the setting replicas costs a grant
+bench-failover:
 	$(MAKE) bench-peers TABLES="failovers price"
 
 .PHONY: bench
-bench: build ## measure the commands, the hand-off, crowds, and the client
-	@scripts/servers.sh redis-7.0
-	$(ON_SERVERS) $(CARGO) bench --profile release --package redislock --bench commands --bench sharing --bench growth
-	@# On one processor: else it measures on which of them the scheduler wakes whom.
-	$(ON_SERVERS) taskset --cpu-list 0 $(CARGO) bench --profile release --package redislock --bench handoff
-	@# node-redlock, for comparison, comes with the tests of the package for Node.js.
-	[ -d target/clients-node/installed/node_modules ] || $(MAKE) node
-	$(ON_SERVERS) $(CARGO) bench --package redislock-client --bench bars
+bench: bench-peers ## measure this and other locks, and write docs/benchmarks.md (TABLES)
 
 .PHONY: bench-peers
-bench-peers: setup build ## measure this and other locks in one run, and write docs/benchmarks.md (ROUNDS, TABLES)
+bench-peers: setup build
 	@scripts/setup.sh all
 	$(ON_SERVERS) ROUNDS=$(ROUNDS) benches/peers/run.sh $(TABLES)
 
+# Run the long tests, SOAK_SECONDS (600) each.
 .PHONY: soak
-soak: build ## run the long tests, SOAK_SECONDS (600) each
+soak: build
 	$(ON_SERVERS) SOAK_SECONDS=$(SOAK_SECONDS) $(CARGO_TEST) --test '*' -- --ignored soak
 	$(CARGO) test --profile bench --package redislock-client --lib -- --ignored soak
 	$(ON_SERVERS) REDISLOCK_CONTEND_SECONDS=$(SOAK_SECONDS) \
 		$(CARGO) test --profile bench --package redislock-client --test contenders
 
+# Kill, cut, step and fill real servers under 50 users, and judge what they were told (SEED, MINUTES, WORLD).
 .PHONY: faults
 faults: SERVER = default production
-faults: build ## kill, cut, step and fill real servers under 50 users, and judge what they were told (SEED, MINUTES, WORLD)
+faults: build
 	$(ON_SERVERS) SEED=$(SEED) MINUTES=$(MINUTES) WORLD=$(WORLD) \
 		$(CARGO_TEST) --test faults -- --ignored --nocapture --exact new_seeds
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks that imports go down only.
 
-In src, a layer may import only the layers that ARCHITECTURE.md lists below it. In src and in the pure crates, no files
-may import each other, directly or through others. Tests are left out.
+In src and in the core, a layer may import only the layers that ARCHITECTURE.md lists below it. There and in the
+coordinator, no files may import each other, directly or through others. Tests are left out.
 """
 
 import re
@@ -12,15 +12,16 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-CRATES = ["src", "crates/core/src", "crates/redlock/src"]
+LAYERED = ["src", "crates/core/src"]
+CRATES = [*LAYERED, "crates/redlock/src"]
 
 # A module's path within its crate, such as ("ffi", "context").
 Module = tuple[str, ...]
 
 
-def listed_layers() -> list[str]:
-    """The entries of src in ARCHITECTURE.md, from the top down."""
-    listing = (ROOT / "ARCHITECTURE.md").read_text().split("\nsrc/\n")[1].split("\n\n")[0]
+def listed_layers(crate: str) -> list[str]:
+    """The entries of a crate in ARCHITECTURE.md, from the top down."""
+    listing = (ROOT / "ARCHITECTURE.md").read_text().split(f"\n{crate}/\n")[1].split("\n\n")[0]
     return re.findall(r"^  (\w+)", listing, re.MULTILINE)
 
 
@@ -82,9 +83,9 @@ def imports_of(module: Module, modules: dict[Module, Path]) -> set[Module]:
     return imports - {module}
 
 
-def upward_imports(graph: dict[Module, set[Module]], files: dict[Module, Path]) -> Iterator[str]:
-    """A message for each import of src that goes up, and for each layer that is not listed."""
-    layers = listed_layers()
+def upward_imports(crate: str, graph: dict[Module, set[Module]], files: dict[Module, Path]) -> Iterator[str]:
+    """A message for each import that goes up, and for each layer that is not listed."""
+    layers = listed_layers(crate)
 
     for module, imports in graph.items():
         layer = module[0] if module else "lib"
@@ -104,8 +105,8 @@ def problems() -> Iterator[str]:
         files = modules_of(ROOT / crate)
         graph = {module: imports_of(module, files) for module in files}
 
-        if crate == "src":
-            yield from upward_imports(graph, files)
+        if crate in LAYERED:
+            yield from upward_imports(crate, graph, files)
 
         try:
             TopologicalSorter(graph).prepare()

@@ -2,7 +2,8 @@
 # Brings servers of servers.txt to target/servers/NAME/redis-server, and prints their names with commas between them.
 # It installs nothing, and needs no network for a server that is there.
 #
-#   servers.sh                         the first that this machine can get; it also gets the name `default`
+#   servers.sh                         the first that this machine can get, or else the one on the PATH; it also gets
+#                                      the name `default`
 #   servers.sh all|module|refusal ...  those with these words in the column `tests`
 #   servers.sh production              the newest Redis and the newest Valkey, each as NAME+production
 #   servers.sh NAME+production ...     this one, which the tests then start with the production configuration
@@ -72,6 +73,26 @@ link() { # NAME PATH
     [[ $("$folder/$1/redis-server" --version) == *" v="* ]] || die "$2 is not a server of Redis or Valkey"
 }
 
+# For a machine that can get none of the listed servers.
+use_installed() {
+    local program version
+    # Debian's redis-check-rdb is the server itself, from a package that starts no service.
+    program=$(command -v redis-server || command -v valkey-server || command -v redis-check-rdb) ||
+        die "there is no server: install Redis, Valkey or micromamba, or add SERVER=/path/to/redis-server"
+    link default "$program"
+
+    version=$("$folder/default/redis-server" --version | sed 's/.* v=\([^ ]*\) .*/\1/')
+    printf '%s\n' 6.2.2 "$version" | sort -VC ||
+        die "$program is $version, and the module needs 6.2.2: install micromamba, or add SERVER=/path/to/redis-server"
+
+    choose_program "$program"
+}
+
+choose_program() { # PATH
+    link given "$1"
+    echo given
+}
+
 # Brings the servers that WORD stands for, and prints a line for each.
 choose() { # WORD
     local name version tests source packages known=
@@ -88,7 +109,7 @@ choose() { # WORD
         echo "$name"
         [[ $1 != default ]] || { link default "$folder/$name/redis-server" && return; }
     done < <(rows)
-    [[ $1 != default ]] || die "this machine can get no server: install micromamba, or add SERVER=/path/to/redis-server"
+    [[ $1 != default ]] || use_installed
     [[ -n $known ]] || die "$1 is neither a path nor one of: $(rows | cut -d ' ' -f 1 | xargs)"
 }
 
@@ -97,7 +118,7 @@ for word in "${@:-default}"; do
     left-out) rows | while read -r name version _; do is_there "$name" "$version" || echo "$name"; done ;;
     production) choose newest | sed 's/$/+production/' ;;
     *+production) choose "${word%+production}" | sed 's/$/+production/' ;;
-    */*) link given "$word" && echo given ;;
+    */*) choose_program "$word" ;;
     *) choose "$word" ;;
     esac
 done | paste -sd ,

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, for `all`
-# other tests, for `make dist`, for `dist_test`, or to build `images`. It asks for root and for the network
-# only where something is missing. On macOS it knows the first two, and must run in the bash 3.2 of that system.
+# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, to `lint`, for
+# one language, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`. It needs root and the
+# network only where something is missing. At a terminal it asks before it installs anything outside the checkout.
+# On macOS it knows the first two purposes, and must run in the bash 3.2 of that system.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,6 +16,16 @@ PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PATH
 ACTIONLINT=1.7.12
 
 has() { command -v "$1" >/dev/null; }
+
+# Shows a command that changes the machine. Without a terminal nobody could answer, so that counts as consent.
+confirm() { # COMMAND...
+    local answer
+    echo "setup: this command installs what is missing: $*" >&2
+    [[ -t 0 ]] || return 0
+
+    read -r -p "setup: run it? [y/N] " answer || true
+    [[ $answer == [yY] || $answer == [yY][eE][sS] ]] || die "nothing was installed. Run that command yourself, and try again"
+}
 
 # Each of these prints the Debian packages that are missing for its purpose.
 for_build() {
@@ -34,24 +45,42 @@ for_test() {
     has redis-cli && has redis-benchmark || echo redis-tools
     has ps || echo procps
     has openssl || echo openssl
-    has shellcheck || echo shellcheck
-    for_python_and_node
 }
 
-for_python_and_node() {
+for_lint() {
+    has shellcheck || echo shellcheck
+    has python3 || echo python3
+}
+
+for_python() {
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
+}
+
+for_node() {
     # Debian's npm brings hundreds of packages.
     has npm || has micromamba || echo npm
 }
 
-for_packages() {
-    ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
+for_java() {
     has javac || echo default-jdk-headless
     has mvn || echo maven
 }
 
+# Debian 12's Go is too old, so `check_go` only says what to get.
+for_go() { :; }
+
+for_php() {
+    has php && php -r 'exit((int) !extension_loaded("redis"));' || echo php-cli php-redis
+}
+
+for_packages() {
+    ! has dpkg || has dpkg-shlibdeps || echo dpkg-dev
+    for_python
+    for_node
+    for_java
+}
+
 for_dist() {
-    for_python_and_node
     for_packages
     has x86_64-linux-gnu-strip || echo binutils-x86-64-linux-gnu
     has aarch64-linux-gnu-strip || echo binutils-aarch64-linux-gnu
@@ -62,8 +91,6 @@ for_platforms() {
     has qemu-aarch64 && has qemu-x86_64 || echo qemu-user
     has buildah || echo buildah
     has busybox || echo busybox
-    compgen -G '/usr/lib*/libnss_wrapper.so' >/dev/null || compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null ||
-        echo libnss-wrapper
 }
 
 for_dist_test() {
@@ -82,9 +109,14 @@ for_all() {
     has valgrind || echo valgrind
     for_packages
     for_platforms
-    has php && php -r 'exit((int) !extension_loaded("redis"));' || echo php-cli php-redis
-    [[ -f /usr/share/php/Predis/autoload.php ]] || echo php-predis
-    [[ -f /usr/share/php/Illuminate/Cache/autoload.php ]] || echo php-illuminate-cache
+    for_php
+    has ip || echo iproute2
+    has nft || echo nftables
+    has iptables || echo iptables
+}
+
+check_go() {
+    has go || die "Go is missing: clients/go/redislock/go.mod names the version"
 }
 
 check_rust() {
@@ -102,13 +134,15 @@ install() { # PACKAGE...
         has sudo || die "these packages are missing, and there is neither root nor sudo: $*"
         as_root=(sudo)
     fi
-    echo "setup: installing $*"
+
+    confirm "${as_root[@]}" apt-get install --no-install-recommends "$@"
     "${as_root[@]}" apt-get update -qq
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
 }
 
 get_linters() {
     cargo fmt --version &>/dev/null && cargo clippy --version &>/dev/null && return
+    confirm rustup component add rustfmt clippy
     rustup component add rustfmt clippy || die "rustfmt and clippy are missing: conda-forge's package 'rust' has them"
 }
 
@@ -141,7 +175,7 @@ set_up_macos() { # PURPOSE
     server)
         [[ -n $(for_server) ]] || return 0
         has brew || die "there is no server: install Homebrew, or add SERVER=/path/to/redis-server"
-        echo "setup: installing redis"
+        confirm brew install redis
         brew install redis
         ;;
     *) die "on macOS only 'make build' and 'make run' work: the tests, the tool and the packages need Linux" ;;
@@ -158,10 +192,12 @@ read -ra missing < <(for purpose; do "for_$purpose"; done | xargs)
 [[ ${#missing[@]} == 0 ]] || install "${missing[@]}"
 for purpose; do
     case $purpose in
-    test) get_linters && get_node ;;
-    dist) get_node ;;
+    lint) get_linters ;;
+    node | dist) get_node ;;
+    go) check_go ;;
     all)
-        has go || die "Go is missing: clients/go/redislock/go.mod names the version"
+        check_go
+        get_node
         get_actionlint
         ;;
     esac

@@ -4,18 +4,34 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 4 * * 1"
 
 permissions:
   contents: read
 
 jobs:
   test:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: Rust, parts: rust builds}
+          - {name: packages, parts: languages}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # The tests take some of their servers from Debian, and mount file systems.
     container:
       image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
       options: --privileged --init
+    env:
+      # The weekly run takes the newest client libraries, so that we hear of a break before users do.
+      REDISLOCK_LATEST: ${{ github.event_name == 'schedule' && 'yes' || '' }}
+      # The checkout belongs to another user than the container's.
+      GIT_CONFIG_COUNT: 1
+      GIT_CONFIG_KEY_0: safe.directory
+      GIT_CONFIG_VALUE_0: "*"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,9 +41,37 @@ jobs:
         with: {go-version: stable, cache: false}
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
-      - run: make test-all
-        env:
-          # The checkout belongs to another user than the container's.
-          GIT_CONFIG_COUNT: 1
-          GIT_CONFIG_KEY_0: safe.directory
-          GIT_CONFIG_VALUE_0: "*"
+      - run: cargo update redis
+        if: github.event_name == 'schedule'
+      - run: make test-all PARTS="${{ matrix.parts }}"
+
+  oldest-rust:
+    name: oldest supported Rust
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: scripts/setup.sh build
+      - run: cargo check --locked --workspace --all-targets --all-features
+
+  macos:
+    name: one lock on macOS
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: scripts/setup.sh build server
+      - run: make build
+      - name: Take and release a lock
+        timeout-minutes: 2
+        run: |
+          redis-server --bind 127.0.0.1 --save "" --loadmodule "$PWD/target/release/libredislock.dylib" &
+          trap 'kill $!' EXIT
+          until redis-cli PING; do sleep 1; done
+
+          test "$(redis-cli LOCK.ACQUIRE order:42 anna 60000)" -gt 0
+          test -z "$(redis-cli LOCK.ACQUIRE order:42 ben 60000)"
+          test "$(redis-cli LOCK.RELEASE order:42 anna)" = 0
