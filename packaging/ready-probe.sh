@@ -6,10 +6,13 @@
 # - a primary with that setting has a majority. It is ready in a quarantine, too, since holders must reach it;
 # - in a cluster, the state of the cluster is ok.
 #
-# A new primary is not ready before its replicas run, so a StatefulSet needs `podManagementPolicy: Parallel`, and its
-# Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/failover.md has the procedures.
+# For an independent node of Redlock, run `ready-probe.sh --redlock`. Such a node is not ready in a quarantine: it grants
+# nothing, so the next restart would leave the clients without a majority.
 #
-# Exit status: 0 if the server is ready. Otherwise 1, and it prints why.
+# A new primary is not ready before its replicas run, so a StatefulSet needs `podManagementPolicy: Parallel`, and its
+# Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/maintenance.md has the procedures.
+#
+# Exit status: 0 if the server is ready. Otherwise 1, and it prints why. 2 for a wrong argument.
 #
 #   REDISLOCK_HOST, REDISLOCK_PORT   this server (127.0.0.1, 6379)
 #   REDISLOCK_USER, REDISCLI_AUTH    the login (none). It needs INFO, and in a cluster CLUSTER INFO
@@ -40,11 +43,25 @@ has() {
     return 1
 }
 
+case $#:${1:-} in
+0:) is_redlock= ;;
+1:--redlock) is_redlock=yes ;;
+*)
+    echo "usage: ready-probe.sh [--redlock]" >&2
+    exit 2
+    ;;
+esac
+
 reply=$(here INFO everything)
 
 has role: || not_ready "the server does not answer INFO: $reply"
 has module:name=lock, || not_ready "the redislock module is not loaded"
 has loading:0 || not_ready "the server is loading its data"
+
+if [ -n "$is_redlock" ] && has lock_quarantine: && ! has "lock_quarantine:0$CR"; then
+    left=${reply#*lock_quarantine:}
+    not_ready "this node is in a quarantine for another ${left%%"$CR"*} ms"
+fi
 
 if has role:slave; then
     has master_link_status:up || not_ready "this replica does not follow its primary"
