@@ -21,6 +21,7 @@ SLOTS = 16_384
 
 @deployment()
 async def ten_thousand_waiters_need_few_connections_and_are_served_in_order(s: Stage) -> None:
+    s.needs("background")
     async with start(s.server_name, "--maxclients", "50") as server:
         await s.connect_directly(server)
         await s.rival_takes()
@@ -52,6 +53,7 @@ async def ten_thousand_waiters_need_few_connections_and_are_served_in_order(s: S
 
 @deployment()
 async def a_process_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(s: Stage) -> None:
+    s.needs("background")
     async with start(s.server_name) as server:
         s.network.server = server
         s.network.cut()

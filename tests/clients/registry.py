@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple
 
 Play = Callable[..., Awaitable[None]]
-Company = Literal["together", "alone", "deployment", "measurement"]
+Company = Literal["together", "alone", "deployment", "measurement", "shared"]
 """How a scenario shares its driver process: with others at once, with others in turn, or not at all.
 
-A measurement is a deployment that other deployments would disturb.
+A measurement is a deployment that other deployments would disturb. All drivers play a shared one on the same servers.
 """
 
 
@@ -33,6 +33,11 @@ def deployment(*variants: str) -> Callable[[Play], None]:
 def measurement() -> Callable[[Play], None]:
     """Adds a deployment that runs when the others are over."""
     return _register("deployment", (), "measurement")
+
+
+def shared_deployment() -> Callable[[Play], None]:
+    """Adds a deployment that is played once, with a list of all drivers' stages."""
+    return _register("deployment", (), "shared")
 
 
 def _register(prefix: str, variants: tuple[str, ...], company: Company) -> Callable[[Play], None]:

@@ -309,8 +309,8 @@ async def a_renewal_with_a_lower_token_is_a_loss(s: Stage, keys: str) -> None:
     lower = lock.fence - 1
     s.network.replies["RENEW"] = [str(lower) if keys == "one-key" else f"{{{lock.fence}, {lower}}}"]
 
-    for verb in ("renew", "check", "watch"):
-        await s.order(verb, lock).answers("lost")
+    await s.order("renew", lock).answers("lost")
+    await s.knows_of_loss(lock)
 
 
 @rule(4, "broken renew", "overwritten renew", "overwritten release")
@@ -539,6 +539,7 @@ async def storm(s: Stage) -> None:
 
 @rule(5)
 async def in_a_storm_no_two_hold_and_no_write_counts_twice(s: Stage) -> None:
+    s.needs("cancel", "guard", "session")
     held: dict[int, Order] = {}
     writes: list[str] = []
     checking = asyncio.Lock()
@@ -571,6 +572,7 @@ async def in_a_storm_no_two_hold_and_no_write_counts_twice(s: Stage) -> None:
 
 @rule(6)
 async def cancelling_at_any_moment_leaves_nothing(s: Stage) -> None:
+    s.needs("cancel")
     for _ in range(40):
         await s.rival_takes()
         lock = s.acquire()
@@ -594,6 +596,7 @@ async def a_wait_ends_when_its_time_is_over(s: Stage, trouble: str) -> None:
 
 @rule(6)
 async def a_server_that_hangs_keeps_no_grant_for_a_client_that_gave_up(s: Stage) -> None:
+    s.needs("background")
     s.network.silence()
     await s.acquire(wait=0).answers("error")
     s.network.resume()
@@ -680,6 +683,7 @@ async def a_release_whose_reply_is_lost_is_no_loss(s: Stage) -> None:
 
 @rule(6, "", "session")
 async def a_release_without_a_network_goes_on_in_the_background(s: Stage, *options: str) -> None:
+    s.needs("background")
     lock = await s.holding(*options)
     s.network.silence()
     await s.order("release", lock).answers("ok", "error")
@@ -690,6 +694,7 @@ async def a_release_without_a_network_goes_on_in_the_background(s: Stage, *optio
 
 @rule(6)
 async def a_request_that_arrives_after_the_release_is_released(s: Stage) -> None:
+    s.needs("background")
     caught = s.network.hold("requests", "TAKE")
     lock = s.acquire()
     (late := await caught).cut()

@@ -25,6 +25,14 @@ class MayBeLate(AssertionError):
     """A failure that a correct client can have when the machine stalls: it gave up, or it was too slow."""
 
 
+class Inconclusive(AssertionError):
+    """The servers were too slow for the promise that the scenario tests."""
+
+
+class LeftOut(Exception):
+    """The scenario needs a feature that the driver has said it lacks."""
+
+
 class Order(asyncio.Future[str]):
     """An order that was sent. Its result is the answer."""
 
@@ -56,6 +64,8 @@ class Driver:
     """The process of a driver."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self.lacks: set[str] = set()
+        """Orders and options that the client does not have, or `background` for all work between its calls."""
         self._process = process
         self._orders: dict[str, Order] = {}
         self._listening = asyncio.create_task(self._listen())
@@ -118,7 +128,7 @@ async def end_first_quarantine(primary: int, replicas: int) -> None:
     async def grants() -> bool:
         with suppress(ServerError):
             await ask(primary, "LOCK.QUARANTINE", "END")
-            return bool(await ask(primary, "LOCK.REENTER", "first", "suite", 1000))
+            return bool(await ask(primary, "LOCK.REENTER", "{a}first", "suite", 1000))
         return False
 
     await until(lambda: ask(primary, "INFO", "replication"), lambda text: text.count("state=online") == replicas)
@@ -135,6 +145,7 @@ class Stage:
         self.log: list[str] = []
         self.network = Network(server, self._note)
         self.began = time.monotonic()
+        self.failure: Exception | None = None
 
     def _note(self, text: str) -> None:
         self.log.append(f"{time.monotonic() - self.began:7.3f} {text}")
@@ -143,14 +154,29 @@ class Stage:
         self.port = await self.network.listen()
         await self.order("connect", self.port).answers("ok")
 
+    async def connect_through_proxy(self, server: int) -> None:
+        """Goes on with a new client, which has never seen another server."""
+        self.network = Network(server, self._note)
+        await self.connect()
+
     async def connect_directly(self, server: int, address: int | None = None, kind: str | None = None) -> None:
         """Lets the client talk to this server without the proxy. `address` is the port of a Sentinel."""
         self.network.server = server
         self.port = address or server
         await self.order("connect", self.port, *([kind] if kind else [])).answers("ok")
 
+    def needs(self, *features: str) -> None:
+        """Leaves the scenario out if the driver lacks one of these. Each order does that for its own words."""
+        if lacking := self.driver.lacks.intersection(features):
+            raise LeftOut(", ".join(sorted(lacking)))
+
     def order(self, *words: object) -> Order:
         text = " ".join(str(word.number if isinstance(word, Order) else word) for word in words)
+        verb, *arguments = [word.partition("=")[0] for word in text.split()]
+        self.needs(verb, *arguments)
+        if verb == "watch" or "renew" in arguments:
+            self.needs("background")
+
         order = self.driver.send(text)
         self._note(f"> {order.number} {text}")
         order.add_done_callback(lambda _: self._note(f"< {order.number} {order.result()}"))
@@ -190,8 +216,13 @@ class Stage:
 
     async def has_lost(self, lock: Order) -> None:
         """The bad end: the client says in every way that the lock is lost."""
-        for verb in ("check", "watch", "release"):
-            await self.order(verb, lock).answers("lost")
+        await self.knows_of_loss(lock)
+        await self.order("release", lock).answers("lost")
+
+    async def knows_of_loss(self, lock: Order) -> None:
+        await self.order("check", lock).answers("lost")
+        with suppress(LeftOut):
+            await self.order("watch", lock).answers("lost")
 
     async def ask(self, command: str, *words: object) -> Any:
         """Sends a command about the key."""
@@ -212,3 +243,15 @@ class Stage:
 
     async def is_free(self) -> None:
         await until(lambda: self.ask("LOCK.INFO"), lambda info: info is None)
+
+
+async def each(stages: list[Stage], step: Callable[[Stage], Awaitable[None]]) -> None:
+    """Takes a step side by side on all stages that have not failed. A failure stops only its own stage."""
+
+    async def take(stage: Stage) -> None:
+        try:
+            await step(stage)
+        except Exception as error:
+            stage.failure = error
+
+    await asyncio.gather(*(take(stage) for stage in stages if not stage.failure))

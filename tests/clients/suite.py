@@ -9,21 +9,24 @@ import subprocess
 import sys
 import time
 import traceback
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import bursts
 import deployments
 import reclaims
 import scenarios
+import silence
+import versions
 from registry import SCENARIOS
-from stage import BOUND, Driver, MayBeLate, Stage, drive
+from stage import BOUND, Driver, Inconclusive, LeftOut, MayBeLate, Stage, drive
 
 from kit.aio import start
 
 HERE = Path(__file__).resolve().parent
 # Importing these files adds their scenarios.
-SCENARIO_FILES = [module.__file__ for module in (bursts, deployments, reclaims, scenarios)]
+SCENARIO_FILES = [module.__file__ for module in (bursts, deployments, reclaims, scenarios, silence, versions)]
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
@@ -42,63 +45,137 @@ async def note_stalls() -> None:
             stalls.append(time.monotonic())
 
 
-async def play(name: str, driver: Driver, server: str, port: int, again: bool = False) -> str:
-    """Gives the report of a failure, or an empty text."""
+def describe(name: str, stage: Stage) -> str:
+    """The report of a failure: the error, its place in the scenario, and the last orders and requests."""
+    assert stage.failure
+    frames = traceback.extract_tb((stage.failure.__cause__ or stage.failure).__traceback__)
+    places = [f"{Path(it.filename).name}:{it.lineno}: {it.line}" for it in frames if it.filename in SCENARIO_FILES]
+    return "\n    ".join([f"{name}: {stage.failure!r}", *places, *stage.log[-20:]])
+
+
+def summarize(driver: str, server: str, played: dict[str, Stage]) -> list[str]:
+    """Prints what has passed and what was left out, and gives the reports of the failures."""
+    reports = []
+    passed = 0
+
+    for name, stage in played.items():
+        if isinstance(stage.failure, LeftOut):
+            print(f"{driver} on {server}: left out, since it needs {stage.failure}: {name}")
+        elif stage.failure:
+            reports.append(f"FAILED {driver} on {server}: {describe(name, stage)}")
+        else:
+            passed += 1
+
+    print(f"{driver} on {server}: {passed} of {passed + len(reports)} scenarios pass", flush=True)
+    return reports
+
+
+async def gets_second_chance(name: str, stage: Stage) -> bool:
+    """A correct client may time out in a stall, or lose a lock in a slow failover. No other failure is excused."""
+    if isinstance(stage.failure, MayBeLate | TimeoutError):
+        # A stall is noted a little later.
+        await asyncio.sleep(1)
+        is_excused = any(stall > stage.began for stall in stalls)
+    else:
+        is_excused = isinstance(stage.failure, Inconclusive)
+
+    if is_excused:
+        print(f"AGAIN, because the machine stalled: {describe(name, stage)}")
+    return is_excused
+
+
+@asynccontextmanager
+async def ready_driver(command: str, port: int) -> AsyncIterator[Driver]:
+    """Starts a driver, and learns from its first answer what it lacks."""
+    async with AsyncExitStack() as stack:
+        async with SETTING_UP:
+            driver = await stack.enter_async_context(drive(command))
+            greeting = driver.send(f"connect {port}")
+            await asyncio.wait([greeting], timeout=3 * BOUND)
+
+        assert greeting.done(), f"this driver does not answer: {command}"
+        assert driver.runs(), f"this driver has ended: {command}"
+
+        if lacking := greeting.result().partition("ok without=")[2]:
+            driver.lacks = set(lacking.split(","))
+        yield driver
+
+
+async def play(name: str, driver: Driver, server: str, port: int, again: bool = False) -> Stage:
     try:
         async with SETTING_UP:
             stage = Stage(driver, server, port)
             await stage.connect()
         await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 10 * BOUND)
-        return ""
     except Exception as error:
-        frames = list(traceback.extract_tb((error.__cause__ or error).__traceback__))
-        frames = [it for it in frames if it.filename in SCENARIO_FILES]
-        places = [f"{Path(it.filename).name}:{it.lineno}: {it.line}" for it in frames]
-        report = "\n    ".join([f"{name}: {error!r}", *places, *stage.log[-20:]])
-        if again or not isinstance(error, MayBeLate | TimeoutError):
-            return report
-    # A correct client may time out in a stall, which is noted a little later. No other failure gets a second chance.
-    await asyncio.sleep(1)
-    if not any(stall > stage.began for stall in stalls):
-        return report
-    print(f"AGAIN, because the machine stalled: {report}")
-    return await play(name, driver, server, port, again=True)
+        stage.failure = error
+
+    if not again and await gets_second_chance(name, stage):
+        return await play(name, driver, server, port, again=True)
+    return stage
 
 
-async def play_in_one_process(command: str, names: list[str], server: str, port: int) -> list[str]:
-    plays = []
-    async with AsyncExitStack() as stack:
-        async with SETTING_UP:
-            driver = await stack.enter_async_context(drive(command))
-            ready, _ = await asyncio.wait([driver.send(f"connect {port}")], timeout=3 * BOUND)
-            assert ready, f"this driver does not answer: {command}"
-            assert driver.runs(), f"this driver has ended: {command}"
+async def play_in_one_process(command: str, names: list[str], server: str, port: int) -> dict[str, Stage]:
+    plays = {}
+    async with ready_driver(command, port) as driver:
         for name in names:
-            plays.append(asyncio.create_task(play(name, driver, server, port)))
-            await asyncio.wait(plays[-1:], timeout=0.2 if SCENARIOS[name].company == "together" else None)
-        return [report for report in await asyncio.gather(*plays) if report]
+            plays[name] = asyncio.create_task(play(name, driver, server, port))
+            await asyncio.wait([plays[name]], timeout=0.2 if SCENARIOS[name].company == "together" else None)
+        return {name: await task for name, task in plays.items()}
 
 
-async def judge(driver: str, command: str, names: list[str], server: str) -> list[str]:
-    """Plays scenarios with one driver, and gives the reports of those that fail."""
+async def play_shared(name: str, drivers: dict[str, str], server: str, again: bool = False) -> dict[str, Stage]:
+    """Plays one scenario with all drivers at once, and gives the stage of each."""
+    stages = {}
 
-    async def deploy(name: str, port: int) -> list[str]:
+    async with start(server) as port, AsyncExitStack() as stack:
+        for driver, command in drivers.items():
+            stages[driver] = Stage(await stack.enter_async_context(ready_driver(command, port)), server, port)
+
+        try:
+            await asyncio.wait_for(SCENARIOS[name].play(list(stages.values())), 10 * BOUND)
+        except Exception as error:
+            for stage in stages.values():
+                stage.failure = stage.failure or error
+
+    excused = {it: drivers[it] for it in drivers if not again and await gets_second_chance(name, stages[it])}
+    if excused:
+        stages |= await play_shared(name, excused, server, again=True)
+    return stages
+
+
+def named(names: list[str], *companies: str) -> list[str]:
+    return [name for name in names if SCENARIOS[name].company in companies]
+
+
+async def play_with_driver(command: str, names: list[str], server: str) -> dict[str, Stage]:
+    """Plays all scenarios but the shared ones, and gives the stage of each."""
+
+    async def deploy(name: str, port: int) -> dict[str, Stage]:
         async with SLOTS[SCENARIOS[name].company]:
             return await play_in_one_process(command, [name], server, port)
 
-    def named(company: str) -> list[str]:
-        return [name for name in names if SCENARIOS[name].company == company]
-
     async with start(server) as port:
-        groups = [group for group in (named("together"), named("alone")) if group]
+        groups = [group for group in (named(names, "together"), named(names, "alone")) if group]
         results = await asyncio.gather(
             *(play_in_one_process(command, group, server, port) for group in groups),
-            *(deploy(name, port) for name in names if SCENARIOS[name].company in SLOTS),
+            *(deploy(name, port) for name in named(names, *SLOTS)),
         )
 
-    reports = [report for result in results for report in result]
-    print(f"{driver} on {server}: {len(names) - len(reports)} of {len(names)} scenarios pass", flush=True)
-    return [f"FAILED {driver} on {server}: {report}" for report in reports]
+    return {name: stage for result in results for name, stage in result.items()}
+
+
+async def judge(drivers: dict[str, str], names: list[str], server: str) -> list[str]:
+    """Plays scenarios with all drivers side by side, and gives the reports of those that fail."""
+    shared = {name: asyncio.create_task(play_shared(name, drivers, server)) for name in named(names, "shared")}
+
+    async def judge_driver(driver: str) -> list[str]:
+        played = await play_with_driver(drivers[driver], names, server)
+        for name, stages in shared.items():
+            played[name] = (await stages)[driver]
+        return summarize(driver, server, played)
+
+    return list(itertools.chain(*await asyncio.gather(*map(judge_driver, drivers))))
 
 
 def build(language: str) -> dict[str, str]:
@@ -124,24 +201,24 @@ async def main() -> bool:
     drivers = {"your driver": options.driver} if options.driver else {}
     for language in options.languages or ([] if drivers else LANGUAGES):
         drivers |= build(language)
-    results = []
+    reports = []
     noting = asyncio.create_task(note_stalls())
     servers = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
-    rules = [name for name in names if SCENARIOS[name].company not in SLOTS]
-    phases = [(server, rules) for server in servers]
+    phases = [(server, named(names, "together", "alone")) for server in servers]
 
-    # The deployments load the machine, so they run after the rules, and on one server.
+    # The deployments run on one server. The shared ones mostly wait, as the rules do. The others load the machine.
     if not options.rules:
-        phases += [(servers[0], [name for name in names if SCENARIOS[name].company == kind]) for kind in SLOTS]
+        phases[0] = (servers[0], named(names, "together", "alone", "shared"))
+        phases += [(servers[0], named(names, company)) for company in SLOTS]
 
     for server, chosen in phases:
         if chosen:
-            results += await asyncio.gather(*(judge(*driver, chosen, server) for driver in drivers.items()))
+            reports += await judge(drivers, chosen, server)
     noting.cancel()
     # At the end, where a reader of a long log looks first.
-    for report in itertools.chain(*results):
+    for report in reports:
         print(report)
-    return not any(results)
+    return not reports
 
 
 if __name__ == "__main__":

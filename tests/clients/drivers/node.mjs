@@ -14,21 +14,21 @@ const locks = {};
 const cancellers = {};
 const notices = {};
 
-async function openIoredis(port, sentinel, isCluster) {
+async function openIoredis(addresses, sentinel, isCluster, hasDefaults) {
   let client;
-  if (isCluster) client = new library.Cluster([{ host, port }]);
-  else if (sentinel) client = new library.default({ name: sentinel, sentinels: [{ host, port }], failoverDetector: true });
-  else client = new library.default(port, host);
+  if (isCluster) client = new library.Cluster(addresses);
+  else if (sentinel) client = new library.default({ name: sentinel, sentinels: addresses, failoverDetector: !hasDefaults });
+  else client = new library.default(addresses[0]);
 
   await client.on("error", () => {}).ping();
   return { client, close: () => client.disconnect() };
 }
 
-async function openNodeRedis(port, sentinel, isCluster) {
+async function openNodeRedis(addresses, sentinel, isCluster) {
   let client;
-  if (isCluster) client = library.createCluster({ rootNodes: [{ socket: { host, port } }] });
-  else if (sentinel) client = library.createSentinel({ name: sentinel, sentinelRootNodes: [{ host, port }] });
-  else client = library.createClient({ socket: { host, port } });
+  if (isCluster) client = library.createCluster({ rootNodes: addresses.map((socket) => ({ socket })) });
+  else if (sentinel) client = library.createSentinel({ name: sentinel, sentinelRootNodes: addresses });
+  else client = library.createClient({ socket: addresses[0] });
 
   await client.on("error", () => {}).connect();
   return { client, close: () => client.destroy() };
@@ -40,7 +40,11 @@ const named = (name, options) => options.find((option) => option.startsWith(`${n
 const verbs = {
   async connect(_, port, ...options) {
     const open = process.argv[2].startsWith("ioredis") ? openIoredis : openNodeRedis;
-    const { client, close } = await open(Number(port), named("sentinel", options), options.includes("cluster"));
+    const ports = [port, ...(named("others", options)?.split(",") ?? [])];
+    const addresses = ports.map((each) => ({ host, port: Number(each) }));
+    const sentinel = named("sentinel", options);
+
+    const { client, close } = await open(addresses, sentinel, options.includes("cluster"), options.includes("defaults"));
     programs[port] = { client, locker: new Locks(client, { logger }), closeClient: close };
   },
 
