@@ -6,6 +6,7 @@
     <version>0.4.0</version>
   </parent>
   <artifactId>redislock-client</artifactId>
+  <name>redislock client</name>
   <description>Locks in a Redis or Valkey server that loads the redislock module, on Lettuce or Jedis</description>
   <properties>
     <module.name>redislock</module.name>

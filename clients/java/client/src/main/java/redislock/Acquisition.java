@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
 import redislock.Link.Route;
@@ -42,6 +43,8 @@ final class Acquisition {
     private final long rank = STARTED.incrementAndGet();
     private final double began = Clock.now();
     private final double end;
+    private final Patience patience;
+    private final List<String> mode;
     private final CompletableFuture<Grant> result = new CompletableFuture<>();
     private final AtomicBoolean decided = new AtomicBoolean();
     private volatile Claim claim;
@@ -58,6 +61,8 @@ final class Acquisition {
         this.engine = engine;
         this.options = Objects.requireNonNull(options, "options");
         this.end = began + options.wait;
+        this.mode = options.modeWords();
+        this.patience = new Patience(engine.link, keys.get(0), options);
         this.claim = new Claim(engine, keys, Origin.newOwner(options.label), options.ttl);
     }
 
@@ -65,6 +70,7 @@ final class Acquisition {
     CompletableFuture<Grant> start() {
         engine.registerWait(result, this::abort);
         attempt();
+        patience.watch(result, options.wait, this::abort);
         return result;
     }
 
@@ -95,13 +101,20 @@ final class Acquisition {
     /** Gives up, unless the lock was granted. */
     void withdraw() {
         if (!decided.get()) {
-            abort(new LockException("", "the request was withdrawn", null));
+            finish(new LockException("", "the request was withdrawn", null), listener -> {});
         }
     }
 
     /** Fails, unless the lock was granted. */
     private void abort(LockException error) {
+        var waited = Tasks.since(began);
+        finish(error, listener -> listener.failed(claim.name(), waited, error));
+    }
+
+    private void finish(LockException error, Consumer<LockListener> event) {
         if (!decided.getAndSet(true)) {
+            engine.log.tell(options.listener, event);
+
             // The clean-up begins first: the caller may close the Locks next, and that must wait for it.
             cleanUp();
             result.completeExceptionally(error);
@@ -118,15 +131,22 @@ final class Acquisition {
             return;
         }
 
-        engine.link.at(claim.key(), this::ask).thenCompose(this::confirm).whenComplete((grant, error) -> {
-            if (error != null) {
-                failed(LockException.of(error));
-            } else if (grant == null || Clock.now() >= grant.deadline()) {
-                grantedTooLate();
-            } else if (!decided.getAndSet(true)) {
-                result.complete(grant);
-            }
-        });
+        engine.link
+                .at(claim.key(), this::askAndRecord)
+                .thenCompose(this::confirm)
+                .whenComplete((grant, error) -> {
+                    if (error != null) {
+                        failed(LockException.of(error));
+                    } else if (grant == null || Clock.now() >= grant.deadline()) {
+                        grantedTooLate();
+                    } else if (!decided.getAndSet(true)) {
+                        result.complete(grant);
+                    }
+                });
+    }
+
+    private CompletableFuture<Grant> askAndRecord(Route route) {
+        return ask(route).whenComplete((grant, thrown) -> route.node().sample.record(claim.key(), thrown));
     }
 
     /** Step 1. A program that never has to wait needs no mailbox. If there is one, this round trip can be saved. */
@@ -155,10 +175,10 @@ final class Acquisition {
     private CompletableFuture<@Nullable Grant> tryOnce(Route route) {
         Node node = route.node();
         if (options.session) {
-            return node.sessionRequests.run(() -> tryDirectly(route, waitingTtl()));
+            return node.sessionRequests.run(() -> tryDirectly(route, waitingTtl(), false));
         }
         if (node.beginDirectRequest()) {
-            return tryDirectly(route, options.ttl).whenComplete((grant, error) -> node.endDirectRequest());
+            return tryDirectly(route, options.ttl, false).whenComplete((grant, error) -> node.endDirectRequest());
         }
         return node.mailboxTries.run(() -> tryVia(route));
     }
@@ -168,13 +188,16 @@ final class Acquisition {
         Mailbox mailbox = route.node().mailbox();
         return mailbox.whenOpen()
                 .exceptionally(error -> false)
-                .thenCompose(
-                        open -> open ? requestVia(route, mailbox, options.ttl, 0) : tryDirectly(route, options.ttl));
+                .thenCompose(open ->
+                        open ? requestVia(route, mailbox, options.ttl, 0) : tryDirectly(route, options.ttl, true));
     }
 
-    private CompletableFuture<@Nullable Grant> tryDirectly(Route route, long ttl) {
-        List<String> words = claim.requestWords(ttl, options.mode);
-        return claim.request(words, Command.ANSWER_TIME, command -> route.send(Use.COMMON, command))
+    private CompletableFuture<@Nullable Grant> tryDirectly(Route route, long ttl, boolean inBurst) {
+        List<String> words = claim.requestWords(ttl, mode);
+        return claim.request(
+                        words,
+                        Command.ANSWER_TIME,
+                        command -> route.send(Use.COMMON, inBurst ? command.paced() : command))
                 .thenApply(reply -> grantIn(reply, ttl, route));
     }
 
@@ -198,7 +221,7 @@ final class Acquisition {
         Mailbox.Ticket ticket = mailbox.expect();
         stopWaiting = () -> ticket.outcome().cancel(false);
 
-        List<String> words = claim.requestWords(ttl, options.mode);
+        List<String> words = claim.requestWords(ttl, mode);
         words.addAll(ticket.via());
         if (timeout > 0) {
             words.addAll(waitWords(timeout));
@@ -231,7 +254,7 @@ final class Acquisition {
         stopWaiting = channel::close;
 
         long ttl = Math.min(options.ttl, PROVISIONAL_TTL);
-        List<String> words = claim.requestWords(ttl, options.mode);
+        List<String> words = claim.requestWords(ttl, mode);
         words.addAll(waitWords(timeout));
         return claim.request(words, timeout + Command.ANSWER_TIME, command -> route.send(channel, command))
                 .whenComplete((reply, error) -> channel.close())
@@ -244,7 +267,7 @@ final class Acquisition {
             return completedFuture(grant);
         }
 
-        return claim.confirm(options).handle((renewed, thrown) -> {
+        return claim.confirm(options, () -> !decided.get()).handle((renewed, thrown) -> {
             if (thrown != null) {
                 if (claim.mayBindLate()) {
                     changeOwner();
@@ -286,8 +309,7 @@ final class Acquisition {
 
     private void refuse(LockException refusal) {
         var waited = Tasks.since(began);
-        engine.log.tell(options.listener, listener -> listener.refused(claim.name(), waited));
-        abort(refusal);
+        finish(refusal, listener -> listener.refused(claim.name(), waited));
     }
 
     /** A wait with a limit ends as it would at its timeout. One without a limit can only end with an error. */
@@ -312,14 +334,14 @@ final class Acquisition {
     }
 
     private void retryOrAbort(LockException error) {
-        double lastAttempt = options.wait == 0 ? began + Retries.SHORT_OUTAGE : end;
-        if (!error.isTransient() || Clock.now() >= lastAttempt) {
+        double timeLeft = (options.wait == 0 ? patience.lastAttempt(error) : end) - Clock.now();
+        if (!error.isTransient() || timeLeft <= 0) {
             abort(error);
             return;
         }
 
         engine.log.trouble("wait", error, () -> "still waiting for " + claim.name() + " after an error");
-        engine.retries.add(claim.key(), rank, failures++, this::attempt);
+        engine.retries.add(claim.key(), rank, failures++, timeLeft, this::attempt);
     }
 
     private long waitingTtl() {

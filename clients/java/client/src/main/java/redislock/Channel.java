@@ -7,7 +7,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
-/** A connection of our own. It never reconnects. It closes when it is idle or silent, unless it has a lease. */
+/** A connection of our own. It never reconnects. It closes when it is idle or silent, unless a lease needs it. */
 final class Channel {
     /**
      * A reply of the server.
@@ -20,7 +20,7 @@ final class Channel {
 
     private static final int IDLE_TIME = 30_000;
 
-    /** Proxies close idle connections, and that would end the bound leases. */
+    /** Proxies and servers close idle connections, also those that leases need. */
     private static final int PING_TIME = 1000;
 
     /** How often the commands without a reply are checked. One timer for all costs less than one for each. */
@@ -30,8 +30,21 @@ final class Channel {
     private static final Set<String> WRONG_SERVER = Set.of("READONLY", "MASTERDOWN", "NOMAILBOX");
 
     /** The first connection of a process also loads the library, which takes many seconds on a busy machine. */
-    private static volatile int connectTime = 60_000;
+    private static final int FIRST_CONNECT_TIME = 60_000;
 
+    private static final int CONNECT_TIME = 2 * Command.ANSWER_TIME;
+
+    /** A handshake takes several round trips, so even a call with a short limit gives it this many milliseconds. */
+    private static final int HANDSHAKE_TIME = 1000;
+
+    /** The types of driver that have connected in this process. */
+    private static final Set<Class<?>> LOADED = ConcurrentHashMap.newKeySet();
+
+    /** Whether the module has refused GT. An upgrade ends the connection, so the next one finds that out anew. */
+    volatile boolean lacksGt;
+
+    private final Driver driver;
+    private final Pacer pacer = new Pacer();
     private final CompletableFuture<Driver.Wire> connecting = new CompletableFuture<>();
     private final Gate<Driver.Wire> connected = new Gate<>();
     private final AtomicBoolean closed = new AtomicBoolean();
@@ -45,6 +58,9 @@ final class Channel {
     private volatile boolean retired;
 
     Channel(Driver driver, String address) {
+        this.driver = driver;
+
+        int connectTime = LOADED.contains(driver.getClass()) ? CONNECT_TIME : FIRST_CONNECT_TIME;
         Tasks.within(connectTime, connecting).whenComplete((wire, error) -> {
             if (error == null) {
                 connected.open(wire);
@@ -56,7 +72,8 @@ final class Channel {
         Tasks.WORKERS.execute(() -> {
             try {
                 Driver.Wire wire = driver.connect(address, this::close);
-                connectTime = 2 * Command.ANSWER_TIME;
+                LOADED.add(driver.getClass());
+                lastReply = Clock.now();
                 connecting.complete(wire);
             } catch (Exception | LinkageError error) {
                 connecting.completeExceptionally(driver.translate(error));
@@ -64,30 +81,32 @@ final class Channel {
         });
     }
 
+    /** How long a new connection may take before it counts as silent, if an open one may take the given time. */
+    static double timeToConnect(Driver driver, double time) {
+        if (LOADED.contains(driver.getClass())) {
+            return Math.max(HANDSHAKE_TIME, time);
+        }
+
+        // A caller who has asked for less than the default does not wait a minute for the library.
+        return 2 * time < Command.ANSWER_TIME ? Command.ANSWER_TIME : FIRST_CONNECT_TIME;
+    }
+
     CompletableFuture<Reply> send(Command command) {
-        var exchange = new Exchange(command);
+        return send(command, false);
+    }
+
+    /** With {@code asking}, the server is a cluster node that imports the command's slot. */
+    CompletableFuture<Reply> send(Command command, boolean asking) {
+        var exchange = new Exchange(command, asking);
         unanswered.add(exchange);
         connected.pass().whenComplete((wire, error) -> {
             if (error == null) {
-                exchange.write(wire);
+                exchange.begin(wire);
             } else {
                 exchange.fail(LockException.of(error));
             }
         });
         return exchange.reply;
-    }
-
-    /** Sends a command to a cluster node that imports its slot. ASKING holds only for the very next command. */
-    CompletableFuture<Reply> sendAsking(Command command) {
-        return connected.pass().thenCompose(wire -> {
-            synchronized (this) {
-                wire.send(List.of("ASKING"), new CompletableFuture<>());
-                var exchange = new Exchange(command);
-                unanswered.add(exchange);
-                exchange.write(wire);
-                return exchange.reply;
-            }
-        });
     }
 
     boolean isUsable() {
@@ -116,7 +135,7 @@ final class Channel {
 
     /** Whether a command has waited for this many milliseconds, and nothing has arrived meanwhile. */
     boolean isSilentFor(double time) {
-        double since = Clock.now() - time;
+        double since = Clock.now() - (connecting.isDone() ? time : timeToConnect(driver, time));
         return lastReply < since && unanswered.stream().anyMatch(exchange -> exchange.created < since);
     }
 
@@ -133,15 +152,16 @@ final class Channel {
     }
 
     /** Keeps the connection busy for its leases, or closes it if nobody needs it. */
-    void maintain() {
+    void maintain(boolean servesLeases) {
         if (!unanswered.isEmpty()) {
             return;
         }
 
         double idle = Clock.now() - lastReply;
-        if (bound.isEmpty() && (retired || idle > IDLE_TIME)) {
+        boolean needed = !bound.isEmpty() || (servesLeases && !retired);
+        if (!needed && (retired || idle > IDLE_TIME)) {
             close();
-        } else if (!bound.isEmpty() && idle > PING_TIME) {
+        } else if (needed && idle > PING_TIME) {
             send(Command.of("PING"));
         }
     }
@@ -180,24 +200,44 @@ final class Channel {
     /** A command and its reply. */
     private final class Exchange {
         private final Command command;
+        private final boolean asking;
         private final CompletableFuture<Reply> reply = new CompletableFuture<>();
         private final double created = Clock.now();
 
-        /** The clock just before the write. */
+        /** The clock just before the write; until then, when the command began to wait for its turn. */
         private volatile double asked = Double.POSITIVE_INFINITY;
 
-        Exchange(Command command) {
+        Exchange(Command command, boolean asking) {
             this.command = command;
+            this.asking = asking;
         }
 
-        void write(Driver.Wire wire) {
+        void begin(Driver.Wire wire) {
+            Double deadline = command.deadline();
+            if (deadline == null) {
+                write(wire);
+                return;
+            }
+
+            asked = Clock.now();
+            pacer.add(deadline, () -> {
+                if (retired) {
+                    fail(connectionEnded());
+                } else {
+                    write(wire);
+                }
+                return reply.thenApply(answer -> Replies.hasToken(answer.value()));
+            });
+        }
+
+        private void write(Driver.Wire wire) {
             if (!closed.get() && !command.beginWrite()) {
                 fail(new LockException("", "the request was withdrawn", null));
                 return;
             }
 
-            // This check comes last: a command that close() has failed as unwritten must stay unwritten.
-            if (closed.get()) {
+            // This check comes last: a command that has failed as unwritten must stay unwritten.
+            if (closed.get() || reply.isDone()) {
                 fail(connectionEnded());
                 return;
             }
@@ -214,7 +254,15 @@ final class Channel {
             });
 
             asked = Clock.now();
-            wire.send(command.words, answer);
+            if (asking) {
+                // ASKING holds only for the very next command.
+                synchronized (Channel.this) {
+                    wire.send(List.of("ASKING"), new CompletableFuture<>());
+                    wire.send(command.words, answer);
+                }
+            } else {
+                wire.send(command.words, answer);
+            }
             watchForSilence();
         }
 
@@ -226,7 +274,7 @@ final class Channel {
         }
 
         void fail(LockException error) {
-            if (error.isUnanswered() || WRONG_SERVER.contains(error.code())) {
+            if (error.isUnanswered() || error.isAtMaxClients() || WRONG_SERVER.contains(error.code())) {
                 retire();
             }
             unanswered.remove(this);

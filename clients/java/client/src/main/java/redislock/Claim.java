@@ -7,9 +7,13 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
+import redislock.Link.Route;
 import redislock.Node.Use;
 
 /**
@@ -35,6 +39,7 @@ final class Claim {
     private volatile boolean mayArriveLate;
 
     private volatile boolean mayBindLate;
+    private volatile long unansweredTtl = Long.MAX_VALUE;
 
     Claim(Engine engine, List<String> keys, String owner, long ttl) {
         this.engine = engine;
@@ -128,14 +133,27 @@ final class Claim {
     }
 
     /** Gives a lease its first full ttl, and binds it to the connection if the options say so. */
-    CompletableFuture<@Nullable Grant> confirm(LockOptions options) {
-        var command = new Command(renewalWords(options.ttl, options.session), Command.ANSWER_TIME);
+    CompletableFuture<@Nullable Grant> confirm(LockOptions options, BooleanSupplier isWanted) {
+        var command = new Command(renewalWords(options.ttl, options.session), Command.ANSWER_TIME, isWanted).paced();
         Use use = options.session ? Use.SESSION : Use.COMMON;
-        return renew(engine.link, use, command, options.ttl).whenComplete((grant, thrown) -> {
-            if (options.session && thrown != null && command.mayHaveRun(LockException.of(thrown))) {
-                mayBindLate = true;
+
+        var renewal = engine.link.at(key(), route -> renew(route, route.channel(use), command, options.ttl));
+        return renewal.whenComplete((grant, thrown) -> {
+            if (thrown != null && command.mayHaveRun(LockException.of(thrown))) {
+                noteUnansweredRenewal(options.ttl);
+                mayBindLate = options.session;
             }
         });
+    }
+
+    /** Takes note of a renewal without GT that got no answer. The server may run it after any later renewal. */
+    synchronized void noteUnansweredRenewal(long ttl) {
+        unansweredTtl = Math.min(ttl, unansweredTtl);
+    }
+
+    /** How much of a renewal's ttl the holder may rely on, since an unanswered one may still shorten the lease. */
+    long sureTtl(long ttl) {
+        return Math.min(ttl, unansweredTtl);
     }
 
     /** Whether a binding got no answer. It may run late, and then end the lease with its broken connection. */
@@ -144,15 +162,29 @@ final class Claim {
     }
 
     /** Sends a renewal. Completes with the lowest token of the keys, or with null if any of them is lost. */
-    CompletableFuture<@Nullable Grant> renew(Link link, Use use, Command renewal, long leaseTime) {
+    CompletableFuture<@Nullable Grant> renew(Route route, Channel channel, Command renewal, long leaseTime) {
         longestTtl = Math.max(longestTtl, leaseTime);
 
-        return link.at(
-                key(),
-                route -> route.send(use, renewal).thenApply(reply -> {
-                    Long fence = Replies.lowest(reply.value(), keys.size(), Replies::token);
-                    return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
-                }));
+        return route.send(channel, renewal).thenApply(reply -> {
+            Long fence = Replies.lowest(reply.value(), keys.size(), Replies::token);
+            return fence == null ? null : Grant.of(fence, leaseTime, reply, route.node());
+        });
+    }
+
+    /** Makes one key shared, and tries for as long as that is wanted. Completes with the token, or null. */
+    CompletableFuture<@Nullable Long> downgrade(String key, BooleanSupplier isWanted, Consumer<LockException> onError) {
+        var command = Command.of("LOCK.DOWNGRADE", key, owner);
+        Predicate<LockException> goesOn = error -> {
+            engine.log.trouble("downgrade", error, () -> key + " is still exclusive");
+            onError.accept(error);
+            return isWanted.getAsBoolean() && engine.shutdown() == null;
+        };
+
+        CompletableFuture<Reply> answer = Retries.repeat(
+                error -> Double.POSITIVE_INFINITY,
+                goesOn,
+                () -> engine.forHolder(link -> link.send(key, Use.COMMON, command)));
+        return answer.thenApply(reply -> Replies.lowest(reply.value(), 1, Replies::token));
     }
 
     /** Leaves neither a position in the queue nor a grant behind. It does not wait for the server. */
@@ -174,13 +206,13 @@ final class Claim {
     }
 
     /** Releases a lease. False if the server says that it was not held; a release that was sent twice can't tell. */
-    CompletableFuture<Boolean> release() {
+    CompletableFuture<Boolean> release(Consumer<LockException> onError) {
         List<String> words = words("LOCK.RELEASE", "LOCK.MRELEASE");
         if (keys.size() == 1) {
             words.add("ALL");
         }
 
-        CompletableFuture<Boolean> release = engine.runRelease(() -> deliver(words));
+        CompletableFuture<Boolean> release = engine.runRelease(() -> deliver(words, onError));
         if (mayArriveLate) {
             release.thenRun(() -> withdrawLater(1000));
         }
@@ -218,12 +250,21 @@ final class Claim {
         }
     }
 
-    /** Sends a release until the server has answered it. After a shutdown it gives up sooner. */
     private CompletableFuture<Boolean> deliver(List<String> words) {
+        return deliver(words, error -> {});
+    }
+
+    /** Sends a release until the server has answered it. After a shutdown it gives up sooner. */
+    private CompletableFuture<Boolean> deliver(List<String> words, Consumer<LockException> onError) {
         var mayHaveRun = new AtomicBoolean();
+        Predicate<LockException> goesOn = error -> {
+            onError.accept(error);
+            return true;
+        };
+
         return engine.forHolder(link -> {
-            double time = link.temporary ? Retries.SHORT_OUTAGE : longestTtl;
-            return Retries.repeat(time, error -> true, () -> sendRelease(link, words, mayHaveRun));
+            double end = Clock.now() + (link.temporary ? Retries.SHORT_OUTAGE : longestTtl);
+            return Retries.repeat(error -> end, goesOn, () -> sendRelease(link, words, mayHaveRun));
         });
     }
 

@@ -32,6 +32,10 @@ final class ClusterTopology implements Topology {
 
     private final Driver driver;
     private final Supplier<Collection<String>> seeds;
+
+    /** Runs when no known node gives the map. It may find new seeds, and must not block. */
+    private final Runnable rediscover;
+
     private final ToIntFunction<String> slotOf;
     private final Consumer<String> replaced;
     private final AtomicReferenceArray<@Nullable String> primaries = new AtomicReferenceArray<>(SLOTS);
@@ -46,10 +50,12 @@ final class ClusterTopology implements Topology {
     ClusterTopology(
             Driver driver,
             Supplier<Collection<String>> seeds,
+            Runnable rediscover,
             ToIntFunction<String> slotOf,
             Consumer<String> replaced) {
         this.driver = driver;
         this.seeds = seeds;
+        this.rediscover = rediscover;
         this.slotOf = slotOf;
         this.replaced = replaced;
     }
@@ -105,7 +111,7 @@ final class ClusterTopology implements Topology {
             nodes.add(suspect);
         }
 
-        survey = new Survey(nodes);
+        survey = new Survey(nodes, suspect);
         Tasks.WORKERS.execute(survey::askNext);
         return survey;
     }
@@ -142,6 +148,15 @@ final class ClusterTopology implements Topology {
         former.forEach(replaced);
     }
 
+    /** Without a map, only a redirection by the guide can tell where the slots of a failed node are now. */
+    private synchronized void forgetSlotsOf(String address) {
+        for (int slot = 0; slot < SLOTS; slot++) {
+            if (address.equals(primaries.get(slot))) {
+                primaries.set(slot, null);
+            }
+        }
+    }
+
     private static String address(String source, List<?> member) {
         String host = member.get(0) instanceof String name ? name : "";
         return resolve(source, host + ":" + member.get(1));
@@ -155,13 +170,15 @@ final class ClusterTopology implements Topology {
     /** Asks one node after the other for the slot map, until one answers. */
     private final class Survey {
         private final List<String> nodes;
+        private final String suspect;
         private final double began = Clock.now();
         private final Gate<String> answered = new Gate<>();
         private final AtomicBoolean over = new AtomicBoolean();
         private final AtomicInteger asked = new AtomicInteger();
         private final AtomicInteger failed = new AtomicInteger();
 
-        Survey(List<String> nodes) {
+        Survey(List<String> nodes, String suspect) {
+            this.suspect = suspect;
             this.nodes = nodes;
         }
 
@@ -170,7 +187,11 @@ final class ClusterTopology implements Topology {
                 answered.fail(LockException.clientClosed());
             }
             int index = asked.getAndIncrement();
-            if (over.get() || index >= nodes.size()) {
+            if (over.get()) {
+                return;
+            }
+            if (index >= nodes.size()) {
+                rediscover.run();
                 return;
             }
 
@@ -192,7 +213,10 @@ final class ClusterTopology implements Topology {
                 return;
             }
 
-            if (!ranges.isEmpty()) {
+            if (ranges.isEmpty()) {
+                forgetSlotsOf(suspect);
+                rediscover.run();
+            } else {
                 learn(node, ranges);
             }
             guide = node;
@@ -207,6 +231,7 @@ final class ClusterTopology implements Topology {
                 askNext();
             } else {
                 over.set(true);
+                rediscover.run();
                 answered.fail(error);
             }
         }

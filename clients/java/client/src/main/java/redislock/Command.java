@@ -2,6 +2,7 @@ package redislock;
 
 import java.util.List;
 import java.util.function.BooleanSupplier;
+import org.jspecify.annotations.Nullable;
 
 /** A command on its way to a server. */
 final class Command {
@@ -16,6 +17,7 @@ final class Command {
 
     private final BooleanSupplier isWanted;
     private volatile boolean written;
+    private @Nullable Double deadline;
 
     /** Calls {@code isWanted} just before the command is written to a socket. False prevents the write. */
     Command(List<String> words, double patience, BooleanSupplier isWanted) {
@@ -30,6 +32,23 @@ final class Command {
 
     static Command of(String... words) {
         return new Command(List.of(words), ANSWER_TIME);
+    }
+
+    /** Marks a command that may wait for the replicas, and that comes too late after this time of the clock. */
+    Command paced(double latest) {
+        deadline = latest;
+        return this;
+    }
+
+    /** The same for a command on which no holder depends. */
+    Command paced() {
+        return paced(Double.POSITIVE_INFINITY);
+    }
+
+    /** The deadline for the {@link Pacer}; null if the command is written at once. */
+    @Nullable
+    Double deadline() {
+        return deadline;
     }
 
     /** Returns false if the command must not be written. */

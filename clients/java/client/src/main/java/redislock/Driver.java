@@ -7,6 +7,9 @@ import org.jspecify.annotations.Nullable;
 
 /** What this package needs of Lettuce or Jedis. */
 interface Driver {
+    /** The end of the error for a client that can't connect, as a mock can't. */
+    String FOR_TESTS = ". For tests without a server, use redislock.testing.InMemoryLocks";
+
     /** One socket. It never connects again, and sends nothing twice. No method blocks. */
     interface Wire {
         /** The reply is null, a String, a number, or a List of these. A map is a flat list. */
@@ -29,6 +32,16 @@ interface Driver {
      * @param ended runs when the socket ends
      */
     Wire connect(String address, Runnable ended) throws Exception;
+
+    /** The timeout that the program has set for its client's commands, in milliseconds. */
+    default double timeout() {
+        return Double.POSITIVE_INFINITY;
+    }
+
+    /** False if the program has set its client to fail at once while it has no connection. */
+    default boolean waitsForConnection() {
+        return true;
+    }
 
     /** Whether the program has closed its client. */
     boolean isClosed();

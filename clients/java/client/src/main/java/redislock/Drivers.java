@@ -35,6 +35,9 @@ final class Drivers implements Supplier<Driver> {
 
     private static Driver driverFor(Object client) {
         Objects.requireNonNull(client, "client");
+        if (client instanceof BackendDriver driver) {
+            return driver;
+        }
         if (client instanceof List<?> members) {
             return new GroupDriver(members.stream().map(Drivers::driverFor).toList());
         }
@@ -52,6 +55,6 @@ final class Drivers implements Supplier<Driver> {
         throw new IllegalArgumentException("Locks can't open connections with a "
                 + client.getClass().getName()
                 + ": pass the RedisClient or RedisClusterClient of Lettuce or Jedis, or a JedisPool."
-                + " For a connection factory of Spring, use redislock-spring");
+                + " For a connection factory of Spring, use redislock-spring" + Driver.FOR_TESTS);
     }
 }

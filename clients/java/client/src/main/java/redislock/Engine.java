@@ -16,6 +16,9 @@ final class Engine implements Link.Observer {
     final Retries retries = new Retries();
     final Link link;
 
+    /** The leases that are neither lost nor closed. */
+    final Set<Lease> leases = ConcurrentHashMap.newKeySet();
+
     private final Set<Consumer<LockException>> waits = ConcurrentHashMap.newKeySet();
     private final Set<Consumer<String>> failoverWatchers = ConcurrentHashMap.newKeySet();
     private final Set<CompletableFuture<?>> releases = ConcurrentHashMap.newKeySet();
@@ -102,6 +105,11 @@ final class Engine implements Link.Observer {
     @Override
     public boolean awaitsFailovers() {
         return !failoverWatchers.isEmpty();
+    }
+
+    @Override
+    public boolean hasLeases() {
+        return !leases.isEmpty() && shutdown() == null;
     }
 
     @Override

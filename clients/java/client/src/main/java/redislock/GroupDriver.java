@@ -35,6 +35,16 @@ final class GroupDriver implements Driver {
     }
 
     @Override
+    public double timeout() {
+        return first.timeout();
+    }
+
+    @Override
+    public boolean waitsForConnection() {
+        return first.waitsForConnection();
+    }
+
+    @Override
     public boolean isClosed() {
         return first.isClosed();
     }

@@ -1,15 +1,17 @@
 package redislock;
 
 import java.util.ArrayList;
-import java.util.Collections;
-import java.util.LinkedHashMap;
-import java.util.LinkedHashSet;
+import java.util.Comparator;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.NavigableMap;
 import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /** Which thread holds which lock, and how often. The server knows one hold, so no lost reply can spoil the count. */
@@ -26,13 +28,17 @@ final class Holds {
 
         private final Thread thread = Thread.currentThread();
 
+        /** The same for all keys of a lease, and higher for a newer lease. */
+        private final long number;
+
         /** The holds of all keys of the lease. It is released when none of them counts a hold. */
         private final List<Hold> group;
 
         /** The lost hold that the thread had when it locked again. */
         private @Nullable Hold outer;
 
-        private Hold(String key, Lease lease, boolean exclusive, List<Hold> group) {
+        private Hold(String key, Lease lease, boolean exclusive, List<Hold> group, long number) {
+            this.number = number;
             this.key = key;
             this.lease = lease;
             this.exclusive = exclusive;
@@ -40,8 +46,16 @@ final class Holds {
         }
     }
 
-    /** The holds of each thread, in the order in which it took them. */
-    private final Map<Thread, Map<String, Hold>> threads = new ConcurrentHashMap<>();
+    /** The holds of one thread. Other threads read them, and remove lost ones. */
+    private static final class OfThread {
+        private final Map<String, Hold> byKey = new ConcurrentHashMap<>(4);
+
+        /** The leases that may still be held, by the numbers of their holds, the newest first. */
+        private final NavigableMap<Long, Lease> byAge = new ConcurrentSkipListMap<>(Comparator.reverseOrder());
+    }
+
+    private final Map<Thread, OfThread> threads = new ConcurrentHashMap<>();
+    private final AtomicLong added = new AtomicLong();
 
     /** Lost holds stay, so that unlock can say why. Many programs never unlock them, so only the newest stay. */
     private final Queue<Hold> lost = new ArrayBlockingQueue<>(1000);
@@ -49,14 +63,16 @@ final class Holds {
     /** The current thread's hold, which may be lost. */
     @Nullable
     Hold get(String key) {
-        return threads.getOrDefault(Thread.currentThread(), Map.of()).get(key);
+        OfThread own = threads.get(Thread.currentThread());
+        return own == null ? null : own.byKey.get(key);
     }
 
     /** Gives the current thread a hold for each key of the lease, with a count of zero. */
     List<Hold> add(Lease lease, boolean exclusive) {
+        long number = added.incrementAndGet();
         var group = new ArrayList<Hold>();
         for (String key : lease.claim.keys) {
-            var hold = new Hold(key, lease, exclusive, group);
+            var hold = new Hold(key, lease, exclusive, group, number);
             group.add(hold);
 
             hold.outer = get(key);
@@ -87,26 +103,28 @@ final class Holds {
 
     /** The leases that the current thread can't release while it waits: the newest, as many as the server takes. */
     List<Lease> leasesOfThread() {
-        Map<String, Hold> own = threads.get(Thread.currentThread());
+        OfThread own = threads.get(Thread.currentThread());
         if (own == null) {
             return List.of();
         }
 
-        var oldestFirst = new ArrayList<>(own.values());
-        var leases = new LinkedHashSet<Lease>();
-        for (int i = oldestFirst.size() - 1; i >= 0 && leases.size() < LockOptions.MAX_HOLDING; i--) {
-            Lease lease = oldestFirst.get(i).lease;
+        var leases = new ArrayList<Lease>();
+        Iterator<Lease> newestFirst = own.byAge.values().iterator();
+        while (newestFirst.hasNext() && leases.size() < LockOptions.MAX_HOLDING) {
+            Lease lease = newestFirst.next();
             if (lease.isHeld()) {
                 leases.add(lease);
+            } else {
+                newestFirst.remove();
             }
         }
-        return List.copyOf(leases);
+        return leases;
     }
 
     /** The leases of all threads for a key. */
     List<Lease> leasesOfKey(String key) {
         return threads.values().stream()
-                .map(own -> own.get(key))
+                .map(own -> own.byKey.get(key))
                 .filter(Objects::nonNull)
                 .map(hold -> hold.lease)
                 .toList();
@@ -114,9 +132,12 @@ final class Holds {
 
     private void put(Hold hold) {
         threads.compute(hold.thread, (thread, known) -> {
-            Map<String, Hold> own = known != null ? known : Collections.synchronizedMap(new LinkedHashMap<>(4));
-            own.remove(hold.key);
-            own.put(hold.key, hold);
+            OfThread own = known != null ? known : new OfThread();
+            Hold replaced = own.byKey.put(hold.key, hold);
+            if (replaced != null) {
+                own.byAge.remove(replaced.number);
+            }
+            own.byAge.put(hold.number, hold.lease);
             return own;
         });
 
@@ -132,8 +153,9 @@ final class Holds {
 
     private void remove(Hold hold) {
         threads.computeIfPresent(hold.thread, (thread, own) -> {
-            own.remove(hold.key, hold);
-            return own.isEmpty() ? null : own;
+            own.byKey.remove(hold.key, hold);
+            own.byAge.remove(hold.number);
+            return own.byKey.isEmpty() ? null : own;
         });
     }
 }

@@ -8,10 +8,14 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import redis.clients.jedis.Connection;
+import redis.clients.jedis.ConnectionFactory;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
+import redis.clients.jedis.JedisClientConfig;
+import redis.clients.jedis.Protocol;
 import redis.clients.jedis.exceptions.JedisDataException;
 import redis.clients.jedis.exceptions.JedisException;
 import redis.clients.jedis.providers.ClusterConnectionProvider;
@@ -34,6 +38,8 @@ final class JedisDriver implements Driver {
     private final @Nullable Supplier<?> currentPool;
 
     private final AtomicBoolean askingForNodes = new AtomicBoolean();
+    private final AtomicBoolean rediscovering = new AtomicBoolean();
+    private final double timeout;
 
     /** The pools of a cluster. Jedis forgets them when it is closed, but holders still need their factories. */
     private volatile Map<String, ? extends Pool<?>> knownPools = Map.of();
@@ -48,8 +54,9 @@ final class JedisDriver implements Driver {
         JedisWire.checkLibrary();
 
         source = client instanceof Pool<?> ? client : Reflection.read(client, "provider", Object.class);
-        if (source == null) {
-            throw new IllegalArgumentException(client.getClass().getName() + " has no pool: pass Jedis's RedisClient");
+        if (source == null || (source instanceof Pool<?> pool && pool.getFactory() == null)) {
+            throw new IllegalArgumentException(
+                    client.getClass().getName() + " has no pool: pass Jedis's RedisClient" + FOR_TESTS);
         }
 
         if (source instanceof Pool<?>) {
@@ -60,13 +67,37 @@ final class JedisDriver implements Driver {
         } else {
             currentPool = Reflection.reader(source, "pool", Pool.class);
         }
+
+        Stream<?> pools = currentPool != null ? Stream.of(currentPool.get()) : knownPools.values().stream();
+        timeout = pools.findAny().map(pool -> timeoutOf((Pool<?>) pool)).orElse(Double.POSITIVE_INFINITY);
+    }
+
+    /** Jedis's default says nothing about the program, and a factory of the program's own shows no settings. */
+    private static double timeoutOf(Pool<?> pool) {
+        Object factory = pool.getFactory();
+        if (!(factory instanceof ConnectionFactory) && factory.getClass().getPackage() != Jedis.class.getPackage()) {
+            return Double.POSITIVE_INFINITY;
+        }
+
+        int millis = Reflection.read(factory, "clientConfig", JedisClientConfig.class)
+                .getSocketTimeoutMillis();
+        return millis > 0 && millis != Protocol.DEFAULT_TIMEOUT ? millis : Double.POSITIVE_INFINITY;
+    }
+
+    @Override
+    public double timeout() {
+        return timeout;
     }
 
     @Override
     public Topology topology(Consumer<String> replaced) {
         if (currentPool == null) {
             return new ClusterTopology(
-                    this, this::clusterNodes, key -> JedisClusterCRC16.getSlot(key.getBytes(UTF_8)), replaced);
+                    this,
+                    this::clusterNodes,
+                    this::rediscover,
+                    key -> JedisClusterCRC16.getSlot(key.getBytes(UTF_8)),
+                    replaced);
         }
 
         if (Reflection.hasMethod(source.getClass(), "getCurrentHostMaster")) {
@@ -115,6 +146,22 @@ final class JedisDriver implements Driver {
     private Collection<String> clusterNodes() {
         readClusterPoolsSoon();
         return knownPools.keySet();
+    }
+
+    /** Only Jedis has the configured addresses, and a client that the locks alone use would never return to them. */
+    private void rediscover() {
+        if (!rediscovering.compareAndSet(false, true)) {
+            return;
+        }
+
+        Runnable renewal = () -> {
+            readClusterPools();
+            if (!clusterClosed) {
+                ((ClusterConnectionProvider) source).renewSlotCache();
+                readClusterPools();
+            }
+        };
+        CompletableFuture.runAsync(renewal, Tasks.WORKERS).whenComplete((done, error) -> rediscovering.set(false));
     }
 
     /** Reading blocks while Jedis waits for a node, so a worker does it. */

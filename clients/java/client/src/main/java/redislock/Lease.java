@@ -17,7 +17,7 @@ import org.jspecify.annotations.Nullable;
 import redislock.Node.Use;
 
 /** A lock that is held. It belongs to no thread: any thread may use it and close it. */
-public final class Lease implements AutoCloseable {
+public class Lease implements AutoCloseable {
     static final String NOT_HELD = "the server says that this owner does not hold it";
 
     /** However short the ttl is, a connection is not given up after less silence than this, in milliseconds. */
@@ -29,6 +29,7 @@ public final class Lease implements AutoCloseable {
     final Term term;
     final Claim claim;
     final double granted = Clock.now();
+    final int permits;
 
     private final Engine engine;
     private final long fence;
@@ -46,14 +47,24 @@ public final class Lease implements AutoCloseable {
     private volatile String server;
     private volatile Future<?> timer = completedFuture(null);
 
-    /** The shortest ttl of the renewals without an answer. The server may run one of them after any later renewal. */
-    private volatile long unansweredTtl = Long.MAX_VALUE;
-
-    /** If that keeps the holder from relying on a longer ttl, the lease is renewed in steps until this time. */
+    /** If an unanswered renewal may still cut a longer one, the lease is renewed in steps until this time. */
     private volatile double bridgeUntil;
 
     /** Whether a failover has happened, and the new primary has not yet said if it has this lease. */
     private volatile boolean inDoubt;
+
+    /** Makes a stub for a test. It holds nothing, so the subclass must override each method that the test calls. */
+    protected Lease() {
+        engine = null;
+        claim = null;
+        term = null;
+        listener = null;
+        session = null;
+        onDisconnect = null;
+        fence = 0;
+        permits = 1;
+        mayReclaim = false;
+    }
 
     Lease(Engine engine, Claim claim, LockOptions options, Grant grant, boolean takenOver) {
         this.engine = engine;
@@ -61,6 +72,7 @@ public final class Lease implements AutoCloseable {
         this.options = options.holding(List.of());
         this.listener = options.listener;
         this.fence = grant.fence();
+        this.permits = Math.max(1, options.permits);
         this.server = grant.server();
         this.term = new Term(claim.name(), grant.deadline(), grant.began() + options.maxHold);
         this.session = options.session ? grant.channel() : null;
@@ -73,6 +85,7 @@ public final class Lease implements AutoCloseable {
         if (options.renew) {
             engine.watchFailovers(onFailover);
         }
+        engine.leases.add(this);
         term.onLost(this::afterLoss);
         renewAt(grant.began() + options.ttl / 3.0);
     }
@@ -141,7 +154,7 @@ public final class Lease implements AutoCloseable {
     }
 
     /**
-     * Lets the lease run for its ttl from now. Transient errors are repeated for 5 s.
+     * Lets the lease run for its ttl from now. Transient errors are repeated for {@link LockOptions#retryFor}.
      *
      * @throws LockLostException if the lease is lost
      * @throws LockException if the renewal fails; the lease then runs to its old deadline
@@ -159,14 +172,38 @@ public final class Lease implements AutoCloseable {
      * @throws LockException if the renewal fails
      */
     public void renew(Duration ttl) {
-        LockOptions wanted = options.ttl(ttl);
+        renewByHand(options.ttl(ttl), options);
+    }
+
+    /**
+     * The same as {@link #renew(Duration)}, with another {@link LockOptions#retryFor} for this call.
+     *
+     * @param ttl the new ttl
+     * @param retryFor how long to wait for a server that fails; the end of the lease also ends the call
+     * @throws LockLostException if the lease is lost
+     * @throws LockException if the renewal fails
+     */
+    public void renew(Duration ttl, Duration retryFor) {
+        renewByHand(options.ttl(ttl), options.retryFor(retryFor));
+    }
+
+    private void renewByHand(LockOptions wanted, LockOptions ofCall) {
         check();
-        renewNow(wanted);
+        renewNow(wanted, patience(ofCall));
         check();
     }
 
-    private void renewNow(LockOptions wanted) {
-        Tasks.join(Retries.briefly(() -> inOrder(() -> sendRenewal(wanted, wanted.ttl, Command.ANSWER_TIME))));
+    private Patience patience(LockOptions ofCall) {
+        return new Patience(engine.link, claim.key(), ofCall);
+    }
+
+    private void renewNow(LockOptions wanted, Patience patience) {
+        // A call that has failed must not switch renewals on afterwards.
+        Supplier<LockOptions> next = () -> patience.isOver() ? options : wanted;
+        Supplier<CompletableFuture<Void>> attempt =
+                () -> patience.isOver() ? completedFuture(null) : send(renewal(wanted.ttl), next);
+
+        patience.repeat(error -> true, () -> inOrder(attempt));
     }
 
     /** A nested hold gets at least what it asks for. */
@@ -176,7 +213,7 @@ public final class Lease implements AutoCloseable {
         }
 
         if (nested.ttl > term.left()) {
-            renewNow(nested);
+            renewNow(nested, patience(nested));
         } else if (nested.renew) {
             Tasks.join(inOrder(() -> renewNearTheEnd(nested)));
         }
@@ -204,16 +241,21 @@ public final class Lease implements AutoCloseable {
         return done;
     }
 
-    private CompletableFuture<Void> sendRenewal(LockOptions wanted, long ttl, double patience) {
-        term.shortenTo(Clock.deadline(Clock.now(), ttl));
+    private Renewal renewal(long ttl) {
+        return new Renewal(claim, term, ttl, session == null ? Use.COMMON : Use.SESSION, mayReclaim ? fence : null);
+    }
+
+    /** Sends a renewal. If it succeeds, the lease goes on with the options that {@code next} gives. */
+    private CompletableFuture<Void> send(Renewal renewal, Supplier<LockOptions> next) {
+        long ttl = renewal.ttl();
         term.watch();
         if (!isHeld()) {
             return completedFuture(null);
         }
 
-        return engine.forHolder(link -> renewOrReclaim(link, ttl, patience)).handle((grant, thrown) -> {
+        return engine.forHolder(renewal::send).handle((grant, thrown) -> {
             LockException error = thrown == null ? null : LockException.of(thrown);
-            long sureTtl = Math.min(ttl, unansweredTtl);
+            long sureTtl = claim.sureTtl(ttl);
             if (!isHeld()) {
                 return null;
             }
@@ -232,7 +274,7 @@ public final class Lease implements AutoCloseable {
             } else if (grant.fence() < fence) {
                 loseInServer("the server has only an earlier grant of this owner");
             } else {
-                options = wanted;
+                options = next.get();
                 server = grant.server();
                 inDoubt = false;
                 bridgeUntil = sureTtl < ttl ? grant.began() + ttl : 0;
@@ -243,40 +285,31 @@ public final class Lease implements AutoCloseable {
         });
     }
 
-    /** A server in quarantine refuses a plain renewal, but takes the holder's word that its lease has not ended. */
-    private CompletableFuture<@Nullable Grant> renewOrReclaim(Link link, long ttl, double patience) {
-        List<String> words = claim.renewalWords(ttl, false);
-        return send(link, new Command(words, patience), ttl).exceptionallyCompose(thrown -> {
-            var refusal = LockException.of(thrown);
-            if (!mayReclaim || !refusal.code().equals(LockException.QUARANTINE)) {
-                throw refusal;
+    /** Makes one key shared. Like a release, that goes on in the background after transient errors. */
+    void downgrade(String key) {
+        CompletableFuture<Void> wait = patience(options)
+                .follow(onError -> claim.downgrade(key, this::isHeld, onError).thenAccept(token -> {
+                    if (token == null || token < fence) {
+                        loseInServer(NOT_HELD);
+                    }
+                }));
+
+        try {
+            Tasks.join(wait);
+        } catch (LockException error) {
+            if (error.meansLost()) {
+                loseInServer(NOT_HELD);
+            } else if (!error.isTransient()) {
+                throw error;
             }
-
-            var reclaim = new ArrayList<>(words);
-            reclaim.addAll(List.of("RECLAIM", Long.toString(fence)));
-
-            // The lease stops being held before its release is sent, so no reclaim follows a release.
-            return send(link, new Command(reclaim, patience, this::isHeld), ttl).exceptionally(failure -> {
-                var error = LockException.of(failure);
-                throw error.getMessage().startsWith("ERR unknown option") ? refusal : error;
-            });
-        });
-    }
-
-    private CompletableFuture<@Nullable Grant> send(Link link, Command renewal, long ttl) {
-        Use use = session == null ? Use.COMMON : Use.SESSION;
-        return claim.renew(link, use, renewal, ttl).whenComplete((grant, thrown) -> {
-            if (thrown != null && renewal.mayHaveRun(LockException.of(thrown))) {
-                unansweredTtl = Math.min(ttl, unansweredTtl);
-            }
-        });
+        }
     }
 
     /** The server has said that a key is lost. The holder is told first, and then the other keys are released. */
     void loseInServer(String why) {
         term.lose(why);
         if (claim.keys.size() > 1 && !closed.get()) {
-            claim.release();
+            claim.release(error -> {});
         }
     }
 
@@ -307,8 +340,8 @@ public final class Lease implements AutoCloseable {
                 return completedFuture(null);
             }
 
-            double patience = Math.min(Command.ANSWER_TIME, Math.min(ttl, unansweredTtl) / 5.0);
-            return sendRenewal(options, ttl, Math.max(LEAST_PATIENCE, patience));
+            double patience = Math.min(Command.ANSWER_TIME, claim.sureTtl(ttl) / 5.0);
+            return send(renewal(ttl).inBackground(Math.max(LEAST_PATIENCE, patience)), () -> options);
         });
     }
 
@@ -321,6 +354,7 @@ public final class Lease implements AutoCloseable {
     }
 
     private void afterLoss() {
+        engine.leases.remove(this);
         engine.unwatchFailovers(onFailover);
         if (session != null) {
             // The holder may still be at work, so the connection stays for as long as the lease may run.
@@ -364,8 +398,7 @@ public final class Lease implements AutoCloseable {
         check();
 
         try {
-            var guard = new Command(words, Command.ANSWER_TIME);
-            return engine.link.call(claim.key(), Use.SESSION, guard, error -> !guard.wasWritten());
+            return engine.link.call(options, Use.SESSION, words, (guard, error) -> !guard.wasWritten());
         } catch (LockException error) {
             if (error.code().equals("NOTHELD")) {
                 loseInServer(NOT_HELD);
@@ -395,16 +428,15 @@ public final class Lease implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, also in a thread that is interrupted. It waits for 5 s at most; then the release goes on in
-     * the background. A second call does nothing.
+     * Releases the lock, also in a thread that is interrupted. It waits for {@link LockOptions#retryFor} at most;
+     * then the release goes on in the background. A second call does nothing.
      *
      * @throws LockLostException if the lock was lost
      */
     @Override
     public void close() {
         if (stop()) {
-            Duration held = Tasks.since(granted);
-            Tasks.join(afterRelease(Tasks.await(Command.ANSWER_TIME, claim.release()), held));
+            Tasks.join(release());
         }
     }
 
@@ -414,16 +446,13 @@ public final class Lease implements AutoCloseable {
      * @return a future that completes on a background thread, where callbacks may block
      */
     public CompletableFuture<Void> closeAsync() {
-        CompletableFuture<Void> release = completedFuture(null);
-        if (stop()) {
-            Duration held = Tasks.since(granted);
-            release = afterRelease(Tasks.within(Command.ANSWER_TIME, claim.release()), held);
-        }
+        CompletableFuture<Void> release = stop() ? release() : completedFuture(null);
         return release.whenCompleteAsync((done, error) -> {}, Tasks.CALLBACKS);
     }
 
-    private CompletableFuture<Void> afterRelease(CompletableFuture<Boolean> release, Duration held) {
-        return release.handle((wasHeld, thrown) -> {
+    private CompletableFuture<Void> release() {
+        Duration held = Tasks.since(granted);
+        return patience(options).follow(claim::release).handle((wasHeld, thrown) -> {
             if (session != null) {
                 session.unbind(onDisconnect);
             }
@@ -453,6 +482,7 @@ public final class Lease implements AutoCloseable {
         }
 
         term.end();
+        engine.leases.remove(this);
         timer.cancel(false);
         engine.unwatchFailovers(onFailover);
         return true;

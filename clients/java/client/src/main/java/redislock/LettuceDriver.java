@@ -3,11 +3,13 @@ package redislock;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.lettuce.core.AbstractRedisClient;
+import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisCommandExecutionException;
 import io.lettuce.core.RedisConnectionStateListener;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisURI;
+import io.lettuce.core.TimeoutOptions;
 import io.lettuce.core.api.StatefulConnection;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.SlotHash;
@@ -42,6 +44,10 @@ final class LettuceDriver implements Driver {
 
         // Lettuce has no getters for these.
         shutDown = Reflection.read(client, "shutdown", AtomicBoolean.class);
+        if (shutDown == null) {
+            throw new IllegalArgumentException("this client is a mock or a proxy" + FOR_TESTS);
+        }
+
         if (client instanceof RedisClusterClient) {
             Iterable<?> seeds = Reflection.read(client, "initialUris", Iterable.class);
             seeds.forEach(uri -> uris.add((RedisURI) uri));
@@ -70,7 +76,8 @@ final class LettuceDriver implements Driver {
     public Topology topology(Consumer<String> replaced) {
         if (client instanceof RedisClusterClient) {
             List<String> seeds = uris.stream().map(LettuceDriver::address).toList();
-            return new ClusterTopology(this, () -> seeds, key -> SlotHash.getSlot(key.getBytes(UTF_8)), replaced);
+            return new ClusterTopology(
+                    this, () -> seeds, () -> {}, key -> SlotHash.getSlot(key.getBytes(UTF_8)), replaced);
         }
         if (sentinels.isEmpty()) {
             return Topology.SINGLE;
@@ -140,6 +147,28 @@ final class LettuceDriver implements Driver {
             standIn.shutDown();
             throw error;
         }
+    }
+
+    @Override
+    public double timeout() {
+        long shortest = uris.get(0).getTimeout().toMillis();
+
+        TimeoutOptions timeouts = client.getOptions().getTimeoutOptions();
+        if (timeouts.isTimeoutCommands() && !timeouts.isApplyConnectionTimeout()) {
+            var source = timeouts.getSource();
+            long fixed = source.getTimeUnit().toMillis(source.getTimeout(LettuceWire.sampleCommand()));
+            if (fixed > 0 && (fixed < shortest || shortest == 0)) {
+                shortest = fixed;
+            }
+        }
+        return shortest > 0 ? shortest : Double.POSITIVE_INFINITY;
+    }
+
+    @Override
+    public boolean waitsForConnection() {
+        ClientOptions options = client.getOptions();
+        return options.isAutoReconnect()
+                && options.getDisconnectedBehavior() != ClientOptions.DisconnectedBehavior.REJECT_COMMANDS;
     }
 
     @Override

@@ -71,6 +71,11 @@ class LettuceWire implements Driver.Wire {
         return closed ? CompletableFuture.completedFuture(null) : connection.closeAsync();
     }
 
+    /** A command to ask the client's options about. It is never sent. */
+    static AsyncCommand<String, String, Object> sampleCommand() {
+        return request(List.of("LOCK.REENTER"));
+    }
+
     private static AsyncCommand<String, String, Object> request(List<String> command) {
         var args = new CommandArgs<>(StringCodec.UTF8);
         for (String word : command.subList(1, command.size())) {

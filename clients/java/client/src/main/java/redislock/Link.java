@@ -6,6 +6,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BiPredicate;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -22,12 +23,16 @@ final class Link {
      * @param asking whether that server only imports the key's slot
      */
     record Route(Node node, boolean asking) {
+        Channel channel(Use use) {
+            return node.channel(asking ? Use.IMPORT : use);
+        }
+
         CompletableFuture<Reply> send(Use use, Command command) {
-            return send(node.channel(asking ? Use.IMPORT : use), command);
+            return send(channel(use), command);
         }
 
         CompletableFuture<Reply> send(Channel channel, Command command) {
-            return asking ? channel.sendAsking(command) : channel.send(command);
+            return channel.send(command, asking);
         }
     }
 
@@ -38,6 +43,9 @@ final class Link {
 
         /** Whether a failover must be noticed even while no connection is open. */
         boolean awaitsFailovers();
+
+        /** Whether a lease is held, whose holder will need a connection. */
+        boolean hasLeases();
 
         /** Runs several times a second while a connection is open, or failovers are awaited. */
         void tick();
@@ -96,21 +104,42 @@ final class Link {
         }
     }
 
-    /** Sends a command that is safe to repeat, and whose second word is its key. */
-    @Nullable
-    Object ask(String... words) {
-        return call(words[1], Use.COMMON, Command.of(words), error -> true);
+    boolean hasFixedAddress() {
+        return target.topology() == Topology.SINGLE;
     }
 
-    /** Blocks for the reply. In a short outage, the command is repeated after the errors that {@code isSafe} allows. */
+    /** Whether the key's server has been silent for this long, or has not been found since the call began. */
+    boolean isSilent(String key, double began, double time) {
+        String address = Tasks.attempt(() -> target.topology().serverOf(key))
+                .exceptionally(error -> null)
+                .getNow(null);
+        if (address == null) {
+            return Clock.now() > began + Channel.timeToConnect(driver(), time);
+        }
+
+        Node node = nodes.get(address);
+        return node != null && node.isSilentFor(time);
+    }
+
+    /** Blocks for the reply to a command that is safe to repeat, and whose second word is its key. */
     @Nullable
-    Object call(String key, Use use, Command command, Predicate<LockException> isSafe) {
-        var reply = Retries.repeat(Retries.SHORT_OUTAGE, isSafe, () -> send(key, use, command));
-        return Tasks.join(reply).value();
+    Object ask(LockOptions options, String... words) {
+        return call(options, Use.COMMON, List.of(words), (command, error) -> true);
+    }
+
+    /** The same for any command. It is repeated only after the transient errors that {@code isSafe} allows. */
+    @Nullable
+    Object call(LockOptions options, Use use, List<String> words, BiPredicate<Command, LockException> isSafe) {
+        String key = words.get(1);
+        var patience = new Patience(this, key, options);
+        var command = new Command(words, Command.ANSWER_TIME, () -> !patience.isOver());
+
+        Reply reply = patience.repeat(error -> isSafe.test(command, error), () -> send(key, use, command));
+        return reply.value();
     }
 
     /** Runs the work at each primary. */
-    CompletableFuture<Void> atEach(Function<Route, CompletableFuture<Reply>> work) {
+    <T> CompletableFuture<Void> atEach(Function<Route, CompletableFuture<T>> work) {
         return Tasks.attempt(() -> topology().servers()).thenCompose(addresses -> {
             noteUse();
             return Tasks.all(addresses.stream()
@@ -230,9 +259,10 @@ final class Link {
         boolean needed = used || observer.awaitsFailovers();
         used = false;
         Topology topology = target.topology();
+        boolean hasLeases = observer.hasLeases();
 
         for (Node node : nodes.values()) {
-            needed |= node.maintain();
+            needed |= node.maintain(hasLeases);
             if (node.isSilent()) {
                 topology.suspect(node.address);
             }

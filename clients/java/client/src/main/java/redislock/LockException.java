@@ -1,5 +1,6 @@
 package redislock;
 
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
 import org.jspecify.annotations.Nullable;
@@ -36,9 +37,16 @@ public class LockException extends RuntimeException {
 
     private final String code;
 
-    LockException(String code, String message, @Nullable Throwable cause) {
-        super(message, cause);
-        this.code = code;
+    /**
+     * Makes an error, for example for a stub in a test.
+     *
+     * @param code its {@link #code}, such as NOANSWER for a server that is down
+     * @param message its message
+     * @param cause its cause, or null
+     */
+    public LockException(String code, String message, @Nullable Throwable cause) {
+        super(Objects.requireNonNull(message, "message"), cause);
+        this.code = Objects.requireNonNull(code, "code");
     }
 
     /**
@@ -56,6 +64,8 @@ public class LockException extends RuntimeException {
         if (error.matches("(?s)ERR unknown command .LOCK\\..*")) {
             message = "the server lacks the redislock module: build it with `make release` in redislock's sources, and"
                     + " add `loadmodule /path/to/libredislock.so` to the server's configuration" + SERVER_SAID + error;
+        } else if (error.startsWith("ERR unknown option 'PERMITS'")) {
+            message = "permits needs the redislock module 0.5.0 or later on all servers" + SERVER_SAID + error;
         } else if (error.startsWith("ERR ttl must be") && !error.contains("max-ttl")) {
             message = error + " (the module's setting max-ttl is the upper limit)";
         }
@@ -104,7 +114,22 @@ public class LockException extends RuntimeException {
      * @return true for a lost connection, a restart, a failover, a server that is out of memory, and the like
      */
     public boolean isTransient() {
-        return TRANSIENT.contains(code);
+        return TRANSIENT.contains(code) || isAtMaxClients();
+    }
+
+    /** The server has no code of its own for this. It has run nothing, and closes the connection. */
+    boolean isAtMaxClients() {
+        return getMessage().startsWith("ERR max number of clients");
+    }
+
+    /** Whether a connection has failed: that of the command, or that of its mailbox. */
+    boolean isUnreachable() {
+        return isUnanswered() || (getCause() instanceof LockException cause && cause.isUnanswered());
+    }
+
+    /** Whether an older module lacks an option that the client can do without. PERMITS is not one of them. */
+    boolean isUnknownOption() {
+        return getMessage().startsWith("ERR unknown option");
     }
 
     /** Whether the server does not know the command, or does not allow it to this user. */

@@ -27,6 +27,15 @@ public interface LockListener {
     default void refused(String name, Duration waited) {}
 
     /**
+     * A request ended with an error. One that the caller has cancelled or interrupted is no event.
+     *
+     * @param name the key
+     * @param waited the time from the call to the error
+     * @param error what the caller got
+     */
+    default void failed(String name, Duration waited, LockException error) {}
+
+    /**
      * A lock ended before its holder released it.
      *
      * @param name the key

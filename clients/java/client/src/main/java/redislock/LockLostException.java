@@ -9,6 +9,16 @@ public final class LockLostException extends IllegalMonitorStateException {
 
     private final Instant when;
 
+    /**
+     * Makes a loss that happens now, for example for a stub in a test.
+     *
+     * @param key the key of the lock
+     * @param why the reason, for the message
+     */
+    public LockLostException(String key, String why) {
+        this(key, Instant.now(), why, null);
+    }
+
     LockLostException(String key, Instant when, String why, @Nullable Throwable cause) {
         super(key + " was lost at " + when + ": " + why);
         this.when = when;

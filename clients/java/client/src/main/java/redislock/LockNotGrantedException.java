@@ -8,6 +8,15 @@ package redislock;
 public final class LockNotGrantedException extends LockException {
     private static final long serialVersionUID = 1;
 
+    /**
+     * Makes a refusal, for example for a stub in a test.
+     *
+     * @param message its message
+     */
+    public LockNotGrantedException(String message) {
+        this("", message);
+    }
+
     LockNotGrantedException(String code, String message) {
         super(code, message, null);
     }

@@ -30,8 +30,14 @@ public final class LockOptions {
     final boolean renew;
     final boolean session;
 
-    /** The words for a shared lock; none for an exclusive one. */
-    final List<String> mode;
+    /** Null if the settings of the program's client decide. */
+    final @Nullable Double retryFor;
+
+    final boolean shared;
+
+    // Zero if they are not set.
+    final int limit;
+    final int permits;
 
     final String label;
     final List<Lease> holding;
@@ -44,9 +50,14 @@ public final class LockOptions {
         double maxHold = 86_400_000;
         boolean renew = true;
         boolean session;
-        List<String> mode = List.of();
+        boolean shared;
+        int limit;
+        int permits;
         String label = "";
         List<Lease> holding = List.of();
+
+        @Nullable
+        Double retryFor;
 
         @Nullable
         LockListener listener;
@@ -58,7 +69,10 @@ public final class LockOptions {
         maxHold = draft.maxHold;
         renew = draft.renew;
         session = draft.session;
-        mode = draft.mode;
+        retryFor = draft.retryFor;
+        shared = draft.shared;
+        limit = draft.limit;
+        permits = draft.permits;
         label = draft.label;
         holding = draft.holding;
         listener = draft.listener;
@@ -71,7 +85,10 @@ public final class LockOptions {
         draft.maxHold = maxHold;
         draft.renew = renew;
         draft.session = session;
-        draft.mode = mode;
+        draft.retryFor = retryFor;
+        draft.shared = shared;
+        draft.limit = limit;
+        draft.permits = permits;
         draft.label = label;
         draft.holding = holding;
         draft.listener = listener;
@@ -108,6 +125,24 @@ public final class LockOptions {
      */
     public LockOptions waitFor(Duration wait) {
         return with(draft -> draft.wait = millis("wait", wait, 0));
+    }
+
+    /**
+     * Sets how long a call that does not wait for a lock waits for a server that is down, is silent or replies with a
+     * transient error. That is a try, a nested lock, a renewal by hand, a query, a guarded command and a release.
+     * Renewals and releases in the background go on regardless, and a wait for a lock goes on until its own limit.
+     *
+     * <p>The default is 5 s. But if the server can't be reached, a shorter timeout of the program's client counts,
+     * except for Jedis's default of 2 s. A Lettuce that rejects commands while it is disconnected gets one attempt.
+     *
+     * <p>A healthy server is not cut off: a reply may take 100 ms, a new connection 1 s, and the first one of the
+     * process 5 s. A call also waits while the server answers the commands before it.
+     *
+     * @param retryFor zero makes one attempt, for as long as the client's timeout, and at most 5 s
+     * @return the new options
+     */
+    public LockOptions retryFor(Duration retryFor) {
+        return with(draft -> draft.retryFor = millis("retryFor", retryFor, 0));
     }
 
     /** Waits until a time of {@link Clock}. If that has passed, it tries once. */
@@ -152,7 +187,11 @@ public final class LockOptions {
      * @return the new options
      */
     public LockOptions shared(boolean shared) {
-        return with(draft -> draft.mode = shared ? List.of("SHARED") : List.of());
+        return with(draft -> {
+            draft.shared = shared;
+            draft.limit = 0;
+            draft.permits = shared ? permits : 0;
+        });
     }
 
     /**
@@ -165,7 +204,26 @@ public final class LockOptions {
         if (limit < 1) {
             throw new IllegalArgumentException("limit must be at least 1, but is " + limit);
         }
-        return with(draft -> draft.mode = List.of("SHARED", "LIMIT", Integer.toString(limit)));
+        return with(draft -> {
+            draft.shared = true;
+            draft.limit = limit;
+        });
+    }
+
+    /**
+     * Takes several permits of a semaphore, all or none. A request with permits but no {@link #limit}, or with more
+     * than that, throws an IllegalArgumentException. So does a nested lock that names another number.
+     *
+     * <p>Upgrade all servers to the module 0.5.0 first: an older replica stops at the first such lock.
+     *
+     * @param permits from 1, which is the default, to the limit
+     * @return the new options
+     */
+    public LockOptions permits(int permits) {
+        if (permits < 1) {
+            throw new IllegalArgumentException("permits must be at least 1, but is " + permits);
+        }
+        return with(draft -> draft.permits = permits);
     }
 
     /**
@@ -202,11 +260,33 @@ public final class LockOptions {
     /**
      * Sets a hook for metrics. Pass the options to {@link Locks#of(Object, LockOptions)} to hear of all locks.
      *
-     * @param listener receives grants, refusals, losses and releases
+     * @param listener receives the outcome of each request, and the end of each grant
      * @return the new options
      */
     public LockOptions listener(LockListener listener) {
         return with(draft -> draft.listener = Objects.requireNonNull(listener, "listener"));
+    }
+
+    /** The options may be set in any order, so only their user can check that they fit together. */
+    void checkPermits() {
+        if (permits > 0 && limit == 0) {
+            throw new IllegalArgumentException("permits needs a limit");
+        }
+        if (permits > limit) {
+            throw new IllegalArgumentException("permits must be at most the limit of " + limit + ", but is " + permits);
+        }
+    }
+
+    /** The words for a shared lock; none for an exclusive one. */
+    List<String> modeWords() {
+        checkPermits();
+        if (permits > 1) {
+            return List.of("SHARED", "LIMIT", Integer.toString(limit), "PERMITS", Integer.toString(permits));
+        }
+        if (limit > 0) {
+            return List.of("SHARED", "LIMIT", Integer.toString(limit));
+        }
+        return shared ? List.of("SHARED") : List.of();
     }
 
     /** The words that name the caller's other leases. Waiting for one's own lease to expire is no deadlock. */

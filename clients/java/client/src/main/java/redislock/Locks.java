@@ -8,18 +8,52 @@ import java.util.Collection;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import redislock.Node.Use;
+import java.util.concurrent.CompletionStage;
+import java.util.function.Function;
 
-/** The locks of one server or cluster. Make one for the program, and share it between threads. */
-public final class Locks implements AutoCloseable {
+/**
+ * The locks of one server or cluster. Make one for the program, and share it between threads. For unit tests there is
+ * {@link redislock.testing.InMemoryLocks}.
+ *
+ * <p>Any number of waiters need three connections to a server: for requests, for the outcomes of waits, and for
+ * sessions and guarded commands. A fourth is used while a cluster moves a slot, and with Lettuce two go to each
+ * Sentinel. Idle ones are closed, but the first stays open while a lease is held. With Jedis, each has a thread.
+ */
+public class Locks implements AutoCloseable {
     private final Engine engine;
     private final LockOptions options;
     private final Holds holds = new Holds();
+    private final HealthCheck healthCheck;
 
     private Locks(Drivers drivers, LockOptions options) {
         this.options = Objects.requireNonNull(options, "options");
         this.engine = new Engine(drivers);
+        this.healthCheck = new HealthCheck(engine.link, options);
+    }
+
+    /** Makes a stub for a test. Each method that needs a server fails, unless the subclass overrides it. */
+    protected Locks() {
+        this(
+                command -> CompletableFuture.failedFuture(new LockException("", "this stub has no server", null)),
+                LockOptions.defaults());
+    }
+
+    /**
+     * Makes locks without a server.
+     *
+     * @param backend answers the commands
+     * @param options the default options
+     * @hidden
+     */
+    protected Locks(Backend backend, LockOptions options) {
+        this(new Drivers(new BackendDriver(backend)), options);
+
+        Set<Lease> leases = engine.leases;
+        backend.onLoss(owner -> leases.stream()
+                .filter(lease -> lease.owner().equals(owner))
+                .forEach(lease -> lease.loseInServer(Lease.NOT_HELD)));
     }
 
     /**
@@ -86,9 +120,10 @@ public final class Locks implements AutoCloseable {
      * @return both halves, not taken yet
      */
     public ServerLock.ReadWrite getReadWriteLock(String key) {
+        LockOptions exclusive = options.shared(false);
         return new ServerLock.ReadWrite(
-                new ServerLock(engine, holds, one(key), options.shared(true), true),
-                new ServerLock(engine, holds, one(key), options.shared(false), true));
+                new ServerLock(engine, holds, one(key), exclusive.shared(true), true),
+                new ServerLock(engine, holds, one(key), exclusive, true));
     }
 
     /**
@@ -196,7 +231,8 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * The same as {@link #acquire(String, LockOptions)}, without blocking.
+     * The same as {@link #acquire(String, LockOptions)}, without blocking. Reactor and Kotlin's coroutines drop a lease
+     * that arrives as they cancel, and it is then renewed until {@code maxHold}. With them, use {@link #withLockAsync}.
      *
      * @param key the key in the server
      * @param options how to ask
@@ -215,6 +251,52 @@ public final class Locks implements AutoCloseable {
      */
     public CompletableFuture<Lease> acquireAllAsync(Collection<String> keys, LockOptions options) {
         return start(new Acquisition(engine, several(keys), exclusive(options)));
+    }
+
+    /**
+     * The same as {@link #withLockAsync(String, LockOptions, Function)}, with the default options.
+     *
+     * @param <T> the result of the work
+     * @param key the key in the server
+     * @param work starts the work
+     * @return the future result
+     */
+    public <T> CompletableFuture<T> withLockAsync(String key, Function<Lease, ? extends CompletionStage<T>> work) {
+        return withLockAsync(key, options, work);
+    }
+
+    /**
+     * Takes a lock, starts the work, and releases the lock when the work's stage completes in any way.
+     *
+     * <p>Cancelling the result ends the wait. Work that has begun keeps the lock until it ends, since cancelling a
+     * future does not stop the code behind it.
+     *
+     * @param <T> the result of the work
+     * @param key the key in the server
+     * @param options how to ask
+     * @param work starts the work, on a background thread
+     * @return completes after the release: with the work's error, else with a LockLostException if the lock was lost,
+     *     else with the work's result
+     */
+    public <T> CompletableFuture<T> withLockAsync(
+            String key, LockOptions options, Function<Lease, ? extends CompletionStage<T>> work) {
+        Objects.requireNonNull(work, "work");
+        return Scope.run(acquireAsync(key, options), work);
+    }
+
+    /**
+     * The same as {@link #withLockAsync(String, LockOptions, Function)} for several keys.
+     *
+     * @param <T> the result of the work
+     * @param keys up to 1,024 keys; in a cluster, of one slot
+     * @param options how to ask; they must be exclusive
+     * @param work starts the work
+     * @return the future result
+     */
+    public <T> CompletableFuture<T> withAllAsync(
+            Collection<String> keys, LockOptions options, Function<Lease, ? extends CompletionStage<T>> work) {
+        Objects.requireNonNull(work, "work");
+        return Scope.run(acquireAllAsync(keys, options), work);
     }
 
     private static CompletableFuture<Lease> start(Acquisition request) {
@@ -245,7 +327,7 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Continues a lease after {@link Lease#handOver}, in any process.
+     * Continues a lease after {@link Lease#handOver}, in any process. Such a lease is not reclaimed in a quarantine.
      *
      * @param key the key in the server
      * @param owner what handOver has returned
@@ -261,8 +343,9 @@ public final class Locks implements AutoCloseable {
             throw new IllegalArgumentException("takeOver can't set a label: it is part of the owner");
         }
 
-        Grant grant = Tasks.join(
-                Retries.repeat(Retries.SHORT_OUTAGE, error -> !claim.mayBindLate(), () -> claim.confirm(options)));
+        var patience = new Patience(engine.link, key, options);
+        Grant grant =
+                patience.repeat(error -> !claim.mayBindLate(), () -> claim.confirm(options, () -> !patience.isOver()));
         if (grant == null) {
             throw new LockLostException(key, Instant.now(), Lease.NOT_HELD, null);
         }
@@ -274,10 +357,10 @@ public final class Locks implements AutoCloseable {
      *
      * @param key the key in the server
      * @return the holders, the oldest first; an empty list if the lock is free
-     * @throws LockException if the server can't be reached for 5 s, or replies with an error
+     * @throws LockException if the server can't be reached, or replies with an error
      */
     public List<Holder> holders(String key) {
-        return Holder.allIn(engine.link.ask("LOCK.INFO", Objects.requireNonNull(key, "key")));
+        return Holder.allIn(engine.link.ask(options, "LOCK.INFO", Objects.requireNonNull(key, "key")));
     }
 
     /**
@@ -286,14 +369,21 @@ public final class Locks implements AutoCloseable {
      * @throws LockException if one does not
      */
     public void ping() {
-        Tasks.join(engine.link.atEach(route -> route.send(Use.COMMON, Command.of("LOCK.HELP"))
-                .exceptionally(thrown -> {
-                    // The server checks the rights only for a command that it knows.
-                    if (!LockException.of(thrown).code().equals("NOPERM")) {
-                        throw LockException.of(thrown);
-                    }
-                    return null;
-                })));
+        healthCheck.ping();
+    }
+
+    /**
+     * Checks that each primary would grant, renew and release a lock for this user. It asks once, and changes nothing.
+     * It tries a key that the program has used, so it sees a missing right to keys only after the first request.
+     *
+     * @param grace a transient error counts as lasting when all checks have failed for this long
+     * @return the result
+     */
+    public LockHealth health(Duration grace) {
+        if (Objects.requireNonNull(grace, "grace").isNegative()) {
+            throw new IllegalArgumentException("grace must not be negative, but is " + grace);
+        }
+        return healthCheck.run(grace);
     }
 
     /**
@@ -323,7 +413,7 @@ public final class Locks implements AutoCloseable {
     }
 
     private static LockOptions exclusive(LockOptions options) {
-        if (!Objects.requireNonNull(options, "options").mode.isEmpty()) {
+        if (Objects.requireNonNull(options, "options").shared) {
             throw new IllegalArgumentException(
                     "a lock of several keys is exclusive: it takes neither shared nor limit");
         }

@@ -59,6 +59,12 @@ final class Mailbox {
     }
 
     void open() {
+        if (node.isInMemory()) {
+            // Its connections cost nothing, so each waiter gets its own.
+            opened.open(false);
+            return;
+        }
+
         send(Command.of("LOCK.NEXT", "NEW", "0")).thenApply(Mailbox::nameIn).whenComplete((given, thrown) -> {
             if (thrown == null) {
                 name = given;
@@ -104,7 +110,7 @@ final class Mailbox {
 
     boolean isOverdueBy(double time) {
         Channel channel = reader;
-        return channel != null && channel.isSilentFor(READ_TIME + time);
+        return channel != null && channel.isSilentFor(name == null ? time : READ_TIME + time);
     }
 
     /** Keeps the mailbox from being closed as idle. False if it has ended. */
@@ -219,8 +225,7 @@ final class Mailbox {
 
     /** If a request has reached a server that lacks this mailbox, or has no mailboxes, a new one must be tried. */
     LockException explain(LockException error) {
-        if (!error.code().equals(LockException.NO_MAILBOX)
-                && !error.getMessage().startsWith("ERR unknown option")) {
+        if (!error.code().equals(LockException.NO_MAILBOX) && !error.isUnknownOption()) {
             return error;
         }
 

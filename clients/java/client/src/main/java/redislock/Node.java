@@ -45,6 +45,9 @@ final class Node {
     /** Paces the tries with VIA. Renewals get ahead of a burst, and the replicas can confirm each batch in time. */
     final Throttle mailboxTries = new Throttle(MAILBOX_TRIES);
 
+    /** What the program's requests have shown of this server, for health checks. */
+    final HealthCheck.Sample sample = new HealthCheck.Sample();
+
     private final AtomicInteger directRequests = new AtomicInteger();
     private final Supplier<Driver> drivers;
     private final Log log;
@@ -114,15 +117,32 @@ final class Node {
         return fresh;
     }
 
-    /** Returns false if the node has no connections left. */
-    boolean maintain() {
-        channels.forEach(Channel::maintain);
+    /**
+     * Returns false if the node has no connections left.
+     *
+     * @param hasLeases keeps the common connection open: a server at maxclients would accept no new one
+     */
+    boolean maintain(boolean hasLeases) {
+        Channel common;
+        synchronized (this) {
+            common = shared.get(Use.COMMON);
+        }
+
+        channels.forEach(channel -> channel.maintain(hasLeases && channel == common));
         return !channels.isEmpty();
     }
 
-    synchronized boolean isSilent() {
-        return shared.values().stream().anyMatch(channel -> channel.isSilentFor(SUSPICIOUS_SILENCE))
-                || (mailbox != null && mailbox.isOverdueBy(SUSPICIOUS_SILENCE));
+    boolean isSilent() {
+        return isSilentFor(SUSPICIOUS_SILENCE);
+    }
+
+    synchronized boolean isSilentFor(double time) {
+        return shared.values().stream().anyMatch(channel -> channel.isSilentFor(time))
+                || (mailbox != null && mailbox.isOverdueBy(time));
+    }
+
+    boolean isInMemory() {
+        return drivers.get() instanceof BackendDriver;
     }
 
     /** Lets new commands and the waiters move to new connections. Bound leases keep theirs. */

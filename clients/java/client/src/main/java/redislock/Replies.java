@@ -17,6 +17,11 @@ final class Replies {
         throw unexpected("a token", reply);
     }
 
+    /** Whether the reply to a request or a renewal is neither Null nor Null for each key. */
+    static boolean hasToken(@Nullable Object reply) {
+        return reply instanceof List<?> items ? items.stream().anyMatch(Objects::nonNull) : reply != null;
+    }
+
     static long number(@Nullable Object reply) {
         if (reply instanceof Long number) {
             return number;

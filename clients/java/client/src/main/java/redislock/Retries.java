@@ -5,45 +5,69 @@ import java.util.Map;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.function.ToDoubleFunction;
 
 /** Repeats work after transient errors. */
 final class Retries {
-    /** For how many milliseconds a call that does not wait for a lock is repeated. */
+    /** The default of {@link LockOptions#retryFor}, in milliseconds. */
     static final int SHORT_OUTAGE = 5000;
+
+    private static final int LONGEST_PAUSE = 1000;
 
     private final Map<String, SortedMap<Long, Runnable>> paused = new HashMap<>();
 
-    /** Runs the work, and repeats it after transient errors for {@link #SHORT_OUTAGE}. */
-    static <T> CompletableFuture<T> briefly(Supplier<CompletableFuture<T>> work) {
-        return repeat(SHORT_OUTAGE, error -> true, work);
-    }
-
-    /** Runs the work, and repeats it for so many milliseconds after each transient error that {@code isSafe} allows. */
+    /**
+     * Runs the work, and repeats it after each transient error that {@code isSafe} allows.
+     *
+     * @param lastAttempt gives the time after which an error is final
+     * @return the outcome; completing it ends the retries
+     */
     static <T> CompletableFuture<T> repeat(
-            double time, Predicate<LockException> isSafe, Supplier<CompletableFuture<T>> work) {
-        double end = Clock.now() + time;
+            ToDoubleFunction<LockException> lastAttempt,
+            Predicate<LockException> isSafe,
+            Supplier<CompletableFuture<T>> work) {
+        ToDoubleFunction<LockException> timeLeft =
+                error -> error.isTransient() && isSafe.test(error) ? lastAttempt.applyAsDouble(error) - Clock.now() : 0;
+
         var outcome = new CompletableFuture<T>();
-        attempt(work, error -> error.isTransient() && Clock.now() < end && isSafe.test(error), 0, outcome);
+        attempt(work, timeLeft, 0, outcome);
         return outcome;
     }
 
     private static <T> void attempt(
             Supplier<CompletableFuture<T>> work,
-            Predicate<LockException> mayRepeat,
+            ToDoubleFunction<LockException> timeLeft,
             int failures,
             CompletableFuture<T> outcome) {
+        if (outcome.isDone()) {
+            return;
+        }
+
         Tasks.attempt(work).whenComplete((value, thrown) -> {
             if (thrown == null) {
                 outcome.complete(value);
-            } else if (mayRepeat.test(LockException.of(thrown))) {
-                Tasks.backoff(failures)
-                        .thenRunAsync(() -> attempt(work, mayRepeat, failures + 1, outcome), Tasks.RETRIES);
+                return;
+            }
+
+            double left = timeLeft.applyAsDouble(LockException.of(thrown));
+            if (left > 0) {
+                after(Math.min(left, pause(failures)), () -> attempt(work, timeLeft, failures + 1, outcome));
             } else {
                 outcome.completeExceptionally(thrown);
             }
         });
+    }
+
+    /** The pause before the next attempt grows, and differs between clients. */
+    private static double pause(int failures) {
+        return ThreadLocalRandom.current().nextDouble(Math.min(LONGEST_PAUSE, 50 * Math.pow(2, failures)));
+    }
+
+    private static void after(double pause, Runnable retry) {
+        Tasks.later(pause, () -> Tasks.RETRIES.execute(retry));
     }
 
     /**
@@ -52,13 +76,26 @@ final class Retries {
      *
      * @param rank lower ranks go first; no two requests have the same
      * @param failures how often this request has failed before
+     * @param timeLeft after so many milliseconds the request goes on alone, so that the pause lengthens no limit
      */
-    synchronized void add(String key, long rank, int failures, Runnable retry) {
+    synchronized void add(String key, long rank, int failures, double timeLeft, Runnable retry) {
         if (!paused.containsKey(key)) {
             paused.put(key, new TreeMap<>());
-            Tasks.backoff(failures).thenRunAsync(() -> take(key).values().forEach(Runnable::run), Tasks.RETRIES);
+            after(pause(failures), () -> take(key).values().forEach(Runnable::run));
         }
         paused.get(key).put(rank, retry);
+
+        if (timeLeft < LONGEST_PAUSE) {
+            after(timeLeft, () -> {
+                if (leave(key, rank)) {
+                    retry.run();
+                }
+            });
+        }
+    }
+
+    private synchronized boolean leave(String key, long rank) {
+        return paused.containsKey(key) && paused.get(key).remove(rank) != null;
     }
 
     private synchronized SortedMap<Long, Runnable> take(String key) {

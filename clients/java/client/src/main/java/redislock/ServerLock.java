@@ -19,10 +19,14 @@ import redislock.Node.Use;
  * that one {@link Locks} gives for a key are the same lock.
  *
  * <p>A wait that would be a deadlock ends at once: {@code tryLock} returns false, and {@code lock} throws a {@link
- * LockException} with the code DEADLOCK. A method that does not wait for the lock repeats transient errors for 5 s.
- * Each method that asks the server throws a LockException if that fails.
+ * LockException} with the code DEADLOCK. A method that does not wait for the lock repeats transient errors for
+ * {@link LockOptions#retryFor}. Each method that asks the server throws a LockException if that fails.
+ *
+ * <p>For deadlocks, the server is told of the thread's newest 64 locks from the same {@link Locks}. That includes a
+ * fixed lease that the thread means to leave to expire. All of a thread's holds of a key share one lease, and the keys
+ * of a multi-lock are released together, when the thread has no hold left on any of them.
  */
-public final class ServerLock implements Lock {
+public class ServerLock implements Lock {
     /**
      * The shared and the exclusive lock of one key. A writer may take the read lock, but not the other way round.
      *
@@ -46,13 +50,19 @@ public final class ServerLock implements Lock {
     /** Whether this is a half of a {@link ReadWrite}, which leaves the holders of the other half alone. */
     private final boolean half;
 
+    /** Makes a stub for a test. It has no server, so the subclass must override each method that the test calls. */
+    protected ServerLock() {
+        this(null, new Holds(), List.of("stub"), LockOptions.defaults(), false);
+    }
+
     ServerLock(Engine engine, Holds holds, List<String> keys, LockOptions options, boolean half) {
         this.engine = engine;
         this.holds = holds;
         this.keys = keys;
         this.options = Objects.requireNonNull(options, "options").waitFor(LockOptions.FOREVER);
-        this.shared = !options.mode.isEmpty();
+        this.shared = options.shared;
         this.half = half;
+        options.checkPermits();
     }
 
     @Override
@@ -159,6 +169,7 @@ public final class ServerLock implements Lock {
         for (String key : keys) {
             Hold hold = holds.get(key);
             if (hold != null) {
+                requireSamePermits(hold);
                 hold.lease.cover(wanted);
             }
             if (hold != null && hold.lease.isHeld()) {
@@ -185,6 +196,14 @@ public final class ServerLock implements Lock {
         return true;
     }
 
+    /** A nested hold asks for nothing, so it must not believe that it has more permits than the lease. */
+    private void requireSamePermits(Hold hold) {
+        if (options.permits > 0 && options.permits != hold.lease.permits && hold.lease.isHeld()) {
+            throw new IllegalArgumentException("a nested lock can't change the permits of " + hold.key + " from "
+                    + hold.lease.permits + " to " + options.permits);
+        }
+    }
+
     private static boolean areAllHeld(List<Hold> nested) {
         for (Hold hold : nested) {
             if (!hold.lease.isHeld()) {
@@ -206,6 +225,7 @@ public final class ServerLock implements Lock {
 
     /**
      * Gives one hold back. The last one releases the lock, as {@link Lease#close} does.
+     * A writer that also has the read lock becomes a reader; if the server can't do that now, it happens later.
      *
      * @throws LockLostException if the lock was lost
      * @throws IllegalMonitorStateException if this thread has not locked it
@@ -237,10 +257,7 @@ public final class ServerLock implements Lock {
         boolean becomesReader = hold.exclusive && hold.writes == 0 && hold.reads > 0;
         if (becomesReader && hold.lease.isHeld()) {
             hold.exclusive = false;
-            Object token = engine.link.ask("LOCK.DOWNGRADE", hold.key, hold.lease.owner());
-            if (token == null || Replies.token(token) < hold.lease.fence()) {
-                hold.lease.loseInServer(Lease.NOT_HELD);
-            }
+            hold.lease.downgrade(hold.key);
         }
         hold.lease.check();
     }
@@ -326,7 +343,7 @@ public final class ServerLock implements Lock {
             Hold hold = holds.get(key);
             long left = held && hold != null
                     ? hold.lease.remaining().toMillis()
-                    : Replies.number(engine.link.ask("PTTL", key));
+                    : Replies.number(engine.link.ask(options, "PTTL", key));
             least = Math.min(least, left);
         }
         return least;
@@ -359,8 +376,8 @@ public final class ServerLock implements Lock {
         List<Lease> local = holds.leasesOfKey(key);
 
         // A second LOCK.BREAK would remove the next holder.
-        var command = Command.of("LOCK.BREAK", key);
-        Object ended = engine.link.call(key, Use.COMMON, command, error -> !command.mayHaveRun(error));
+        List<String> words = List.of("LOCK.BREAK", key);
+        Object ended = engine.link.call(options, Use.COMMON, words, (command, error) -> !command.mayHaveRun(error));
 
         boolean removed = Replies.count(ended) > 0;
         local.forEach(ServerLock::takeAway);
@@ -377,7 +394,8 @@ public final class ServerLock implements Lock {
             }
 
             // With owner and token, a holder that came after LOCK.INFO is safe.
-            removed |= Replies.count(engine.link.ask("LOCK.BREAK", key, owner, Long.toString(holder.fence()))) > 0;
+            removed |= Replies.count(engine.link.ask(options, "LOCK.BREAK", key, owner, Long.toString(holder.fence())))
+                    > 0;
             holds.leasesOfKey(key).stream()
                     .filter(lease -> lease.owner().equals(owner))
                     .forEach(ServerLock::takeAway);
@@ -390,7 +408,7 @@ public final class ServerLock implements Lock {
     }
 
     private List<Holder> holdersInOwnMode(String key) {
-        return Holder.allIn(engine.link.ask("LOCK.INFO", key)).stream()
+        return Holder.allIn(engine.link.ask(options, "LOCK.INFO", key)).stream()
                 .filter(holder -> holder.shared() == shared)
                 .toList();
     }

@@ -12,7 +12,6 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -54,14 +53,6 @@ final class Tasks {
     /** The task must not block: all leases share the thread. */
     static Future<?> later(double ms, Runnable task) {
         return TIMER.schedule(task, (long) (ms * 1e6), TimeUnit.NANOSECONDS);
-    }
-
-    /** The pause before the next try grows, and differs between clients. */
-    static CompletableFuture<Void> backoff(int failures) {
-        var over = new CompletableFuture<Void>();
-        double longest = Math.min(1000, 50 * Math.pow(2, failures));
-        later(ThreadLocalRandom.current().nextDouble(longest), () -> over.complete(null));
-        return over;
     }
 
     /** The outcome of the work, or an error after this time. The work goes on. */

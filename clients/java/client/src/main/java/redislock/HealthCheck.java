@@ -1,0 +1,114 @@
+package redislock;
+
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+import redislock.Link.Route;
+import redislock.Node.Use;
+
+/** Finds out whether locks work, with only the rights that locks need, and without taking one. */
+final class HealthCheck {
+    /** A key of one server that the program uses. The ACL user may have no right to any other. */
+    static final class Sample {
+        private volatile @Nullable String key;
+        private volatile boolean wasGranted;
+
+        /** A key that was granted is preferred, so that one request for a forbidden key is no outage. */
+        void record(String requested, @Nullable Throwable thrown) {
+            if (thrown == null) {
+                wasGranted = true;
+            }
+            if (thrown == null || !wasGranted) {
+                key = requested;
+            }
+        }
+    }
+
+    private static final String DEFAULT_KEY = "redislock:health";
+
+    /** These errors concern the key that was tried, not its server. */
+    private static final Set<String> ABOUT_THE_KEY = Set.of("MOVED", "ASK", "TRYAGAIN", "WRONGTYPE");
+
+    private final Link link;
+    private final LockOptions options;
+    private volatile boolean hasSeenPrimary;
+    private @Nullable Double firstFailure;
+
+    HealthCheck(Link link, LockOptions options) {
+        this.link = link;
+        this.options = options;
+    }
+
+    void ping() {
+        // The server checks the rights only for a command that it knows.
+        atEachPrimary(route -> send(route, error -> error.code().equals("NOPERM"), "LOCK.HELP"));
+    }
+
+    LockHealth run(Duration grace) {
+        try {
+            atEachPrimary(this::probe);
+            return passed();
+        } catch (LockException error) {
+            return failed(error, grace);
+        }
+    }
+
+    private void atEachPrimary(Function<Route, CompletableFuture<Void>> check) {
+        new Patience(link, DEFAULT_KEY, options).repeat(error -> false, () -> link.atEach(check));
+    }
+
+    /** The owner holds nothing, so a server that would serve these commands answers each with Null. */
+    private CompletableFuture<Void> probe(Route route) {
+        Sample sample = route.node().sample;
+        if (sample.wasGranted) {
+            hasSeenPrimary = true;
+        }
+
+        String used = sample.key;
+        String key = used != null ? used : DEFAULT_KEY;
+        String owner = Origin.newOwner("health check");
+        Predicate<LockException> isHarmless =
+                error -> ABOUT_THE_KEY.contains(error.code()) || (used == null && deniesKey(error));
+
+        return send(route, isHarmless, "LOCK.RELEASE", key, owner, "ALL")
+                .thenCompose(done -> send(route, isHarmless, "LOCK.REENTER", key, owner, "1", "HOLD", "2"))
+                .thenCompose(done -> send(route, isHarmless, "LOCK.RENEW", key, owner, "1"));
+    }
+
+    private static boolean deniesKey(LockException error) {
+        return error.code().equals("NOPERM") && error.getMessage().contains("permissions to access");
+    }
+
+    private static CompletableFuture<Void> send(Route route, Predicate<LockException> isHarmless, String... words) {
+        return route.send(Use.COMMON, Command.of(words)).handle((reply, thrown) -> {
+            if (thrown != null && !isHarmless.test(LockException.of(thrown))) {
+                throw LockException.of(thrown);
+            }
+            return null;
+        });
+    }
+
+    private synchronized LockHealth passed() {
+        hasSeenPrimary = true;
+        firstFailure = null;
+        return new LockHealth(null, Duration.ZERO, false);
+    }
+
+    private synchronized LockHealth failed(LockException error, Duration grace) {
+        if (firstFailure == null) {
+            firstFailure = Clock.now();
+        }
+        Duration failingFor = Tasks.since(firstFailure);
+
+        // An address that has led to a primary may do so again, when a proxy or the DNS has followed the failover.
+        boolean isWrongAddress = error.code().equals("READONLY") && link.hasFixedAddress() && !hasSeenPrimary;
+
+        // A quarantine ends by itself, however long it is, and holders keep their locks in it.
+        boolean isOverdue = failingFor.compareTo(grace) >= 0 && !error.code().equals(LockException.QUARANTINE);
+
+        return new LockHealth(error, failingFor, !error.isTransient() || isWrongAddress || isOverdue);
+    }
+}

@@ -1,0 +1,88 @@
+package redislock;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+import redislock.Link.Route;
+import redislock.Node.Use;
+
+/** One renewal of a lease. It may take several commands: a quarantine needs RECLAIM, and an older module lacks GT. */
+final class Renewal {
+    private final Claim claim;
+    private final Term term;
+    private final long ttl;
+    private final Use use;
+
+    /** The token to reclaim with; null if the holder can't know that its lease has not ended. */
+    private final @Nullable Long reclaimToken;
+
+    private double patience = Command.ANSWER_TIME;
+    private boolean neverShortens;
+
+    Renewal(Claim claim, Term term, long ttl, Use use, @Nullable Long reclaimToken) {
+        this.claim = claim;
+        this.term = term;
+        this.ttl = ttl;
+        this.use = use;
+        this.reclaimToken = reclaimToken;
+    }
+
+    /** Adds GT, so that this renewal can't cut a later extension if it arrives late. */
+    Renewal inBackground(double longestSilence) {
+        patience = longestSilence;
+        neverShortens = true;
+        return this;
+    }
+
+    long ttl() {
+        return ttl;
+    }
+
+    /** Completes with null if the lease is lost. */
+    CompletableFuture<@Nullable Grant> send(Link link) {
+        return link.at(claim.key(), this::renewOrReclaim);
+    }
+
+    /** A server in quarantine refuses a plain renewal, but takes the holder's word that its lease has not ended. */
+    private CompletableFuture<@Nullable Grant> renewOrReclaim(Route route) {
+        return renew(route, List.of()).exceptionallyCompose(thrown -> {
+            var refusal = LockException.of(thrown);
+            if (reclaimToken == null || !refusal.code().equals(LockException.QUARANTINE)) {
+                throw refusal;
+            }
+
+            return renew(route, List.of("RECLAIM", reclaimToken.toString())).exceptionally(failure -> {
+                var error = LockException.of(failure);
+                throw error.isUnknownOption() ? refusal : error;
+            });
+        });
+    }
+
+    private CompletableFuture<@Nullable Grant> renew(Route route, List<String> reclaim) {
+        Channel channel = route.channel(use);
+        boolean withGt = neverShortens && !channel.lacksGt;
+
+        List<String> words = claim.renewalWords(ttl, false);
+        words.addAll(reclaim);
+        if (withGt) {
+            words.add("GT");
+        } else {
+            term.shortenTo(Clock.deadline(Clock.now(), ttl));
+        }
+
+        // The lease stops being held before its release is sent, so no reclaim follows a release.
+        var command = new Command(words, patience, () -> term.left() > 0).paced(Clock.now() + term.left());
+        return claim.renew(route, channel, command, ttl).exceptionallyCompose(thrown -> {
+            var error = LockException.of(thrown);
+            if (withGt && error.isUnknownOption()) {
+                channel.lacksGt = true;
+                return renew(route, reclaim);
+            }
+
+            if (!withGt && command.mayHaveRun(error)) {
+                claim.noteUnansweredRenewal(ttl);
+            }
+            throw error;
+        });
+    }
+}

@@ -1,0 +1,66 @@
+package redislock.testing;
+
+import java.util.List;
+import java.util.Objects;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+import redislock.LockOptions;
+import redislock.Locks;
+
+/**
+ * {@link Locks} for unit tests. They need no server and no Redis library, and exclude only the users of this object.
+ * Options, leases, listeners and the Spring adapters are the real ones. Tokens count from 1.
+ *
+ * <p>They detect no deadlocks, have none of the server's limits, and store no data: see {@link #onGuarded}.
+ */
+public class InMemoryLocks extends Locks {
+    private final MemoryBackend backend;
+
+    /** Makes locks with the default options. */
+    public InMemoryLocks() {
+        this(LockOptions.defaults());
+    }
+
+    /**
+     * Makes locks with other default options.
+     *
+     * @param options the options of all calls that name none
+     */
+    public InMemoryLocks(LockOptions options) {
+        this(new MemoryBackend(), options);
+    }
+
+    private InMemoryLocks(MemoryBackend backend, LockOptions options) {
+        super(backend, options);
+        this.backend = backend;
+    }
+
+    /**
+     * Takes a lock away from its holders. They know it when this method returns, and the next waiter gets the lock.
+     *
+     * @param key the key of the lock
+     * @return false if nobody held it
+     */
+    public boolean lose(String key) {
+        return backend.lose(Objects.requireNonNull(key, "key"));
+    }
+
+    /**
+     * Begins or ends an outage. Calls fail with the code NOANSWER: at once, unless they have a wait or a {@link
+     * LockOptions#retryFor}. Leases run on until they expire.
+     *
+     * @param down whether the server is down
+     */
+    public void setDown(boolean down) {
+        backend.setDown(down);
+    }
+
+    /**
+     * Says what {@link redislock.Lease#guarded} does while its lock is held. Without this, it fails.
+     *
+     * @param handler takes the command with its arguments, and returns the reply
+     */
+    public void onGuarded(Function<List<String>, @Nullable Object> handler) {
+        backend.guarded = Objects.requireNonNull(handler, "handler");
+    }
+}
