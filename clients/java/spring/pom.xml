@@ -6,6 +6,7 @@
     <version>0.4.0</version>
   </parent>
   <artifactId>redislock-spring</artifactId>
+  <name>redislock Spring Boot starter</name>
   <description>The Spring Boot starter of redislock, with beans for Spring Integration and ShedLock</description>
   <properties>
     <module.name>redislock.spring</module.name>

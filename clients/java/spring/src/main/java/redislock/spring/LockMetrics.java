@@ -6,6 +6,7 @@ import io.micrometer.core.instrument.binder.MeterBinder;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import redislock.LockException;
 import redislock.LockListener;
 
 /**
@@ -14,7 +15,7 @@ import redislock.LockListener;
  */
 public final class LockMetrics implements MeterBinder {
     /** The timers in one registry. */
-    private record Timers(Timer granted, Timer refused, Timer released, Timer expired, Timer lost) {}
+    private record Timers(Timer granted, Timer refused, Timer failed, Timer released, Timer expired, Timer lost) {}
 
     private final List<Timers> bound = new CopyOnWriteArrayList<>();
 
@@ -26,6 +27,7 @@ public final class LockMetrics implements MeterBinder {
         bound.add(new Timers(
                 waitTimer("granted").register(registry),
                 waitTimer("refused").register(registry),
+                waitTimer("failed").register(registry),
                 holdTimer("released").register(registry),
                 holdTimer("expired").register(registry),
                 holdTimer("lost").register(registry)));
@@ -33,7 +35,7 @@ public final class LockMetrics implements MeterBinder {
 
     private static Timer.Builder waitTimer(String outcome) {
         return Timer.builder("redislock.wait")
-                .description("The time from the request for a lock to its grant or refusal")
+                .description("The time from the request for a lock to its grant, refusal or error")
                 .tag("outcome", outcome);
     }
 
@@ -65,6 +67,12 @@ public final class LockMetrics implements MeterBinder {
             public void refused(String name, Duration waited) {
                 bound.forEach(timers -> timers.refused().record(waited));
                 next.refused(name, waited);
+            }
+
+            @Override
+            public void failed(String name, Duration waited, LockException error) {
+                bound.forEach(timers -> timers.failed().record(waited));
+                next.failed(name, waited, error);
             }
 
             @Override

@@ -28,15 +28,18 @@ final class PrivateClient implements DisposableBean {
 
     private record Made(Object client, @Nullable Object generation) {}
 
-    private static final String ADVICE = ": define a bean Locks.of(client) instead";
+    private static final String ADVICE =
+            ": define a bean Locks.of(client) instead, or for tests without a server a redislock.testing.InMemoryLocks";
 
     private final Factory factory;
+    private final Runnable afterClose;
     private volatile Made current;
 
     /** The client before the current one. It stays open, because commands and session leases may still use it. */
     private @Nullable Object previous;
 
-    PrivateClient(RedisConnectionFactory connectionFactory) {
+    PrivateClient(RedisConnectionFactory connectionFactory, Runnable afterClose) {
+        this.afterClose = afterClose;
         this.factory = adapt(connectionFactory);
         this.current = make(factory.generation());
     }
@@ -57,7 +60,11 @@ final class PrivateClient implements DisposableBean {
     }
 
     private Made make(@Nullable Object generation) {
-        return new Made(factory.createClient(), generation);
+        Object client = factory.createClient();
+        if (client == null) {
+            throw new IllegalArgumentException("this connection factory is a mock" + ADVICE);
+        }
+        return new Made(client, generation);
     }
 
     Object client() {
@@ -86,6 +93,7 @@ final class PrivateClient implements DisposableBean {
     public synchronized void destroy() {
         close(previous);
         close(current.client());
+        afterClose.run();
     }
 
     private static void close(@Nullable Object client) {

@@ -15,6 +15,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClas
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
@@ -74,8 +75,10 @@ public final class RedisLockAutoConfiguration {
     static class Connection {
         @Bean
         @Lazy
-        PrivateClient redislockClient(RedisConnectionFactory factory) {
-            return new PrivateClient(factory);
+        PrivateClient redislockClient(RedisConnectionFactory factory, ConfigurableApplicationContext application) {
+            return BootFactory.replaces(factory)
+                    ? BootFactory.clientFor(application)
+                    : new PrivateClient(factory, () -> {});
         }
 
         @Bean

@@ -13,8 +13,10 @@ import redislock.Locks;
  *
  * @param ttl the default length of a lease
  * @param waitFor the default limit on a wait
+ * @param retryFor how long a call waits for a server that fails
  * @param maxHold the default limit on renewals
  * @param label the default label
+ * @param healthGrace how long a transient error may last before the health is DOWN
  * @param registry for Spring Integration
  * @param shedlock for ShedLock
  */
@@ -22,10 +24,18 @@ import redislock.Locks;
 record RedisLockProperties(
         @Nullable Duration ttl,
         @Nullable Duration waitFor,
+        @Nullable Duration retryFor,
         @Nullable Duration maxHold,
         @Nullable String label,
+        @DefaultValue("60s") Duration healthGrace,
         @DefaultValue Registry registry,
         @DefaultValue ShedLock shedlock) {
+    RedisLockProperties {
+        if (healthGrace.isNegative()) {
+            throw new IllegalArgumentException("redislock.health-grace must not be negative, but is " + healthGrace);
+        }
+    }
+
     LockOptions options() {
         LockOptions options = LockOptions.defaults();
         if (ttl != null) {
@@ -33,6 +43,9 @@ record RedisLockProperties(
         }
         if (waitFor != null) {
             options = options.waitFor(waitFor);
+        }
+        if (retryFor != null) {
+            options = options.retryFor(retryFor);
         }
         if (maxHold != null) {
             options = options.maxHold(maxHold);

@@ -22,12 +22,12 @@ import redislock.LockOptions;
 import redislock.Locks;
 
 /** Replaces ShedLock's RedisLockProvider, with the same keys. A job that ends late never frees the next job's lock. */
-public final class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable {
+public class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before the reply to its renewal arrives. */
     private static final long SHORTEST_TTL = 20;
 
-    /** For how long an extension repeats transient errors. ShedLock's own provider has Lettuce's default timeout. */
-    private static final Duration EXTENSION_PATIENCE = Duration.ofMinutes(1);
+    /** An extension repeats transient errors in rounds of this length, whatever the option retryFor says. */
+    private static final Duration EXTENSION_ROUND = Duration.ofSeconds(5);
 
     /** How long a shutdown waits for jobs that are still running. */
     private static final Duration SHUTDOWN_PATIENCE = Duration.ofSeconds(5);
@@ -39,6 +39,7 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
     private final Locks locks;
     private final String prefix;
     private final LockOptions once;
+    private volatile boolean closed;
 
     /**
      * Makes a provider whose keys are job-lock:default:name.
@@ -102,9 +103,11 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
     /**
      * Gives the jobs of other threads up to 5 s to end. Spring does not wait for a job on a virtual thread, and the
      * process may exit next. A job that ends even later still releases its lock, if the process lives.
+     * To make Spring wait, set {@code spring.task.scheduling.shutdown.await-termination} and its period.
      */
     @Override
     public void close() {
+        closed = true;
         CompletableFuture<?>[] ends = running.stream()
                 .filter(run ->
                         run.thread() != Thread.currentThread() && run.thread().isAlive())
@@ -120,7 +123,7 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
         return Duration.ofMillis(Math.max(SHORTEST_TTL, ChronoUnit.MILLIS.between(ClockProvider.now(), end)));
     }
 
-    private static final class JobLock extends AbstractSimpleLock {
+    private final class JobLock extends AbstractSimpleLock {
         private final Lease lease;
         private final Run run;
 
@@ -154,6 +157,9 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
                 // The server may still have the lease for all of lockAtMostFor.
                 CompletableFuture.delayedExecutor(ttlUntil(end).toMillis(), TimeUnit.MILLISECONDS)
                         .execute(lease::closeAsync);
+                if (error instanceof LockException failure && failure.isTransient()) {
+                    return;
+                }
                 throw error;
             }
 
@@ -161,18 +167,17 @@ public final class ServerLockProvider implements ExtensibleLockProvider, AutoClo
             lease.handOver();
         }
 
-        /** KeepAliveLockProvider never extends a lock again after an exception, so this outlasts a longer outage. */
+        /** KeepAliveLockProvider never extends a lock again after an exception, so this tries until the lease ends. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration longer) {
-            long end = System.nanoTime() + EXTENSION_PATIENCE.toNanos();
             while (true) {
                 try {
-                    lease.renew(ttlUntil(longer.getLockAtMostUntil()));
+                    lease.renew(ttlUntil(longer.getLockAtMostUntil()), EXTENSION_ROUND);
                     return Optional.of(new JobLock(lease, longer, run));
                 } catch (LockLostException lost) {
                     return Optional.empty();
                 } catch (LockException error) {
-                    if (!error.isTransient() || System.nanoTime() - end > 0) {
+                    if (!error.isTransient() || closed || Thread.currentThread().isInterrupted()) {
                         throw error;
                     }
                 }

@@ -10,8 +10,13 @@ import redislock.Locks;
 /**
  * Replaces the RedisLockRegistry of Spring Integration 7, with the same keys, leases and exceptions. For Spring
  * Integration 6 there is {@link ServerLockRegistry6}.
+ *
+ * <p>There is no cache of locks, no polling and no subscription. So there is no {@code setCacheCapacity}, {@code
+ * setRedisLockType} or {@code setExecutor}, and {@link #obtain} returns equal objects rather than the same one. A
+ * nested lock renews the lease, but never shortens it. A deadlock between the locks of one registry ends one wait, with
+ * false or a CannotAcquireLockException.
  */
-public final class ServerLockRegistry
+public class ServerLockRegistry
         implements ExpirableLockRegistry<DistributedLock>, RenewableLockRegistry<DistributedLock> {
     private final ThreadLocks locks;
 

@@ -9,7 +9,7 @@ import redislock.Locks;
 
 /** {@link ServerLockRegistry} for Spring Integration 6, which has no DistributedLock and no type parameters. */
 @SuppressWarnings({"rawtypes", "unchecked"})
-public final class ServerLockRegistry6 implements ExpirableLockRegistry, RenewableLockRegistry {
+public class ServerLockRegistry6 implements ExpirableLockRegistry, RenewableLockRegistry {
     private final ThreadLocks locks;
 
     /**

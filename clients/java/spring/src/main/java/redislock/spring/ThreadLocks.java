@@ -3,10 +3,13 @@ package redislock.spring;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.ConcurrentModificationException;
-import java.util.LinkedHashMap;
+import java.util.HashMap;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.NavigableMap;
 import java.util.Objects;
+import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.CannotAcquireLockException;
@@ -34,6 +37,9 @@ final class ThreadLocks {
         Lease lease;
         int count;
 
+        /** Higher for a newer lease of the thread. */
+        long number;
+
         /** Holds that were lost and could not be taken again. Their unlocks only report the loss. */
         int lostCount;
 
@@ -48,6 +54,51 @@ final class ThreadLocks {
         }
     }
 
+    /** The holds of one thread. A call costs the same however many leases the thread has left to expire. */
+    private static final class OfThread {
+        private final Map<String, Hold> byKey = new HashMap<>();
+        private final NavigableMap<Long, Hold> byAge = new TreeMap<>();
+        private long added;
+        private int nextSweep = HOLDS_BEFORE_SWEEP;
+
+        @Nullable
+        Hold get(String key) {
+            return byKey.get(key);
+        }
+
+        void addAsNewest(String key, Hold hold) {
+            if (byKey.size() >= nextSweep) {
+                byKey.values().removeIf(other -> !other.lease.isHeld());
+                byAge.values().removeIf(other -> !other.lease.isHeld());
+                nextSweep = Math.max(HOLDS_BEFORE_SWEEP, 2 * byKey.size());
+            }
+
+            byAge.remove(hold.number);
+            added++;
+            hold.number = added;
+            byAge.put(hold.number, hold);
+            byKey.put(key, hold);
+        }
+
+        void remove(String key) {
+            byAge.remove(byKey.remove(key).number);
+        }
+
+        List<Lease> newestLeases() {
+            var named = new ArrayList<Lease>();
+            Iterator<Hold> newestFirst = byAge.descendingMap().values().iterator();
+            while (newestFirst.hasNext() && named.size() < NAMED_LEASES) {
+                Lease lease = newestFirst.next().lease;
+                if (lease.isHeld()) {
+                    named.add(lease);
+                } else {
+                    newestFirst.remove();
+                }
+            }
+            return named;
+        }
+    }
+
     /** Lost holds stay, so that unlock can say why. Many programs never unlock them, so not all can stay. */
     private static final int HOLDS_BEFORE_SWEEP = 1000;
 
@@ -58,7 +109,7 @@ final class ThreadLocks {
 
     private final Locks locks;
     private final String prefix;
-    private final ThreadLocal<Map<String, Hold>> holds = ThreadLocal.withInitial(LinkedHashMap::new);
+    private final ThreadLocal<OfThread> holds = ThreadLocal.withInitial(OfThread::new);
     private final Map<String, Lease> leases = new ConcurrentHashMap<>();
     private volatile boolean renews;
 
@@ -144,39 +195,16 @@ final class ThreadLocks {
             lost.lostCount += outerHolds;
         }
 
-        Lease lease = waiter.await(key, options.holding(leasesOfThread()));
+        Lease lease = waiter.await(key, options.holding(holds.get().newestLeases()));
         leases.put(key, lease);
         lease.onLost(() -> leases.remove(key, lease));
 
         Hold hold = lost != null ? lost : new Hold(lease);
-        addAsNewest(key, hold);
+        holds.get().addAsNewest(key, hold);
         hold.lease = lease;
         hold.lostCount -= outerHolds;
         hold.count = outerHolds + 1;
         hold.hasGap = outerHolds > 0;
-    }
-
-    private void addAsNewest(String key, Hold hold) {
-        Map<String, Hold> own = holds.get();
-        if (own.size() % HOLDS_BEFORE_SWEEP == HOLDS_BEFORE_SWEEP - 1) {
-            own.values().removeIf(other -> !other.lease.isHeld());
-        }
-
-        own.remove(key);
-        own.put(key, hold);
-    }
-
-    /** The newest leases of this thread. */
-    private List<Lease> leasesOfThread() {
-        var oldestFirst = new ArrayList<>(holds.get().values());
-        var named = new ArrayList<Lease>();
-        for (int i = oldestFirst.size() - 1; i >= 0 && named.size() < NAMED_LEASES; i--) {
-            Lease lease = oldestFirst.get(i).lease;
-            if (lease.isHeld()) {
-                named.add(lease);
-            }
-        }
-        return named;
     }
 
     void unlock(String key) {
