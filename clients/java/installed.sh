@@ -40,7 +40,13 @@ for age in oldest newest; do
     shop=$outside/$age
     cp -r shop "$shop"
     cp tests/src/test/java/redislock/tests/{Server,Support}.java "$shop/src/test/java/redislock/tests"
-    maven --file "$shop" --activate-profiles "$age" test-compile dependency:build-classpath -Dmdep.outputFile=classpath
+
+    versions=()
+    if [[ $age == newest ]]; then
+        read -ra versions <<<"${LATEST_VERSIONS:-}"
+    fi
+    maven --file "$shop" --activate-profiles "$age" "${versions[@]}" test-compile dependency:build-classpath \
+        -Dmdep.outputFile=classpath
     ./junit.sh "$server" "$shop/target/classes:$shop/target/test-classes:$(cat "$shop/classpath")" '.*Test.*'
 done
 
@@ -48,4 +54,4 @@ echo "The installed client with the Lettuce and the Jedis of the oldest Spring B
 libraries='/(redislock-client|lettuce|netty|reactor|jedis|commons-pool)[^/]*jar$'
 old=$(tr : '\n' <"$outside/oldest/classpath" | grep -E "$libraries" | paste -sd :)
 rest=$(tr : '\n' <<<"$classpath" | grep -vE "$libraries" | paste -sd :)
-./junit.sh "$server" "$old:$rest" '.*\.(Connection|Failover|Lease|Waiting)Test'
+./junit.sh "$server" "$old:$rest" '.*\.(Connection|FailFast|Failover|Lease|Waiting)Test'

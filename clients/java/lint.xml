@@ -23,7 +23,6 @@
             <!-- Files leave this list when they are rewritten. Checkstyle has the same one. -->
             <excludes>
               <exclude>**/Clock.java</exclude>
-              <exclude>**/LockLostException.java</exclude>
               <exclude>**/ChangeoverTest.java</exclude>
               <exclude>**/ConnectionTest.java</exclude>
               <exclude>**/Fixture.java</exclude>
@@ -54,7 +53,7 @@
           <sourceDirectories><directory>${project.basedir}</directory></sourceDirectories>
           <includes>*/src/**/*.java</includes>
           <excludes>
-            **/Clock.java,**/LockLostException.java,
+            **/Clock.java,
             **/ChangeoverTest.java,**/ConnectionTest.java,**/Fixture.java,**/LeaseTest.java,**/Proxy.java,
             **/ReplayTest.java,**/Server.java,**/ServerLockTest.java,**/SpringTest.java,**/Support.java
           </excludes>

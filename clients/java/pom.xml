@@ -4,6 +4,8 @@
   <artifactId>redislock-parent</artifactId>
   <version>0.4.0</version>
   <packaging>pom</packaging>
+  <name>redislock for Java</name>
+  <description>Distributed locks in a Redis or Valkey server that loads the redislock module</description>
   <licenses>
     <license><name>MIT</name></license>
     <license><name>Apache-2.0</name></license>
@@ -17,6 +19,28 @@
     <profile>
       <id>tests</id>
       <modules><module>tests</module></modules>
+    </profile>
+    <!-- Adds the Javadoc jars, which take longer than the rest of the build. -->
+    <profile>
+      <id>release</id>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-javadoc-plugin</artifactId>
+            <version>3.11.2</version>
+            <configuration>
+              <doclint>all,-missing</doclint>
+              <detectOfflineLinks>false</detectOfflineLinks>
+              <legacyMode>true</legacyMode>
+              <notimestamp>true</notimestamp>
+              <bottom>MIT or Apache-2.0</bottom>
+            </configuration>
+            <executions>
+              <execution><goals><goal>jar</goal></goals></execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
     </profile>
   </profiles>
   <properties>

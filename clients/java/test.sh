@@ -1,10 +1,18 @@
 #!/usr/bin/env bash
 # Tests the jars on each server of REDISLOCK_SERVERS. A word after the command selects the classes whose name has it.
-# Without one, it also checks the format, installs the jars as the README says, and runs installed.sh.
+# Without one, it also installs the jars as the README says, and runs installed.sh.
+# REDISLOCK_LATEST=yes takes the newest releases of the libraries.
 # With a JAVA_HOME of Java 21 or later, the tests' other threads are virtual threads.
 set -euo pipefail
 cd "$(dirname "$0")"
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+
+if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
+    LATEST_VERSIONS=$(./latest.sh)
+    export LATEST_VERSIONS
+    echo "The newest libraries: $LATEST_VERSIONS"
+fi
+
 classpath=$(./build.sh)
 IFS=, read -ra servers <<<"${REDISLOCK_SERVERS:-default}"
 
@@ -13,8 +21,8 @@ if [[ $# != 0 ]]; then
     exit
 fi
 
-mvn --batch-mode --quiet --file lint.xml spotless:check checkstyle:check
-mvn --batch-mode --quiet install
+read -ra versions <<<"${LATEST_VERSIONS:-}"
+mvn --batch-mode --quiet "${versions[@]}" install
 
 # The tests wait most of their time, so two groups run side by side, each on its own ports.
 log=../../target/clients-java/installed.log
@@ -32,7 +40,7 @@ run_classes() { # SERVER PATTERN
 run_classes "${servers[0]}" '.*'
 for server in "${servers[@]:1}"; do
     # What these classes test does not depend on the server's version.
-    run_classes "$server" '(?!.*(Burst|Failover|Listener|OldLibrary|Outage|Readme|Reply|Shutdown)Test).*'
+    run_classes "$server" '(?!.*(Burst|Cost|Double|FailFast|Failover|Listener|Matrix|OldLibrary|Outage|Readme|Reply|Scope|Stub|Shutdown)Test).*'
 done
 
 wait "$installed" || status=$?

@@ -10,6 +10,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <boot.version>4.2.0</boot.version>
     <shedlock.version>7.10.1</shedlock.version>
+    <redisson.version>4.8.0</redisson.version>
   </properties>
   <profiles>
     <profile>
@@ -17,6 +18,7 @@
       <properties>
         <boot.version>3.3.13</boot.version>
         <shedlock.version>5.16.0</shedlock.version>
+        <redisson.version>3.37.0</redisson.version>
       </properties>
       <build>
         <plugins>
@@ -73,6 +75,12 @@
       <exclusions>
         <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
       </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>org.redisson</groupId>
+      <artifactId>redisson-spring-boot-starter</artifactId>
+      <version>${redisson.version}</version>
+      <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>

@@ -6,6 +6,7 @@
     <version>0.4.0</version>
   </parent>
   <artifactId>redislock-tests</artifactId>
+  <name>redislock tests</name>
   <description>Tests of both jars, with real servers and the locks that they replace</description>
   <properties>
     <module.name>redislock.tests</module.name>
@@ -41,6 +42,11 @@
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-provider-redis-spring</artifactId>
       <version>${shedlock.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.mockito</groupId>
+      <artifactId>mockito-core</artifactId>
+      <version>5.20.0</version>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>

@@ -70,7 +70,7 @@ class ShopTest extends ShopFixture {
     @Test
     void runsWithoutTheOptionalLibraries() throws Exception {
         String classpath = Stream.of(System.getProperty("java.class.path").split(":"))
-                .filter(entry -> !entry.matches(".*/(jedis|spring-integration|test-classes)[^/]*"))
+                .filter(entry -> !entry.matches(".*/(jedis|redisson|spring-integration|test-classes)[^/]*"))
                 .filter(entry -> !entry.matches(".*/[^/]*(actuator|health|micrometer-(core|jakarta|metrics))[^/]*"))
                 .collect(Collectors.joining(":"));
         var command = new ProcessBuilder(

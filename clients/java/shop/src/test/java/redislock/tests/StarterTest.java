@@ -37,10 +37,12 @@ import org.springframework.data.redis.connection.RedisStaticMasterReplicaConfigu
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.test.util.ReflectionTestUtils;
 import redislock.Lease;
+import redislock.LockException;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
 import redislock.Locks;
 import redislock.spring.LockMetrics;
+import redislock.testing.InMemoryLocks;
 import shop.Refunds;
 import shop.Shipping;
 
@@ -130,7 +132,7 @@ class StarterTest extends ShopFixture {
     }
 
     /** Spring Boot 3 and 4 have the class Health in different packages. */
-    private static String health(ApplicationContext context) {
+    static String health(ApplicationContext context) {
         Object health = ReflectionTestUtils.invokeMethod(context.getBean("redislockHealthIndicator"), "health");
         return health.toString();
     }
@@ -153,6 +155,46 @@ class StarterTest extends ShopFixture {
             assertTrue(health(context).startsWith("UP"));
             assertMeters(context.getBean(Locks.class), context.getBean(MeterRegistry.class));
             assertLock4j(context.getBean(Refunds.class), context.getBean(Locks.class));
+            assertTroubleShows(context);
+        }
+    }
+
+    private void assertTroubleShows(ApplicationContext context) throws Exception {
+        server.call("CONFIG SET min-replicas-to-write 1");
+        String passing = health(context);
+        assertTrue(passing.startsWith("UP") && passing.contains("NOREPLICAS"), passing);
+        server.call("CONFIG SET min-replicas-to-write 0");
+
+        server.call("ACL SETUSER default -lock.reenter");
+        assertThrows(LockException.class, context.getBean(Locks.class).getLock("k")::tryLock);
+        String lasting = health(context);
+        assertTrue(lasting.startsWith("DOWN") && lasting.contains("NOPERM"), lasting);
+        until(() -> count(context.getBean(MeterRegistry.class), "wait", "failed") == 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"lettuce", "jedis"})
+    void aShortTimeoutOfTheApplicationLimitsACall(String client) throws Exception {
+        try (var context = run("spring.data.redis.client-type=" + client, "spring.data.redis.timeout=900ms")) {
+            Locks locks = context.getBean(Locks.class);
+            locks.acquire("k", Duration.ofMinutes(1));
+
+            server.suspend();
+            assertSays(LockException.class, "within 900 ms", locks.getLock("k")::isLocked);
+            server.resume();
+        }
+    }
+
+    @Test
+    void theShopRunsOnLocksInMemory() throws Exception {
+        var locks = new InMemoryLocks();
+        addBean(Locks.class, locks);
+        try (var context = run()) {
+            Shipping shipping = context.getBean(Shipping.class);
+            assertThrows(LockLostException.class, () -> shipping.ship("42", fence -> locks.lose("shipping:42")));
+
+            assertTrue(health(context).startsWith("UP"));
+            assertFalse(server.says("INFO commandstats", "lock."));
         }
     }
 

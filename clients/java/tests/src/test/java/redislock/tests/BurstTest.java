@@ -2,11 +2,14 @@ package redislock.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -39,23 +42,14 @@ class BurstTest extends Fixture {
         return requests.stream().map(CompletableFuture::join).toList();
     }
 
-    private void assertFewRounds(LockOptions options) throws Exception {
-        burst(BURST, options);
+    @Test
+    void waitsForLongLeasesShareTheirConfirmations() throws Exception {
+        burst(BURST, far.options());
 
         assertEquals((long) BURST, server.call("DBSIZE"));
         assertTrue(server.ttl("k" + (BURST - 1)) > 60_000);
         assertTrue(proxy.countRequests("LOCK.REENTER") - proxy.countRequests("VIA") < 10);
         assertEquals(0, proxy.countRequests("LOCK.RENEW"));
-    }
-
-    @Test
-    void triesShareTheirConfirmations() throws Exception {
-        assertFewRounds(far.options().waitFor(Duration.ZERO));
-    }
-
-    @Test
-    void waitsForLongLeasesShareTheirConfirmations() throws Exception {
-        assertFewRounds(far.options());
     }
 
     @Test
@@ -70,5 +64,34 @@ class BurstTest extends Fixture {
     void aBurstOfSessionLocksIsGranted() throws Exception {
         burst(100, far.options().session(true)).forEach(Lease::close);
         assertEquals(0, proxy.countRequests("VIA"));
+    }
+
+    @Test
+    void readersThatConfirmTheirLeasesDelayNoOtherHolder() throws Exception {
+        String module = Server.MODULE + " replicas 1 quarantine-time 30000";
+        Server primary = keep(new Server(module, "repl-diskless-sync-delay 0"));
+        var distance = keep(new Proxy(primary));
+        keep(new Server(module, "replicaof 127.0.0.1 " + distance.port()));
+        Group.awaitGrants(primary, 1);
+
+        Locks own = connect(primary.url());
+        Lease unrelated = own.acquire("unrelated");
+        Lease writer = own.acquire("k");
+        var reading = own.options().shared(true).ttl(Duration.ofSeconds(60));
+        var readers = Stream.generate(() -> own.acquireAsync("k", reading))
+                .limit(BURST)
+                .toList();
+        primary.awaitWaiters("k", BURST);
+
+        distance.delay = 10;
+        writer.close();
+        until(() -> readers.stream().filter(Future::isDone).count() > 10);
+        unrelated.renew();
+        unrelated.close();
+        assertTrue(readers.stream().filter(Future::isDone).count() < BURST / 2);
+
+        readers.forEach(reader -> reader.cancel(false));
+        readers.forEach(reader -> reader.thenAccept(Lease::close));
+        until(() -> !primary.has("k"));
     }
 }

@@ -150,19 +150,25 @@ class FailoverTest extends Fixture {
     }
 
     @Test
-    void theFirstTryAfterAFailoverFindsTheNewPrimary() throws Exception {
-        Cluster cluster = cluster();
-        Locks idle = locksOf(library.clusterClient(null, null, cluster.low.port));
-        idle.acquire(Cluster.HIGH_KEY + "before").close();
-        idle.ping();
+    void aClusterIsFoundAgainWhenEveryNodeHasANewAddress() throws Exception {
+        Server first = node();
+        Server second = node();
+        for (Server node : List.of(first, second)) {
+            node.call("CONFIG SET cluster-announce-ip 127.0.0.1");
+            node.call("CLUSTER ADDSLOTS " + slots(0, 16_384));
+        }
+        until(() -> first.says("CLUSTER INFO", "state:ok") && second.says("CLUSTER INFO", "state:ok"));
 
-        cluster.high.kill();
-        cluster.replica.call("CLUSTER FAILOVER TAKEOVER");
-        until(() ->
-                cluster.low.call("CLUSTER SLOTS").toString().contains("16383, [127.0.0.1, " + cluster.replica.port));
+        // The proxy stands for a name that always leads to a present node.
+        var seed = keep(new Proxy(first));
+        Locks moving = locksOf(library.clusterClient(null, null, seed.port()));
+        moving.acquire("k").close();
 
-        assertTrue(idle.getLock(Cluster.HIGH_KEY).tryLock());
-        assertEquals(1L, cluster.replica.call("EXISTS " + Cluster.HIGH_KEY));
+        seed.target = second;
+        first.kill();
+
+        moving.acquire("k");
+        assertTrue(second.has("k"));
     }
 
     @Test

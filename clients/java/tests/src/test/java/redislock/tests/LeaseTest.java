@@ -47,24 +47,6 @@ class LeaseTest extends Fixture {
     }
 
     @Test
-    void aLeaseBelowARoundTripEndsTheWait() throws Exception {
-        var proxy = keep(new Proxy(server));
-        proxy.delay = 5;
-        var far = connect(proxy.url()).getLock("k");
-        assertSays(LockException.class, "ttl is too short", () -> far.tryLock(60_000, 5, MILLISECONDS));
-    }
-
-    @Test
-    void aLateTieDoesNotTakeTheLeaseFromItsSession() throws Exception {
-        var proxy = keep(new Proxy(server));
-        var binding = proxy.keepRequest("SESSION");
-        try (Lease lease = connect(proxy.url()).acquire("k", locks.options().session(true))) {
-            assertNull(server.call(binding.get()));
-            lease.renew();
-        }
-    }
-
-    @Test
     void aShorterRenewalWithoutAnAnswerMayStillRun() throws Exception {
         var proxy = keep(new Proxy(server));
         var shorter = proxy.keepRequest("LOCK.RENEW");

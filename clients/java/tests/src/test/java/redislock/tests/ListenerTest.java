@@ -16,6 +16,7 @@ import redislock.LockException;
 import redislock.LockListener;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
+import redislock.LockOptions;
 
 class ListenerTest extends Fixture {
     ListenerTest() {
@@ -34,6 +35,11 @@ class ListenerTest extends Fixture {
         @Override
         public void refused(String name, Duration waited) {
             note("refused " + name, waited);
+        }
+
+        @Override
+        public void failed(String name, Duration waited, LockException error) {
+            note("failed " + name + " " + error.code(), waited);
         }
 
         @Override
@@ -60,6 +66,7 @@ class ListenerTest extends Fixture {
 
         Lease first = locks.acquire("k", options);
         assertThrows(LockNotGrantedException.class, () -> locks.acquire("k", options));
+        locks.acquireAsync("k", options.waitFor(LockOptions.FOREVER)).cancel(false);
         first.close();
 
         server.call("SET text 1");
@@ -69,8 +76,10 @@ class ListenerTest extends Fixture {
         server.call("LOCK.BREAK a");
         assertThrows(LockLostException.class, second::close);
 
-        until(() -> recorder.events.size() >= 5);
-        assertEquals(List.of("granted k", "refused k", "released k", "granted a,b", "lost a,b"), recorder.events);
+        until(() -> recorder.events.size() >= 6);
+        assertEquals(
+                List.of("granted k", "refused k", "released k", "failed text WRONGTYPE", "granted a,b", "lost a,b"),
+                recorder.events);
         assertTrue(recorder.times.get(1).compareTo(Duration.ZERO) > 0);
         assertTrue(recorder.times.get(2).compareTo(recorder.times.get(1)) >= 0);
     }

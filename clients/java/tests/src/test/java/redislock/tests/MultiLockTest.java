@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.isFreeForOthers;
 import static redislock.tests.Support.start;
-import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.util.List;
@@ -18,7 +17,6 @@ import org.junit.jupiter.api.Test;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
-import redislock.Locks;
 import redislock.ServerLock;
 
 class MultiLockTest extends Fixture {
@@ -72,29 +70,6 @@ class MultiLockTest extends Fixture {
         assertThrows(LockLostException.class, lease::renew);
         assertThrows(LockLostException.class, lease::close);
         assertFalse(server.has("a"));
-    }
-
-    @Test
-    void aGrantWhoseReplyIsLostIsFoundAgain() throws Exception {
-        var proxy = keep(new Proxy(server));
-        Locks far = connect(proxy.url());
-        far.acquire("connect").close();
-
-        for (boolean broken : List.of(false, true)) {
-            proxy.dropsReplies = true;
-            var request = far.acquireAllAsync(KEYS, far.options());
-            until(() -> server.has("a"));
-            if (broken) {
-                server.call("LOCK.BREAK k");
-            }
-            proxy.reset();
-
-            try (Lease lease = request.get()) {
-                assertTrue(server.says("LOCK.INFO a", "fence, " + lease.fence()));
-                assertTrue(server.says("LOCK.INFO k", "fence, " + lease.fence()));
-            }
-            assertEquals(0L, server.call("DBSIZE"));
-        }
     }
 
     @Test

@@ -3,15 +3,11 @@ package redislock.tests;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.LinkedHashMap;
 import java.util.concurrent.CompletionException;
-import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedClass;
@@ -19,8 +15,6 @@ import org.junit.jupiter.params.provider.EnumSource;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
-import redislock.LockNotGrantedException;
-import redislock.Locks;
 
 /** What a program sees of a server that grants nothing. */
 @ParameterizedClass
@@ -28,44 +22,6 @@ import redislock.Locks;
 class OutageTest extends Fixture {
     OutageTest(Library library) {
         super(library);
-    }
-
-    @Test
-    void anOutageIsNotARefusal() throws Exception {
-        locks.acquire("held");
-        assertThrowsExactly(LockNotGrantedException.class, () -> locks.acquire("held", Duration.ofMillis(50)));
-
-        // Each try repeats its error for some seconds, so the four outages run side by side.
-        var outages = new LinkedHashMap<String, Locks>();
-        outages.put("OOM", locksAfter(it -> it.call("CONFIG SET maxmemory 1")));
-        outages.put("NOREPLICAS", locksAfter(it -> it.call("CONFIG SET min-replicas-to-write 1")));
-        outages.put("READONLY", locksAfter(it -> it.call("REPLICAOF 127.0.0.1 " + server.port)));
-        outages.put("NOANSWER", locksAfter(Server::kill));
-
-        var checks = new ArrayList<Support.Running<Void>>();
-        for (var outage : outages.entrySet()) {
-            checks.add(Support.start(() -> assertFails(outage.getValue(), outage.getKey())));
-        }
-        for (var check : checks) {
-            check.result().get();
-        }
-    }
-
-    private Locks locksAfter(Consumer<Server> trouble) throws Exception {
-        Server own = keep(new Server(Server.MODULE));
-        Locks troubled = connect(own.url());
-        troubled.acquire("k").close();
-
-        trouble.accept(own);
-        return troubled;
-    }
-
-    private static Void assertFails(Locks troubled, String code) {
-        for (Duration wait : new Duration[] {Duration.ZERO, Duration.ofMillis(100)}) {
-            var error = assertThrowsExactly(LockException.class, () -> troubled.acquire("k", wait));
-            assertEquals(code, error.code());
-        }
-        return null;
     }
 
     @Test

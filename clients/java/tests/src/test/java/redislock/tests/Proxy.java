@@ -19,6 +19,7 @@ import java.util.regex.Pattern;
 final class Proxy implements AutoCloseable {
     volatile boolean dropsReplies;
     volatile int delay;
+    volatile Server target;
     /** If set, the client gets this text of the protocol in place of each reply. */
     volatile String forgedReply;
     /** All that the clients have sent. */
@@ -33,6 +34,7 @@ final class Proxy implements AutoCloseable {
     private final Queue<Socket> ended = new ConcurrentLinkedQueue<>();
 
     Proxy(Server server) throws Exception {
+        target = server;
         start(() -> {
             while (true) {
                 Socket client = listener.accept();
@@ -41,7 +43,7 @@ final class Proxy implements AutoCloseable {
                     turnedAway.incrementAndGet();
                     continue;
                 }
-                var upstream = new Socket("127.0.0.1", server.port);
+                var upstream = new Socket("127.0.0.1", target.port);
                 sockets.add(client);
                 start(() -> copy(client, upstream, false));
                 start(() -> copy(upstream, client, true));
@@ -99,6 +101,10 @@ final class Proxy implements AutoCloseable {
 
     long countRequests(String word) {
         return Pattern.compile(word, Pattern.LITERAL).matcher(requests.toString()).results().count();
+    }
+
+    int port() {
+        return listener.getLocalPort();
     }
 
     String url() {

@@ -5,15 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.start;
-import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.time.Instant;
-import java.util.ArrayList;
 import java.util.List;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import org.junit.jupiter.api.Test;
-import redis.clients.jedis.exceptions.JedisDataException;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.Locks;
@@ -23,36 +20,13 @@ import redislock.spring.ServerLockRegistry;
 
 /** Locks on a primary with the setting replicas. */
 class QuarantineTest extends Fixture {
-    private final List<Server> replicas = new ArrayList<>();
-
     QuarantineTest() {
         super(Library.LETTUCE);
     }
 
-    private Server primaryWithTwoReplicas(int quarantineTime) throws Exception {
-        String module = Server.MODULE + " replicas 2 quarantine-time " + quarantineTime;
-        Server primary = keep(new Server(module, "repl-diskless-sync-delay 0"));
-        for (int i = 0; i < 2; i++) {
-            replicas.add(keep(new Server(module, "replicaof 127.0.0.1 " + primary.port)));
-        }
-
-        until(() -> primary.call("INFO replication").toString().split("state=online").length == 3);
-        until(() -> grantsAfterItsFirstQuarantine(primary));
-        return primary;
-    }
-
-    private static boolean grantsAfterItsFirstQuarantine(Server primary) {
-        try {
-            primary.call("LOCK.QUARANTINE END");
-            return primary.call("LOCK.REENTER first test 1000") != null;
-        } catch (JedisDataException notYet) {
-            return false;
-        }
-    }
-
     @Test
     void aJobMayHaveALongerLeaseThanTheQuarantine() throws Exception {
-        Server primary = primaryWithTwoReplicas(30_000);
+        Server primary = keep(new Group(30_000)).primary;
         var provider = new ServerLockProvider(connect(primary.url()), "prod");
         var tenMinutes = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(10), Duration.ZERO);
 
@@ -66,7 +40,8 @@ class QuarantineTest extends Fixture {
 
     @Test
     void holdersReclaimTheirLeasesUnlessTheyCannotKnowThatTheyRun() throws Exception {
-        Server primary = primaryWithTwoReplicas(600_000);
+        Group group = keep(new Group(600_000));
+        Server primary = group.primary;
         Locks own = connect(primary.url());
         ServerLock both = own.getMultiLock("a", "b");
         both.lock();
@@ -76,13 +51,7 @@ class QuarantineTest extends Fixture {
         Lease session = own.acquire("session", own.options().session(true));
         Lease takenOver = own.takeOver("taken", own.acquire("taken").handOver(), own.options());
 
-        // Replicas that all need a full sync can't prove that the primary has every grant.
-        replicas.forEach(Server::kill);
-        for (Server replica : replicas) {
-            replica.restart();
-        }
-        until(() -> !primary.says("INFO everything", "lock_quarantine:0")
-                && primary.says("INFO everything", "lock_majority:1"));
+        group.beginQuarantine();
 
         both.lease().renew(Duration.ofHours(2));
         registry.renewLock("42", Duration.ofHours(2));

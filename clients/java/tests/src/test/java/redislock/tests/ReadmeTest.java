@@ -64,8 +64,8 @@ class ReadmeTest {
     @Test
     void theSnippetsWork() throws Exception {
         String code = """
-                import java.time.Duration;
-                import java.util.List;
+                import static org.junit.jupiter.api.Assertions.assertThrows;
+                import redislock.testing.InMemoryLocks;
                 import reactor.core.publisher.Mono;
                 import redislock.*;
                 public class Snippets {
@@ -73,23 +73,42 @@ class ReadmeTest {
                     static Mono<Integer> ship(long fence) { return Mono.just(++shipped); }
                     public static int run(Locks locks) throws Exception {
                         %s
-                        locks.acquire("measured", measured).close();
-                        %s
-                        %s
                         return %s.block();
                     }
-                }""".formatted(
-                block("new LockListener"), block("acquireAll(List"), block("locks.holders"), block("Mono.usingWhen"));
+                }""".formatted(block("new InMemoryLocks"), block("Mono.fromFuture"));
         compile("Snippets", code, CLASSPATH);
 
         try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()});
                 var client = io.lettuce.core.RedisClient.create(Library.NETTY, server.url());
                 var locks = Locks.of(client)) {
             assertEquals(
-                    2,
+                    1,
                     loader.loadClass("Snippets").getMethod("run", Locks.class).invoke(null, locks));
         }
         assertEquals(0L, server.call("DBSIZE"));
+    }
+
+    @Test
+    void theSentinelExampleFindsItsPrimary() throws Exception {
+        try (var primary = new Server(Server.MODULE, "requirepass a-long-password");
+                var sentinel = new Server(
+                        "requirepass a-sentinel-password",
+                        "sentinel monitor locks 127.0.0.1 " + primary.port + " 1",
+                        "sentinel auth-pass locks a-long-password");
+                var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()})) {
+            String example = block("redis-sentinel:").replaceAll("[\\d.]+:26379", "127.0.0.1:" + sentinel.port);
+            compile("Failovers", """
+                    import io.lettuce.core.*;
+                    import redislock.*;
+                    public class Failovers { public static Locks make() { %s return locks; } }
+                    """.formatted(example), CLASSPATH);
+
+            try (var locks = (Locks)
+                            loader.loadClass("Failovers").getMethod("make").invoke(null);
+                    var lease = locks.acquire("k")) {
+                assertEquals(lease.owner(), locks.holders("k").get(0).owner());
+            }
+        }
     }
 
     @Test

@@ -1,13 +1,8 @@
 package redislock.tests;
 
-import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
-import static redislock.tests.Support.until;
 
-import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -15,7 +10,6 @@ import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
 import redislock.Lease;
 import redislock.LockException;
-import redislock.LockLostException;
 import redislock.Locks;
 
 /** A reply that the contract does not name is an error. */
@@ -41,16 +35,6 @@ class ReplyTest extends Fixture {
     }
 
     @Test
-    void onlyATokenIsAGrant() throws Exception {
-        for (String reply : List.of(QUEUED, "+PENDING\r\n", ":7\r\n", "*2\r\n:1\r\n:0\r\n", "*0\r\n")) {
-            assertRejected(reply, () -> far.acquire("k", Duration.ZERO));
-
-            // The server has granted the request, so the client releases it.
-            far.acquire("k", Duration.ZERO).close();
-        }
-    }
-
-    @Test
     void onlyATokenForEachKeyIsARenewal() throws Exception {
         Lease one = far.acquire("k");
         assertRejected(QUEUED, one::renew);
@@ -71,25 +55,5 @@ class ReplyTest extends Fixture {
         assertRejected(QUEUED, far.getLock("k")::isLocked);
         assertRejected(QUEUED, far.getLock("k")::remainTimeToLive);
         assertRejected(QUEUED, lease::close);
-    }
-
-    @Test
-    void aLowerTokenIsALoss() throws Exception {
-        Lease lease = far.acquire("k");
-        long fence = lease.fence();
-
-        proxy.forgedReply = ":" + (fence - 1) + "\r\n";
-        assertSays(LockLostException.class, "earlier grant", lease::renew);
-        assertEquals(fence, lease.fence());
-        assertFalse(lease.isHeld());
-    }
-
-    @Test
-    void theLossOfOneKeyReleasesTheOthers() throws Exception {
-        Lease lease = far.acquireAll(List.of("a", "b"), far.options());
-        server.call("LOCK.BREAK a");
-
-        assertThrows(LockLostException.class, lease::renew);
-        until(() -> !server.has("b"));
     }
 }

@@ -17,7 +17,6 @@ import java.time.Duration;
 import java.time.Instant;
 import org.junit.jupiter.api.Test;
 import redislock.Lease;
-import redislock.LockException;
 import redislock.LockLostException;
 import redislock.ServerLock;
 
@@ -156,11 +155,5 @@ class ServerLockTest extends Fixture {
         assertFalse(both.readLock().forceUnlock());
         assertTrue(both.writeLock().forceUnlock());
         assertFalse(both.writeLock().isHeldByCurrentThread() || server.has("k"));
-    }
-
-    @Test
-    void tryLockDoesNotHideAServerThatGrantsNothing() {
-        server.call("CONFIG SET maxmemory 1");
-        assertEquals("OOM", assertThrows(LockException.class, lock::tryLock).code());
     }
 }

@@ -10,6 +10,7 @@ import static redislock.tests.Support.until;
 
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
@@ -61,6 +62,17 @@ class ShortOutageTest extends Fixture {
 
         job.unlock();
         assertFalse(server.has(SpringTest.JOB));
+    }
+
+    @Test
+    void aJobKeepsItsConnectionForTheTimeWhenTheServerIsFull() throws Exception {
+        var job = new ServerLockProvider(far, "prod").lock(SpringTest.job(0)).orElseThrow();
+        long before = proxy.countRequests("PING");
+        until(() -> proxy.countRequests("PING") > before);
+
+        server.call("CONFIG SET maxclients 1");
+        job.extend(Duration.ofHours(2), Duration.ZERO).orElseThrow().unlock();
+        assertEquals(List.of(), far.holders(SpringTest.JOB));
     }
 
     @Test

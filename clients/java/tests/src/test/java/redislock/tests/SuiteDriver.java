@@ -17,6 +17,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import java.util.stream.Stream;
 import redis.clients.jedis.UnifiedJedis;
 import redislock.Holder;
 import redislock.Lease;
@@ -87,9 +88,12 @@ final class SuiteDriver {
                 .session(flags.contains("session"))
                 .shared(flags.contains("shared"))
                 .label(order.option("label").orElse(""));
-        var options = order.option("limit")
+        var limited = order.option("limit")
                 .map(limit -> plain.limit(Integer.parseInt(limit)))
                 .orElse(plain);
+        var options = order.option("permits")
+                .map(permits -> limited.permits(Integer.parseInt(permits)))
+                .orElse(limited);
 
         Locks locks = connections.get(order.target()).locks();
         CompletableFuture<Lease> lease = order.option("also")
@@ -115,14 +119,15 @@ final class SuiteDriver {
         }
 
         Holder first = holders.get(0);
-        return "held %d %s %s %d %d %s"
+        return "held %d %s %s %d %d %s%s"
                 .formatted(
                         first.fence(),
                         Objects.toString(first.host(), "-"),
                         Objects.toString(first.process(), "-"),
                         first.age().toMillis(),
                         first.remaining().toMillis(),
-                        first.label().isEmpty() ? "-" : first.label());
+                        first.label().isEmpty() ? "-" : first.label(),
+                        first.permits() > 1 ? " permits=" + first.permits() : "");
     }
 
     private void run(Order order) {
@@ -142,14 +147,16 @@ final class SuiteDriver {
     }
 
     private void connect(Order order) {
-        int port = Integer.parseInt(order.target());
+        String list = order.target() + "," + order.option("others").orElse("");
+        int[] ports = Stream.of(list.split(",")).mapToInt(Integer::parseInt).toArray();
+
         AutoCloseable client;
         if (order.option("sentinel").isPresent()) {
-            client = library.sentinelClient(order.option("sentinel").get(), port);
+            client = library.sentinelClient(order.option("sentinel").get(), ports);
         } else if (order.arguments().contains("cluster")) {
-            client = library.clusterClient(null, null, port);
+            client = library.clusterClient(null, null, ports);
         } else {
-            client = library.client("redis://127.0.0.1:" + port);
+            client = library.client("redis://127.0.0.1:" + order.target());
         }
 
         var locks = Locks.of(client);

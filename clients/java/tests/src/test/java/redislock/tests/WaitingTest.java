@@ -2,7 +2,6 @@ package redislock.tests;
 
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.start;
@@ -62,20 +61,6 @@ class WaitingTest extends Fixture {
         until(() -> server.call("CLIENT LIST").toString().lines().count() == 3);
         holder.close();
         CompletableFuture.anyOf(waiters.toArray(CompletableFuture<?>[]::new)).get();
-    }
-
-    @Test
-    void aHandOffNeedsNoRenewal() throws Exception {
-        Lease holder = locks.acquire("k");
-        var waiter = locks.acquireAsync(
-                "k", locks.options().ttl(Duration.ofSeconds(30)).renew(false));
-        server.awaitWaiters("k", 1);
-        holder.close();
-
-        Lease next = waiter.get();
-        long inServer = server.ttl("k");
-        assertTrue(inServer > 2000 && next.remaining().toMillis() < inServer);
-        assertFalse(server.says("INFO commandstats", "lock.renew"));
     }
 
     @Test

@@ -1,0 +1,141 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Support.assertSays;
+import static redislock.tests.Support.start;
+import static redislock.tests.Support.until;
+
+import io.lettuce.core.ClientOptions;
+import io.lettuce.core.RedisClient;
+import java.net.URI;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
+import redislock.Lease;
+import redislock.LockException;
+import redislock.LockOptions;
+import redislock.Locks;
+import redislock.ServerLock;
+import redislock.spring.ServerLockProvider;
+
+/** The application decides how long a call waits. The tests count attempts, or read the limit in the error. */
+@ParameterizedClass
+@EnumSource(Library.class)
+class FailFastTest extends Fixture {
+    private static final LockOptions ONCE = Support.LONG.retryFor(Duration.ZERO);
+
+    FailFastTest(Library library) {
+        super(library);
+    }
+
+    private Locks locksWith(String url, LockOptions options) throws Exception {
+        Locks made = keep(Locks.of(keep(library.client(url)), options));
+        made.acquire("connect").handOver();
+        return made;
+    }
+
+    @SuppressWarnings("deprecation") // all versions have JedisPool
+    private Locks withTimeout(int millis) {
+        if (library == Library.LETTUCE) {
+            return connect(server.url() + "?timeout=" + millis + "ms");
+        }
+        return locksOf(new redis.clients.jedis.JedisPool(URI.create(server.url()), millis));
+    }
+
+    private void assertGivesUp(Locks hurried, String words) throws Exception {
+        Lease lease = hurried.acquire("held");
+        server.suspend();
+
+        var checks = new ArrayList<Executable>();
+        ServerLock free = hurried.getLock("k");
+        for (Executable call : List.<Executable>of(free::tryLock, free::isLocked, lease::renew, hurried::ping)) {
+            checks.add(start(() -> assertSays(LockException.class, words, call)).result()::get);
+        }
+        assertAll(checks);
+        lease.close();
+
+        server.resume();
+        until(() -> !server.has("held") && !server.has("k"));
+    }
+
+    @Test
+    void theOptionLimitsTheWaitForASilentServer() throws Exception {
+        assertGivesUp(locksWith(server.url(), ONCE.retryFor(Duration.ofMillis(200))), "within 200 ms");
+    }
+
+    @Test
+    void soDoesAShortTimeoutOfTheClient() throws Exception {
+        assertGivesUp(withTimeout(300), "within 300 ms");
+    }
+
+    @Test
+    void zeroMakesOneAttemptButReleasesAndExtensionsGoOn() throws Exception {
+        Locks once = locksWith(server.url(), ONCE);
+        Lease lease = once.acquire("held");
+        var job = new ServerLockProvider(once, "prod").lock(SpringTest.job(0)).orElseThrow();
+        server.call("CONFIG SET min-replicas-to-write 1");
+
+        assertSays(LockException.class, "NOREPLICAS", once.getLock("k")::tryLock);
+        assertSays(LockException.class, "NOREPLICAS", lease::renew);
+        assertEquals(2, refusedWrites());
+
+        var extension = start(() -> job.extend(Duration.ofHours(2), Duration.ZERO));
+        until(() -> refusedWrites() > 4);
+        lease.close();
+
+        server.call("CONFIG SET min-replicas-to-write 0");
+        assertTrue(extension.result().get().isPresent());
+        until(() -> !server.has("held"));
+    }
+
+    private int refusedWrites() {
+        Matcher count = Pattern.compile("NOREPLICAS:count=(\\d+)")
+                .matcher(server.call("INFO errorstats").toString());
+        return count.find() ? Integer.parseInt(count.group(1)) : 0;
+    }
+
+    @Test
+    void aClientWithoutAnOfflineQueueRepeatsOnlyTransientReplies() throws Exception {
+        var proxy = keep(new Proxy(server));
+        var client = RedisClient.create(Library.NETTY, proxy.url());
+        var rejects = ClientOptions.DisconnectedBehavior.REJECT_COMMANDS;
+        client.setOptions(ClientOptions.builder().disconnectedBehavior(rejects).build());
+        ServerLock hurried = locksOf(client).getLock("k");
+        assertFalse(hurried.isLocked());
+
+        server.call("CONFIG SET min-replicas-to-write 1");
+        var attempt = start(() -> hurried.tryLock());
+        until(() -> refusedWrites() > 1);
+        server.call("CONFIG SET min-replicas-to-write 0");
+        assertTrue(attempt.result().get());
+
+        proxy.keepRequest("LOCK.INFO");
+        assertEquals(
+                "NOANSWER", assertThrows(LockException.class, hurried::isLocked).code());
+        assertTrue(hurried.isLocked());
+    }
+
+    @Test
+    void aGuardedWriteIsNotSentAfterItsCallerHasGivenUp() throws Exception {
+        var proxy = keep(new Proxy(server));
+        Lease lease =
+                locksWith(proxy.url(), ONCE.retryFor(Duration.ofMillis(200))).acquire("k");
+
+        server.suspend();
+        assertThrows(LockException.class, () -> lease.guarded("INCR", "count"));
+        server.resume();
+
+        Thread.sleep(500);
+        assertEquals(0, proxy.countRequests("LOCK.GUARD"));
+    }
+}
