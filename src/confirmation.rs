@@ -5,6 +5,7 @@
 //! majority, and the reply waits until that majority has the request's writes.
 
 use crate::ffi::{Ctx, Str};
+use crate::mailboxes;
 use crate::reply::{Error, Reply};
 use crate::shared::clock;
 use crate::state::{self, State};
@@ -75,9 +76,13 @@ pub(crate) fn acquire(
     params: &AcquireParams,
     wait: Option<Wait>,
 ) -> Result<Result<AcquireResult, Fault>, Error> {
-    let must_wait = admit(step, Claim::Lease, caller.address.is_none())?;
+    let must_wait = match admit(step, Claim::Lease, caller.address.is_none()) {
+        // The client would retry after a transient error, and could never succeed.
+        Err(_) if step.engine().is_retired() && !holds_any(keys, owner) => return Ok(Err(Fault::Retired)),
+        admitted => admitted?,
+    };
     if !must_wait {
-        return Ok(step.request(|locks| locks.acquire_for(caller, keys, owner, params, wait)));
+        return Ok(step.request(|locks| locks.acquire(caller, keys, owner, params, wait)));
     }
 
     let acquired = step.request(|locks| locks.acquire_provisionally(caller, keys, owner, params, wait));
@@ -90,6 +95,10 @@ pub(crate) fn acquire(
             AcquireResult::Queued(waiter)
         }
     }))
+}
+
+fn holds_any(keys: &[Key<'_>], owner: &[u8]) -> bool {
+    keys.iter().any(|key| mailboxes::lease_of(*key, owner).is_some())
 }
 
 /// Checks that the leases on record can be trusted now, for a request that does not wait.

@@ -74,9 +74,9 @@ pub(crate) fn lease_of(key: Key<'_>, owner: &[u8]) -> Option<Lease> {
         ctx.select(key.db);
 
         match OpenKey::for_peeking(ctx, name.as_str()).content() {
-            Content::Lock(lock) => lock.get(owner).copied(),
+            Content::Lock(lock) => lock.get(owner),
             // The server may have evicted the lock a moment ago. Then it is about to be restored.
-            Content::Empty => tracker().missing().peek(key)?.get(owner).copied(),
+            Content::Empty => tracker().missing().peek(key)?.get(owner),
             Content::Other => None,
         }
     })

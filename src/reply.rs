@@ -131,6 +131,7 @@ pub(crate) fn explain(fault: Fault) -> String {
             fence.get()
         ),
         Fault::Hold { has } => format!("ERR HOLD does not fit: this owner has {} holds", has.get()),
+        Fault::Permits { has } => format!("ERR PERMITS does not fit: this owner has {has}, and re-entry can't change that"),
         Fault::NotUpgraded => {
             "ERR HOLD does not fit: this owner has that hold already, but shared".to_owned()
         }
@@ -142,6 +143,7 @@ pub(crate) fn explain(fault: Fault) -> String {
         Fault::Quarantine(left) => format!(
             "QUARANTINE {left} milliseconds: this server may have forgotten grants, and makes no new holder"
         ),
+        Fault::Retired => "RETIRED the lock module is being removed from this server (setting retire), and makes no new holder".to_owned(),
         Fault::NoMajority => "NOREPLICAS too few replicas confirm grants and renewals".to_owned(),
         Fault::TooManyReplicas => {
             "NOREPLICAS more replicas are connected than the setting replicas says".to_owned()

@@ -108,8 +108,8 @@ mod server {
 /// A command that has all options.
 static SPEC: Spec = Spec {
     name: c"",
-    usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET] \
-            [VIA mailbox id] [HOLDING numowners owner [owner ...]] [CLOSE] [RECLAIM token]",
+    usage: "numkeys key [key ...] owner ttl [SHARED [LIMIT n [PERMITS k]]] [WAIT timeout] [SESSION] [HOLD n | ALL] [COUNT n | RESET] \
+            [VIA mailbox id] [HOLDING numowners owner [owner ...]] [CLOSE] [RECLAIM token] [GT]",
     summary: c"",
     since: c"",
     complexity: c"",
@@ -138,6 +138,8 @@ fn read(kind: u8, args: &mut Args<'_>) -> Result<(), Error> {
     }
     let options = args.options()?;
     assert!(options.shared || options.limit.is_none());
+    let limit = options.limit.and_then(|limit| limit.get());
+    assert!((1..=limit.unwrap_or(1)).contains(&options.mode()?.permits()));
     assert!(!options.all || options.hold.is_none());
     assert!(options.wait.is_none_or(|wait| wait < 1 << 53));
     assert!(options.via.is_none_or(|via| (1..1 << 53).contains(&via.request) && !options.session));

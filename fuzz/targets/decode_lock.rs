@@ -2,15 +2,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redislock_core::record::{Timing, VERSION, decode_lock, encode_lock};
+use redislock_core::record::{Timing, decode_lock, encode_lock};
 use redislock_core::{Millis, Mode, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(lock) = decode_lock(bytes, Offset(0)) else { return };
     let again = encode_lock(&lock, Offset(0));
     assert_eq!(decode_lock(&again, Offset(0)).as_ref(), Ok(&lock));
-    // The header has the time of sending, which is no part of the lock.
-    assert!(bytes[0] < VERSION || again[9..] == bytes[9..], "a second encoding of the same lock");
+    // From version 3 on, the header has the time of sending, which is no part of the lock.
+    assert!(bytes[0] < 3 || again[9..] == bytes[9..], "a second encoding of the same lock");
     assert!(lock.len() == 1 || lock.iter().all(|(_, lease)| lease.mode != Mode::Exclusive));
     // No clock of another server makes it fail.
     for offset in [i64::MIN, -1, i64::MAX] {

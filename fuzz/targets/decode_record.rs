@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redislock_core::record::{Timing, VERSION, decode_record, encode_record};
+use redislock_core::record::{Timing, decode_record, encode_record};
 use redislock_core::{Applied, Change, Engine, Millis, Offset};
 
 fuzz_target!(|bytes: &[u8]| {
@@ -10,8 +10,8 @@ fuzz_target!(|bytes: &[u8]| {
     let mut again = Vec::new();
     encode_record(&mut again, &record, Offset(0));
     assert_eq!(decode_record(&again, Offset(0)), Ok(record));
-    // The header has the time of sending, which is no part of the record.
-    assert!(bytes[0] < VERSION || again[9..] == bytes[9..], "a second encoding of the same record");
+    // From version 3 on, the header has the time of sending, which is no part of the record.
+    assert!(bytes[0] < 3 || again[9..] == bytes[9..], "a second encoding of the same record");
     // What a replica writes into its own AOF can be read again.
     for now in [0, 1 << 41, u64::MAX] {
         let arrived = decode_record(bytes, Timing::transfer(Offset(0), Millis(now))).expect("the same bytes");
@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut engine = Engine::new(0);
     match (record.change, engine.apply(None, &record)) {
         (Change::Set(lease), Applied::Created(mut lock)) => {
-            assert_eq!(lock.get(record.owner), Some(&lease));
+            assert_eq!(lock.get(record.owner), Some(lease));
             assert_eq!(engine.apply(Some(&mut lock), &record), Applied::Changed, "a record that comes twice");
         }
         (Change::Removed, Applied::Changed) => {}

@@ -2,7 +2,7 @@
 
 use crate::ffi::{Ctx, inner_call};
 use crate::server::{cluster, links, settings};
-use crate::shared::{clock, is_primary};
+use crate::shared::{clock, is_primary, timers};
 use crate::{logging, state};
 use redislock_core::{Fault, Outcome};
 
@@ -41,6 +41,11 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
     engine.max_waiters = usize::try_from(settings::MAX_WAITERS.get()).unwrap_or(usize::MAX);
     engine.log.max_len = usize::try_from(settings::LOG_MAX_LEN.get()).unwrap_or(usize::MAX);
     engine.log.long_wait = Some(settings::LOG_WAIT.get()).filter(|wait| *wait > 0);
+
+    engine.set_retired(settings::RETIRE.is_on());
+    if engine.is_retired() && !engine.queues().is_empty() {
+        timers().drain_before_sleep();
+    }
 
     let now = clock().now();
     let failed = state.quorum.configure(current, settings::QUARANTINE.is_on(), now);

@@ -159,7 +159,7 @@ fn check_lock_at_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
     let db = open.db().unwrap_or_else(|| ctx.db());
     let Content::Lock(lock) = open.content() else { return };
 
-    let session_of = |(owner, lease): (&Owner, &Lease)| {
+    let session_of = |(owner, lease): (&Owner, Lease)| {
         Some((owner.clone(), lease.client.filter(|client| client.is_bound())?))
     };
     let bindings = has_arrived.then(|| lock.iter().filter_map(session_of).collect());

@@ -103,6 +103,12 @@ impl<'a> Args<'a> {
         if self.next < self.argv.len() { Ok(()) } else { Err(Error::Arity) }
     }
 
+    /// The value of an option.
+    fn value(&mut self, name: &str) -> Result<&'a [u8], Error> {
+        let word = self.next().ok_or_else(|| Error::new(format!("ERR option {name} has no value")))?;
+        Ok(word.as_bytes())
+    }
+
     /// Reads a plain decimal number within its bounds, and converts it with `make`.
     fn number<T>(
         &mut self,
@@ -112,8 +118,7 @@ impl<'a> Args<'a> {
         unit: &'static str,
         make: impl FnOnce(u64) -> Option<T>,
     ) -> Result<T, Error> {
-        let word = self.next().ok_or_else(|| Error::new(format!("ERR option {name} has no value")))?;
-        let value = decimal(word.as_bytes()).filter(|value| (min..=max).contains(value));
+        let value = decimal(self.value(name)?).filter(|value| (min..=max).contains(value));
         value.and_then(make).ok_or_else(|| range(name, min, max, unit))
     }
 
@@ -153,8 +158,7 @@ impl<'a> Args<'a> {
 
         while let Some(word) = self.next() {
             let word = word.as_bytes();
-            let is_meant = |name: &&str| name.as_bytes().eq_ignore_ascii_case(word);
-            let name = self.spec.options().find(is_meant).ok_or_else(|| unknown(word))?;
+            let name = self.spec.option(word).ok_or_else(|| unknown(word))?;
 
             if seen.contains(&name) {
                 return Err(Error::new(format!("ERR option {name} is given twice")));
@@ -164,6 +168,8 @@ impl<'a> Args<'a> {
             match name {
                 "SHARED" => options.shared = true,
                 "LIMIT" => options.limit = Some(self.count(name, Limit::new)?),
+                "PERMITS" => options.permits = Some(self.value(name)?),
+                "GT" => options.only_extends = true,
                 "WAIT" => options.wait = Some(self.number(name, 0, NUMBER_MAX, " milliseconds", Some)?),
                 "SESSION" => options.session = true,
                 "HOLD" => options.hold = Some(self.count(name, Holds::new)?),
@@ -203,6 +209,8 @@ fn unknown(option: &[u8]) -> Error {
 pub(crate) struct Options<'a> {
     pub(crate) shared: bool,
     pub(crate) limit: Option<Limit>,
+    /// Its range depends on LIMIT, which may come later. [`mode`](Self::mode) checks it.
+    pub(crate) permits: Option<&'a [u8]>,
     pub(crate) wait: Option<u64>,
     pub(crate) session: bool,
     pub(crate) hold: Option<Holds>,
@@ -213,6 +221,7 @@ pub(crate) struct Options<'a> {
     pub(crate) holding: Vec<&'a [u8]>,
     pub(crate) close: bool,
     pub(crate) reclaim: Option<Fence>,
+    pub(crate) only_extends: bool,
 }
 
 /// The values of the option VIA.
@@ -257,7 +266,16 @@ impl Options<'_> {
         self.count.map_or(default, |count| usize::try_from(count).unwrap_or(usize::MAX))
     }
 
-    pub(crate) fn mode(&self) -> Mode {
-        if self.shared { Mode::Shared(self.limit.unwrap_or(Limit::NONE)) } else { Mode::Exclusive }
+    /// The mode that SHARED, LIMIT and PERMITS ask for.
+    pub(crate) fn mode(&self) -> Result<Mode, Error> {
+        let limit = self.limit.unwrap_or(Limit::NONE);
+        let Some(word) = self.permits else {
+            return Ok(if self.shared { Mode::Shared(limit) } else { Mode::Exclusive });
+        };
+
+        let most = limit.get().ok_or(Error::new("ERR PERMITS goes with SHARED and LIMIT"))?;
+        let weighted = decimal(word).and_then(|permits| limit.with_permits(permits.try_into().ok()?));
+
+        weighted.map(Mode::Shared).ok_or_else(|| range("PERMITS", 1, most.into(), ", the LIMIT"))
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn view_of(
     for (owner, lease) in lock
         .into_iter()
         .flat_map(Lock::iter)
-        .filter_map(|(owner, lease)| Some((owner, pending.apply(lease)?)))
+        .filter_map(|(owner, lease)| Some((owner, pending.apply(&lease)?)))
         .filter(|(_, lease)| lease.runs(now))
         .take(most)
     {
@@ -114,7 +114,7 @@ pub(super) fn view_of(
         }
 
         let is_bound = engine.binding(key, owner.as_bytes(), &lease).is_some();
-        view.holders.push(Reply::Map(vec![
+        let mut fields = vec![
             ("owner", Reply::Bytes(owner.as_bytes().into())),
             ("holds", Reply::int(lease.holds.get())),
             ("fence", Reply::int(lease.fence.get())),
@@ -122,7 +122,10 @@ pub(super) fn view_of(
             ("held", Reply::int(now.since(lease.since))),
             ("session", Reply::int(is_bound)),
             ("client", client_id(lease.client)),
-        ]));
+        ];
+
+        fields.extend(permits_field(lease.mode));
+        view.holders.push(Reply::Map(fields));
     }
 
     view
@@ -131,6 +134,11 @@ pub(super) fn view_of(
 /// The id of a connection while it is open, otherwise 0.
 pub(super) fn client_id(client: Option<Client>) -> Reply {
     Reply::int(client.map(Client::id).filter(|id| detached::with(|ctx| ctx.is_connected(*id))).unwrap_or(0))
+}
+
+/// The last field of a holder or waiter, if it has more than one permit.
+pub(super) fn permits_field(mode: Mode) -> Option<(&'static str, Reply)> {
+    mode.is_weighted().then(|| ("permits", Reply::int(mode.permits())))
 }
 
 /// A mode as replies name it.

@@ -13,7 +13,7 @@ impl Command for MAcquire {
         summary:
             c"Takes several locks at once, all or none, under one fencing token; Null when one is not free.",
         since: c"0.1.0",
-        complexity: c"O(K) for K keys; O(K log N) with N waiting requests",
+        complexity: c"O(K) for K keys; O(K log N) with N waiting requests. A wait also searches for a deadlock, within a budget",
         flags: c"write deny-oom",
         categories: "write",
         keys: Keys::Counted(Access::Write),

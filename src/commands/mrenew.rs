@@ -8,7 +8,7 @@ pub(super) struct MRenew;
 impl Command for MRenew {
     const SPEC: Spec = Spec {
         name: c"LOCK.MRENEW",
-        usage: "numkeys key [key ...] owner ttl [SESSION] [RECLAIM token]",
+        usage: "numkeys key [key ...] owner ttl [SESSION] [RECLAIM token] [GT]",
         summary:
             c"Sets the leases of several keys to end ttl from now; returns a fencing token or Null for each.",
         since: c"0.1.0",

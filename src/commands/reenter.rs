@@ -9,10 +9,10 @@ pub(super) struct Reenter;
 impl Command for Reenter {
     const SPEC: Spec = Spec {
         name: c"LOCK.REENTER",
-        usage: "key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
+        usage: "key owner ttl [SHARED [LIMIT n [PERMITS k]]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
         summary: c"Takes a lock, or adds a hold for its holder; returns the hold count and the fencing token, or Null.",
         since: c"0.1.0",
-        complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
+        complexity: c"O(1); O(log N) with N shared holders or N waiting requests. A wait also searches for a deadlock, within a budget",
         flags: c"write deny-oom",
         categories: "write",
         keys: Keys::First(Access::Write),

@@ -15,7 +15,7 @@ impl Command for Release {
         usage: "key owner [HOLD n | ALL]",
         summary: c"Releases one hold, or all of them; returns the holds left, or Null when it is not held.",
         since: c"0.1.0",
-        complexity: c"O(1); O(log N) with N shared holders or N waiting requests",
+        complexity: c"O(1); O(log N) with N shared holders or N waiting requests, and as much for each waiter that is granted",
         flags: c"write fast",
         categories: "write fast",
         keys: Keys::First(Access::Remove),

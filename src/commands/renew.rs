@@ -10,7 +10,7 @@ pub(super) struct Renew;
 impl Command for Renew {
     const SPEC: Spec = Spec {
         name: c"LOCK.RENEW",
-        usage: "key owner ttl [SESSION] [RECLAIM token]",
+        usage: "key owner ttl [SESSION] [RECLAIM token] [GT]",
         summary: c"Sets a lease to end ttl from now; returns its fencing token, or Null when it is not held.",
         since: c"0.1.0",
         complexity: c"O(1); O(log N) with N shared holders",
@@ -35,7 +35,8 @@ pub(super) fn renew<'a>(
     let ttl = args.ttl()?;
     let options = args.options()?;
 
-    let renewal = Renewal { ttl, client: call.session(options.session)?, reclaim: options.reclaim };
+    let client = call.session(options.session)?;
+    let renewal = Renewal { ttl, client, reclaim: options.reclaim, only_extends: options.only_extends };
     let claim = if options.reclaim.is_some() { Claim::Reclaim } else { Claim::Lease };
     let keys = call.keys(names);
 

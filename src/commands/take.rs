@@ -22,7 +22,8 @@ pub(super) fn take<'a>(
     let options = args.options()?;
 
     let client = call.session(options.session)?;
-    let params = AcquireParams { ttl, mode: options.mode(), client, kind: kind(&options) };
+    let names_permits = options.permits.is_some();
+    let params = AcquireParams { ttl, mode: options.mode()?, names_permits, client, kind: kind(&options) };
     let address = options.via.map(|via| address_of(call, via, params.kind)).transpose()?;
     let caller = Caller { address, holding: &options.holding };
 

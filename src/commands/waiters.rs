@@ -1,7 +1,7 @@
 //! LOCK.WAITERS: shows who waits for a lock.
 
 use super::call::{Access, Args, Call, Command, Error, Keys, Reply, Spec};
-use super::info::{client_id, inspect, mode_name};
+use super::info::{client_id, inspect, mode_name, permits_field};
 use crate::shared::clock;
 use crate::state;
 use redislock_core::{Waiter, WaiterId};
@@ -33,13 +33,16 @@ impl Command for Waiters {
         let waiters =
             engine.queues().waiters(key).filter(|(_, waiter)| !engine.is_over(waiter, now)).take(most);
         let show = |(_, waiter): (WaiterId, &Waiter)| {
-            Reply::Map(vec![
+            let mut fields = vec![
                 ("owner", Reply::Bytes(waiter.owner.as_bytes().into())),
                 ("mode", Reply::Bytes(mode_name(waiter.params.mode).into())),
                 ("waited", Reply::int(now.since(waiter.since))),
                 ("timeout", waiter.wait.until.map_or(Reply::Int(-1), |until| Reply::int(until.since(now)))),
                 ("client", client_id(waiter.params.client)),
-            ])
+            ];
+
+            fields.extend(permits_field(waiter.params.mode));
+            Reply::Map(fields)
         };
 
         Ok(Reply::Array(waiters.map(show).collect()))

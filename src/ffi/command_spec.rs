@@ -41,9 +41,12 @@ impl Spec {
         (least, is_minimum)
     }
 
-    /// The options: all words in capital letters.
-    pub(crate) fn options(&self) -> impl Iterator<Item = &'static str> {
-        self.usage.split([' ', '[', ']']).filter(|word| is_fixed(word))
+    /// The option that this word names, in any letter case. This runs for each option of each request, so it scans bytes.
+    pub(crate) fn option(&self, word: &[u8]) -> Option<&'static str> {
+        let mut names = self.usage.as_bytes().split(|byte| !byte.is_ascii_alphabetic());
+        let name = names.find(|name| name.eq_ignore_ascii_case(word))?;
+
+        str::from_utf8(name).ok().filter(|name| is_fixed(name))
     }
 }
 

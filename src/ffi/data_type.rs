@@ -9,6 +9,7 @@ use super::shield::shield;
 use super::string::Str;
 use super::{events, lookahead};
 use redis_module::raw;
+use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock, Mode};
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr::{NonNull, null_mut};
@@ -125,6 +126,11 @@ unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: c_int) -> *
                 LAST_LOADED.store(value.addr().get(), Ordering::Relaxed);
                 value.as_ptr().cast()
             }
+            Err(error @ DecodeError::Version(_)) => {
+                log_io(io, &format!("redislock: a lock can't be read: {error}. Load a newer module."));
+                callbacks().too_new(key_of(io));
+                null_mut()
+            }
             Err(error) => {
                 log_io(io, &format!("redislock: a lock can't be read: {error}"));
                 null_mut()
@@ -196,6 +202,9 @@ unsafe extern "C" fn digest(md: *mut raw::RedisModuleDigest, value: *mut c_void)
                 required!(RedisModule_DigestAddLongLong)(md, limit);
                 required!(RedisModule_DigestAddLongLong)(md, i64::from(lease.holds.get()));
                 required!(RedisModule_DigestAddLongLong)(md, lease.fence.get().cast_signed());
+                if lease.mode.is_weighted() {
+                    required!(RedisModule_DigestAddLongLong)(md, i64::from(lease.mode.permits()));
+                }
                 required!(RedisModule_DigestEndSequence)(md);
             }
         }

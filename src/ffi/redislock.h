@@ -15,7 +15,8 @@
 /* The data type, as TYPE shows it: nine characters, as Redis asks for. */
 #define REDISLOCK_TYPE "redislock"
 
-/* The version of the type's encoding in RDB files and DUMP payloads. */
+/* The version of the type's encoding in RDB files and DUMP payloads. Each lock also begins with a version of its own,
+ * which is 4 for a weighted lock. This number stays below that, so that modules without weights load all other data. */
 #define REDISLOCK_ENCODING 3
 
 /* The command that carries records to replicas and into the AOF. */

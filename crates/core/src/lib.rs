@@ -39,7 +39,7 @@ pub use durations::Durations;
 #[cfg(any(test, feature = "model"))]
 #[doc(hidden)]
 pub use engine::Scenario;
-pub use engine::{Acquired, Provisional, Renewal, Shortening};
+pub use engine::{Acquired, Provisional, Shortening};
 pub use engine::{
     Applied, DeferredEvent, Delivery, DeliveryItem, Engine, LeaseLookup, PendingChanges, Stats, Transaction,
 };
@@ -53,7 +53,7 @@ pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queues, Waiter};
 pub use request::{
     AcquireKind, AcquireParams, AcquireResult, Address, Caller, Completion, Fault, FullOf, Grant, MailboxId,
-    Outcome, ReleaseScope, RequestId, User, Wait, WaiterId,
+    Outcome, ReleaseScope, Renewal, RequestId, User, Wait, WaiterId,
 };
 pub use session::Client;
 pub use time::{Millis, Now, Offset, Ttl};

@@ -41,32 +41,54 @@ impl Holds {
     }
 }
 
-/// How many shared holders a lock may have: 1 to [`HOLDS_MAX`], or any number.
+/// The terms of a shared holder: how many permits all holders may have together, and how many of them it takes.
+///
+/// Limits are ordered by the first number, which is 1 to [`HOLDS_MAX`], or unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     count: NonZeroU32,
+    permits: u32,
 }
 
 impl Limit {
     /// Any number: SHARED without LIMIT.
-    pub const NONE: Self = Self { count: NonZeroU32::MAX };
+    pub const NONE: Self = Self::one_of(NonZeroU32::MAX);
 
     /// The limit of an exclusive holder.
-    pub(crate) const ONE: Self = Self { count: NonZeroU32::MIN };
+    pub(crate) const ONE: Self = Self::one_of(NonZeroU32::MIN);
 
-    /// At most this many; `None` when out of range.
-    pub fn new(count: u32) -> Option<Self> {
-        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(|count| Self { count })
+    const fn one_of(count: NonZeroU32) -> Self {
+        Self { count, permits: 1 }
     }
 
-    /// The number; `None` without limit.
+    /// One permit of this many; `None` when out of range.
+    pub fn new(count: u32) -> Option<Self> {
+        NonZeroU32::new(count).filter(|count| count.get() <= HOLDS_MAX).map(Self::one_of)
+    }
+
+    /// The same limit, for a holder that takes this many permits; `None` unless they are between 1 and a given limit.
+    pub fn with_permits(self, permits: u32) -> Option<Self> {
+        (1..=self.get()?).contains(&permits).then_some(Self { permits, ..self })
+    }
+
+    /// The same limit, for a holder that takes one permit.
+    pub(crate) fn unweighted(self) -> Self {
+        Self::one_of(self.count)
+    }
+
+    /// How many permits all holders may have together; `None` without limit.
     pub fn get(self) -> Option<u32> {
         (self != Self::NONE).then_some(self.count.get())
     }
 
-    /// Whether a lock may have this many holders.
-    pub fn allows(self, holders: usize) -> bool {
-        holders as u64 <= u64::from(self.count.get())
+    /// How many permits this holder takes.
+    pub fn permits(self) -> u32 {
+        self.permits
+    }
+
+    /// Whether this many permits may be in use.
+    pub fn allows(self, permits: u64) -> bool {
+        permits <= u64::from(self.count.get())
     }
 }
 
@@ -80,7 +102,17 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// How many holders there may be: only one for an exclusive holder.
+    /// How many permits the holder takes.
+    pub fn permits(self) -> u32 {
+        self.limit().permits()
+    }
+
+    /// Whether the holder takes more than one permit.
+    pub fn is_weighted(self) -> bool {
+        self.permits() > 1
+    }
+
+    /// An exclusive holder counts as taking the only permit.
     pub(crate) fn limit(self) -> Limit {
         match self {
             Self::Exclusive => Limit::ONE,
@@ -150,26 +182,63 @@ pub struct Lock {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Holders {
-    One(Owner, Lease),
-    /// Two or more, all shared. Boxed, since nearly every lock has one holder.
+    One(Owner, CompactLease),
+    /// Several shared holders, or a weighted one. Boxed, since nearly every lock has one holder with one permit.
     Many(Box<Many>),
 }
 
-/// Several shared holders, with indexes for the earliest and latest deadline and the smallest limit.
+/// A [`Lease`] with one permit. Without that field, a lock takes 80 bytes from the allocator instead of 96.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct CompactLease {
+    /// `None` for an exclusive holder.
+    limit: Option<NonZeroU32>,
+    holds: Holds,
+    fence: Fence,
+    deadline: Millis,
+    since: Millis,
+    client: Option<Client>,
+}
+
+impl CompactLease {
+    fn new(lease: Lease) -> Self {
+        let Lease { mode, holds, fence, deadline, since, client } = lease;
+        let limit = (mode != Mode::Exclusive).then_some(mode.limit().count);
+
+        Self { limit, holds, fence, deadline, since, client }
+    }
+
+    fn expand(self) -> Lease {
+        let Self { limit, holds, fence, deadline, since, client } = self;
+        let mode = limit.map(Limit::one_of).map_or(Mode::Exclusive, Mode::Shared);
+
+        Lease { mode, holds, fence, deadline, since, client }
+    }
+}
+
+/// Shared holders, with indexes for the earliest and latest deadline and the smallest limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Many {
     leases: BTreeMap<Owner, Lease>,
     deadlines: BTreeSet<(Millis, Owner)>,
     limits: BTreeMap<Limit, usize>,
+    /// The sum of the holders' permits.
+    permits: u64,
 }
 
 impl Many {
+    fn new(owner: Owner, lease: Lease) -> Box<Self> {
+        let mut many = Box::<Self>::default();
+        many.insert(owner, lease);
+        many
+    }
+
     fn insert(&mut self, owner: Owner, lease: Lease) {
         if let Some(old) = self.leases.insert(owner.clone(), lease) {
             self.unindex(owner.clone(), old);
         }
 
         self.deadlines.insert((lease.deadline, owner));
+        self.permits += u64::from(lease.mode.permits());
 
         if let Mode::Shared(limit) = lease.mode {
             *self.limits.entry(limit).or_default() += 1;
@@ -185,6 +254,7 @@ impl Many {
     /// Removes a lease from the indexes.
     fn unindex(&mut self, owner: Owner, lease: Lease) {
         self.deadlines.remove(&(lease.deadline, owner));
+        self.permits -= u64::from(lease.mode.permits());
 
         if let Mode::Shared(limit) = lease.mode
             && let Some(count) = self.limits.get_mut(&limit)
@@ -200,7 +270,11 @@ impl Many {
 impl Lock {
     /// A lock with its first holder.
     pub fn new(owner: Owner, lease: Lease) -> Self {
-        Self { holders: Holders::One(owner, lease) }
+        if lease.mode.is_weighted() {
+            return Self { holders: Holders::Many(Many::new(owner, lease)) };
+        }
+
+        Self { holders: Holders::One(owner, CompactLease::new(lease)) }
     }
 
     /// The number of holders: at least one.
@@ -213,42 +287,43 @@ impl Lock {
     }
 
     /// The lease of this owner, even if it has expired.
-    pub fn get(&self, owner: &[u8]) -> Option<&Lease> {
+    pub fn get(&self, owner: &[u8]) -> Option<Lease> {
         match &self.holders {
-            Holders::One(holder, lease) => (holder.as_bytes() == owner).then_some(lease),
-            Holders::Many(many) => many.leases.get(owner),
+            Holders::One(holder, lease) => (holder.as_bytes() == owner).then(|| lease.expand()),
+            Holders::Many(many) => many.leases.get(owner).copied(),
         }
     }
 
     /// All holders, in the order of their owners.
-    pub fn iter(&self) -> impl Iterator<Item = (&Owner, &Lease)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Owner, Lease)> {
         let (one, many) = match &self.holders {
-            Holders::One(owner, lease) => (Some((owner, lease)), None),
+            Holders::One(owner, lease) => (Some((owner, lease.expand())), None),
             Holders::Many(many) => (None, Some(many.leases.iter())),
         };
 
-        one.into_iter().chain(many.into_iter().flatten())
+        one.into_iter().chain(many.into_iter().flatten().map(|(owner, lease)| (owner, *lease)))
     }
 
     /// A copy with only the first `count` holders; `None` for 0.
     pub(crate) fn first_holders(&self, count: usize) -> Option<Self> {
         let mut holders = self.iter().take(count);
         let (owner, lease) = holders.next()?;
-        let mut copy = Self::new(owner.clone(), *lease);
+        let mut copy = Self::new(owner.clone(), lease);
 
         for (owner, lease) in holders {
-            copy.set(owner.as_bytes(), *lease);
+            copy.set(owner.as_bytes(), lease);
         }
         Some(copy)
     }
 
     /// The holder that follows `after` in the order of owners, or the first holder for `None`.
-    pub(crate) fn next_holder(&self, after: Option<&Owner>) -> Option<(&Owner, &Lease)> {
+    pub(crate) fn next_holder(&self, after: Option<&Owner>) -> Option<(&Owner, Lease)> {
         match &self.holders {
-            Holders::One(owner, lease) => (Some(owner) > after).then_some((owner, lease)),
+            Holders::One(owner, lease) => (Some(owner) > after).then(|| (owner, lease.expand())),
             Holders::Many(many) => {
                 let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-                many.leases.range::<Owner, _>((start, Bound::Unbounded)).next()
+                let (owner, lease) = many.leases.range::<Owner, _>((start, Bound::Unbounded)).next()?;
+                Some((owner, *lease))
             }
         }
     }
@@ -257,7 +332,7 @@ impl Lock {
     pub(crate) fn only(&self) -> Option<&Owner> {
         match &self.holders {
             Holders::One(owner, _) => Some(owner),
-            Holders::Many(_) => None,
+            Holders::Many(many) => many.leases.keys().next().filter(|_| many.leases.len() == 1),
         }
     }
 
@@ -285,29 +360,42 @@ impl Lock {
 
     /// Whether its holder is exclusive.
     pub fn is_exclusive(&self) -> bool {
-        matches!(&self.holders, Holders::One(_, lease) if lease.mode == Mode::Exclusive)
+        matches!(&self.holders, Holders::One(_, lease) if lease.limit.is_none())
     }
 
     /// The smallest limit of its holders.
     pub(crate) fn limit(&self) -> Limit {
         match &self.holders {
-            Holders::One(_, lease) => lease.mode.limit(),
+            Holders::One(_, lease) => lease.expand().mode.limit(),
             Holders::Many(many) => many.limits.keys().next().copied().unwrap_or(Limit::NONE),
         }
     }
 
+    /// How many permits its holders have together.
+    fn permits(&self) -> u64 {
+        match &self.holders {
+            Holders::One(..) => 1,
+            Holders::Many(many) => many.permits,
+        }
+    }
+
+    /// Whether a holder has more than one permit.
+    pub(crate) fn is_weighted(&self) -> bool {
+        self.permits() > self.len() as u64
+    }
+
     /// Whether the holders allow another holder with this mode.
     pub fn admits(&self, mode: Mode) -> bool {
-        mode.limit().min(self.limit()).allows(self.len() + 1)
+        mode.limit().min(self.limit()).allows(self.permits() + u64::from(mode.permits()))
     }
 
     /// A holder whose lease has expired at `now`.
-    pub(crate) fn expired(&self, now: Millis) -> Option<(&Owner, &Lease)> {
+    pub(crate) fn expired(&self, now: Millis) -> Option<(&Owner, Lease)> {
         match &self.holders {
-            Holders::One(owner, lease) => (!lease.runs(now)).then_some((owner, lease)),
+            Holders::One(owner, lease) => (lease.deadline <= now).then(|| (owner, lease.expand())),
             Holders::Many(many) => {
                 let (_, owner) = many.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
-                many.leases.get_key_value(owner)
+                Some((owner, *many.leases.get(owner)?))
             }
         }
     }
@@ -317,15 +405,19 @@ impl Lock {
         let is_shared = lease.mode != Mode::Exclusive;
 
         match &mut self.holders {
-            Holders::One(holder, old) if holder.as_bytes() == owner => *old = lease,
-            Holders::Many(many) if is_shared => many.insert(Owner::checked(owner), lease),
-            Holders::One(holder, old) if is_shared && old.mode != Mode::Exclusive => {
-                let mut many = Many::default();
-                many.insert(holder.clone(), *old);
-                many.insert(Owner::checked(owner), lease);
-                self.holders = Holders::Many(Box::new(many));
+            Holders::One(holder, old) if holder.as_bytes() == owner && !lease.mode.is_weighted() => {
+                *old = CompactLease::new(lease);
             }
-            _ => self.holders = Holders::One(Owner::checked(owner), lease),
+            Holders::Many(many) if is_shared => {
+                many.insert(Owner::checked(owner), lease);
+                self.compact();
+            }
+            Holders::One(holder, old) if is_shared && old.limit.is_some() => {
+                let mut many = Many::new(holder.clone(), old.expand());
+                many.insert(Owner::checked(owner), lease);
+                self.holders = Holders::Many(many);
+            }
+            _ => *self = Self::new(Owner::checked(owner), lease),
         }
     }
 
@@ -334,15 +426,23 @@ impl Lock {
     #[must_use]
     pub(crate) fn remove(&mut self, owner: &[u8]) -> bool {
         let Holders::Many(many) = &mut self.holders else { return false };
-        many.remove(owner);
-
-        if many.leases.len() == 1
-            && let Some((holder, lease)) = many.leases.pop_first()
-        {
-            self.holders = Holders::One(holder, lease);
+        if many.leases.len() == 1 {
+            return false;
         }
 
+        many.remove(owner);
+        self.compact();
         true
+    }
+
+    /// Frees the indexes if one holder with one permit is left.
+    fn compact(&mut self) {
+        if let Holders::Many(many) = &mut self.holders
+            && many.permits == 1
+            && let Some((holder, lease)) = many.leases.pop_first()
+        {
+            *self = Self::new(holder, lease);
+        }
     }
 
     /// How many bytes of memory it takes, approximately.

@@ -8,14 +8,17 @@
 //! record  = header counter:64 (0:8 owner | 1:8 holder)
 //! header  = version:8 sent:64
 //! sent    = the writer's time | 0 if the bytes are not meant for another server
-//! holder  = fence:64 deadline:64 since:64 holds:32 mode:32 owner
+//! holder  = fence:64 deadline:64 since:64 holds:32 mode:32 permits:32 owner
 //! owner   = length:16 byte*
 //! mode    = 0 exclusive | n shared with limit n | 2^32 - 1 shared without limit
 //! ```
 //!
 //! `sent` makes a lease independent of the difference between two wall clocks: see [`Timing`].
 //!
-//! Version 2 is the same without `sent`.
+//! That is version 4. It is written only for a lock or record in which a holder has more than one permit. All others
+//! are written in version 3, so a module that knows no weights can read the data of those who use none.
+//!
+//! Version 3 is the same without `permits`, and version 2 also without `sent`.
 //!
 //! Two releases wrote version 1. The second one wrote the layout of version 2. The first one wrote every number in as
 //! few bytes as it needs (LEB128), and had this holder:
@@ -35,8 +38,11 @@ use core::fmt;
 #[cfg(test)]
 mod tests;
 
-/// The version of the encoding that this build writes, and the newest that it reads.
-pub const VERSION: u8 = 3;
+/// The newest version that this build reads. It writes it for weighted locks.
+pub const VERSION: u8 = 4;
+
+/// The version that this build writes for all other locks.
+const UNWEIGHTED_VERSION: u8 = 3;
 
 /// The first version whose header has the writer's time.
 const FIRST_WITH_SENT: u8 = 3;
@@ -133,10 +139,11 @@ pub fn encode_lock(lock: &Lock, timing: impl Into<Timing>) -> Vec<u8> {
     let timing = timing.into();
     let mut out = Vec::new();
 
-    put_header(&mut out, timing);
+    let version = version_for(lock.is_weighted());
+    put_header(&mut out, timing, version);
     out.extend(u32::try_from(lock.len()).unwrap_or(u32::MAX).to_le_bytes());
     for (owner, lease) in lock.iter() {
-        put_holder(&mut out, owner.as_bytes(), lease, timing);
+        put_holder(&mut out, owner.as_bytes(), &lease, timing, version);
     }
     out
 }
@@ -174,7 +181,7 @@ fn read_lock(mut cursor: Cursor<'_>, offset: Offset) -> Result<Lock, DecodeError
         }
     }
 
-    cursor.end()?;
+    cursor.end(lock.as_ref().is_some_and(Lock::is_weighted))?;
     lock.ok_or(DecodeError::Invalid("holders: there are none"))
 }
 
@@ -183,13 +190,14 @@ pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, timing: impl Into<T
     let timing = timing.into();
     out.clear();
 
-    put_header(out, timing);
+    let version = version_for(is_weighted(record.change));
+    put_header(out, timing, version);
     out.extend(record.counter.get().to_le_bytes());
     out.push(u8::from(record.change != Change::Removed));
 
     match &record.change {
         Change::Removed => put_owner(out, record.owner),
-        Change::Set(lease) => put_holder(out, record.owner, lease, timing),
+        Change::Set(lease) => put_holder(out, record.owner, lease, timing, version),
     }
 }
 
@@ -197,7 +205,7 @@ pub fn encode_record(out: &mut Vec<u8>, record: &Record<'_>, timing: impl Into<T
 pub fn encode_records(lock: &Lock, counter: Fence, timing: Timing) -> impl Iterator<Item = Vec<u8>> {
     lock.iter().map(move |(owner, lease)| {
         let mut bytes = Vec::new();
-        let record = Record { counter, owner: owner.as_bytes(), change: Change::Set(*lease) };
+        let record = Record { counter, owner: owner.as_bytes(), change: Change::Set(lease) };
 
         encode_record(&mut bytes, &record, timing);
         bytes
@@ -223,19 +231,27 @@ fn read_record(mut cursor: Cursor<'_>, offset: Offset) -> Result<Record<'_>, Dec
         _ => return Err(DecodeError::Invalid("kind of record")),
     };
 
-    cursor.end()?;
+    cursor.end(is_weighted(change))?;
     Ok(Record { counter, owner, change })
 }
 
-fn put_header(out: &mut Vec<u8>, timing: Timing) {
+fn is_weighted(change: Change) -> bool {
+    matches!(change, Change::Set(lease) if lease.mode.is_weighted())
+}
+
+fn version_for(is_weighted: bool) -> u8 {
+    if is_weighted { VERSION } else { UNWEIGHTED_VERSION }
+}
+
+fn put_header(out: &mut Vec<u8>, timing: Timing, version: u8) {
     let sent = timing.transfer.map_or(0, |now| timing.to_wall(now));
 
-    let mut header = [VERSION; 9];
+    let mut header = [version; 9];
     header[1..].copy_from_slice(&sent.to_le_bytes());
     out.extend(header);
 }
 
-fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, timing: Timing) {
+fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, timing: Timing, version: u8) {
     let mode = match lease.mode {
         Mode::Exclusive => 0,
         Mode::Shared(limit) => limit.get().unwrap_or(u32::MAX),
@@ -249,6 +265,9 @@ fn put_holder(out: &mut Vec<u8>, owner: &[u8], lease: &Lease, timing: Timing) {
     numbers[28..].copy_from_slice(&mode.to_le_bytes());
 
     out.extend(numbers);
+    if version > UNWEIGHTED_VERSION {
+        out.extend(lease.mode.permits().to_le_bytes());
+    }
     put_owner(out, owner);
 }
 
@@ -275,7 +294,8 @@ fn decode<'a, T>(
         1 => without_sent(Layout::Fixed).or_else(|error| without_sent(Layout::Variable).map_err(|_| error)),
         2 => without_sent(Layout::Fixed),
         FIRST_WITH_SENT..=VERSION => {
-            let mut cursor = Cursor { rest, layout: Layout::Fixed };
+            let layout = if *version > UNWEIGHTED_VERSION { Layout::Weighted } else { Layout::Fixed };
+            let mut cursor = Cursor { rest, layout };
             let sent = cursor.wall_time("time of sending")?;
             read(cursor, timing.offset_of(sent))
         }
@@ -283,10 +303,12 @@ fn decode<'a, T>(
     }
 }
 
-/// How wide the numbers are.
+/// Which numbers there are, and how wide they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Layout {
     Fixed,
+    /// As `Fixed`, with the permits of each holder.
+    Weighted,
     /// Only the first release wrote this.
     Variable,
 }
@@ -306,7 +328,7 @@ impl<'a> Cursor<'a> {
 
     /// A number that has `N` bytes in the fixed layout.
     fn number<const N: usize>(&mut self) -> Result<u64, DecodeError> {
-        if self.layout == Layout::Fixed {
+        if self.layout != Layout::Variable {
             let mut bytes = [0; 8];
             bytes[..N].copy_from_slice(&self.take::<N>()?);
             return Ok(u64::from_le_bytes(bytes));
@@ -354,18 +376,32 @@ impl<'a> Cursor<'a> {
         let invalid = DecodeError::Invalid("limit");
         let limit = match (u32::try_from(self.number::<4>()?).map_err(|_| invalid)?, self.layout) {
             (0, _) => return Ok(Mode::Exclusive),
-            (u32::MAX, Layout::Fixed) | (1, Layout::Variable) => Some(Limit::NONE),
-            (number, Layout::Fixed) => Limit::new(number),
+            (u32::MAX, Layout::Fixed | Layout::Weighted) | (1, Layout::Variable) => Some(Limit::NONE),
+            (number, Layout::Fixed | Layout::Weighted) => Limit::new(number),
             (number, Layout::Variable) => Limit::new(number - 1),
         };
 
         limit.map(Mode::Shared).ok_or(invalid)
     }
 
+    fn mode_with_permits(&mut self) -> Result<Mode, DecodeError> {
+        let mode = self.mode()?;
+        if self.layout != Layout::Weighted {
+            return Ok(mode);
+        }
+
+        match u32::from_le_bytes(self.take()?) {
+            1 => Ok(mode),
+            permits => {
+                mode.limit().with_permits(permits).map(Mode::Shared).ok_or(DecodeError::Invalid("permits"))
+            }
+        }
+    }
+
     fn holder(&mut self, offset: Offset) -> Result<(&'a [u8], Lease), DecodeError> {
         let leading_fields = match self.layout {
             Layout::Variable => Some((self.owner()?, self.mode()?, self.holds()?)),
-            Layout::Fixed => None,
+            Layout::Fixed | Layout::Weighted => None,
         };
 
         let fence = self.fence("fence")?;
@@ -374,13 +410,18 @@ impl<'a> Cursor<'a> {
 
         let (holds, mode, owner) = match leading_fields {
             Some((owner, mode, holds)) => (holds, mode, owner),
-            None => (self.holds()?, self.mode()?, self.owner()?),
+            None => (self.holds()?, self.mode_with_permits()?, self.owner()?),
         };
 
         Ok((owner, Lease { mode, holds, fence, deadline, since, client: None }))
     }
 
-    fn end(&self) -> Result<(), DecodeError> {
+    /// Checks that all bytes were read, and that their version is the one for what they contain.
+    fn end(&self, is_weighted: bool) -> Result<(), DecodeError> {
+        if self.layout == Layout::Weighted && !is_weighted {
+            return Err(DecodeError::Invalid("version: no holder has several permits"));
+        }
+
         if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing) }
     }
 }

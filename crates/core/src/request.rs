@@ -15,6 +15,8 @@ pub struct AcquireParams {
     pub ttl: Ttl,
     /// Exclusive or shared.
     pub mode: Mode,
+    /// Whether the request has the option PERMITS. Without it, a holder may re-enter with any number of permits.
+    pub names_permits: bool,
     /// The connection that sends the request. The lease may be bound to it.
     pub client: Option<Client>,
     /// Whether the owner may take another hold.
@@ -75,6 +77,19 @@ pub struct Address {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct User(pub u64);
 
+/// What a holder asks for when it renews.
+#[derive(Clone, Copy, Debug)]
+pub struct Renewal {
+    /// The new length of the lease, from now.
+    pub ttl: Ttl,
+    /// The connection that asks. The lease may be bound to it.
+    pub client: Option<Client>,
+    /// For a reclaim: the token that each lease must have.
+    pub reclaim: Option<Fence>,
+    /// The option GT: a lease that ends later keeps its deadline.
+    pub only_extends: bool,
+}
+
 /// Which holds a release ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseScope {
@@ -119,7 +134,7 @@ pub struct Grant {
     pub fence: Fence,
     /// The hold count of the owner.
     pub holds: Holds,
-    /// After an upgrade: the limit that the owner had as a shared holder. It is needed to undo the upgrade.
+    /// After an upgrade: the limit and the permits that the owner had as a shared holder, to undo the upgrade.
     pub upgraded: Option<Limit>,
 }
 
@@ -132,6 +147,11 @@ pub enum Fault {
     Hold {
         /// The hold count.
         has: Holds,
+    },
+    /// A shared holder names another number of permits than it has.
+    Permits {
+        /// Its permits.
+        has: u32,
     },
     /// An upgrade names a hold that the shared holder has already.
     NotUpgraded,
@@ -147,6 +167,8 @@ pub enum Fault {
     Foreign,
     /// The server may have lost grants, and makes no new holder for this many milliseconds.
     Quarantine(u64),
+    /// The module is about to be removed, and makes no new holder.
+    Retired,
     /// No majority of the servers confirms grants and renewals.
     NoMajority,
     /// More replicas are connected than the settings say.

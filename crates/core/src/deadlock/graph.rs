@@ -32,7 +32,7 @@ pub(super) struct Task {
 pub(super) struct Wait {
     pub(super) id: WaiterId,
     pub(super) task: usize,
-    /// How many holders it allows, including itself.
+    /// How many permits it takes, and how many it allows in all.
     pub(super) limit: Limit,
     pub(super) positions: SmallVec<[Position; 1]>,
     /// How many of its keys could not be granted to it yet.
@@ -56,7 +56,8 @@ pub(super) struct Key {
     pub(super) head: usize,
     /// Whether the holders admit that wait, so that it only waits for other keys.
     is_head_admitted: bool,
-    holders: usize,
+    /// How many permits the remaining holders have.
+    permits: u64,
 }
 
 /// A lease that is not released yet. The order puts the smallest limit of each key first.
@@ -68,6 +69,7 @@ struct Lease {
     task: usize,
     /// `None` if the waiting owner itself is the holder. Otherwise a number that tells the named owners apart.
     named: Option<usize>,
+    permits: u64,
 }
 
 /// One link of a cycle: a wait, and the key at which the next wait of the cycle blocks it.
@@ -110,7 +112,7 @@ impl Graph {
     pub(super) fn add_key(&mut self, queue: QueueId) -> usize {
         let key = self.keys.len();
 
-        self.keys.push(Key { queue, waits: SmallVec::new(), head: 0, is_head_admitted: false, holders: 0 });
+        self.keys.push(Key { queue, waits: SmallVec::new(), head: 0, is_head_admitted: false, permits: 0 });
         self.work.push(Work::Examine { key });
         key
     }
@@ -143,10 +145,11 @@ impl Graph {
     /// Adds a lease of the task's waiting owner, or of an owner that it names with HOLDING.
     pub(super) fn add_lease(&mut self, key: usize, task: usize, limit: Limit, is_named: bool) {
         let named = is_named.then_some(self.leases.len());
-        let lease = Lease { key, limit, age: self.tasks[task].age, task, named };
+        let permits = limit.permits().into();
+        let lease = Lease { key, limit: limit.unweighted(), age: self.tasks[task].age, task, named, permits };
 
         if self.leases.insert(lease) {
-            self.keys[key].holders += 1;
+            self.keys[key].permits += permits;
             self.tasks[task].leases.push(lease);
         }
     }
@@ -215,7 +218,7 @@ impl Graph {
         let Some(lease) = self.tasks[task].leases.pop() else { return };
 
         self.leases.remove(&lease);
-        self.keys[lease.key].holders -= 1;
+        self.keys[lease.key].permits -= lease.permits;
         self.work.extend([Work::Release { task }, Work::Examine { key: lease.key }]);
     }
 }
@@ -224,14 +227,14 @@ impl Graph {
 impl Graph {
     /// Whether the remaining holders of a key admit a wait. An upgrade is admitted when only its own lease remains.
     pub(super) fn admits(&self, key: usize, wait: usize) -> bool {
-        let holders = self.keys[key].holders;
-        if holders == 0 {
+        let in_use = self.keys[key].permits;
+        if in_use == 0 {
             return true;
         }
 
         let limit = self.waits[wait].limit;
         let smallest = self.leases_of(key).next().map_or(limit, |lease| lease.limit.min(limit));
-        smallest.allows(holders + 1) || self.other_holders(key, wait).next().is_none()
+        smallest.allows(in_use + u64::from(limit.permits())) || self.other_holders(key, wait).next().is_none()
     }
 
     /// The tasks that hold a key, except for the waiting owner itself. Among equal limits, the youngest is the last.
@@ -243,7 +246,7 @@ impl Graph {
     }
 
     fn leases_of(&self, key: usize) -> impl DoubleEndedIterator<Item = &Lease> {
-        let first_of = |key| Lease { key, limit: Limit::ONE, age: 0, task: 0, named: None };
+        let first_of = |key| Lease { key, limit: Limit::ONE, age: 0, task: 0, named: None, permits: 0 };
 
         self.leases.range(first_of(key)..first_of(key + 1))
     }

@@ -26,20 +26,6 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// A [`Fault`]. Nothing has changed then.
     pub fn acquire(
         &mut self,
-        names: &[Key<'_>],
-        owner: &[u8],
-        params: &AcquireParams,
-        wait: Option<Wait>,
-    ) -> Result<AcquireResult, Fault> {
-        self.acquire_for(Caller::default(), names, owner, params, wait)
-    }
-
-    /// As [`acquire`](Self::acquire), for a caller that has a mailbox or holds locks under other owners.
-    ///
-    /// # Errors
-    /// A [`Fault`]. Nothing has changed then.
-    pub fn acquire_for(
-        &mut self,
         caller: Caller<'_>,
         names: &[Key<'_>],
         owner: &[u8],
@@ -61,7 +47,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         let admission = self.admission_at_all(names, &keys, owner, params);
-        match (self.check_quarantine(params, admission)?, wait) {
+        match (self.check_server(params, admission)?, wait) {
             (Admission::Grant(kind), _) => self.grant(&keys, owner, params, kind).map(AcquireResult::Granted),
             (Admission::Wait, Some(wait)) => {
                 let mailboxes = &self.engine.mailboxes;

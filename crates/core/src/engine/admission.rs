@@ -34,7 +34,7 @@ pub(super) fn admission(
     {
         return match params.kind {
             AcquireKind::Acquire => Err(Fault::AlreadyHeld(lease.fence)),
-            AcquireKind::Reenter { hold } => nest(lease, lock.len(), params.mode, hold),
+            AcquireKind::Reenter { hold } => nest(&lease, lock.len(), params, hold),
         };
     }
 
@@ -49,8 +49,21 @@ pub(super) fn admission(
 }
 
 /// Checks the request of a holder: for one more hold, for the same hold again, or for an upgrade.
-fn nest(lease: &Lease, holders: usize, mode: Mode, hold: Option<Holds>) -> Result<Admission, Fault> {
-    let upgrade = mode == Mode::Exclusive && lease.mode != Mode::Exclusive;
+fn nest(
+    lease: &Lease,
+    holders: usize,
+    params: &AcquireParams,
+    hold: Option<Holds>,
+) -> Result<Admission, Fault> {
+    // An exclusive holder has the whole lock, which covers any number of permits.
+    if let Mode::Shared(own) = lease.mode
+        && params.names_permits
+        && params.mode.permits() != own.permits()
+    {
+        return Err(Fault::Permits { has: own.permits() });
+    }
+
+    let upgrade = params.mode == Mode::Exclusive && lease.mode != Mode::Exclusive;
     let next = lease.holds.more();
 
     if let Some(hold) = hold

@@ -147,7 +147,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.engine.bindings.of_key(key).map(|(owner, session)| (owner.clone(), session)).collect();
 
         for (owner, session) in bindings {
-            let lease = self.keys.find(id).lock().and_then(|lock| lock.get(owner.as_bytes()).copied());
+            let lease = self.keys.find(id).lock().and_then(|lock| lock.get(owner.as_bytes()));
             if lease.is_none_or(|lease| lease.client != Some(session)) {
                 self.engine.bindings.unbind(key.as_key(), owner.as_bytes());
             }

@@ -25,12 +25,29 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
+    /// Refuses what the holders would allow, but the server's condition does not: it is retired, or in quarantine.
+    pub(super) fn check_server(
+        &self,
+        params: &AcquireParams,
+        admission: Result<Admission, Fault>,
+    ) -> Result<Admission, Fault> {
+        let needs_token = matches!(
+            admission,
+            Ok(Admission::Wait | Admission::Grant(GrantKind::New | GrantKind::Upgrade(_)))
+        );
+
+        if self.engine.is_retired && needs_token {
+            return Err(Fault::Retired);
+        }
+        self.check_quarantine(params, admission)
+    }
+
     /// During a quarantine, refuses every answer that a client could take for a new grant.
     ///
     /// The server may have lost a release and the grant after it. The earlier holder is then on record again, and a
     /// nested hold or `HELD` would tell it that it has the lock. Only a request for hold 2 or higher shows that its
     /// sender has not released.
-    pub(super) fn check_quarantine(
+    fn check_quarantine(
         &self,
         params: &AcquireParams,
         admission: Result<Admission, Fault>,

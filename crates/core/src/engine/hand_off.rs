@@ -291,7 +291,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let admission = self.admission_at(key, owner, &params);
         let is_first = self.engine.queues.head(queue).is_some_and(|head| head.id == id);
 
-        match self.check_quarantine(&params, admission) {
+        match self.check_server(&params, admission) {
             Err(fault) => Err(NotGranted::Ends(Outcome::Fault(fault))),
             Ok(Admission::Refuse) => Err(NotGranted::Ends(Outcome::Refused)),
             Ok(Admission::Grant(kind)) if is_first => Ok((kind, key)),

@@ -9,7 +9,7 @@ use crate::log::{BreakCause, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::{Fault, Outcome, ReleaseScope};
 use crate::session::Client;
-use crate::time::Ttl;
+use crate::time::{Millis, Ttl};
 use alloc::vec::Vec;
 
 impl<K: Keyspace> Transaction<'_, K> {
@@ -34,6 +34,30 @@ impl<K: Keyspace> Transaction<'_, K> {
         ttl: Ttl,
         client: Option<Client>,
     ) -> Result<Option<Fence>, Fault> {
+        let deadline = self.now.at.after(ttl);
+        self.set_deadline(name, owner, client, |_| deadline)
+    }
+
+    /// As [`renew`](Self::renew), but a lease that ends later keeps its deadline. It is written even then, so that the
+    /// replicas have something to confirm.
+    pub(super) fn extend(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        ttl: Ttl,
+        client: Option<Client>,
+    ) -> Result<Option<Fence>, Fault> {
+        let deadline = self.now.at.after(ttl);
+        self.set_deadline(name, owner, client, |old| old.max(deadline))
+    }
+
+    fn set_deadline(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        client: Option<Client>,
+        new_deadline: impl FnOnce(Millis) -> Millis,
+    ) -> Result<Option<Fence>, Fault> {
         let key = self.open_for(name, owner);
         let Some(old) = self.lease_at(key, owner)? else {
             self.late(name, owner, Late::Renewal);
@@ -41,7 +65,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         };
 
         let lease =
-            Lease { deadline: self.now.at.after(ttl), client: Client::after(old.client, client), ..old };
+            Lease { deadline: new_deadline(old.deadline), client: Client::after(old.client, client), ..old };
         self.write(key, owner, Change::Set(lease), Event::Renewed);
         Ok(Some(lease.fence))
     }
@@ -152,8 +176,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         let Some(lock) = self.remove_expired(key)? else { return Ok(0) };
 
         let has_token = |lease: &Lease| fence.is_none_or(|fence| lease.fence == fence);
-        let one = owner.and_then(|owner| Some((Owner::checked(owner), *lock.get(owner)?)));
-        let all = owner.is_none().then(|| lock.iter().map(|(owner, lease)| (owner.clone(), *lease)));
+        let one = owner.and_then(|owner| Some((Owner::checked(owner), lock.get(owner)?)));
+        let all = owner.is_none().then(|| lock.iter().map(|(owner, lease)| (owner.clone(), lease)));
         let leases: Vec<(Owner, Lease)> =
             one.into_iter().chain(all.into_iter().flatten()).filter(|(_, lease)| has_token(lease)).collect();
 

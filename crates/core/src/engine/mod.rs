@@ -32,7 +32,6 @@ pub use events::{DeferredEvent, Shortening};
 pub use pending::PendingChanges;
 pub use provisional::{Acquired, Provisional};
 pub use reads::{Delivery, DeliveryItem, LeaseLookup};
-pub use renewal::Renewal;
 pub use state::{Engine, Stats};
 #[cfg(any(test, feature = "model"))]
 pub use tests::Scenario;

@@ -14,10 +14,11 @@ use crate::keyspace::{Event, Keyspace};
 use crate::lock::{Change, Lease};
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, Renewal, Wait,
+    WaiterId,
 };
 use crate::session::Client;
-use crate::time::{Millis, Ttl};
+use crate::time::Millis;
 use alloc::vec::Vec;
 
 /// What is left to do for a request when the replicas have confirmed it, or have failed to.
@@ -38,6 +39,13 @@ impl Provisional {
     pub fn has_expired(&self, now: Millis) -> bool {
         self.hand_off_ends.is_some_and(|end| end <= now)
     }
+
+    /// Remembers if the request binds a lease that was held before.
+    fn note_binding(&mut self, name: Key<'_>, owner: &[u8], before: Lease, client: Option<Client>) {
+        if client.is_some_and(Client::is_bound) && client != before.client {
+            self.bound.push((name.to_buf(), Owner::checked(owner)));
+        }
+    }
 }
 
 /// The answer to a request for a lock, on a primary that waits for its replicas.
@@ -50,7 +58,7 @@ pub enum Acquired {
 }
 
 impl<K: Keyspace> Transaction<'_, K> {
-    /// As [`acquire_for`](Self::acquire_for), on a primary that waits for its replicas.
+    /// As [`acquire`](Self::acquire), on a primary that waits for its replicas.
     ///
     /// # Errors
     /// A [`Fault`] other than [`Fault::AlreadyHeld`]. Nothing has changed then.
@@ -73,7 +81,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         // Only LOCK.REENTER can change a lease that exists, and it has one key.
         let before = if params.kind == AcquireKind::Acquire { None } else { self.lease(names[0], owner)? };
 
-        let (outcome, provisional) = match self.acquire_for(caller, names, owner, params, wait) {
+        let (outcome, provisional) = match self.acquire(caller, names, owner, params, wait) {
             Ok(AcquireResult::Granted(grant)) => {
                 (Outcome::Granted(grant), self.after_grant(names[0], owner, params, grant, before))
             }
@@ -116,7 +124,8 @@ impl<K: Keyspace> Transaction<'_, K> {
             self.engine.unshown.insert(grant.fence);
         }
         if let Some(before) = before {
-            self.extend(name, owner, before, params.client, &mut provisional);
+            provisional.note_binding(name, owner, before, params.client);
+            self.limit_shortening(name, owner, self.now.at.after(params.ttl));
         }
 
         provisional
@@ -130,51 +139,39 @@ impl<K: Keyspace> Transaction<'_, K> {
         &mut self,
         name: Key<'_>,
         owner: &[u8],
-        ttl: Ttl,
-        client: Option<Client>,
+        renewal: Renewal,
         provisional: &mut Provisional,
     ) -> Result<Option<Fence>, Fault> {
+        let Renewal { ttl, client, only_extends, .. } = renewal;
         let Some(before) = self.lease(name, owner)? else { return self.renew(name, owner, ttl, client) };
-        self.extend(name, owner, before, client, provisional);
+        provisional.note_binding(name, owner, before, client);
 
         let deadline = self.now.at.after(ttl);
-        if deadline < before.deadline {
+        if deadline < before.deadline && !only_extends {
             let renewal = self.engine.new_waiter_id();
             let shortening = Shortening { renewal, fence: before.fence, deadline };
 
             self.engine.shortenings.insert((name.to_buf(), Owner::checked(owner)), shortening);
             provisional.shortened.push((name.to_buf(), Owner::checked(owner), shortening));
+        } else {
+            self.limit_shortening(name, owner, deadline);
         }
 
-        let time_left = Ttl::new(before.deadline.since(self.now.at));
-        self.renew(name, owner, time_left.map_or(ttl, |time_left| time_left.max(ttl)), client)
+        self.extend(name, owner, ttl, client)
     }
 
-    /// Prepares a request that extends a lease. It cancels an earlier renewal that would shorten the lease once it is
-    /// confirmed, and remembers a new binding.
-    fn extend(
-        &mut self,
-        name: Key<'_>,
-        owner: &[u8],
-        before: Lease,
-        client: Option<Client>,
-        provisional: &mut Provisional,
-    ) {
-        let holder = || (name.to_buf(), Owner::checked(owner));
-
-        if !self.engine.shortenings.is_empty() {
-            self.engine.shortenings.remove(&holder());
-        }
-        if client.is_some_and(Client::is_bound) && client != before.client {
-            provisional.bound.push(holder());
+    /// Keeps an earlier renewal, which shortens the lease once it is confirmed, from ending it before `deadline`.
+    fn limit_shortening(&mut self, name: Key<'_>, owner: &[u8], deadline: Millis) {
+        if !self.engine.shortenings.is_empty()
+            && let Some(shortening) = self.engine.shortenings.get_mut(&(name.to_buf(), Owner::checked(owner)))
+        {
+            shortening.deadline = shortening.deadline.max(deadline);
         }
     }
 
-    /// Carries out a confirmed shortening, unless a later request has replaced it.
+    /// Carries out a confirmed shortening, unless a later one has replaced it.
     pub(super) fn shorten(&mut self, name: &KeyBuf, owner: &Owner, shortening: Shortening) {
-        if !self.engine.take_shortening(name, owner, shortening) {
-            return;
-        }
+        let Some(shortening) = self.engine.take_shortening(name, owner, shortening) else { return };
 
         let key = self.keys.open(name.as_key());
         let Ok(Some(lease)) = self.lease_at(key, owner.as_bytes()) else { return };
@@ -258,9 +255,11 @@ impl Engine {
         }
     }
 
-    /// Removes a shortening. Returns whether it was still the latest request for its lease.
-    fn take_shortening(&mut self, key: &KeyBuf, owner: &Owner, shortening: Shortening) -> bool {
+    /// Removes a shortening, and returns it as later requests have left it; `None` if another one has replaced it.
+    fn take_shortening(&mut self, key: &KeyBuf, owner: &Owner, shortening: Shortening) -> Option<Shortening> {
         let holder = (key.clone(), owner.clone());
-        self.shortenings.get(&holder) == Some(&shortening) && self.shortenings.remove(&holder).is_some()
+        let is_latest = self.shortenings.get(&holder)?.renewal == shortening.renewal;
+
+        if is_latest { self.shortenings.remove(&holder) } else { None }
     }
 }

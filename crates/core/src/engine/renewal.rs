@@ -9,21 +9,8 @@ use crate::fence::Fence;
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use crate::log::Late;
-use crate::request::Fault;
-use crate::session::Client;
-use crate::time::Ttl;
+use crate::request::{Fault, Renewal};
 use smallvec::{SmallVec, smallvec};
-
-/// What a holder asks for when it renews.
-#[derive(Clone, Copy, Debug)]
-pub struct Renewal {
-    /// The new length of the lease, from now.
-    pub ttl: Ttl,
-    /// The connection that asks. The lease may be bound to it.
-    pub client: Option<Client>,
-    /// For a reclaim: the token that each lease must have.
-    pub reclaim: Option<Fence>,
-}
 
 impl<K: Keyspace> Transaction<'_, K> {
     /// Renews an owner's leases at these keys. Returns the token for each key, or `None` where nothing was renewed. A
@@ -39,7 +26,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         renewal: Renewal,
         mut provisional: Option<&mut Provisional>,
     ) -> Result<SmallVec<[Option<Fence>; 1]>, Fault> {
-        let Renewal { ttl, client, reclaim } = renewal;
+        let Renewal { ttl, client, reclaim, only_extends } = renewal;
 
         // A key of another type must be found before any lease has changed.
         if names.len() > 1 {
@@ -55,7 +42,8 @@ impl<K: Keyspace> Transaction<'_, K> {
         let mut tokens = SmallVec::new();
         for name in names {
             tokens.push(match provisional.as_deref_mut() {
-                Some(provisional) => self.renew_provisionally(*name, owner, ttl, client, provisional)?,
+                Some(provisional) => self.renew_provisionally(*name, owner, renewal, provisional)?,
+                None if only_extends => self.extend(*name, owner, ttl, client)?,
                 None => self.renew(*name, owner, ttl, client)?,
             });
         }

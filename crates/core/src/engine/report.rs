@@ -19,10 +19,10 @@ impl Engine {
 
             if lease.runs(now) {
                 let kind = IncidentKind::Broken { cause, by: None };
-                self.log.add(now, Incident::of_lease(key, owner, lease, kind));
+                self.log.add(now, Incident::of_lease(key, owner, &lease, kind));
             } else {
                 self.stats.expiries += 1;
-                self.log.add_expiry(key, owner, lease);
+                self.log.add_expiry(key, owner, &lease);
             }
         }
     }
@@ -55,7 +55,7 @@ impl Engine {
         self.stats.restored += 1;
 
         if let Some((owner, lease)) = lock.iter().next() {
-            self.log.add(now, Incident::of_lease(key, owner, lease, IncidentKind::Restored { is_evicted }));
+            self.log.add(now, Incident::of_lease(key, owner, &lease, IncidentKind::Restored { is_evicted }));
         }
     }
 }

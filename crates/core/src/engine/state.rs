@@ -79,11 +79,13 @@ pub struct Engine {
     pub max_waiters: usize,
     /// Until this time new holders are refused, since the server may have lost grants.
     pub quarantine: Option<Millis>,
+    /// The setting `retire`.
+    pub(super) is_retired: bool,
     pub(super) queues: Queues,
     pub(super) mailboxes: Mailboxes,
     /// The tokens of the hand-offs that no reply has shown yet.
     pub(super) unshown: BTreeSet<Fence>,
-    /// The holders whose latest request is a renewal that shortens the lease once the replicas have confirmed it.
+    /// For each holder, its latest renewal that shortens the lease once the replicas have confirmed it.
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) bindings: Bindings,
     pub(super) deferred_events: VecDeque<DeferredEvent>,
@@ -104,6 +106,20 @@ impl Engine {
     /// Makes each queue keep a copy of up to `count` holders of its lock, for [`Queues::lock_copy`].
     pub fn copy_holders(&mut self, count: usize) {
         self.queues.copied_holders = count;
+    }
+
+    /// Applies the setting `retire`. A retired engine makes no new holder, and its deferred work refuses all waiters.
+    pub fn set_retired(&mut self, is_retired: bool) {
+        if is_retired && !self.is_retired {
+            self.queues.mark_all(None);
+        }
+
+        self.is_retired = is_retired;
+    }
+
+    /// Whether the setting `retire` is on.
+    pub fn is_retired(&self) -> bool {
+        self.is_retired
     }
 
     /// The waiters.

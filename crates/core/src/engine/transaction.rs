@@ -65,7 +65,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     pub(super) fn lease_at(&mut self, key: KeyId, owner: &[u8]) -> Result<Option<Lease>, Fault> {
         let lease = match self.remove_expired(key) {
             Err(Fault::Foreign) => None,
-            lock => lock?.and_then(|lock| lock.get(owner).copied()),
+            lock => lock?.and_then(|lock| lock.get(owner)),
         };
 
         Ok(lease.map(|lease| {
@@ -95,7 +95,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     pub(super) fn remove_one_expired(&mut self, key: KeyId) {
         let expired = self.keys.find(key).lock().and_then(|lock| lock.expired(self.now.at));
-        let Some((owner, lease)) = expired.map(|(owner, lease)| (owner.clone(), *lease)) else { return };
+        let Some((owner, lease)) = expired.map(|(owner, lease)| (owner.clone(), lease)) else { return };
 
         self.write(key, owner.as_bytes(), Change::Removed, Event::Expired);
         self.engine.log.add_expiry(self.keys.name(key), &owner, &lease);
@@ -108,7 +108,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             Found::Nothing => None,
             Found::OtherType | Found::Foreign | Found::Elsewhere => return,
         };
-        let old = lock.as_ref().and_then(|lock| lock.get(owner).copied());
+        let old = lock.as_ref().and_then(|lock| lock.get(owner));
 
         // The last check of mutual exclusion. It only fails after a bug.
         if let (Change::Set(lease), Event::Granted) = (change, event) {

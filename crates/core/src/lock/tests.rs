@@ -87,7 +87,7 @@ proptest! {
                 None => {}
             }
 
-            let held: Vec<_> = lock.iter().map(|(owner, lease)| (owner.as_bytes()[0], *lease)).collect();
+            let held: Vec<_> = lock.iter().map(|(owner, lease)| (owner.as_bytes()[0], lease)).collect();
             let expected: Vec<_> =
                 map.iter().map(|(owner, (limit, end))| (*owner, lease(shared(*limit), *end))).collect();
             prop_assert_eq!(held, expected);

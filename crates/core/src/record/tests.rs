@@ -54,6 +54,20 @@ fn lock() -> impl Strategy<Value = Lock> {
     })
 }
 
+/// A lock in which at least one holder has several permits.
+fn weighted_lock() -> impl Strategy<Value = Lock> {
+    (lock(), owner(), lease(), 2..=HOLDS_MAX, 2..=HOLDS_MAX).prop_map(
+        |(mut lock, owner, lease, one, other)| {
+            lock.set(&owner, Lease { mode: weighted(one.min(other), one.max(other)), ..lease });
+            lock
+        },
+    )
+}
+
+fn weighted(permits: u32, limit: u32) -> Mode {
+    Mode::Shared(Limit::new(limit).unwrap().with_permits(permits).unwrap())
+}
+
 fn offset() -> impl Strategy<Value = Offset> {
     (-1_000_000_000..1_000_000_000_i64).prop_map(Offset)
 }
@@ -121,7 +135,7 @@ fn as_version(version: u8, today: &[u8]) -> Vec<u8> {
 
 /// A lock as each release writes it, oldest first.
 fn lock_in_all_formats(lock: &Lock) -> [Vec<u8>; 4] {
-    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Set(*lease)));
+    let holders = lock.iter().flat_map(|(owner, lease)| first_holder(owner.as_bytes(), Change::Set(lease)));
     let first = [vec![1], first_number(lock.len() as u64), holders.collect()].concat();
     let today = encode_lock(lock, Offset(0));
 
@@ -141,7 +155,7 @@ fn record_in_all_formats(record: &Record<'_>) -> [Vec<u8>; 4] {
 /// The same bytes as they are stored: without the time of sending.
 fn unsent(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    if bytes[0] == VERSION {
+    if bytes[0] >= FIRST_WITH_SENT {
         bytes[1..9].fill(0);
     }
 
@@ -167,7 +181,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_lock_comes_back(lock in lock(), here in offset(), there in offset()) {
+    fn a_lock_comes_back(lock in prop_oneof![lock(), weighted_lock()], here in offset(), there in offset()) {
         prop_assert_eq!(&decode_lock(&encode_lock(&lock, here), here).unwrap(), &lock);
         // On another server the same wall time is another point on its clock.
         let moved = decode_lock(&encode_lock(&lock, here), there).unwrap();
@@ -249,14 +263,14 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_our_version_are_refused_or_canonical(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..32)) {
-        let mut versioned = vec![VERSION, 1, 0, 0, 0, 0, 0, 0, 0];
+    fn bytes_of_our_version_are_refused_or_canonical(version in UNWEIGHTED_VERSION..=VERSION, bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..32)) {
+        let mut versioned = vec![version, 1, 0, 0, 0, 0, 0, 0, 0];
         versioned.extend(bytes);
         accepted_is_canonical(&versioned);
     }
 
     #[test]
-    fn damaged_locks_are_refused_or_canonical(bytes in mutated(lock().prop_map(|lock| encode_lock(&lock, Offset(0))))) {
+    fn damaged_locks_are_refused_or_canonical(bytes in mutated(prop_oneof![lock(), weighted_lock()].prop_map(|lock| encode_lock(&lock, Offset(0))))) {
         accepted_is_canonical(&bytes);
     }
 
@@ -316,11 +330,45 @@ fn the_encoding_of_version_3_stays_as_it_is() {
     assert_eq!(bytes, [3, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'A']);
 }
 
+/// A lock in version 4, with the one holder A.
+fn weighted_bytes(mode: u32, permits: u32) -> Vec<u8> {
+    let mut bytes = lock_of(&[holder(300, 7, 5, 1, mode, b"A")]);
+    let owner_at = bytes.len() - 3;
+
+    bytes[0] = 4;
+    bytes.splice(owner_at..owner_at, permits.to_le_bytes());
+    bytes
+}
+
+#[test]
+fn only_what_has_a_weight_is_written_in_version_4() {
+    let mut lock = Lock::new(Owner::checked(b"A"), lease_of(weighted(6, 10)));
+    assert_eq!(encode_lock(&lock, Offset(0)), weighted_bytes(10, 6));
+
+    lock.set(b"B", lease_of(weighted(1, 10)));
+    let records = encode_records(&lock, Fence::default(), Offset(0).into());
+    assert_eq!(records.map(|record| record[0]).collect::<Vec<_>>(), [4, 3]);
+
+    assert!(lock.remove(b"A"));
+    assert_eq!(encode_lock(&lock, Offset(0)), lock_of(&[holder(300, 7, 5, 1, 10, b"B")]));
+}
+
+#[test]
+fn permits_that_no_request_can_have_are_refused() {
+    let decoded = |mode, permits| decode_lock(&weighted_bytes(mode, permits), Offset(0));
+    assert!(decoded(10, 10).is_ok());
+
+    for (mode, permits) in [(10, 0), (10, 11), (0, 2), (u32::MAX, 2)] {
+        assert_eq!(decoded(mode, permits), Err(DecodeError::Invalid("permits")));
+    }
+    assert_eq!(decoded(10, 1), Err(DecodeError::Invalid("version: no holder has several permits")));
+}
+
 #[test]
 fn a_newer_version_is_named() {
-    let refused = decode_lock(&[4, 1, 1, b'A'], Offset(0)).unwrap_err();
-    assert_eq!(refused, DecodeError::Version(4));
-    assert_eq!(refused.to_string(), "encoding version 4 is newer than 3, the newest that this build reads");
+    let refused = decode_lock(&[5, 1, 1, b'A'], Offset(0)).unwrap_err();
+    assert_eq!(refused, DecodeError::Version(5));
+    assert_eq!(refused.to_string(), "encoding version 5 is newer than 4, the newest that this build reads");
     assert_eq!(decode_record(&[7], Offset(0)), Err(DecodeError::Version(7)));
 }
 

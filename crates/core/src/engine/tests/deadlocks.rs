@@ -10,7 +10,8 @@ use crate::engine::Engine;
 use crate::key::Key;
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Outcome, ReleaseScope, User, Wait,
+    WaiterId,
 };
 use crate::time::{Millis, Now, Ttl};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,7 @@ impl History {
         let params = AcquireParams {
             ttl: Ttl::new(request.ttl).unwrap(),
             mode: mode(request.kind),
+            names_permits: request.kind.permits() > 1,
             client: None,
             kind: if request.nests.is_some() {
                 AcquireKind::Reenter { hold: None }
@@ -64,7 +66,7 @@ impl History {
 
         let wait = request.wait.map(|_| Wait { until: None, user: User(0) });
         let got = transact(&mut self.engine, &mut self.memory, NOW, |step| {
-            step.acquire(&keys, &name, &params, wait)
+            step.acquire(Caller::default(), &keys, &name, &params, wait)
         });
         let before = self.model.clone();
         let reply = self.model.ask(request);
@@ -169,15 +171,23 @@ enum Style {
     Plain,
     /// Shared modes, limits, upgrades, several keys at once, and owners with several requests.
     Rich,
+    /// The same, but most requests take some of five permits.
+    Weighted,
 }
 
 fn request(random: &mut Random, style: Style, owner: u8, keys: u8) -> Request {
     let mut kind = Kind::Exclusive;
     let mut names = vec![random.below(keys)];
     let mut nests = None;
-    if style == Style::Rich {
+    if style != Style::Plain {
         kind = [Kind::Exclusive, Kind::Exclusive, Kind::Shared(ANY), Kind::Shared(2), Kind::Shared(3)]
             [usize::from(random.below(5))];
+        if style == Style::Weighted && !random.one_in(5) {
+            kind = match 1 + u32::from(random.below(4)) {
+                1 => Kind::Shared(5),
+                permits => Kind::Weighted { limit: 5, permits },
+            };
+        }
         nests = random.one_in(2).then_some(None);
         if random.one_in(4) {
             names = random.order(keys);
@@ -211,7 +221,7 @@ fn live(number: u64, style: Style) -> Vec<usize> {
     for _ in 0..24 {
         let owner = random.below(owners);
         // An owner usually waits for one request at a time, but sometimes it uses a second connection.
-        if history.is_waiting(owner) && !(style == Style::Rich && random.one_in(4)) {
+        if history.is_waiting(owner) && !(style != Style::Plain && random.one_in(4)) {
             continue;
         }
 
@@ -254,6 +264,11 @@ fn ten_thousand_histories_of_one_key_at_a_time() {
 #[test]
 fn ten_thousand_histories_with_modes_limits_upgrades_and_several_keys() {
     live_many(Style::Rich, 10_000);
+}
+
+#[test]
+fn ten_thousand_histories_with_weights() {
+    live_many(Style::Weighted, 10_000);
 }
 
 /// Each owner holds its own key and asks for the next one's, in any order. Only the last request gets `DEADLOCK`.

@@ -5,7 +5,8 @@ use crate::engine::Engine;
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
 use crate::request::{
-    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Outcome, ReleaseScope, User, Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Outcome, ReleaseScope, User, Wait,
+    WaiterId,
 };
 use crate::time::{Millis, Now, Ttl};
 use std::format;
@@ -35,10 +36,11 @@ impl Server {
         kind: AcquireKind,
         wait: bool,
     ) -> Result<AcquireResult, Fault> {
-        let params = AcquireParams { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind };
+        let params =
+            AcquireParams { ttl: Ttl::new(TTL).unwrap(), mode, names_permits: false, client: None, kind };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire(&[KEY], owner.as_bytes(), &params, wait)
+            step.acquire(Caller::default(), &[KEY], owner.as_bytes(), &params, wait)
         })
     }
 
@@ -250,15 +252,21 @@ fn waiters_leave_from_anywhere_in_a_long_queue() {
 fn queue_behind(keys: &[Key<'_>]) -> Duration {
     let mut server = Server::new();
     let ttl = Ttl::new(TTL).unwrap();
-    let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+    let params = AcquireParams {
+        ttl,
+        mode: Mode::Exclusive,
+        names_permits: false,
+        client: None,
+        kind: AcquireKind::Acquire,
+    };
     let held = transact(&mut server.engine, &mut server.memory, server.now, |step| {
-        step.acquire(keys, b"holder", &params, None)
+        step.acquire(Caller::default(), keys, b"holder", &params, None)
     });
 
     assert!(matches!(held, Ok(AcquireResult::Granted(_))));
     let wait = Some(Wait { until: None, user: User(0) });
     let queued = transact(&mut server.engine, &mut server.memory, server.now, |step| {
-        step.acquire(keys, b"first", &params, wait)
+        step.acquire(Caller::default(), keys, b"first", &params, wait)
     });
 
     assert!(matches!(queued, Ok(AcquireResult::Queued(_))));
@@ -305,12 +313,20 @@ impl Workers {
     fn request(&mut self, owner: &str, names: &[&str], mode: Mode) -> usize {
         let Server { engine, memory, now } = &mut self.server;
         let keys: Vec<_> = names.iter().map(|name| Key { db: Db(0), name: name.as_bytes() }).collect();
-        let params =
-            AcquireParams { ttl: Ttl::new(TTL).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
+        let params = AcquireParams {
+            ttl: Ttl::new(TTL).unwrap(),
+            mode,
+            names_permits: false,
+            client: None,
+            kind: AcquireKind::Acquire,
+        };
         let wait = Some(Wait { until: None, user: User(0) });
 
         let before = memory.opens + memory.asks.get();
-        transact(engine, memory, *now, |step| step.acquire(&keys, owner.as_bytes(), &params, wait)).unwrap();
+        transact(engine, memory, *now, |step| {
+            step.acquire(Caller::default(), &keys, owner.as_bytes(), &params, wait)
+        })
+        .unwrap();
         memory.opens + memory.asks.get() - before
     }
 
@@ -379,10 +395,16 @@ fn close_a_cycle_through(waiters: usize) -> (Server, Result<AcquireResult, Fault
     let other = Key { db: Db(0), name: b"other" };
     let ask = |server: &mut Server, owner: &str, key, wait: bool| {
         let ttl = Ttl::new(TTL).unwrap();
-        let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+        let params = AcquireParams {
+            ttl,
+            mode: Mode::Exclusive,
+            names_permits: false,
+            client: None,
+            kind: AcquireKind::Acquire,
+        };
         let wait = wait.then_some(Wait { until: None, user: User(0) });
         transact(&mut server.engine, &mut server.memory, server.now, |step| {
-            step.acquire(&[key], owner.as_bytes(), &params, wait)
+            step.acquire(Caller::default(), &[key], owner.as_bytes(), &params, wait)
         })
     };
 
@@ -412,11 +434,17 @@ fn a_deadlock_is_found_through_a_lock_with_thousands_of_holders_and_waiters() {
     let mut server = semaphore(9_000);
     let other = Key { db: Db(0), name: b"other" };
     let ttl = Ttl::new(TTL).unwrap();
-    let params = AcquireParams { ttl, mode: Mode::Exclusive, client: None, kind: AcquireKind::Acquire };
+    let params = AcquireParams {
+        ttl,
+        mode: Mode::Exclusive,
+        names_permits: false,
+        client: None,
+        kind: AcquireKind::Acquire,
+    };
     let wait = Some(Wait { until: None, user: User(0) });
     let mut take = |owner: &str, key, wait| {
         transact(&mut server.engine, &mut server.memory, server.now, |step| {
-            step.acquire(&[key], owner.as_bytes(), &params, wait)
+            step.acquire(Caller::default(), &[key], owner.as_bytes(), &params, wait)
         })
     };
 

@@ -53,14 +53,20 @@ impl Server {
         request: u64,
     ) -> Result<AcquireResult, Fault> {
         let kind = AcquireKind::Reenter { hold: Some(Holds::ONE) };
-        let params = AcquireParams { ttl: Lease::length(TTL).unwrap(), mode, client: None, kind };
+        let params = AcquireParams {
+            ttl: Lease::length(TTL).unwrap(),
+            mode,
+            names_permits: false,
+            client: None,
+            kind,
+        };
         let address = Address { mailbox, request: RequestId(request), user: USER };
         let caller = Caller { address: Some(address), holding: &[] };
         let wait = Some(Wait { until: None, user: USER });
 
         let now = self.moment();
         let answer = transact(&mut self.engine, &mut self.memory, now, |step| {
-            step.acquire_for(caller, &[KEY], owner.as_bytes(), &params, wait)
+            step.acquire(caller, &[KEY], owner.as_bytes(), &params, wait)
         });
 
         self.drain();
@@ -82,8 +88,7 @@ impl Server {
 
     fn deliver(&mut self, read: Read) -> Result<Delivery, Fault> {
         let memory = &self.memory;
-        self.engine
-            .deliver(read, self.now, |key: Key<'_>, owner: &[u8]| memory.lock(key)?.get(owner).copied())
+        self.engine.deliver(read, self.now, |key: Key<'_>, owner: &[u8]| memory.lock(key)?.get(owner))
     }
 
     fn read(&mut self, mailbox: MailboxId, cursor: u64) -> Result<Delivery, Fault> {

@@ -177,7 +177,7 @@ impl Keyspace for Memory {
 
     fn record(&mut self, KeyId(index): KeyId, owner: &[u8], change: Change, event: Event, counter: Fence) {
         let key = self.open[index].clone();
-        let lease = self.lock(key.as_key()).and_then(|lock| lock.get(owner)).copied();
+        let lease = self.lock(key.as_key()).and_then(|lock| lock.get(owner));
 
         match change {
             Change::Set(recorded) => assert_eq!(lease, Some(recorded), "a record of what is not so"),

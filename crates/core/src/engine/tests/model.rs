@@ -33,7 +33,7 @@ pub(super) enum Reply {
     Granted {
         grant: usize,
         holds: u32,
-        upgraded: Option<u32>,
+        upgraded: Option<Kind>,
     },
     Refused,
     Queued(usize),
@@ -51,6 +51,7 @@ pub(super) enum Reply {
 pub(super) enum Error {
     Held(u64),
     Hold(u32),
+    Permits(u32),
     NotUpgraded,
     WrongType,
     Waits,
@@ -174,19 +175,11 @@ impl Model {
     }
 
     fn blocked(&self, key: u8, kind: Kind) -> bool {
-        let mut count = 1;
-        let mut least = ANY;
+        let holders = self.holders.iter().filter(|holder| holder.key == key);
+        let kinds: Vec<Kind> = holders.map(|holder| holder.kind).chain([kind]).collect();
+        let permits: u32 = kinds.iter().map(|kind| kind.permits()).sum();
 
-        for holder in self.holders.iter().filter(|holder| holder.key == key) {
-            let Kind::Shared(limit) = holder.kind else { return true };
-            least = least.min(limit);
-            count += 1;
-        }
-
-        match kind {
-            Kind::Exclusive => count > 1,
-            Kind::Shared(limit) => count > least.min(limit),
-        }
+        kinds.iter().any(|kind| permits > kind.limit())
     }
 
     fn judge(&self, request: &Request, newcomer: bool) -> Result<Admission, Error> {
@@ -213,6 +206,10 @@ impl Model {
     }
 
     fn judge_nest(&self, holder: &Holder, kind: Kind, hold: Option<u32>) -> Result<Admission, Error> {
+        if holder.kind != Kind::Exclusive && kind.permits() > 1 && kind.permits() != holder.kind.permits() {
+            return Err(Error::Permits(holder.kind.permits()));
+        }
+
         let upgrade = kind == Kind::Exclusive && holder.kind != Kind::Exclusive;
 
         match hold {
@@ -259,9 +256,7 @@ impl Model {
                 holder.session = request.session.or(holder.session);
                 let mut upgraded = None;
                 if *upgrade {
-                    if let Kind::Shared(limit) = holder.kind {
-                        upgraded = Some(limit);
-                    }
+                    upgraded = Some(holder.kind);
                     holder.kind = Kind::Exclusive;
                     holder.grant = grants;
                     holder.fence = 0;
@@ -366,7 +361,14 @@ impl Model {
         }
     }
 
-    pub(super) fn renew(&mut self, key: u8, owner: u8, ttl: u64, session: Option<u8>) -> Reply {
+    pub(super) fn renew(
+        &mut self,
+        key: u8,
+        owner: u8,
+        ttl: u64,
+        session: Option<u8>,
+        only_extends: bool,
+    ) -> Reply {
         self.show(key, owner);
         if self.foreign.contains(&key) {
             return Reply::Error(Error::WrongType);
@@ -374,7 +376,9 @@ impl Model {
 
         let now = self.now;
         let Some(holder) = self.holder_mut(key, owner) else { return Reply::Nothing };
-        holder.deadline = now + ttl;
+        if !only_extends || holder.deadline < now + ttl {
+            holder.deadline = now + ttl;
+        }
         holder.session = session.or(holder.session);
         Reply::Fence(holder.fence)
     }
@@ -481,16 +485,16 @@ impl Model {
         Some(self.queue.remove(index).id)
     }
 
-    pub(super) fn undo_grant(&mut self, keys: &[u8], owner: u8, fence: u64, upgraded: Option<u32>) {
+    pub(super) fn undo_grant(&mut self, keys: &[u8], owner: u8, fence: u64, upgraded: Option<Kind>) {
         for key in keys {
             let Some(holder) = self.holder_mut(*key, owner).filter(|holder| holder.fence == fence) else {
                 continue;
             };
 
-            if let Some(limit) = upgraded
+            if let Some(shared) = upgraded
                 && holder.kind == Kind::Exclusive
             {
-                holder.kind = Kind::Shared(limit);
+                holder.kind = shared;
                 self.serve();
             }
 

@@ -7,6 +7,24 @@ use std::vec::Vec;
 pub(super) enum Kind {
     Exclusive,
     Shared(u32),
+    /// Shared, with more than one permit.
+    Weighted {
+        limit: u32,
+        permits: u32,
+    },
+}
+
+impl Kind {
+    pub(super) fn limit(self) -> u32 {
+        match self {
+            Self::Exclusive => 1,
+            Self::Shared(limit) | Self::Weighted { limit, .. } => limit,
+        }
+    }
+
+    pub(super) fn permits(self) -> u32 {
+        if let Self::Weighted { permits, .. } = self { permits } else { 1 }
+    }
 }
 
 /// Without limit.
@@ -54,6 +72,7 @@ pub(super) enum Op {
         key: u8,
         ttl: u64,
         session: Option<u8>,
+        only_extends: bool,
     },
     Release {
         owner: u8,

@@ -30,6 +30,7 @@ fn kind() -> impl Strategy<Value = Kind> {
         4 => Just(Kind::Exclusive),
         2 => Just(Kind::Shared(ANY)),
         3 => (1..4_u32).prop_map(Kind::Shared),
+        4 => (4..8_u32, 2..5_u32).prop_map(|(limit, permits)| Kind::Weighted { limit, permits }),
     ]
 }
 
@@ -92,7 +93,8 @@ fn ordinary() -> impl Strategy<Value = Op> {
         8 => single().prop_map(Op::Acquire),
         3 => several().prop_map(Op::Acquire),
         6 => (owner(), key(), part()).prop_map(|(owner, key, part)| Op::Release { owner, key, part }),
-        2 => (owner(), key(), ttl(), binding()).prop_map(|(owner, key, ttl, session)| Op::Renew { owner, key, ttl, session }),
+        2 => (owner(), key(), ttl(), binding(), any::<bool>())
+            .prop_map(|(owner, key, ttl, session, only_extends)| Op::Renew { owner, key, ttl, session, only_extends }),
         1 => (owner(), key()).prop_map(|(owner, key)| Op::Downgrade { owner, key }),
         1 => (owner(), key(), token()).prop_map(|(owner, key, token)| Op::Raise { owner, key, token }),
         1 => (key(), prop::option::of(owner())).prop_map(|(key, owner)| Op::Break { key, owner }),

@@ -110,9 +110,9 @@ impl Bytes<'_> {
             6..=8 if is_several => Op::Acquire(self.request_for_several()),
             6..=8 => Op::Acquire(self.request()),
             9..=13 => Op::Release { owner: self.owner(), key: self.key(), part: self.part() },
-            14 | 15 => {
+            choice @ (14 | 15) => {
                 let (owner, key, ttl) = (self.owner(), self.key(), 1 + self.millis());
-                Op::Renew { owner, key, ttl, session: self.session() }
+                Op::Renew { owner, key, ttl, session: self.session(), only_extends: choice == 15 }
             }
             16 => Op::Downgrade { owner: self.owner(), key: self.key() },
             17 => Op::Raise { owner: self.owner(), key: self.key(), token: self.token() },
@@ -136,10 +136,13 @@ impl Bytes<'_> {
 
     fn request(&mut self) -> Request {
         let (owner, keys) = (self.owner(), [self.key()].into());
-        let kind = match self.next() % 8 {
+        let kind = match self.next() % 11 {
             0..=3 => Kind::Exclusive,
             4 | 5 => Kind::Shared(ANY),
-            limit => Kind::Shared(u32::from(limit) - 4),
+            limit @ (6 | 7) => Kind::Shared(u32::from(limit) - 4),
+            permits => {
+                Kind::Weighted { limit: 4 + u32::from(self.next() % 4), permits: u32::from(permits) - 6 }
+            }
         };
 
         let nests = match self.next() % 8 {

@@ -231,15 +231,20 @@ impl Scene {
             1 => Mode::Exclusive,
             limit => Mode::Shared(Limit::new(limit as u32).unwrap()),
         };
-        let params =
-            AcquireParams { ttl: Ttl::new(1 << 40).unwrap(), mode, client: None, kind: AcquireKind::Acquire };
+        let params = AcquireParams {
+            ttl: Ttl::new(1 << 40).unwrap(),
+            mode,
+            names_permits: false,
+            client: None,
+            kind: AcquireKind::Acquire,
+        };
 
         let second = format!("{}b", request.task);
         let holding = [second.as_bytes()];
         let holding = if self.has_second_owner.contains(&request.task) { &holding[..] } else { &[] };
 
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire_for(Caller { address: None, holding }, &keys, owner.as_bytes(), &params, wait)
+            step.acquire(Caller { address: None, holding }, &keys, owner.as_bytes(), &params, wait)
         })
     }
 
@@ -445,12 +450,13 @@ fn a_small_cycle_and_a_second_upgrade_are_refused_at_once_without_any_budget() {
         let params = AcquireParams {
             ttl: Ttl::new(100).unwrap(),
             mode,
+            names_permits: false,
             client: None,
             kind: AcquireKind::Reenter { hold: None },
         };
         transact(&mut scene.engine, &mut scene.memory, scene.now, |step| {
             let wait = Some(Wait { until: None, user: User(0) });
-            step.acquire(&key, format!("reader {owner}").as_bytes(), &params, wait)
+            step.acquire(Caller::default(), &key, format!("reader {owner}").as_bytes(), &params, wait)
         })
     };
 

@@ -63,13 +63,14 @@ impl Server {
         let params = AcquireParams {
             ttl: Ttl::new(ttl).unwrap(),
             mode,
+            names_permits: false,
             client: self.session,
             kind: AcquireKind::Acquire,
         };
         let wait = until.map(|until| Wait { until: Some(Millis(until)), user: User(0) });
 
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire_for(Caller { address, holding: &[] }, &[key(name)], owner.as_bytes(), &params, wait)
+            step.acquire(Caller { address, holding: &[] }, &[key(name)], owner.as_bytes(), &params, wait)
         })
         .unwrap()
     }

@@ -84,8 +84,8 @@ fn two_owners_one_key_and_every_kind_of_request() {
 
         ops.extend([
             Op::Acquire(Request { wait: Some(Some(2)), ..request(owner, &[0], Kind::Exclusive) }),
-            Op::Renew { owner, key: 0, ttl: 1, session: None },
-            Op::Renew { owner, key: 0, ttl: 5, session: None },
+            Op::Renew { owner, key: 0, ttl: 1, session: None, only_extends: false },
+            Op::Renew { owner, key: 0, ttl: 5, session: None, only_extends: false },
             Op::Release { owner, key: 0, part: Scope::One },
             Op::Release { owner, key: 0, part: Scope::Nth(1) },
             Op::Release { owner, key: 0, part: Scope::Nth(2) },
@@ -174,8 +174,8 @@ fn two_owners_with_connections_that_close() {
             Op::Acquire(Request { wait: FOR_EVER, kind: Kind::Shared(2), ..bound(1) }),
             Op::Acquire(Request { wait: FOR_EVER, kind: Kind::Exclusive, nests: Some(None), ..bound(1) }),
             Op::Acquire(Request { session: None, nests: Some(None), ..bound(0) }),
-            Op::Renew { owner, key: 0, ttl: 3, session: None },
-            Op::Renew { owner, key: 0, ttl: 3, session: Some(1) },
+            Op::Renew { owner, key: 0, ttl: 3, session: None, only_extends: false },
+            Op::Renew { owner, key: 0, ttl: 3, session: Some(1), only_extends: false },
             Op::Release { owner, key: 0, part: Scope::One },
         ]
     });

@@ -29,8 +29,8 @@ use crate::lock::{Holds, Limit, Mode};
 use crate::log::{BreakCause, CycleMember, Entry, Incident, IncidentKind};
 use crate::owner::Owner;
 use crate::request::{
-    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, ReleaseScope, User,
-    Wait, WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, ReleaseScope,
+    Renewal, User, Wait, WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
@@ -91,6 +91,8 @@ fn fault(fault: &Fault) -> String {
     match fault {
         Fault::AlreadyHeld(held) => format!("HELD {}", fence(*held)),
         Fault::Hold { has } => format!("HOLD x{}", has.get()),
+        Fault::Permits { has } => format!("PERMITS {has}"),
+        Fault::Retired => "RETIRED".into(),
         Fault::NotUpgraded => "NOTUPGRADED".into(),
         Fault::HoldsFull => "HOLDSFULL".into(),
         Fault::WrongType => "WRONGTYPE".into(),
@@ -240,9 +242,12 @@ impl Server {
             "acquire" | "reenter" => {
                 let limit =
                     after("limit").map_or(Limit::NONE, |limit| Limit::new(number(limit) as u32).unwrap());
+                let permits = after("permits").map(|permits| number(permits) as u32);
+                let limit = permits.map_or(limit, |permits| limit.with_permits(permits).unwrap());
                 let params = AcquireParams {
                     ttl: Ttl::new(number(words[0])).unwrap(),
                     mode: if words.contains(&"shared") { Mode::Shared(limit) } else { Mode::Exclusive },
+                    names_permits: permits.is_some(),
                     client,
                     kind: if verb == "acquire" {
                         AcquireKind::Acquire
@@ -260,9 +265,7 @@ impl Server {
                     .map(str::as_bytes)
                     .collect();
                 let caller = Caller { address: None, holding: &holding };
-                match transact(engine, memory, now, |step| {
-                    step.acquire_for(caller, &keys, name, &params, wait)
-                }) {
+                match transact(engine, memory, now, |step| step.acquire(caller, &keys, name, &params, wait)) {
                     Ok(AcquireResult::Repeated) => "repeated".into(),
                     Ok(AcquireResult::Granted(given)) => grant(given),
                     Ok(AcquireResult::Refused) => "null".into(),
@@ -273,9 +276,12 @@ impl Server {
                     Err(error) => fault(&error),
                 }
             }
-            "renew" => fenced(transact(engine, memory, now, |step| {
-                step.renew(keys[0], name, Ttl::new(number(words[0])).unwrap(), client)
-            })),
+            "renew" => {
+                let ttl = Ttl::new(number(words[0])).unwrap();
+                let renewal = Renewal { ttl, client, reclaim: None, only_extends: words.contains(&"gt") };
+                let tokens = transact(engine, memory, now, |step| step.renew_all(&keys, name, renewal, None));
+                fenced(tokens.map(|tokens| tokens[0]))
+            }
             "release" => {
                 let scope = match hold {
                     _ if words.contains(&"all") => ReleaseScope::All,
@@ -329,7 +335,7 @@ impl Server {
                 let Some(Content::Lock(lock)) = self.memory.slots.get_mut(&key(at)) else {
                     panic!("no lock")
                 };
-                let lease = *lock.get(owner.as_bytes()).expect("no holder");
+                let lease = lock.get(owner.as_bytes()).expect("no holder");
                 let holds = Holds::new(number(holds) as u32).unwrap();
                 lock.set(owner.as_bytes(), crate::lock::Lease { holds, ..lease });
             }
@@ -361,6 +367,7 @@ impl Server {
             ["abdicate"] => self.engine.step_down(&Outcome::Unblocked, self.now.at),
             ["queue", most] => self.engine.max_waiters = number(most) as usize,
             ["far", entry] => self.memory.far = entry.bytes().next(),
+            ["retire", value] => self.engine.set_retired(value == "yes"),
             ["near"] => self.memory.far = None,
             ["wall", micros] => self.now.wall_micros = number(micros),
             ["saw", token] => self.engine.counter.raise(Fence::new(number(token)).unwrap()),
@@ -383,16 +390,20 @@ impl Server {
             Some(Content::Foreign) => "foreign".into(),
             Some(Content::Elsewhere) => "elsewhere".into(),
             Some(Content::Lock(lock)) => {
-                let one = |(owner, lease): (&Owner, &crate::lock::Lease)| {
+                let one = |(owner, lease): (&Owner, crate::lock::Lease)| {
                     let mode = match lease.mode {
                         Mode::Exclusive => "alone".into(),
                         Mode::Shared(limit) => {
                             limit.get().map_or("shared".into(), |most| format!("shared/{most}"))
                         }
                     };
+                    let mode = match lease.mode.permits() {
+                        1 => mode,
+                        permits => format!("{mode} permits {permits}"),
+                    };
                     let left = lease.deadline.since(self.now.at);
                     let binding =
-                        self.engine.binding(at.as_key(), owner.as_bytes(), lease).map_or("", |_| " bound");
+                        self.engine.binding(at.as_key(), owner.as_bytes(), &lease).map_or("", |_| " bound");
                     format!(
                         "{owner:?} {mode} x{} {} for {left}{binding}",
                         lease.holds.get(),

@@ -5,7 +5,9 @@ use super::world::key;
 use crate::engine::Engine;
 use crate::key::Key;
 use crate::lock::{Limit, Mode};
-use crate::request::{AcquireKind, AcquireParams, AcquireResult, Fault, Outcome, ReleaseScope, User, Wait};
+use crate::request::{
+    AcquireKind, AcquireParams, AcquireResult, Caller, Fault, Outcome, ReleaseScope, User, Wait,
+};
 use crate::time::{Millis, Now, Ttl};
 use proptest::prelude::*;
 use std::vec::Vec;
@@ -31,10 +33,16 @@ impl Server {
         user: Option<u64>,
     ) -> Result<AcquireResult, Fault> {
         let keys: Vec<Key<'_>> = keys.iter().map(|number| key(*number)).collect();
-        let params = AcquireParams { ttl: Ttl::new(100).unwrap(), mode: Mode::Exclusive, client: None, kind };
+        let params = AcquireParams {
+            ttl: Ttl::new(100).unwrap(),
+            mode: Mode::Exclusive,
+            names_permits: false,
+            client: None,
+            kind,
+        };
         let wait = user.map(|user| Wait { until: None, user: User(user) });
         transact(&mut self.engine, &mut self.memory, self.now, |step| {
-            step.acquire(&keys, owner, &params, wait)
+            step.acquire(Caller::default(), &keys, owner, &params, wait)
         })
     }
 
@@ -152,10 +160,11 @@ fn two_upgrades_make_a_cycle_whoever_the_users_are() {
 
     for owner in [b"A", b"B"] {
         let (ttl, mode) = (Ttl::new(100).unwrap(), Mode::Shared(Limit::NONE));
-        let params = AcquireParams { ttl, mode, client: None, kind: AcquireKind::Acquire };
+        let params =
+            AcquireParams { ttl, mode, names_permits: false, client: None, kind: AcquireKind::Acquire };
         let now = server.now;
         let answer = transact(&mut server.engine, &mut server.memory, now, |step| {
-            step.acquire(&[key(0)], owner, &params, None)
+            step.acquire(Caller::default(), &[key(0)], owner, &params, None)
         });
 
         assert!(matches!(answer, Ok(AcquireResult::Granted(_))));

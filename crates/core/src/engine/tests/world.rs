@@ -11,8 +11,8 @@ use crate::lock::{Change, Holds, Lease, Limit, Lock, Mode};
 use crate::owner::Owner;
 use crate::record::{self, Record};
 use crate::request::{
-    AcquireKind, AcquireParams, AcquireResult, Completion, Fault, Grant, Outcome, ReleaseScope, User, Wait,
-    WaiterId,
+    AcquireKind, AcquireParams, AcquireResult, Caller, Completion, Fault, Grant, Outcome, ReleaseScope,
+    Renewal, User, Wait, WaiterId,
 };
 use crate::session::Client;
 use crate::time::{Millis, Now, Offset, Ttl};
@@ -101,11 +101,19 @@ pub(super) fn mode(kind: Kind) -> Mode {
         Kind::Exclusive => Mode::Exclusive,
         Kind::Shared(ANY) => Mode::Shared(Limit::NONE),
         Kind::Shared(limit) => Mode::Shared(Limit::new(limit).unwrap()),
+        Kind::Weighted { limit, permits } => {
+            Mode::Shared(Limit::new(limit).unwrap().with_permits(permits).unwrap())
+        }
     }
 }
 
-fn limit(limit: Limit) -> u32 {
-    limit.get().unwrap_or(ANY)
+fn kind_of(shared: Limit) -> Kind {
+    let limit = shared.get().unwrap_or(ANY);
+
+    match shared.permits() {
+        1 => Kind::Shared(limit),
+        permits => Kind::Weighted { limit, permits },
+    }
 }
 
 impl World {
@@ -136,7 +144,7 @@ impl World {
 
         for number in KEYS {
             for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
-                let binding = self.engine.binding(key(number), owner.as_bytes(), lease);
+                let binding = self.engine.binding(key(number), owner.as_bytes(), &lease);
                 let Lease { mode, holds, deadline, .. } = lease;
                 let left = deadline.get().checked_sub(now).filter(|left| *left > 0);
                 held.push(std::format!(
@@ -219,15 +227,15 @@ impl World {
 
         match *op {
             Op::Acquire(ref request) => self.ask(request),
-            Op::Renew { owner, key: at, ttl, session: binding } => {
-                let ttl_of = Ttl::new(ttl).unwrap();
-                let binding_of = binding.map(session);
+            Op::Renew { owner, key: at, ttl, session: binding, only_extends } => {
+                let client = binding.map(session);
+                let renewal = Renewal { ttl: Ttl::new(ttl).unwrap(), client, reclaim: None, only_extends };
                 let name = owner_name(owner);
                 let got = transact(&mut self.engine, &mut self.memory, now, |step| {
-                    step.renew(key(at), &name, ttl_of, binding_of)
+                    step.renew_all(&[key(at)], &name, renewal, None).map(|tokens| tokens[0])
                 });
                 self.reveal();
-                let reply = self.model.renew(at, owner, ttl, binding);
+                let reply = self.model.renew(at, owner, ttl, binding, only_extends);
                 assert_eq!(fenced(got), reply, "renew");
             }
             Op::Release { owner, key: at, part } => {
@@ -331,7 +339,7 @@ impl World {
                 let name = Owner::new(&owner_name(owner)).unwrap();
                 self.engine.defer(DeferredEvent::Undelivered { keys: names, owner: name, grant });
                 if self.model.unshown.remove(&number) {
-                    self.model.undo_grant(&keys, owner, grant.fence.get(), grant.upgraded.map(limit));
+                    self.model.undo_grant(&keys, owner, grant.fence.get(), grant.upgraded.map(kind_of));
                 }
             }
             Op::Drain | Op::Pass { .. } => {}
@@ -348,6 +356,7 @@ impl World {
         let params = AcquireParams {
             ttl: Ttl::new(request.ttl).unwrap(),
             mode: mode(request.kind),
+            names_permits: request.kind.permits() > 1,
             client: request.session.map(session),
             kind: match request.nests {
                 None => AcquireKind::Acquire,
@@ -358,7 +367,7 @@ impl World {
         let now = self.now();
         let wait = request.wait.map(|wait| Wait { until: wait.map(|wait| now.at.plus(wait)), user: User(0) });
         let got = transact(&mut self.engine, &mut self.memory, now, |step| {
-            step.acquire(&keys, &name, &params, wait)
+            step.acquire(Caller::default(), &keys, &name, &params, wait)
         });
         self.reveal();
         let mut reply = self.model.ask(request);
@@ -368,7 +377,7 @@ impl World {
 
         match (&got, &reply) {
             (Ok(AcquireResult::Granted(grant)), Reply::Granted { grant: number, holds, upgraded }) => {
-                assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
+                assert_eq!((grant.holds.get(), grant.upgraded.map(kind_of)), (*holds, *upgraded));
                 self.model.reveal(*number, grant.fence.get());
                 self.counts.grants += 1;
             }
@@ -482,7 +491,7 @@ impl World {
             let (_, reply) = self.model.completions.remove(index);
             match (outcome, &reply) {
                 (Outcome::Granted(grant), Reply::Granted { grant: number, holds, upgraded }) => {
-                    assert_eq!((grant.holds.get(), grant.upgraded.map(limit)), (*holds, *upgraded));
+                    assert_eq!((grant.holds.get(), grant.upgraded.map(kind_of)), (*holds, *upgraded));
                     self.model.reveal(*number, grant.fence.get());
                     let (owner, keys) = self.asked[&id].clone();
                     self.hand_offs.push(HandOff { keys, owner, grant: *grant, number: *number });
@@ -545,8 +554,8 @@ impl World {
             let mut held = Vec::new();
             for (owner, lease) in self.memory.lock(key(number)).into_iter().flat_map(Lock::iter) {
                 if lease.runs(Millis(self.model.now)) {
-                    let binding = self.engine.binding(key(number), owner.as_bytes(), lease);
-                    held.push((owner.as_bytes()[0] - b'A', Lease { client: binding, ..*lease }));
+                    let binding = self.engine.binding(key(number), owner.as_bytes(), &lease);
+                    held.push((owner.as_bytes()[0] - b'A', Lease { client: binding, ..lease }));
                 } else {
                     let queue = self.engine.queues().waiting(key(number));
                     assert_eq!(queue, 0, "a lease that has ended lies before a queue");
@@ -617,10 +626,11 @@ impl World {
             let exclusive = lock.iter().filter(|(_, lease)| lease.mode == Mode::Exclusive).count();
             assert!(exclusive == 0 || lock.len() == 1, "an exclusive holder beside another");
             assert_eq!(lock.len(), lock.iter().count());
+            let in_use = lock.iter().map(|(_, lease)| u64::from(lease.mode.permits())).sum();
             for (_, lease) in lock.iter() {
                 assert!(lease.fence <= self.engine.counter.last());
                 if let Mode::Shared(limit) = lease.mode {
-                    assert!(limit.allows(lock.len()), "more than a limit");
+                    assert!(limit.allows(in_use), "more permits in use than a limit allows");
                 }
             }
 
@@ -673,6 +683,7 @@ fn error_of(fault: &Fault) -> Error {
     match fault {
         Fault::AlreadyHeld(fence) => Error::Held(fence.get()),
         Fault::Hold { has } => Error::Hold(has.get()),
+        Fault::Permits { has } => Error::Permits(*has),
         Fault::NotUpgraded => Error::NotUpgraded,
         Fault::WrongType => Error::WrongType,
         Fault::Waits => Error::Waits,
@@ -681,6 +692,7 @@ fn error_of(fault: &Fault) -> Error {
         Fault::Ahead(_) => Error::Ahead,
         Fault::HoldsFull
         | Fault::Exhausted
+        | Fault::Retired
         | Fault::NoMajority
         | Fault::TooManyReplicas
         | Fault::Elsewhere
@@ -697,7 +709,7 @@ fn error_of(fault: &Fault) -> Error {
 
 /// A lock as it is replicated: without its connections.
 fn bare_lock(lock: &Lock) -> Vec<(Owner, Lease)> {
-    lock.iter().map(|(owner, lease)| (owner.clone(), Lease { client: None, ..*lease })).collect()
+    lock.iter().map(|(owner, lease)| (owner.clone(), Lease { client: None, ..lease })).collect()
 }
 
 fn bare(content: &Content) -> Option<Vec<(Owner, Lease)>> {
