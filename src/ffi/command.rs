@@ -194,7 +194,8 @@ struct Arguments {
 }
 
 /// The arguments that are numbers.
-const NUMBERS: [&str; 10] = ["numkeys", "numowners", "id", "cursor", "ttl", "timeout", "n", "k", "token", "fence"];
+const NUMBERS: [&str; 10] =
+    ["numkeys", "numowners", "id", "cursor", "ttl", "timeout", "n", "k", "token", "fence"];
 
 impl Arguments {
     /// Converts the parts of a usage text between these separators into a list that ends with zeros.

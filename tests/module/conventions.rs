@@ -192,13 +192,13 @@ every_server! {
         let reply = cmd!(server.connect(), "LOCK.HELP");
         let text = reply.texts().join("\n");
         for usage in [
-            "LOCK.ACQUIRE key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
-            "LOCK.REENTER key owner ttl [SHARED [LIMIT n]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
-            "LOCK.RENEW key owner ttl [SESSION] [RECLAIM token]",
+            "LOCK.ACQUIRE key owner ttl [SHARED [LIMIT n [PERMITS k]]] [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
+            "LOCK.REENTER key owner ttl [SHARED [LIMIT n [PERMITS k]]] [WAIT timeout] [SESSION] [HOLD n] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
+            "LOCK.RENEW key owner ttl [SESSION] [RECLAIM token] [GT]",
             "LOCK.RELEASE key owner [HOLD n | ALL]",
             "LOCK.DOWNGRADE key owner",
             "LOCK.MACQUIRE numkeys key [key ...] owner ttl [WAIT timeout] [SESSION] [VIA mailbox id] [HOLDING numowners owner [owner ...]]",
-            "LOCK.MRENEW numkeys key [key ...] owner ttl [SESSION] [RECLAIM token]",
+            "LOCK.MRENEW numkeys key [key ...] owner ttl [SESSION] [RECLAIM token] [GT]",
             "LOCK.MRELEASE numkeys key [key ...] owner",
             "LOCK.NEXT mailbox cursor [WAIT timeout | CLOSE]",
             "LOCK.GUARD key owner command [arg ...]",

@@ -138,8 +138,9 @@ every_server! {
     #[ignore = "needs `make variants`"]
     fn a_slot_stays_if_the_new_node_cannot_read_its_locks(version) {
         let take = "LOCK.ACQUIRE bar A 600000";
-        for is_record in [false, true].into_iter().filter(|is_record| !is_record || version.has_atomic_migration()) {
-            let cluster = pair(version, |builder| builder.module(variant("newer_format")));
+        for newer in ["encoding", "payload", "record"].into_iter().filter(|newer| *newer != "record" || version.has_atomic_migration()) {
+            let is_record = newer == "record";
+            let cluster = pair(version, |builder| builder.module(variant("newer_format")).env("REDISLOCK_NEWER", newer));
             let (mut old, new) = (cluster.node(0).connect(), cluster.node(1));
             if is_record {
                 begin_slowly(&cluster);

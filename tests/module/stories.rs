@@ -1,6 +1,6 @@
 //! The stories that the core is tested with, played on real servers.
 //!
-//! They are read from the core's own tests (`crates/core/src/engine/tests/stories`; `story.rs` beside it says how a
+//! They are read from `crates/core/stories` (`crates/core/src/engine/tests/story.rs` says how a
 //! story is written), so that one text drives both. Time passes by itself on a real server: a millisecond of a story
 //! is a minute here, and stories in which the clock is moved stay with the core, as do those that speak of what only
 //! it can see. A limit is shown of a lock as a whole, not of each holder.
@@ -13,29 +13,26 @@ use crate::support::SOON;
 use redislock_testkit::{Client, LockInfo, Reply, Server, Version, cmd, eventually, every_server, waiters};
 
 /// The steps that a real server can play beside requests.
-const STEPS: [&str; 12] =
-    ["look", "stream", "bound", "break", "del", "set", "rename", "flush", "swap", "close", "gone", "unblock"];
+const STEPS: [&str; 13] = [
+    "look", "stream", "bound", "break", "del", "set", "rename", "flush", "swap", "close", "gone", "unblock",
+    "retire",
+];
 
-/// Every story of a file that a real server can play, with the name of its test.
+/// Every story of a file that a real server can play, with its name.
 fn stories(file: &str) -> Vec<(String, String)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/core/src/engine/tests/stories");
-    let path = format!("{folder}/{file}.rs");
-    let source = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-    let mut stories = Vec::new();
-    for test in source.split("#[test]").skip(1) {
-        let name = test.split(['(', ' ']).nth(1).unwrap_or_default().trim_start_matches("fn ").to_owned();
-        for call in test.split("check(").skip(1) {
-            let text = call.trim_start().strip_prefix('"').and_then(|call| call.split_once('"'));
-            stories.extend(text.map(|(story, _)| (name.clone(), story.to_owned())));
-        }
-    }
+    let path = format!("{}/crates/core/stories/{file}.txt", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+
+    let stories = text.split("\n== ").skip(1).filter_map(|story| story.split_once('\n'));
+    let mut stories: Vec<_> = stories.map(|(name, story)| (name.to_owned(), story.to_owned())).collect();
+
     stories.retain(|(_, story)| lines(story).all(|(step, _)| is_fit(&step)));
     stories
 }
 
 /// The steps of a story, each with what comes of it.
 fn lines(story: &str) -> impl Iterator<Item = (Vec<&str>, &str)> {
-    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| {
         let (step, outcome) = line.split_once("->").unwrap_or((line, ""));
         (step.split_whitespace().collect(), outcome.trim())
@@ -193,10 +190,16 @@ impl Stage {
                         if limit == "ever" { "0".to_owned() } else { scaled(limit) },
                     ]);
                 }
-                "hold" | "limit" => {
+                "hold" | "limit" | "permits" => {
                     options.extend([word.to_owned(), words.next().expect("a number").to_owned()])
                 }
-                "shared" | "all" => options.push(word.to_owned()),
+                "holding" => {
+                    let owners: Vec<_> =
+                        words.next().expect("owners").split(',').map(str::to_owned).collect();
+                    options.extend([word.to_owned(), owners.len().to_string()]);
+                    options.extend(owners);
+                }
+                "shared" | "all" | "gt" => options.push(word.to_owned()),
                 ttl => options.push(scaled(ttl)),
             }
         }
@@ -283,6 +286,7 @@ impl Stage {
             ["del", _] => self.quietly(&["DEL", name]),
             ["set", _] => self.quietly(&["SET", name, "data"]),
             ["rename", _, to] => self.quietly(&["RENAME", name, parse(to).1]),
+            ["retire", value] => self.quietly(&["CONFIG", "SET", "lock.retire", value]),
             ["flush"] => self.quietly(&["FLUSHALL"]),
             ["swap"] => self.quietly(&["SWAPDB", "0", "1"]),
             _ => panic!("no such step: {step:?}"),
@@ -354,6 +358,9 @@ impl Stage {
                 }
                 ["ERR", "HOLD", .., "has", count, "holds"] => format!("HOLD x{count}"),
                 ["ERR", "HOLD", .., "shared"] => "NOTUPGRADED".to_owned(),
+                ["ERR", "PERMITS", _, _, _, _, _, "has", count, ..] => {
+                    format!("PERMITS {}", count.trim_end_matches(','))
+                }
                 ["ERR", "hold", "count", ..] => "HOLDSFULL".to_owned(),
                 ["ERR", "this", "owner", "waits", ..] => "WAITS".to_owned(),
                 [code, ..] => code.to_owned(),
@@ -375,12 +382,14 @@ impl Stage {
         let info = LockInfo::read(&reply);
         let mode =
             if info.as_ref().is_some_and(|info| info.mode == "exclusive") { "alone" } else { "shared" };
-        let held = info.iter().flat_map(|info| &info.holders).map(|holder| {
+        let held = info.iter().flat_map(|info| &info.holders).enumerate().map(|(index, holder)| {
+            let permits = reply.field("holders").array()[index].get("permits");
+            let permits = permits.map_or(String::new(), |permits| format!(" permits {}", permits.int()));
             let owner = String::from_utf8_lossy(&holder.owner);
             let left = (holder.ttl + SCALE - 1) / SCALE;
             let bound = if holder.session { " bound" } else { "" };
             format!(
-                "{owner} {mode} x{} {} for {left}{bound}",
+                "{owner} {mode}{permits} x{} {} for {left}{bound}",
                 holder.holds,
                 self.describe(&Reply::Int(holder.fence))
             )
@@ -483,6 +492,20 @@ every_server! {
 
     fn stories_of_sharing(version) {
         play(version, "sharing", 10);
+    }
+
+    fn stories_of_permits(version) {
+        play(version, "permits", 9);
+    }
+
+    fn stories_of_retiring(version) {
+        // Redis 6.2 has no CONFIG SET for modules.
+        if version.is_redis_6() {
+            let server = Server::builder(version).module_args(["retire", "yes"]).start();
+            assert_eq!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 1000).error_code(), "RETIRED");
+        } else {
+            play(version, "retiring", 3);
+        }
     }
 
     fn stories_of_several_keys(version) {

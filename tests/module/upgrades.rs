@@ -1,4 +1,4 @@
-//! Upgrades from the real modules of earlier releases, by the steps of `docs/operating.md`.
+//! Upgrades from the real modules of earlier releases, by the steps of `docs/maintenance.md`.
 
 use crate::support::{SOON, say, waiter};
 use redislock_testkit::{
@@ -9,8 +9,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// The earlier releases that load on this server: the first two do not before Redis 6.2.8, and the first one not on 7.2.
-/// For those servers `stored.rs` shows that the files open.
+/// Release 0.4.0. It reads all that this build writes, except weighted locks.
+const WITHOUT_WEIGHTS: &str = "d0a2a87";
+
+/// The releases with an earlier format that load on this server: the first two do not before Redis 6.2.8, and the
+/// first one not on 7.2. For those servers `stored.rs` shows that the files open.
 fn releases(version: Version) -> Vec<&'static str> {
     let loads = |release: &&str| {
         let Err(log) = earlier(version, release).try_start() else { return true };
@@ -101,10 +104,66 @@ fn replicas_first(version: Version, release: &str, load: &str) {
     assert_eq!(holders(&mut one.connect(), "k"), ["B"]);
 }
 
+fn downgrade(server: &mut Server) -> Result<(), String> {
+    server.reconfigure(|builder| builder.module(variant(WITHOUT_WEIGHTS)));
+    server.try_restart()
+}
+
+fn rewrite_aof(server: &Server) {
+    cmd!(server.connect(), "BGREWRITEAOF").text();
+    eventually(SOON, || server.info("aof_rewrite_in_progress") == "0");
+}
+
 every_server! {
     #[ignore = "needs `make variants`"]
+    fn a_replica_of_0_4_0_follows_until_the_first_weight(version) {
+        let primary = Server::start(version);
+        let mut client = primary.connect();
+        take_all_kinds(&mut client, "dumped:");
+
+        let replica = earlier(version, WITHOUT_WEIGHTS).replica_of(&primary).start();
+        wait_in_sync(&primary, &replica);
+        take_all_kinds(&mut client, "streamed:");
+        say(&mut client, "LOCK.ACQUIRE k A 600000 SHARED LIMIT 10 PERMITS 1").int();
+        say(&mut client, "LOCK.RENEW k A 1000 GT").int();
+
+        wait_in_sync(&primary, &replica);
+        assert_eq!(digests(&replica, &["dumped:", "streamed:"]), digests(&primary, &["dumped:", "streamed:"]));
+        assert_eq!(holders(&mut replica.connect(), "k"), ["A"]);
+
+        say(&mut client, "LOCK.ACQUIRE k B 600000 SHARED LIMIT 10 PERMITS 2").int();
+        assert!(replica.wait_for_exit(SOON).is_some());
+        assert!(replica.log().contains("Load a newer module"), "{}", replica.log());
+    }
+
+    #[ignore = "needs `make variants`"]
+    fn a_server_goes_back_to_0_4_0_unless_its_files_have_a_weight(version) {
+        let mut server = Server::builder(version).aof(Fsync::No).start();
+        take_all_kinds(&mut server.connect(), "dumped:");
+        rewrite_aof(&server);
+        take_all_kinds(&mut server.connect(), "appended:");
+        let before = digests(&server, &["dumped:", "appended:"]);
+
+        downgrade(&mut server).expect("no weight was used");
+        assert_eq!(digests(&server, &["dumped:", "appended:"]), before);
+
+        upgrade(&mut server);
+        say(&mut server.connect(), "LOCK.ACQUIRE k A 600000 SHARED LIMIT 10").int();
+        say(&mut server.connect(), "LOCK.ACQUIRE k B 600000 SHARED LIMIT 10 PERMITS 2").int();
+        say(&mut server.connect(), "LOCK.RELEASE k B").int();
+        let log = downgrade(&mut server).expect_err("the AOF has a weight");
+        assert!(log.contains("Load a newer module"), "{log}");
+
+        upgrade(&mut server);
+        rewrite_aof(&server);
+        downgrade(&mut server).expect("the weight is gone");
+        assert_eq!(digests(&server, &["dumped:", "appended:"]), before);
+        assert_eq!(holders(&mut server.connect(), "k"), ["A"]);
+    }
+
+    #[ignore = "needs `make variants`"]
     fn replicas_first_then_a_failover_then_the_old_primary(version) {
-        for release in releases(version) {
+        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS]) {
             replicas_first(version, release, "disabled");
             replicas_first(version, release, "swapdb");
         }
@@ -113,11 +172,10 @@ every_server! {
     /// The AOF begins with a dump of the earlier release, and goes on with records of both.
     #[ignore = "needs `make variants`"]
     fn one_server_is_upgraded_by_a_restart(version) {
-        for release in releases(version) {
+        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS]) {
             let mut server = earlier(version, release).aof(Fsync::Always).start();
             take_all_kinds(&mut server.connect(), "dumped:");
-            cmd!(server.connect(), "BGREWRITEAOF").text();
-            eventually(SOON, || server.info("aof_rewrite_in_progress") == "0");
+            rewrite_aof(&server);
             take_all_kinds(&mut server.connect(), "appended:");
             let before = digests(&server, &["dumped:", "appended:"]);
             upgrade(&mut server);

@@ -1,6 +1,6 @@
 //! Tests of the engine: scripted stories, a comparison with a naive model, exhaustive searches, and bounds for costs.
 //!
-//! Read `story.rs` first, and then a file in `stories/`. `world.rs` compares the engine with `model.rs`.
+//! Read `story.rs` first, and then a file in `crates/core/stories`. `world.rs` compares the engine with `model.rs`.
 //!
 //! The model is also there for the fuzzer, with the feature `model`.
 
@@ -16,8 +16,6 @@ mod world;
 mod costs;
 #[cfg(test)]
 mod deadlocks;
-#[cfg(test)]
-mod expect;
 #[cfg(test)]
 mod large_locks;
 #[cfg(test)]
@@ -38,8 +36,6 @@ mod small_worlds;
 mod stories;
 #[cfg(test)]
 mod story;
-#[cfg(test)]
-mod tasks;
 #[cfg(test)]
 mod users_and_foreign_locks;
 

@@ -1,4 +1,5 @@
-//! Stories are scripted tests. Each line has one step, and after the arrow its expected result.
+//! Stories are scripted tests, in the text files of `crates/core/stories`. A line `== name` begins a story, and `#` a
+//! comment. Each other line has one step, and after the arrow its expected result.
 //!
 //! ```text
 //! A acquire k 100 wait 500    -> #1         the fence; also reenter (x2 #1), renew, fence, downgrade
@@ -15,11 +16,10 @@
 //!
 //! Steps that are no lock commands: `del k`, `set k`, `rename k l`, `swap` (databases 0 and 1; `1:k` is in 1), `close 7` (a
 //! connection), `move k` (to another node), `count A k 9` (holds), `flush`, `mirror k`, `gone B` (a waiter's client),
-//! `unblock B`, `untold B` (its last hand-off), `step_down`, `queue 3` (max-waiters), `wall 7` (the wall clock), `saw 9`
+//! `unblock B`, `untold B` (its last hand-off), `abdicate`, `queue 3` (max-waiters), `wall 7` (the wall clock), `saw 9`
 //! (a token), `far k` (keys that begin with k are beyond reach until `near`). The wall stands at 0, so tokens count
-//! from 1.
+//! from 1. `retire yes` and `retire no` change that setting.
 
-use super::expect;
 use super::memory::{Content, Memory, transact};
 use crate::engine::{DeferredEvent, Engine};
 use crate::fence::Fence;
@@ -36,26 +36,14 @@ use crate::session::Client;
 use crate::time::{Millis, Now, Ttl};
 use std::collections::BTreeMap;
 use std::format;
-use std::panic::Location;
 use std::string::{String, ToString};
 use std::vec::Vec;
 
-/// Plays a story, and compares the result of each step with the expected one. With `UPDATE_EXPECT=1` it writes the
-/// results into the source file instead.
-#[track_caller]
-pub(super) fn check(story: &str) {
+/// Plays the steps of one story on a new server. Returns the result of each.
+pub(super) fn play(steps: &[&str]) -> Vec<String> {
     let mut server = Server::new();
-    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
-    let steps: Vec<_> = lines.map(|line| line.split_once("->").unwrap_or((line, ""))).collect();
-    let play =
-        |(step, _): &(&str, &str)| server.play(&step.split_whitespace().collect::<Vec<_>>()).join(", ");
-    let outcomes: Vec<String> = steps.iter().map(play).collect();
-    if expect::is_update() {
-        return expect::update(Location::caller(), story, &outcomes);
-    }
 
-    let is_as_told = steps.iter().zip(&outcomes).all(|((_, expected), outcome)| expected.trim() == outcome);
-    assert!(is_as_told, "\n{}", expect::compare(story, &outcomes));
+    steps.iter().map(|step| server.play(&step.split_whitespace().collect::<Vec<_>>()).join(", ")).collect()
 }
 
 struct Server {
