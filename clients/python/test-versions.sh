@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What `make test-all` adds to test.sh: the oldest supported libraries, the slow tests, and the two ways to install.
+# What `make test-all` adds to test.sh: older libraries, the newest Python, the slow tests, and the two ways to install.
 # REDISLOCK_MODULE is the module to load, and the first of REDISLOCK_SERVERS is the server.
 set -euo pipefail
 target=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python-versions
@@ -33,6 +33,12 @@ pip wheel --no-deps --wheel-dir "$target/dist" .
 pip install --no-compile "$target"/dist/redislock-*.whl
 run_tests --numprocesses 4 --dist worksteal -m slow
 
+for version in 6.4.0 7.4.0; do
+    echo "python: the client-side cache of redis-py $version"
+    pip install --no-compile "redis==$version"
+    run_tests -k client_side_cache
+done
+
 echo "python: the oldest libraries"
 pip install --no-compile redis==5.0.2 valkey==6.0.0
 # The frameworks have their own demands on redis-py, and test.sh has run them.
@@ -42,4 +48,20 @@ warnings='error
 ignore::ResourceWarning
 ignore:.*AbstractConnection.__del__:pytest.PytestUnraisableExceptionWarning'
 run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warnings" \
-    -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent'
+    -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent and not test_fakeredis and not test_matrix'
+
+echo "python: the newest Python"
+if ! command -v micromamba >/dev/null; then
+    echo "NOT TESTED: the newest Python comes from conda-forge, which needs micromamba"
+    [[ ${CI:-} != true ]]
+    exit
+fi
+
+newest=$target-newest
+[[ -x $newest/bin/python ]] ||
+    micromamba create --quiet --yes --prefix "$newest" --override-channels --channel conda-forge python=3.15 pip
+export PATH=$newest/bin:$PATH
+pip install --no-compile 'pytest>=9,<10' 'redis>=8,<9' 'valkey>=6,<7'
+pip install --no-compile --no-deps --force-reinstall "$target"/dist/redislock-*.whl
+# These depend most on the interpreter: its threads, tasks, forks, signals and shutdown.
+run_tests -m 'not slow' -k 'test_as_redis_py or test_leaving or test_one_object or test_programs or sent_to_a_thread'

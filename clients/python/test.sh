@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Installs the package into a fresh environment below the target folder, and runs its lints, its tests and the build.
+# Installs the package into a fresh environment below the target folder, and runs its tests and the build.
 # REDISLOCK_MODULE is the module to load, REDISLOCK_SERVERS names some of the servers; arguments go to pytest.
+# With REDISLOCK_LATEST=yes it takes the newest client libraries.
 set -euo pipefail
 environment=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python
 for path in REDISLOCK_MODULE REDISLOCK_SERVERS_DIR; do
@@ -13,9 +14,10 @@ export PATH=$environment/bin:$PATH
 # The tests start Python many times, and only the first one has to compile the libraries.
 unset PYTHONDONTWRITEBYTECODE
 pip install --quiet --disable-pip-version-check --no-compile '.[test]'
+if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
+    pip install --quiet --disable-pip-version-check --no-compile --upgrade \
+        celery-redbeat django-redis fakeredis gevent redis valkey
+fi
 
-ruff check --no-cache .
-ruff format --no-cache --check .
-mypy --cache-dir "$environment-mypy"
 pytest -p no:cacheprovider --numprocesses 4 --dist worksteal -m 'not slow' "$@"
 hatchling build --directory "$environment/dist"

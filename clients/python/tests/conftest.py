@@ -11,8 +11,10 @@ from typing import Any
 import pytest
 import redis.asyncio
 import valkey.asyncio
-from proxy import Proxy
-from servers import VERSIONS, Server, until
+from kit.paths import VERSIONS
+from kit.proxy import Proxy
+from kit.waiting import until
+from servers import Server
 
 import redislock
 

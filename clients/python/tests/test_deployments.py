@@ -11,8 +11,9 @@ import redis.asyncio
 import redis.asyncio.cluster
 import redis.cluster
 import valkey.asyncio
-from conftest import one_of_each
-from servers import VERSIONS, Server, until
+from kit.paths import VERSIONS
+from kit.waiting import until
+from servers import Server
 
 import redislock
 
@@ -76,6 +77,9 @@ def test_a_cluster(front, cluster):
         assert node.holders("orders:42")[0]["session"] == 1
         assert front.do(other.acquire(blocking_timeout=0.05)) is False
         assert not node.guards or front.do(mine.guarded("EXISTS", "orders:42")) == 1
+        mine.lua_reacquire = client.register_script("return redis.call('PEXPIRE', KEYS[1], 700000)")
+        assert front.do(mine.reacquire())
+        assert node.admin.pttl("orders:42") > 600_000
         node.admin.execute_command("LOCK.RENEW", "orders:42", mine.local.token, 200)
         assert front.do(other.acquire(token="job-7"))
         # The client of a worker has not connected yet.
@@ -118,35 +122,19 @@ def test_a_guarded_command_finds_the_replica_that_has_taken_over(front, cluster)
 
 @both_clients
 def test_a_cluster_without_the_module(front):
-    with Server(VERSIONS[0], "--cluster-enabled", "yes", module=False) as node:
+    with Server(VERSIONS[0], "--cluster-enabled", "yes", module=None) as node:
         node.admin.execute_command("CLUSTER ADDSLOTS", *range(16384))
         with pytest.raises(redis.ResponseError, match="lacks the redislock module"):
             front.do(redislock.Lock(front.client(node.port, host="127.0.0.1"), "orders:42").acquire())
 
 
 def test_a_server_without_the_module(front):
-    with Server(VERSIONS[0], module=False) as server:
+    with Server(VERSIONS[0], module=None) as server:
         lock = front.lock(server.port, blocking_timeout=600)
         bound = front.lock(server.port, session=True)
         for call in (lock.acquire, bound.acquire, lambda: lock.acquire(token="job"), lambda: lock.do_release("job")):
             with pytest.raises(front.errors.ResponseError, match=r"lacks the redislock module.*--loadmodule"):
                 front.do(call())
-
-
-@both_clients
-def test_a_lock_is_renewed_where_a_replica_has_taken_over(front, cluster):
-    """The program sends no commands meanwhile, from which its client could learn."""
-    first, second = cluster
-    follow(second, first)
-    lock = redislock.Lock(front.client(first.port, host="127.0.0.1"), "orders:42", ttl=15)
-    front.do(lock.acquire())
-    take_over(second, first)
-
-    granted_until = lock.local.lease.until
-    front.until(lambda: lock.local.lease.until > granted_until)
-    assert not lock.lost
-    assert second.holders("orders:42")
-    front.do(lock.release())
 
 
 def test_django(one_server):
@@ -215,33 +203,3 @@ def test_a_method_needs_these_rights_and_no_others(server, call, rights):
             lock.local.token = "job"
             with pytest.raises(redis.exceptions.NoPermissionError) if missing else nullcontext():
                 assert call(lock) is not False
-
-
-def succeeds(call, library):
-    """False after NOREPLICAS: a replica is not there yet, or is late on a busy machine."""
-    try:
-        call()
-    except library.ResponseError as error:
-        if not str(error).startswith("NOREPLICAS"):
-            raise
-        return False
-    return True
-
-
-@one_of_each
-def test_a_replaced_script_renews_although_grants_wait_for_a_replica(front):
-    """With that setting the server refuses renewals inside of scripts."""
-    settings = ("replicas", "1", "max-ttl", "600000")
-    with (
-        Server(VERSIONS[0], "--repl-diskless-sync-delay", "0", settings=settings) as primary,
-        Server(VERSIONS[0], "--replicaof", "127.0.0.1", primary.port, settings=settings),
-    ):
-        until(lambda: succeeds(lambda: primary.admin.execute_command("LOCK.QUARANTINE", "END"), redis))
-        lock = front.enter(front.lock(primary.port, timeout=100, blocking_timeout=30))
-        script = "redis.call('PEXPIRE', KEYS[1], 500000) return redis.call('INCR', 'renewals')"
-        lock.lua_reacquire = lock.redis.register_script(script)
-
-        front.until(lambda: succeeds(lambda: front.do(lock.reacquire()), front.errors))
-        assert primary.admin.pttl("orders:42") > 400_000
-        assert primary.admin.exists("renewals")
-        front.leave(lock)

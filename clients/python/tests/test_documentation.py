@@ -3,7 +3,6 @@
 import asyncio
 import doctest
 import inspect
-import os
 import re
 import subprocess
 import sys
@@ -12,14 +11,17 @@ from pathlib import Path
 
 import pytest
 import redis
-from servers import MODULE, SERVERS
+from kit.paths import VERSIONS
+from servers import Server
 
 import redislock
 import redislock.asyncio
+import redislock.testing
 
 README = Path(__file__).parents[1].joinpath("README.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 FIXTURE = next(example for example in EXAMPLES if "pytest" in example)
+SENTINEL = next(example for example in EXAMPLES if "Sentinel" in example)
 # The examples of the README of commit 9dd6133, and what they print. Nobody edits them: users have such programs.
 RELEASED = {
     "first_lock": "nobody else is here\n",
@@ -50,9 +52,11 @@ def output_of(server, monkeypatch, capsys):
     return run
 
 
-@pytest.mark.parametrize("number", [number for number, example in enumerate(EXAMPLES) if example != FIXTURE])
+@pytest.mark.parametrize(
+    "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL)]
+)
 def test_readme(output_of, number):
-    assert output_of(EXAMPLES[number]) or "CACHES" in EXAMPLES[number]
+    assert output_of(EXAMPLES[number])
 
 
 @pytest.mark.parametrize("name", RELEASED)
@@ -60,15 +64,33 @@ def test_released_examples_do_the_same(output_of, name):
     assert re.fullmatch(RELEASED[name], output_of((Path(__file__).parent / f"released/{name}.py").read_text()))
 
 
-def test_the_fixture_of_the_readme(server, tmp_path):
+def test_the_unit_test_of_the_readme(tmp_path):
     (tmp_path / "test_export.py").write_text(FIXTURE)
-    found = {"PATH": str(SERVERS / server.version), "REDISLOCK_MODULE": str(MODULE)}
-    subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=os.environ | found, check=True)
+    subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, check=True)
+
+
+def test_the_sentinel_example_of_the_readme_outlasts_a_silent_sentinel(proxy, capsys):
+    proxy.silent = True
+
+    with Server(VERSIONS[0], "--requirepass", "a-long-password") as primary:
+        config = f"""
+            requirepass a-sentinel-password
+            sentinel monitor locks 127.0.0.1 {primary.port} 1
+            sentinel auth-pass locks a-long-password
+        """
+        with Server(VERSIONS[0], is_sentinel=True, config=config) as sentinel:
+            addresses = [("127.0.0.1", proxy.port), ("127.0.0.1", sentinel.port)]
+            program, replaced = re.subn(r"addresses = .*", f"addresses = {addresses}", SENTINEL)
+            assert replaced == 1
+            exec(program, {})
+
+    assert "survives" in capsys.readouterr().out
 
 
 def test_the_links_of_the_readme_lead_to_files():
     links = re.findall(r"\]\((?!#|https://)([^#)]+)", README)
     assert links
+    assert "../" not in README
     assert [link for link in links if not Path(__file__).parents[1].joinpath(link).exists()] == []
 
 
@@ -77,7 +99,7 @@ def test_one_import_is_enough_for_asyncio():
 
 
 def public_names():
-    for module in (redislock, redislock.asyncio):
+    for module in (redislock, redislock.asyncio, redislock.testing):
         yield module.__name__, module
         for name in module.__all__:
             kind = getattr(module, name)

@@ -8,7 +8,9 @@ from functools import partial
 import pytest
 import redis
 from conftest import one_of_each
-from servers import VERSIONS, Server, until
+from kit.paths import VERSIONS
+from kit.waiting import until
+from servers import Server
 
 import redislock
 
@@ -138,7 +140,9 @@ def test_private_connections_ask_sentinel_for_the_primary(front, one_server):
                 raise OSError("this is not the primary")
             return super()._connect()
 
-    with Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {one_server.port} 1\n") as sentinel:
+    with Server(
+        VERSIONS[0], is_sentinel=True, config=f"sentinel monitor orders 127.0.0.1 {one_server.port} 1\n"
+    ) as sentinel:
         client = client_of_sentinel(front, sentinel, connection_class=Noting)
         one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
         lock = redislock.Lock(client, "orders:42", session=True, thread_local=False)
@@ -155,7 +159,9 @@ def test_private_connections_ask_sentinel_for_the_primary(front, one_server):
 
 @one_of_each
 def test_a_late_answer_of_sentinel_ends_no_session(front, proxy):
-    with Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {proxy.port} 1\n") as sentinel:
+    with Server(
+        VERSIONS[0], is_sentinel=True, config=f"sentinel monitor orders 127.0.0.1 {proxy.port} 1\n"
+    ) as sentinel:
         client = client_of_sentinel(front, sentinel)
         manager = client.connection_pool.sentinel_manager
         discover = manager.discover_master
@@ -205,7 +211,7 @@ def test_locks_follow_sentinel_while_the_old_primary_still_takes_writes(front):
     with (
         Server(VERSIONS[0]) as old,
         Server(VERSIONS[0]) as new,
-        Server(VERSIONS[0], sentinel=f"sentinel monitor orders 127.0.0.1 {old.port} 1\n") as sentinel,
+        Server(VERSIONS[0], is_sentinel=True, config=f"sentinel monitor orders 127.0.0.1 {old.port} 1\n") as sentinel,
     ):
         client = client_of_sentinel(front, sentinel, connection_class=Confined)
         for server in (old, new):

@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 import redis
 from conftest import one_of_each
-from servers import until
+from kit.waiting import until
 
 import redislock
 

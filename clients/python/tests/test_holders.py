@@ -4,7 +4,8 @@ import os
 
 import pytest
 from conftest import one_of_each
-from servers import VERSIONS, Server
+from kit.paths import VERSIONS
+from servers import Server
 
 import redislock
 from redislock._origin import origin

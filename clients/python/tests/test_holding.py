@@ -8,7 +8,9 @@ from contextlib import suppress
 import pytest
 import redis.asyncio
 from conftest import one_of_each
-from servers import VERSIONS, Server, until
+from kit.paths import VERSIONS
+from kit.waiting import until
+from servers import Server
 
 import redislock
 from redislock import _acquisition, _clock, _lease, _lock

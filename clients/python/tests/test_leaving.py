@@ -17,7 +17,7 @@ from unittest import mock
 import pytest
 import redis
 import redis.asyncio
-from servers import until
+from kit.waiting import until
 
 import redislock
 import redislock.asyncio

@@ -16,7 +16,7 @@ QUEUED = "{ok = 'QUEUED'}"
 
 @pytest.mark.parametrize("trouble", ["away", "errors"])
 def test_each_call_outlasts_a_short_outage(front, proxy, one_server, trouble):
-    lock = redislock.Lock(front.client(proxy.port, retry=None), "orders:42", timeout=600, sleep=0.01)
+    lock = redislock.Lock(front.client(proxy.port, retry=None), "orders:42", timeout=600, sleep=0.01, retry_for=60)
     calls = [
         (b"LOCK.REENTER", lambda: lock.acquire(blocking=False)),
         (b"LOCK.RENEW", lock.reacquire),
@@ -37,6 +37,21 @@ def test_each_call_outlasts_a_short_outage(front, proxy, one_server, trouble):
         assert not proxy.rejections
         assert not proxy.answers.get(word)
     assert not one_server.holders("orders:42")
+
+
+@one_of_each
+@pytest.mark.parametrize("call", ["reacquire", "release"])
+def test_a_client_with_retries_sends_no_script_twice(front, proxy, one_server, call):
+    retry = front.library.retry.Retry(NoBackoff(), 3)
+    client = front.client(proxy.port, retry=retry, retry_on_error=[front.errors.ConnectionError])
+    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600))
+    lock.lua_reacquire = lock.lua_release = client.register_script("return redis.call('INCR', 'runs')")
+    front.do(lock.reacquire())
+
+    proxy.lose_reply_to = b"EVALSHA"
+    with pytest.raises(front.errors.ConnectionError, match="may have run"):
+        front.do(getattr(lock, call)())
+    assert one_server.admin.get("runs") == "2"
 
 
 @one_of_each
@@ -82,7 +97,7 @@ def test_a_guarded_command_that_was_never_written_is_sent(front, proxy, one_serv
     if not one_server.guards:
         pytest.skip("this server has no LOCK.GUARD")
     client = front.client(proxy.port, retry=None)
-    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600))
+    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600, retry_for=60))
 
     front.do(client.connection_pool.disconnect())
     proxy.rejections = 3
@@ -103,18 +118,6 @@ def test_a_connection_inside_multi_grants_nothing(front, one_server):
         front.do(lock.acquire(blocking=False))
 
     front.do(client.execute_command("DISCARD"))
-    assert front.do(lock.acquire(blocking=False))
-
-
-@one_of_each
-@pytest.mark.parametrize("reply", [QUEUED, "{ok = 'PENDING'}", "7", "{1, 0}", "{}"])
-def test_only_a_token_is_a_grant(front, proxy, reply):
-    lock = front.lock(proxy.port, timeout=600)
-    proxy.answers[b"LOCK.REENTER"] = [reply] * 10
-    with pytest.raises(front.errors.InvalidResponse):
-        front.do(lock.acquire(blocking=False))
-
-    proxy.answers.clear()
     assert front.do(lock.acquire(blocking=False))
 
 

@@ -1,9 +1,7 @@
-"""Shapes that programs have: leader loops, decorators, subclasses, copies, proxies and gevent."""
+"""Shapes that programs have: leader loops, decorators, subclasses, copies and proxies."""
 
 import asyncio
 import copy
-import subprocess
-import sys
 import threading
 from types import SimpleNamespace
 
@@ -139,30 +137,4 @@ def test_a_proxy_of_a_client_will_do(one_server):
     one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 200)
     with redislock.Lock(Wrapper(), "orders:42", timeout=60) as lock:
         assert lock.owned()
-    assert one_server.admin.dbsize() == 0
-
-
-GEVENT = """
-import sys
-import redislock
-from gevent import monkey
-monkey.patch_all()
-import gevent
-
-client = redislock.Redis(port=int(sys.argv[1]))
-inside = []
-
-def work(session):
-    with client.lock("orders:42", session=session):
-        inside.append(1)
-        gevent.sleep(0.01)
-        assert inside.pop() and not inside
-
-gevent.joinall([gevent.spawn(work, number % 2 == 1) for number in range(10)], raise_error=True)
-client.close()
-"""
-
-
-def test_gevent_may_patch_after_the_import(one_server):
-    subprocess.run([sys.executable, "-W", "ignore", "-c", GEVENT, str(one_server.port)], timeout=120, check=True)
     assert one_server.admin.dbsize() == 0

@@ -5,10 +5,13 @@ import logging
 import subprocess
 import sys
 import threading
+from collections import defaultdict
+from functools import partial
 
 import pytest
 from conftest import one_of_each
-from servers import VERSIONS, Server
+from kit.paths import VERSIONS
+from servers import Server
 
 import redislock
 
@@ -37,6 +40,33 @@ def test_the_hook_hears_of_each_end_once(front, one_server, set_hook, caplog):
     assert [event.kind for event in events] == ["granted", "refused", "released", "granted", "lost", "granted"]
     assert 0 < events[1].waited <= events[2].held
     front.until(lambda: "'measured' is lost: the server no longer has it" in caplog.text)
+
+
+@one_of_each
+def test_an_error_is_a_failure_and_a_timeout_that_is_over_is_no_loss(front, one_server, set_hook):
+    kinds = defaultdict(list)
+    set_hook(lambda event: kinds[event.name].append(event.kind))
+    lock = partial(redislock.Lock, front.client(one_server.port), timeout=2)
+
+    one_server.admin.set("a string", "text")
+    with pytest.raises(front.errors.ResponseError):
+        front.do(lock("a string").acquire())
+
+    front.enter(lock("dropped"))
+    watched = front.enter(lock("watched", on_lost=list))
+    shortened = front.enter(lock("shortened", timeout=600))
+    front.do(shortened.extend(1, replace_ttl=True))
+    front.until(lambda: all(len(kinds[name]) == 2 for name in ("dropped", "watched", "shortened")))
+
+    for late in (watched, shortened):
+        with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+            front.leave(late)
+
+    # Events come in order, so this one is the last.
+    front.enter(lock("last", timeout=600))
+    front.until(lambda: kinds["last"])
+    assert kinds["a string"] == ["failed"]
+    assert kinds["dropped"] == kinds["watched"] == kinds["shortened"] == ["granted", "expired"]
 
 
 @one_of_each

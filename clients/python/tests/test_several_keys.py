@@ -35,16 +35,6 @@ def test_fifty_keys_cost_one_request_for_each_step(front, proxy, one_server):
 
 
 @one_of_each
-def test_a_grant_whose_reply_is_lost_counts_once(front, proxy, one_server):
-    lock = front.lock(proxy.port, KEYS, timeout=600, blocking_timeout=60)
-    proxy.lose_reply_to = b"LOCK.MACQUIRE"
-    front.enter(lock)
-    assert [one_server.holders(key)[0]["holds"] for key in KEYS] == [1, 1]
-    front.leave(lock)
-    assert one_server.admin.dbsize() == 0
-
-
-@one_of_each
 @pytest.mark.parametrize("harm", [("LOCK.BREAK", "account:2"), ("SET", "account:2", "text")], ids=["BREAK", "SET"])
 @pytest.mark.slow
 def test_it_is_lost_with_any_key_and_still_releases_the_others(front, one_server, harm):

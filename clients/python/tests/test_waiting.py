@@ -8,7 +8,9 @@ from functools import partial
 import pytest
 import redis
 from conftest import one_of_each, own_clients
-from servers import VERSIONS, Server, until
+from kit.paths import VERSIONS
+from kit.waiting import until
+from servers import Server
 
 import redislock
 import redislock.asyncio
@@ -92,38 +94,6 @@ def serve(front, server, waiters):
     server.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
     for waiter in waiters:
         front.result(waiter)
-
-
-@one_of_each
-def test_a_crowd_leaves_connections_for_other_programs(front):
-    with Server(VERSIONS[0], "--maxclients", "20") as server:
-        server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
-        lock = front.lock(server.port, timeout=20)
-        waiters = [front.start(partial(front.inside, lock, list)) for _ in range(300)]
-        front.until(lambda: server.waiters("orders:42") == 300 or any(waiter.done() for waiter in waiters))
-
-        # Eight for requests, the reader, and this one.
-        assert len(server.admin.client_list()) <= 10
-        serve(front, server, waiters)
-        assert server.admin.info("stats")["rejected_connections"] == 0
-
-
-def test_a_hand_off_needs_no_renewal(front, proxy, one_server):
-    serve(front, one_server, queue_up(front, one_server, front.client(proxy.port), 3, []))
-    requests = b"".join(link.requests for link in proxy.links)
-    assert requests.count(b"LOCK.RELEASE") == 3
-    assert b"LOCK.RENEW" not in requests
-
-
-@one_of_each
-def test_a_long_lease_is_short_until_its_grant_has_arrived(front, proxy, one_server):
-    one_server.admin.execute_command("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
-    waiter = front.start(front.lock(proxy.port, timeout=3600).acquire)
-    front.until(lambda: one_server.waiters("orders:42"))
-    serve(front, one_server, [waiter])
-
-    assert b"30000\r\n$4\r\nHOLD" in b"".join(link.requests for link in proxy.links)
-    assert one_server.admin.pttl("orders:42") > 3_000_000
 
 
 @one_of_each

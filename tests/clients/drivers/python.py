@@ -41,14 +41,19 @@ def option(name: str, options: tuple[str, ...]) -> str | None:
 def new_client(port: int, options: tuple[str, ...]) -> Any:
     # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
     settings: dict[str, Any] = {"socket_timeout": 5}
-    if PACKAGE.__name__ == "redis":
-        settings["retry"] = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)
+    # A client without retries would fail fast in an outage.
+    settings["retry"] = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)
+    if "defaults" in options:
+        settings = {}
+
+    others = option("others", options)
+    addresses = [("127.0.0.1", it) for it in [port, *map(int, others.split(",") if others else [])]]
 
     if primary := option("sentinel", options):
-        return LIBRARY.Sentinel([("127.0.0.1", port)], **settings).master_for(primary)
+        return LIBRARY.Sentinel(addresses, **settings).master_for(primary)
     if "cluster" in options:
         cluster = LIBRARY.RedisCluster if PACKAGE.__name__ == "redis" else LIBRARY.ValkeyCluster
-        return cluster(host="127.0.0.1", port=port, **settings)
+        return cluster(startup_nodes=[LIBRARY.cluster.ClusterNode(*address) for address in addresses], **settings)
     if PACKAGE.__name__ == "redis":
         return (redislock if BLOCKING else redislock.asyncio).Redis(host="127.0.0.1", port=port, **settings)
     return LIBRARY.Redis(host="127.0.0.1", port=port, **settings)
@@ -73,6 +78,8 @@ async def first_holder(port: str, key: str) -> str:
     holder = holders[0]
     times = [None if seconds is None else round(seconds * 1000) for seconds in (holder.age, holder.time_left)]
     fields = [holder.fence, holder.host, holder.process, *times, holder.label or None]
+    if holder.permits > 1:
+        fields.append(f"permits={holder.permits}")
     return " ".join(["held", *("-" if field is None else str(field) for field in fields)])
 
 
@@ -90,6 +97,7 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
         thread_local=False,
         shared="shared" in options,
         limit=int(limit) if limit else None,
+        permits=int(option("permits", options) or 1),
         session="session" in options,
         label=option("label", options),
         on_lost=lambda: notices[number].set_result("lost"),

@@ -10,19 +10,21 @@ or is cancelled withdraws whatever the server may still have of it.
 """
 
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ._blocks import owners_in_blocks
 from ._clock import STALL, jitter, now
+from ._gate import Priority
 from ._keeper import Keeper
 from ._lease import Lease
 from ._library import CommandName, code_of, interruption_behind
+from ._link import ONE_ATTEMPT, time_left
 from ._mailbox import AskAgain, Grant, Waiter, has_open_mailbox, join_mailbox
 from ._origin import new_owner
 from ._replies import fence_of_grant
-from ._runtime import Connection
+from ._runtime import Connection, Signal
 from ._server import Server
 from ._session import bind
 
@@ -32,6 +34,8 @@ WAITING_TTL = 30_000
 SHORT_TTL = 2_000
 # The longest pause before asking again, in seconds.
 PAUSE = 1.0
+# The same where no server is burdened by it.
+PAUSE_IN_MEMORY = 0.01
 # So many grants that are over when they arrive end an acquisition with an error.
 LATE = 5
 # How long an acquisition waits to hear from Sentinel, in seconds.
@@ -70,6 +74,9 @@ class Acquisition:
     # How often a mailbox or a session has ended under this acquisition.
     _restarts = 0
     _is_retry = False
+    # How many requests in a row have not reached the server.
+    _outages = 0
+    _has_timed_out = False
     _has_failed_to_bind = False
     _names_blocks = False
     # Whether closing the client has stopped this acquisition.
@@ -81,20 +88,22 @@ class Acquisition:
     _blocked: Connection | None = None
     # The ttl of the latest request, in milliseconds.
     _asked_ttl = 0
+    # A request for a free lock never sleeps, and needs no signal.
+    _signal: Signal | None = None
 
-    def __init__(self, lease: Lease, keeper: Keeper, terms: Terms, deadline: float):
+    def __init__(self, lease: Lease, keeper: Keeper, terms: Terms, began: float, deadline: float):
         self._lease = lease
         self._link = lease.link
         self._keeper = keeper
         self._terms = terms
         self._deadline = deadline
         # The start of the call, or the last moment at which the server was known to keep the caller waiting.
-        self._waited_until = now()
-        self._is_try = deadline <= self._waited_until
+        self._waited_until = began
+        self._is_try = deadline <= began
 
-        self._calls = self._link.server().calls
-        self._signal = keeper.signal()
-        self._task = self._link.task()
+        self._first_server = self._link.server(keeper)
+        self._calls = self._first_server.calls
+        self.caller = self._link.task()
 
         # These leases are short until a renewal has confirmed them.
         self._first_ttl = min(lease.ttl, SHORT_TTL) if terms.session or lease.chosen else lease.ttl
@@ -108,13 +117,16 @@ class Acquisition:
                 keep(self._lease)
                 is_kept = True
             return is_kept
+        except self._link.errors.TimeoutError:
+            self._has_timed_out = True
+            raise
         finally:
             try:
                 self._admit_next()
                 if not is_kept and self._open_requests:
                     await self._withdraw()
             finally:
-                self._calls.remove(self._link.client, self)
+                self._calls.remove(self)
 
     async def _acquire(self, pause: float) -> bool:
         """False only if the server's last word was that somebody else has the lock."""
@@ -134,7 +146,7 @@ class Acquisition:
                     raise
                 self._link.server().warn("The wait for %r was interrupted, and goes on: %s", self._link.name, error)
 
-            await self._pause(jitter(min(pause, PAUSE)))
+            await self._pause(jitter(min(pause, PAUSE if self._link.has_connections else PAUSE_IN_MEMORY)))
             pause = max(2.0 * pause, 0.001)
             self._is_retry = True
 
@@ -152,31 +164,51 @@ class Acquisition:
         # A token that the program chose can't tell its own unheard grant from a refusal.
         if self._is_try and self._lease.chosen and self._open_requests and not self._has_grant:
             return False
+
+        self._outages = self._link.count_outages(error, self._outages)
+        if not self._is_limited_wait() and self._link.gives_up(error, self._outages):
+            return False
         return now() < self._end_of_retries()
 
+    def _is_limited_wait(self) -> bool:
+        return not self._is_try and self._deadline < math.inf
+
+    def _attempt_limit(self) -> float | None:
+        """For how many seconds the next request may stay without a reply. None leaves that to the client."""
+        limit = self._link.attempt_limit
+
+        if limit is None:
+            # After trouble the client may hang, and a wait with a limit must end all the same.
+            is_bounded = self._is_retry and self._deadline < math.inf and self._link.has_connections
+            return max(0.0, self._deadline - now()) + self._link.grace() if is_bounded else None
+
+        if self._is_limited_wait():
+            return max(self._deadline - now(), min(limit, ONE_ATTEMPT))
+        return time_left(limit, self._waited_until) if self._outages else limit
+
     def _end_of_retries(self) -> float:
-        """A wait with a limit repeats transient errors until then. A try does so for a few seconds.
+        """A wait with a limit repeats transient errors until then. A try does so for `retry_for`.
 
         So does a wait without limit, or nobody would ever see the errors.
         """
-        if not self._is_try and self._deadline < math.inf:
+        if self._is_limited_wait():
             return self._deadline
         return self._waited_until + self._link.patience()
 
     async def _get_grant(self) -> Grant | None:
         """Asks, and waits if need be. None is a refusal."""
-        server = self._link.server()
-        if server.gate.is_full() and not self._is_retry:
+        server = self._link.server() if self._is_retry else self._first_server
+        if server.gate.is_full() and not self._is_retry and self._link.has_connections:
             # A burst needs the mailbox of the key's node.
             server = await self._link.find_server()
         if server.sentinel_due < math.inf:
-            await self._link.follow_sentinel(server, SENTINEL_PATIENCE)
+            await self._link.move_to_primary(server, min(SENTINEL_PATIENCE, (self._link.attempt_limit or STALL) / 10))
 
         try:
             queues_at_once = self._may_queue_at_once(server)
             if not queues_at_once:
                 grant = await self._try(server)
-                if grant is not None or now() >= self._deadline:
+                if grant is not None or now() >= self._deadline or not self._link.has_connections:
                     return grant
             return await self._wait(was_refused=not queues_at_once)
         except self._link.errors.ResponseError as error:
@@ -204,7 +236,7 @@ class Acquisition:
 
     # Asking.
 
-    def _command(self, ttl: int) -> list[object]:
+    def _command(self, ttl: int) -> list[Any]:
         keys = self._link.keys
         owner = self._lease.owner
         if len(keys) > 1:
@@ -221,7 +253,7 @@ class Acquisition:
 
     async def _try(self, server: Server) -> Grant | None:
         """Asks without queueing."""
-        waiter = join_mailbox(self._link, self._signal) if self._should_try_via_mailbox(server) else None
+        waiter = join_mailbox(self._link, self._own_signal()) if self._should_try_via_mailbox(server) else None
         if waiter is None:
             grant = await self._request(server, self._first_ttl)
             return grant if isinstance(grant, Grant) else None
@@ -249,26 +281,29 @@ class Acquisition:
         self, server: Server, ttl: int, waiter: Waiter | None = None, queues: bool = False
     ) -> Grant | Waiter | None:
         """Sends one request through the client. Returns the waiter if the outcome will be in its mailbox."""
-        permit = await server.gate.enter(urgent=False, deadline=self._deadline)
-        answered = False
-        try:
+        command = self._command(ttl)
+        holding = self._holding_option() if queues else []
+        began = 0.0
+
+        def execute() -> Awaitable[Any]:
+            """Completes the command only now, since it may have waited at the gate."""
+            nonlocal began, waiter
             self._raise_if_stopped()
-            command = self._command(ttl)
             if queues:
-                command += self._wait_option() + self._holding_option()
+                command.extend(self._wait_option() + holding)
 
             # A try does not wait for its mailbox to open.
             if waiter is not None and (queues or (waiter.mailbox.name is not None and not waiter.is_decided)):
-                command += ["VIA", waiter.mailbox.name, waiter.number]
+                command.extend(["VIA", waiter.mailbox.name, waiter.number])
             else:
                 waiter = None
 
             began = now()
-            self._asked_ttl = ttl
-            reply = await self._send(command)
-            answered = True
-        finally:
-            server.gate.leave(permit, answered)
+            return self._link.execute(command)
+
+        self._asked_ttl = ttl
+        reply = await self._send(server, command[0], execute)
+        self._outages = 0
 
         if waiter is not None and reply in _PENDING:
             return waiter
@@ -288,22 +323,14 @@ class Acquisition:
         self._names_blocks |= bool(owners)
         return ["HOLDING", len(owners), *owners] if owners else []
 
-    async def _send(self, command: list[Any]) -> Any:
+    async def _send(self, server: Server, name: CommandName, execute: Callable[[], Awaitable[Any]]) -> Any:
         """Runs a request, and keeps track of what may have reached the server."""
-        link = self._link
-        name: CommandName = command[0]
-        # After trouble the client may hang, and a wait with a limit must end all the same.
-        is_bounded = self._is_retry and self._deadline < math.inf
-
         self._open_requests += 1
         try:
-            if is_bounded:
-                return await link.within(max(0.0, self._deadline - now()) + STALL, link.execute(*command))
-            return await link.execute(*command)
+            return await self._link.send(server.gate, execute, self._attempt_limit(), Priority.REQUEST, self._deadline)
         except BaseException as error:
-            # A thread that the caller has stopped waiting for may still send the request.
-            is_abandoned = is_bounded and not isinstance(error, link.errors.ConnectionError | link.errors.ResponseError)
-            if is_abandoned or link.may_have_run(name, error):
+            name.cancel()
+            if self._link.may_have_run(name, error):
                 self._note_lost_reply()
             else:
                 self._open_requests -= 1
@@ -323,7 +350,7 @@ class Acquisition:
     async def _wait(self, was_refused: bool) -> Grant | None:
         """Waits in the server's queue."""
         self._raise_if_stopped()
-        waiter = join_mailbox(self._link, self._signal)
+        waiter = join_mailbox(self._link, self._own_signal())
         if waiter is None:
             return await self._wait_blocking()
 
@@ -382,7 +409,7 @@ class Acquisition:
 
     async def _outcome(self, waiter: Waiter, due: float) -> Grant | None:
         """Sleeps until the mailbox has the outcome of a request, which the server decides by `due`."""
-        if not await self._sleep_until(lambda: waiter.is_decided, due + STALL):
+        if not await self._sleep_until(lambda: waiter.is_decided, due + self._link.grace()):
             raise self._link.errors.TimeoutError("The server has not answered at the end of the wait")
 
         outcome = waiter.outcome
@@ -407,9 +434,9 @@ class Acquisition:
         try:
             self._raise_if_stopped()
             self._note_queued()
-            limit = None if self._deadline > _ENDLESS else max(0.0, self._deadline - now()) + STALL
+            limit = None if self._deadline > _ENDLESS else max(0.0, self._deadline - now()) + link.grace()
             self._open_requests += 1
-            reply = await connection.call([*command, *self._wait_option()], limit)
+            reply = await connection.call_patiently([*command, *self._wait_option()], limit)
         except Exception as error:
             self._raise_if_stopped()
             if interruption := interruption_behind(error):
@@ -444,13 +471,18 @@ class Acquisition:
 
     async def _sleep_until(self, condition: Callable[[], bool], deadline: float) -> bool:
         """False if the deadline comes first."""
+        signal = self._own_signal()
         while True:
             self._raise_if_stopped()
             if condition():
                 return True
             if now() >= deadline:
                 return False
-            await self._signal.wait(deadline - now())
+            await signal.wait(deadline - now())
+
+    def _own_signal(self) -> Signal:
+        self._signal = self._signal or self._keeper.signal()
+        return self._signal
 
     # Confirming.
 
@@ -459,7 +491,7 @@ class Acquisition:
         lease = self._lease
         lease.fence = grant.fence
         self._has_grant = True
-        if not self._link.shares_client():
+        if getattr(self._link.client, "connection", None) is not None and not self._link.shares_client():
             # The background can't ask this client later.
             await self._link.database()
 
@@ -513,12 +545,13 @@ class Acquisition:
     def stop(self) -> None:
         """Ends the wait, because the client closes."""
         self._is_stopped = True
-        self._signal.set()
+        if self._signal is not None:
+            self._signal.set()
         if (blocked := self._blocked) is not None:
             blocked.hang_up()
         # A signal handler that closes the client can't wait for the thread that it has interrupted.
-        if self._task == self._link.task():
-            self._calls.remove(self._link.client, self)
+        if self.caller == self._link.task():
+            self._calls.remove(self)
 
     def _raise_if_stopped(self) -> None:
         if self._is_stopped:
@@ -533,7 +566,10 @@ class Acquisition:
 
         lease.until = now() + lease.ttl / 1000
         self._keeper.forget(lease)
-        self._keeper.owe(lease)
+        self._keeper.owe(lease, at_once=self._has_timed_out)
+        if self._has_timed_out:
+            # The caller has waited for this server long enough.
+            return
 
         async def clean_up() -> None:
             for command in lease.clean_up():
@@ -551,7 +587,7 @@ class Acquisition:
 
         # What a signal handler raises meanwhile is not ignored.
         with suppress(self._link.errors.TimeoutError):
-            await self._link.within(1.0, ignore_errors())
+            await self._link.within(min(ONE_ATTEMPT, self._link.attempt_limit or STALL), ignore_errors())
 
     async def _leave_queue(self) -> None:
         """For an owner that may hold the lock elsewhere: a wait of a millisecond takes over its queue position."""
@@ -559,4 +595,4 @@ class Acquisition:
         if waiter is None or waiter.is_decided or waiter.mailbox.name is None:
             return
         command = [*self._command(1), "WAIT", 1, "VIA", waiter.mailbox.name, waiter.mailbox.new_number()]
-        await self._briefly(self._link.ask(*command))
+        await self._briefly(self._link.ask(command))

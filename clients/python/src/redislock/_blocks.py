@@ -28,9 +28,8 @@ _blocks: ContextVar[_Blocks] = ContextVar("redislock.blocks", default=_NO_BLOCKS
 def enter_block(lease: Lease) -> None:
     """Notes that the caller holds this lease until the end of a block, where it is released."""
     task = lease.link.task()
-    leases = [weakref.ref(held) for held in _held_by(task)]
-    leases.append(weakref.ref(lease))
-    _blocks.set(_Blocks(task, leases))
+    leases = [*_held_by(task), lease]
+    _blocks.set(_Blocks(task, list(map(weakref.ref, leases))))
 
 
 def owners_in_blocks(link: Link) -> list[bytes]:
@@ -55,5 +54,4 @@ def _held_by(task: object) -> list[Lease]:
         return []
 
     # A forked child goes on in its parent's blocks, but the parent releases their locks.
-    leases = [reference() for reference in blocks.leases]
-    return [lease for lease in leases if lease and not lease.released and lease.pid == os.getpid()]
+    return [lease for it in blocks.leases if (lease := it()) and not lease.released and lease.pid == os.getpid()]

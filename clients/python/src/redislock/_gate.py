@@ -1,6 +1,7 @@
 """Limits how many lock commands are in flight, so that a crowd of waiters doesn't fill the program's pool."""
 
 from collections import OrderedDict
+from enum import IntEnum
 
 from ._clock import STALL, now
 from ._runtime import Runtime, Signal
@@ -10,8 +11,17 @@ WIDTH = 8
 RECHECK = 30.0
 
 
+class Priority(IntEnum):
+    """The order in which commands get through the gate."""
+
+    # A lease is lost if its renewal waits behind a crowd.
+    BACKGROUND = 0
+    HOLDER = 1
+    REQUEST = 2
+
+
 class Gate:
-    """A semaphore for the commands to one server. Urgent ones, which are renewals and releases, go first."""
+    """A semaphore for the commands to one server."""
 
     def __init__(self, runtime: Runtime, pool_size: int, timeout_error: type[Exception]):
         self._runtime = runtime
@@ -20,27 +30,36 @@ class Gate:
         self.width = max(1, min(WIDTH, pool_size // 2))
         # The permits that are in use, each with the time when it was given.
         self._permits: dict[object, float] = {}
-        self._urgent: OrderedDict[object, Signal] = OrderedDict()
-        self._ordinary: OrderedDict[object, Signal] = OrderedDict()
+        self._queues: list[OrderedDict[object, Signal]] = [OrderedDict() for _ in Priority]
+        # When a command last got its reply, and when the client last gave up waiting for one.
         self.answered_at = 0.0
+        self.timed_out_at = 0.0
         self._forgot_at = 0.0
 
     def is_full(self) -> bool:
         """Whether a command would have to wait for a permit."""
         return len(self._permits) >= self.width
 
-    async def enter(self, urgent: bool, deadline: float) -> object:
-        """Returns a permit for `leave`. Raises after `deadline`, but only if the server has stopped answering."""
-        permit = object()
+    def try_enter(self) -> object | None:
+        """Returns a permit for `leave`, if one is free."""
         with self._runtime.mutex:
-            if len(self._permits) < self.width:
-                self._permits[permit] = now()
-                return permit
-            queue = self._urgent if urgent else self._ordinary
+            if len(self._permits) >= self.width:
+                return None
+
+            permit = object()
+            self._permits[permit] = now()
+            return permit
+
+    async def enter(self, priority: Priority, deadline: float, silence: float) -> object:
+        """Waits for a permit. Raises after `deadline`, but only when nothing was answered for `silence` seconds."""
+        permit = object()
+        queue = self._queues[priority]
+        with self._runtime.mutex:
             signal = queue[permit] = self._runtime.signal()
+            self._admit()
 
         try:
-            await self._wait(permit, signal, deadline)
+            await self._wait(permit, signal, deadline, silence)
         except BaseException:
             with self._runtime.mutex:
                 queue.pop(permit, None)
@@ -54,21 +73,21 @@ class Gate:
             if answered:
                 self.answered_at = now()
             self._permits.pop(permit, None)
-            if self._urgent or self._ordinary:
+            if any(self._queues):
                 self._admit()
 
-    async def _wait(self, permit: object, signal: Signal, deadline: float) -> None:
+    async def _wait(self, permit: object, signal: Signal, deadline: float, silence: float) -> None:
         began = now()
         while True:
             with self._runtime.mutex:
                 self._forget_hung_command()
-                if permit not in self._urgent and permit not in self._ordinary:
+                if not any(permit in queue for queue in self._queues):
                     return
-                is_first = len(self._urgent) + len(self._ordinary) <= self.width
+                is_first = sum(map(len, self._queues)) <= self.width
 
-            patience = max(deadline, began + STALL, self.answered_at + STALL) - now()
+            patience = max(deadline, began + silence, self.answered_at + silence) - now()
             if patience <= 0:
-                raise self._timeout_error(f"The server has answered no lock command for {STALL:.0f} seconds")
+                raise self._timeout_error(f"The server has answered no lock command for {silence:.1f} seconds")
             # It is enough that a few of a crowd look often.
             await signal.wait(min(patience, STALL if is_first else RECHECK))
 
@@ -85,7 +104,7 @@ class Gate:
             self._admit()
 
     def _admit(self) -> None:
-        while len(self._permits) < self.width and (queue := self._urgent or self._ordinary):
+        while len(self._permits) < self.width and (queue := next(filter(None, self._queues), None)):
             permit, signal = queue.popitem(last=False)
             self._permits[permit] = now()
             signal.set()

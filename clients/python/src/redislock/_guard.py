@@ -1,8 +1,9 @@
 """Sends a guarded command. It must run once at most, so it bypasses the client, which would send it again."""
 
+from functools import partial
 from typing import Any
 
-from ._library import pool_arguments
+from ._library import CommandName, pool_arguments
 from ._link import Link
 from ._runtime import Command
 
@@ -10,29 +11,40 @@ from ._runtime import Command
 class GuardedCommand:
     """One call of `guarded`. Only the steps before the write are repeated after a transient error."""
 
-    def __init__(self, link: Link, command: Command):
+    def __init__(self, link: Link, owner: bytes, inner: Command):
         self._link = link
-        self._command = command
+        self._name = CommandName("LOCK.GUARD")
+        self._inner = inner
+        self._command = (self._name, link.keys[0], owner, *inner)
         self._is_written = False
         # Whether the client of a cluster may know the wrong node for the key.
         self._is_node_stale = False
 
     async def run(self) -> Any:
-        """Returns the server's reply."""
-        return await self._link.repeat(self._attempt, may_repeat=lambda _: not self._is_written)
-
-    async def _attempt(self) -> Any:
+        """Returns the reply, as the client would for the inner command."""
         link = self._link
-        if link.pool is None:
-            return await self._send_to_cluster()
+        if not link.has_connections:
+            return await link.ask(self._command)
+
+        try:
+            reply = await link.repeat(self._attempt, may_repeat=lambda _: not self._is_written)
+        finally:
+            self._name.cancel()
+
+        callbacks = getattr(link.client, "response_callbacks", {})
+        return callbacks[self._inner[0]](reply) if self._inner[0] in callbacks else reply
+
+    async def _attempt(self, limit: float | None) -> Any:
+        link = self._link
+        work = self._send_to_cluster if link.pool is None else partial(self._send_through, link.pool)
 
         if getattr(link.client, "connection", None) is not None:
             # The client has a single connection, and may have selected another database than that of its pool.
             database = await link.database()
             if database is not None and database != int(link.pool.connection_kwargs.get("db", 0)):
-                return await self._send_privately(database)
+                work = partial(self._send_privately, database)
 
-        return await self._send_through(link.pool)
+        return await link.send(link.server().gate, work, limit)
 
     async def _send_to_cluster(self) -> Any:
         try:
@@ -46,7 +58,7 @@ class GuardedCommand:
         link = self._link
         if self._is_node_stale:
             # The client learns of another node only from a command of its own.
-            await link.ask("EXISTS", link.keys[0])
+            await link.execute((link.uncached("EXISTS"), link.keys[0]))
         self._is_node_stale = True
 
         source = link.source()

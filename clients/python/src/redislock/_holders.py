@@ -1,7 +1,6 @@
 """Who holds a lock, as LOCK.INFO tells."""
 
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from ._library import text_of
@@ -37,6 +36,8 @@ class Holder:
     """Seconds since the grant. None for a foreign lock."""
     time_left: float | None
     """Seconds until the lease expires. None for a foreign lock that never expires."""
+    permits: int = 1
+    """How many permits of a semaphore the holder has."""
 
 
 async def holders_of(link: Link) -> list[Holder]:
@@ -44,7 +45,7 @@ async def holders_of(link: Link) -> list[Holder]:
     holders = []
     for key in link.keys:
         # An owner may be any bytes, so a client that decodes replies must not decode this one.
-        reply = await link.repeat(partial(link.ask, "LOCK.INFO", key, NEVER_DECODE=True))
+        reply = await link.query("LOCK.INFO", key, NEVER_DECODE=True)
         if reply is None:
             continue
 
@@ -78,6 +79,7 @@ def _holder(key: Any, mode: str, fields: dict[str, Any]) -> Holder:
         fence=fields.get("fence"),
         age=_seconds(fields.get("held")),
         time_left=_seconds(fields.get("ttl")),
+        permits=fields.get("permits", 1),
     )
 
 

@@ -3,18 +3,28 @@
 import math
 import os
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import Context
+from functools import partial
 from typing import Any, Protocol
 
 from ._clock import now
 from ._library import code_of
 from ._link import Link
 from ._replies import confirms
+from ._report import Tenure
 from ._runtime import Command
+from ._server import RETRY_UNSUPPORTED
 
 # The default ttl of a lock without a timeout, in milliseconds. It is renewed until the lock is released.
 RENEWED = 30_000
+# No owner has so many holds. So a release of this hold changes nothing, and its reply tells whether the owner is on
+# record: Null, or `HOLD does not fit`. Unlike LOCK.FENCE it is answered in a quarantine, and unlike LOCK.INFO it needs
+# no further ACL right.
+NO_SUCH_HOLD = 2**31 - 1
+
+# Takes a command to the server, and returns its reply.
+Sender = Callable[[Command], Awaitable[Any]]
 
 
 def sure_end(began: float, ttl: int) -> float:
@@ -41,8 +51,12 @@ class Lease:
     confirmed_at = -math.inf
     # The shortest ttl of a renewal by hand that got no reply. The network may still deliver it.
     unanswered_ttl: int | None = None
+    # Whether the background has ever had to look after it. Most leases with a timeout need no care.
+    was_tended = False
     # When the background has something to do for it.
     look_at = 0.0
+    # When its renewal is overdue, so that the background searches for another primary.
+    search_at = math.inf
     # The connection that the lease is bound to.
     session: Binding | None = None
     lost = False
@@ -57,9 +71,8 @@ class Lease:
     context = Context()
     # Whether the acquisition had to wait in the server's queue.
     has_queued = False
-    # For metrics. `granted_at` is None before the grant, and again once the end of the lease was reported.
-    waited = 0.0
-    granted_at: float | None = None
+    # None before the grant, and again once the end of the lease was reported.
+    tenure: Tenure | None = None
 
     def __init__(
         self, link: Link, owner: bytes, ttl: int, renews: bool = False, on_lost: Callable[[], object] | None = None
@@ -80,11 +93,18 @@ class Lease:
         self.until = sure_end(began, ttl)
         # A third of the lease after its start, which for a waiter is later than `began`.
         self.look_at = self.ends - self.ttl / 1000 + 10 * self.pace if self.renews else self.until
+
+        # On a private connection, an owner that the program chose may be that of another lock.
+        if self.renews and not self.chosen and self.session is None and self.link.can_fail_over():
+            self.search_at = self.look_at + 2 * self.pace
+        if (tenure := self.tenure) is not None:
+            tenure.ends = self.ends
+
         return now() < self.until
 
     def is_of(self, token: object) -> bool:
         """Whether a token of the program's names this lease's owner."""
-        return self.owner == self.link.encode(token)
+        return token is self.owner or self.owner == self.link.encode(token)
 
     def is_lost(self) -> bool:
         """Whether the lease ended, or may have ended, before it was released. What is lost stays lost."""
@@ -100,38 +120,76 @@ class Lease:
         """Notes that a renewal with this ttl was sent, and may have got no reply."""
         self.unanswered_ttl = min(ttl, self.unanswered_ttl or ttl)
 
-    def may_reclaim(self, refusal: object) -> bool:
-        """Whether a quarantine has refused a renewal, and the holder is sure that its lease has not ended."""
-        if not isinstance(refusal, self.link.errors.ResponseError) or code_of(refusal) != "QUARANTINE":
-            return False
-
+    def is_certain(self) -> bool:
+        """Whether the holder is sure that its lease has not ended, which a server in quarantine can't know."""
         # An unanswered renewal may have run after the last confirmed one, and have ended the lease sooner.
         if self.unanswered_ttl is not None and now() >= sure_end(self.confirmed_at, self.unanswered_ttl):
             return False
 
         return _reclaimable.get(self.owner) is self and not self.released and not self.is_lost()
 
-    async def renew(self, renewal: Command) -> bool:
-        """Sends a renewal through the client, and reclaims in a quarantine. Returns whether the lock is held."""
+    async def renew(self, renewal: Command, send: Sender) -> bool:
+        """Sends a renewal, and reclaims in a quarantine. Returns whether the lock is held."""
         try:
-            return await self.ask(renewal)
+            return await self.ask(renewal, send)
         except self.link.errors.ResponseError as refusal:
-            if not self.may_reclaim(refusal):
+            if code_of(refusal) != "QUARANTINE" or not self.is_certain():
                 raise
 
             try:
                 # A reclaim counts only if its reply arrives before the old deadline.
-                return await self.ask(self.reclaim(renewal)) and not self.is_lost()
+                return await self.ask((*renewal, "RECLAIM", self.fence), send) and not self.is_lost()
             except self.link.errors.ResponseError as error:
                 # A module before 0.4.0 has no reclaims, so the refusal stands.
                 if "unknown option" not in str(error):
                     raise
             raise
 
-    async def ask(self, command: Command, limit: float | None = None) -> bool:
-        """Sends a renewal, a release or LOCK.FENCE through the client. Returns whether the owner held each key."""
+    async def without_shortening(self, send: Sender, renewal: Command) -> Any:
+        """Sends a renewal with GT, so that it cuts no longer lease if it arrives late. Older modules lack GT."""
+        server = self.link.server()
+
+        if now() >= server.no_gt_at + RETRY_UNSUPPORTED:
+            try:
+                return await send((*renewal, "GT"))
+            except self.link.errors.ResponseError as error:
+                if "unknown option" not in str(error):
+                    raise
+                server.no_gt_at = now()
+
+        return await send(renewal)
+
+    async def holds(self, key: Any, limit: float | None) -> bool:
+        """Asks the server whether the owner holds one of the keys."""
+        send = partial(self.link.ask, limit=limit)
+
         try:
-            return self.is_held(command, await self.link.ask(*command, limit=limit))
+            # A fencing token is never lowered, so 0 is just a look.
+            return await self.ask(("LOCK.FENCE", key, self.owner, 0), send)
+        except self.link.errors.ResponseError as refusal:
+            if code_of(refusal) not in ("QUARANTINE", "NOREPLICAS"):
+                raise
+
+            # The server can't vouch for its record, but the holder's own clock may.
+            if await self._is_on_record(key, send):
+                if self.is_certain():
+                    return True
+            elif code_of(refusal) == "QUARANTINE":
+                return False
+            raise
+
+    async def _is_on_record(self, key: Any, send: Sender) -> bool:
+        try:
+            return await self.ask(("LOCK.RELEASE", key, self.owner, "HOLD", NO_SUCH_HOLD), send)
+        except self.link.errors.ResponseError as error:
+            if str(error).startswith("HOLD does not fit"):
+                return True
+            raise
+
+    async def ask(self, command: Command, send: Sender | None = None) -> bool:
+        """Sends a renewal, a release or LOCK.FENCE, by default through the client. True if each key was held."""
+        try:
+            return self.is_held(command, await (send or self.link.ask)(command))
         except self.link.errors.ResponseError as error:
             # Another value has replaced the lock.
             if code_of(error) == "WRONGTYPE":
@@ -148,10 +206,6 @@ class Lease:
         if len(keys) == 1:
             return ("LOCK.RENEW", keys[0], self.owner, ttl or self.ttl)
         return ("LOCK.MRENEW", len(keys), *keys, self.owner, ttl or self.ttl)
-
-    def reclaim(self, renewal: Command) -> Command:
-        """The renewal that a server accepts during a quarantine."""
-        return (*renewal, "RECLAIM", self.fence)
 
     def release(self) -> Command:
         """The command by which the holder releases the lock."""

@@ -1,7 +1,9 @@
 """What the package knows about redis-py and valkey-py: versions, errors, and the habits of their clients."""
 
+import math
 import re
 import signal
+import sys
 from functools import cache
 from importlib import import_module
 from inspect import Parameter, signature
@@ -26,6 +28,10 @@ _TRANSIENT_CODES = {
 }
 # What a server without the module says, and what the client of a cluster says for it.
 _NO_MODULE = re.compile(r"(?i)unknown command .(lock\.\w+)|(lock\.\w+) command doesn't exist")
+# The libraries raise ConnectionError for these replies of a living server, and for a pool without a free connection.
+_NO_OUTAGE = re.compile("max number of clients|previous master is now|Too many connections|No connection available")
+
+USE_THE_DOUBLE = "In a unit test without a server, use redislock.testing.InMemoryLocks"
 
 
 class UnsupportedLibrary(RuntimeError):
@@ -63,6 +69,28 @@ def is_transient(error: BaseException, errors: Any) -> bool:
     return any(kind.__name__.endswith(_TRANSIENT_CLASSES) for kind in type(error).__mro__)
 
 
+def is_outage(error: BaseException, errors: Any) -> bool:
+    """Whether a transient error says that the server was not reached, as opposed to a reply such as LOADING."""
+    if isinstance(error, errors.ResponseError | errors.BusyLoadingError | errors.MaxConnectionsError):
+        return False
+    return not _NO_OUTAGE.search(str(error))
+
+
+def is_broken_connection(error: BaseException, errors: Any) -> bool:
+    """Whether an open connection has ended. The server may be well."""
+    return type(error) is errors.ConnectionError and "connecting to" not in str(error)
+
+
+def is_of_library(error: BaseException) -> bool:
+    """Whether an error comes from the client or this package, and not from the program's signal handler."""
+    return any(kind.__module__.partition(".")[0] in (*OLDEST, "redislock") for kind in type(error).__mro__)
+
+
+def is_mock(value: object) -> bool:
+    """Whether this is an object of `unittest.mock`."""
+    return "unittest.mock" in sys.modules and isinstance(value, sys.modules["unittest.mock"].NonCallableMock)
+
+
 def interruption_behind(error: Exception) -> OSError | None:
     """What a signal handler has raised during a socket call, if the library has made its own error of that."""
     cause = error.__context__
@@ -88,8 +116,11 @@ def advice_for(error: Exception) -> str | None:
     if found := _NO_MODULE.match(text):
         return (
             f"unknown command '{found[1] or found[2]}': the server lacks the redislock module. `make release` in "
-            "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file"
+            "the source of redislock builds libredislock.so; start the server with `--loadmodule` and that file. "
+            f"{USE_THE_DOUBLE}"
         )
+    if text.startswith("unknown option 'PERMITS'"):
+        return "`permits` needs version 0.5.0 of the redislock module: upgrade all servers first"
     if text.startswith("ttl must be") and "max-ttl" not in text:
         return f"{text}. The server's setting lock.max-ttl is the upper limit"
     return None
@@ -115,14 +146,34 @@ def pool_arguments(pool_class: type) -> tuple[str, ...]:
     return ("LOCK",) if name is not None and name.default is Parameter.empty else ()
 
 
+class NotSent(Exception):
+    """Stops the client from sending a command."""
+
+
 class CommandName(str):
-    """The name of a command that counts how often it was sent.
+    """The name of a command that counts how often it was sent, and can limit that.
 
     A client hides its resends, but it encodes the name for each one, and only once it has a connection.
     """
 
     sent = 0
+    most_sends = math.inf
+    # Whether the client has got the command.
+    is_submitted = False
+
+    def cancel(self) -> None:
+        """Keeps a thread that the caller has stopped waiting for from sending the command later."""
+        self.most_sends = 0
+
+    def submit(self) -> None:
+        """Notes that the client gets the command now."""
+        self.is_submitted = True
+        if not self.most_sends:
+            raise NotSent
 
     def encode(self, encoding: str = "utf-8", errors: str = "strict") -> bytes:
+        # Counting comes first, so a thread that cancels and then reads 0 knows that nothing will be sent.
         self.sent += 1
+        if self.sent > self.most_sends:
+            raise NotSent
         return str.encode(self, encoding, errors)

@@ -1,23 +1,36 @@
-"""How one lock reaches its server: through the program's client, or on a private connection that follows it."""
+"""How one lock reaches its server: through the program's client, or on a private connection that follows it.
+
+Every command that uses the client passes `Link.send`, which paces it and limits its time. `Link.repeat` sends it again
+after a transient error.
+"""
 
 import abc
+import copy
+import math
 import re
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 from ._clock import STALL, jitter, now
+from ._gate import Gate, Priority
 from ._library import (
+    USE_THE_DOUBLE,
     CommandName,
     advice_for,
     errors_of,
     interruption_behind,
+    is_broken_connection,
     is_hooked,
+    is_mock,
+    is_outage,
     is_transient,
     text_of,
 )
-from ._runtime import Connection, Runtime
+from ._runtime import Address, Command, Connection, Runtime, private_options
 from ._server import ATTRIBUTE, Primary, Server
+from ._settings import fails_fast, forbids_retries, has_short_timeout
 
 T = TypeVar("T")
 
@@ -26,19 +39,41 @@ SENTINEL_INTERVAL = 1.0
 # The pauses before a call is repeated double from the first to the longest, in seconds.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.5
+# The time for one attempt of a caller who has no time to spare, in seconds.
+ONE_ATTEMPT = 1.0
+
+
+def time_left(limit: float, since: float) -> float:
+    """What is left of a time limit, but at least a tenth: a last attempt must have a chance."""
+    return max(limit - (now() - since), limit / 10)
+
+
+def _check_retry_for(seconds: float) -> None:
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"`retry_for` must be a number of seconds, not {type(seconds).__name__}")
+    if not 0 <= seconds < math.inf:
+        raise ValueError(f"`retry_for` must be 0 or a positive number of seconds, not {seconds!r}")
 
 
 class Link(abc.ABC):
     """A client and the keys of one lock."""
 
-    def __init__(self, client: Any, name: Any):
+    # False in `redislock.testing`, which has no mailboxes, sessions or pools.
+    has_connections = True
+
+    def __init__(self, client: Any, name: Any, retry_for: float | None):
         self.client = client
         self.name = name
-        self.keys = tuple(dict.fromkeys(name)) if isinstance(name, list | tuple) else (name,)
+        self.keys = tuple(dict.fromkeys(name)) if isinstance(name, (list, tuple)) else (name,)
         self.errors = errors_of(client.__class__)
-        self.trouble = (self.errors.ConnectionError, self.errors.TimeoutError)
         # The client of a cluster has no pool of its own.
         self.pool: Any = getattr(client, "connection_pool", None)
+
+        if retry_for is not None:
+            _check_retry_for(retry_for)
+        self.retry_for = retry_for
+        # For how many seconds a caller waits for a silent server. None leaves that to the client's own timeouts.
+        self.attempt_limit = ONE_ATTEMPT if retry_for == 0 else retry_for
 
     @property
     @abc.abstractmethod
@@ -53,9 +88,22 @@ class Link(abc.ABC):
     def task(self) -> object:
         """Something that is equal for all calls from one thread, or from one task."""
 
+    @property
+    def trouble(self) -> Any:
+        """The library's errors about a connection."""
+        return (self.errors.ConnectionError, self.errors.TimeoutError)
+
     def shares_client(self) -> bool:
         """Whether the background may use the client while the program does."""
         return True
+
+    def shares_sockets(self) -> bool:
+        """Whether the background can use a socket that the program has opened."""
+        return True
+
+    def ends_within(self, seconds: float) -> bool:
+        """Whether the client itself gives up on a silent server in time, so that a command needs no supervision."""
+        return False
 
     def encode(self, word: object) -> bytes:
         """The bytes that the client sends for a token or a key."""
@@ -74,34 +122,66 @@ class Link(abc.ABC):
         if isinstance(error, self.errors.ResponseError):
             return False
         # A hook may have replaced the name that counts.
-        return name.sent > 0 or (is_hooked(self.client) and "connecting to" not in str(error))
+        return name.sent > 0 or (name.is_submitted and is_hooked(self.client) and "connecting to" not in str(error))
+
+    # How long a call goes on.
 
     def patience(self) -> float:
-        """For how many seconds a call repeats transient errors. 0 if the client's retries are switched off."""
-        retry: Any = getattr(self.pool, "connection_kwargs", {}).get("retry")
-        return 0.0 if hasattr(retry, "get_retries") and retry.get_retries() == 0 else STALL
+        """For how many seconds a call repeats transient errors."""
+        if self.retry_for is not None:
+            return self.retry_for
+        return 0.0 if forbids_retries(self.pool) else STALL
+
+    def grace(self) -> float:
+        """For how many seconds a waiter waits for the server's answer when its time is over."""
+        return self.attempt_limit or (ONE_ATTEMPT if has_short_timeout(self.client) else STALL)
+
+    def fails_fast(self) -> bool:
+        """Whether the client is set to give up at once when the server can't be reached."""
+        return fails_fast(self.client)
+
+    def count_outages(self, error: Exception, earlier: int) -> int:
+        """How many attempts in a row have not reached the server, with the one that got this transient error."""
+        return earlier + 1 if is_outage(error, self.errors) else 0
+
+    def gives_up(self, error: Exception, outages: int) -> bool:
+        """Whether a call ends before its time, as the client's own commands do. One broken connection is no outage."""
+        tolerated = 1 if is_broken_connection(error, self.errors) else 0
+        return outages > tolerated and self.retry_for is None and self.fails_fast()
 
     async def repeat(
         self,
-        attempt: Callable[[], Awaitable[T]],
-        deadline: float | None = None,
+        attempt: Callable[[float | None], Awaitable[T]],
         may_repeat: Callable[[Exception], bool] | None = None,
+        *,
+        deadline: float = math.inf,
+        default_limit: float | None = None,
     ) -> T:
-        """Makes attempts until one has no transient error. Raises the last error when the time is over."""
+        """Makes attempts until one has no transient error. Raises the last error when the time is over.
+
+        Each attempt gets its time limit for `send`. `default_limit` stands in for a `retry_for` that is not set.
+        """
         began = now()
         pause = FIRST_PAUSE
+        outages = 0
+        limit = left = self.attempt_limit or default_limit
 
         while True:
             try:
-                return await attempt()
+                return await attempt(left)
             except Exception as error:
-                end = began + self.patience() if deadline is None else deadline
-                if now() + pause >= end or not self.is_transient(error) or (may_repeat and not may_repeat(error)):
+                if not self.is_transient(error) or (may_repeat and not may_repeat(error)):
+                    raise
+
+                patience = default_limit if default_limit and self.retry_for is None else self.patience()
+                outages = self.count_outages(error, outages)
+                if now() + pause >= min(began + patience, deadline) or self.gives_up(error, outages):
                     raise
 
             await self.follow_sentinel(self.server())
             await self.runtime.sleep(jitter(pause))
             pause = min(2 * pause, LONGEST_PAUSE)
+            left = limit and time_left(limit, began)
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
         """Waits for `work`, and raises the library's TimeoutError after `seconds`."""
@@ -109,7 +189,7 @@ class Link(abc.ABC):
 
     # Which server has the lock.
 
-    def server(self) -> Server:
+    def server(self, runtime: Runtime | None = None) -> Server:
         """The shared state for the server that has this lock. A forked process and a new event loop begin anew."""
         home = self.pool
         attribute = ATTRIBUTE
@@ -119,10 +199,13 @@ class Link(abc.ABC):
             with suppress(Exception):
                 attribute = f"{ATTRIBUTE}_{self.client.get_node_from_key(self.keys[0]).name}"
 
-        runtime = self.runtime
+        runtime = runtime or self.runtime
         server: Server | None = getattr(home, attribute, None)
         if server is not None and server.runtime is runtime:
             return server
+
+        if is_mock(self.pool):
+            raise TypeError(f"The client of the lock {self.name!r} is a mock. {USE_THE_DOUBLE}")
 
         with runtime.mutex:
             server = getattr(home, attribute, None)
@@ -134,14 +217,18 @@ class Link(abc.ABC):
     async def find_server(self) -> Server:
         """As `server`, but a cluster client that has not connected yet first learns its nodes."""
         if self.source_or_none() is None and hasattr(self.client, "initialize"):
-            await self.result(self.client.initialize())
+            learning = self.result(self.client.initialize())
+            await (self.within(self.attempt_limit, learning) if self.attempt_limit else learning)
         return self.server()
 
     def source(self) -> Any:
         """What makes the client's connections to that server: a pool, or the node of an asyncio cluster client."""
         if self.pool is not None:
             return self.pool
-        node = self.client.get_node_from_key(self.keys[0])
+        return self.source_of(self.client.get_node_from_key(self.keys[0]))
+
+    def source_of(self, node: Any) -> Any:
+        """As `source`, for any node of a cluster."""
         client_of = getattr(self.client, "get_redis_connection", None) or getattr(
             self.client, "get_valkey_connection", None
         )
@@ -152,6 +239,27 @@ class Link(abc.ABC):
         with suppress(Exception):
             return self.source()
         return None
+
+    def can_fail_over(self) -> bool:
+        """Whether there are Sentinels or other members that can name a new primary."""
+        if self.pool is None:
+            return self.has_connections and hasattr(self.client, "nodes_manager")
+        return hasattr(self.pool, "sentinel_manager") and self.pool.is_master
+
+    async def ask_sentinels(self, sentinels: list[Any]) -> Address:
+        """Asks some of the client's Sentinels for the primary, one after the other, on private connections."""
+        sources = [sentinel.connection_pool for sentinel in sentinels]
+        pools = [type(it)(connection_class=it.connection_class, **private_options(it)) for it in sources]
+
+        # A copy judges the answers by the program's rules, such as `min_other_sentinels`.
+        manager = copy.copy(self.pool.sentinel_manager)
+        manager.sentinels = [type(sentinels[0])(connection_pool=pool) for pool in pools]
+
+        try:
+            return Address(*await self.result(manager.discover_master(self.pool.service_name)))
+        finally:
+            for pool in pools:
+                await self.result(pool.disconnect())
 
     async def follow_sentinel(self, server: Server, patience: float = 0.0) -> None:
         """Has the client's pool ask Sentinel for the primary, if that is due. Waits `patience` for the answer.
@@ -168,7 +276,7 @@ class Link(abc.ABC):
         async def ask() -> None:
             asked_at = now()
             with suppress(Exception):
-                address = await self.result(self.pool.get_master_address())
+                address = await self._primary_for_background() or await self.result(self.pool.get_master_address())
                 # The answer to a question that hung may come after that to a later one.
                 if asked_at > server.primary.asked_at:
                     server.primary = Primary(tuple(address), asked_at)
@@ -180,16 +288,91 @@ class Link(abc.ABC):
         if patience:
             await answered.wait(patience)
 
+    async def move_to_primary(self, server: Server, patience: float) -> None:
+        """As `follow_sentinel`, in the caller's thread, which may be the only one that can use the pool."""
+        await self.follow_sentinel(server, patience)
+
+        if not self.shares_sockets() and server.primary.address not in ((), self.pool.master_address):
+            await self.result(self.pool.disconnect(inuse_connections=False))
+
+    async def _primary_for_background(self) -> Address | None:
+        """None if the pool can ask Sentinel itself, or has no Sentinel."""
+        if self.shares_sockets() or self.pool is None or not self.can_fail_over():
+            return None
+        return await self.ask_sentinels(self.pool.sentinel_manager.sentinels)
+
     # Commands through the program's client.
 
-    async def execute(self, *command: object, **options: object) -> Any:
-        """Runs a command through the client, which may send it several times. The caller has a permit of the gate."""
+    def ask(
+        self, command: Command, limit: float | None = None, priority: Priority = Priority.HOLDER
+    ) -> Coroutine[Any, Any, Any]:
+        """Runs a command through the client. `send` explains the arguments."""
+        return self.send(self.server().gate, partial(self.execute, command), limit, priority)
+
+    async def query(self, *command: object, **options: object) -> Any:
+        """Runs a command that changes nothing, and repeats it after a transient error."""
+        work = partial(self.execute, command, **options)
+        return await self.repeat(lambda limit: self.send(self.server().gate, work, limit))
+
+    async def send(
+        self,
+        gate: Gate,
+        work: Callable[[], Awaitable[T]],
+        limit: float | None,
+        priority: Priority = Priority.HOLDER,
+        deadline: float = 0.0,
+    ) -> T:
+        """Runs `work`, which uses a connection of the client, as soon as the gate allows.
+
+        Raises the library's TimeoutError when the server has been silent for `limit` seconds. Without a limit, only
+        the wait at the gate ends in that way, and not before `deadline`.
+        """
+        if limit is None and self.attempt_limit and priority != Priority.BACKGROUND:
+            limit = self.attempt_limit
+
+        permit = gate.try_enter()
+        if permit is None:
+            began = now()
+            permit = await gate.enter(priority, 0.0 if limit else deadline, limit or STALL)
+            silent_since = max(began, gate.answered_at)
+            limit = limit and time_left(limit, silent_since)
+
+            # Otherwise a crowd would wait for the client's timeout many times in a row.
+            if gate.timed_out_at > silent_since and self.retry_for is None and self.fails_fast():
+                gate.leave(permit, answered=False)
+                raise self.errors.TimeoutError("The server has not answered the lock commands before this one")
+
+        if limit is None or self.ends_within(limit):
+            return await self._use_permit(gate, permit, work)
+        return await self.within(limit, self._use_permit(gate, permit, work))
+
+    async def _use_permit(self, gate: Gate, permit: object, work: Callable[[], Awaitable[T]]) -> T:
+        """A thread that hangs keeps its permit after the caller has left, so a dead server ties up few threads."""
+        answered = False
+
         try:
-            return await self.result(self.client.execute_command(*command, **options))
+            reply = await work()
+            answered = True
+            return reply
         except Exception as error:
             if (better := self.explained(error)) is not error:
                 raise better from None
+            if isinstance(error, self.errors.TimeoutError):
+                gate.timed_out_at = now()
             raise
+        finally:
+            gate.leave(permit, answered)
+
+    def execute(self, command: Command, **options: object) -> Coroutine[Any, Any, Any]:
+        """The usual work of `send`: gives a command to the client, which may send it several times."""
+        name = command[0]
+        if isinstance(name, CommandName):
+            name.submit()
+        return self.result(self.client.execute_command(*command, **options))
+
+    def uncached(self, name: str) -> str:
+        """The name of a reading command, such that a client-side cache passes it on: it knows only capitals."""
+        return name if getattr(self.source_or_none(), "cache", None) is None else name.lower()
 
     def explained(self, error: Exception) -> Exception:
         """The error, one with advice if the server's setup has caused it, or that of the program's signal handler."""
@@ -197,28 +380,6 @@ class Link(abc.ABC):
             explained: Exception = self.errors.ResponseError(advice)
             return explained
         return interruption_behind(error) or error
-
-    async def ask(self, *command: object, limit: float | None = None, **options: object) -> Any:
-        """Runs a command of a holder through the client, ahead of the requests for locks.
-
-        Raises the library's TimeoutError when the server has been silent for `limit` seconds.
-        """
-        began = now()
-        gate = self.server().gate
-        permit = await gate.enter(urgent=True, deadline=0.0)
-        answered = False
-
-        try:
-            work = self.execute(*command, **options)
-            if limit is not None:
-                silence = now() - max(began, gate.answered_at)
-                work = self.within(limit - silence, work)
-
-            reply = await work
-            answered = True
-            return reply
-        finally:
-            gate.leave(permit, answered)
 
     async def drop_leftovers(self, reply: object) -> bool:
         """Closes the client's idle connections if a malformed reply may be that of an earlier command."""
@@ -229,7 +390,7 @@ class Link(abc.ABC):
         server = self.server()
         if self.pool is not None and server.tells_database:
             try:
-                info = text_of(await self.ask("CLIENT", "INFO"))
+                info = text_of(await self.ask(("CLIENT", "INFO")))
             except self.errors.ResponseError as error:
                 if self.is_transient(error):
                     raise
@@ -240,9 +401,12 @@ class Link(abc.ABC):
 
     # Private connections.
 
-    async def connect(self, database: int | None = None, source: Any = None) -> Connection:
+    async def connect(
+        self, database: int | None = None, source: Any = None, address: Address | None = None
+    ) -> Connection:
         """Opens a private connection, by default to the server that has this lock. The caller closes it."""
-        connection = await self.runtime.connection_class.open(source or self.source(), self.errors)
+        address = address or await self._primary_for_background()
+        connection = await self.runtime.connection_class.open(source or self.source(), self.errors, address)
         try:
             if database is not None and database != int(connection.raw.db or 0):
                 await connection.call(("SELECT", database), STALL)

@@ -106,7 +106,7 @@ class Local:
     def own(self) -> Hold | None:
         """The caller's last acquisition, also after its release."""
         hold = self._holds.get(self._ticket.get())
-        return hold and hold.current()
+        return hold.current() if hold and hold.successor else hold
 
     def hold(self) -> Hold:
         """What the caller may renew and release."""
@@ -134,7 +134,7 @@ class Local:
         hold.token = None
 
         # A task that has released the successor of its own hold has nothing left to release.
-        own = self._holds.get(self._ticket.get())
+        own = self._holds.get(self._ticket.get()) if hold.replaced else None
         if own is not None and own.successor is hold:
             self._holds[self._ticket.get()] = hold
 

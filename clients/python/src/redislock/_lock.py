@@ -14,19 +14,28 @@ from ._clock import now
 from ._guard import GuardedCommand
 from ._keeper import LinkWithKeeper
 from ._lease import RENEWED, Lease, sure_end, take_over
-from ._library import CommandName, code_of
+from ._library import CommandName, code_of, is_of_library
 from ._local import Hold, Local, ReplacedLocal, Ticket
 from ._origin import check_label, new_owner
 from ._release import Release
 from ._replies import integer_of
-from ._report import logger, measure, warn
-from ._scripts import EXTEND, REACQUIRE, RELEASE, run_replacement
+from ._report import Tenure, logger, measure, warn
+from ._scripts import EXTEND, REACQUIRE, RELEASE, Replacement
 
 Key = str | bytes | memoryview
 L = TypeVar("L")
 
 # The cycle that ended the caller's last wait. `acquire` can only return False, and a `with` block is to name it.
 _cycle: ContextVar[str] = ContextVar("redislock.cycle", default="")
+
+
+def _check_permits(permits: int, limit: int | None) -> None:
+    if type(permits) is not int:
+        raise TypeError(f"`permits` must be an int, not {type(permits).__name__}")
+    if limit is None:
+        raise ValueError("`permits` is a share of a semaphore, so it needs a `limit`")
+    if not 1 <= permits <= int(limit):
+        raise ValueError(f"`permits` must be between 1 and the limit, which is {limit}, not {permits}")
 
 
 class LockLogic:
@@ -41,6 +50,9 @@ class LockLogic:
     lua_release: Any = RELEASE
     lua_extend: Any = EXTEND
     lua_reacquire: Any = REACQUIRE
+
+    retry_for: float | None = None
+    """Set this on the class to change the default, for example where a framework makes the locks."""
 
     def __init__(
         self,
@@ -59,8 +71,12 @@ class LockLogic:
         on_lost: Callable[[], object] | None = None,
         ttl: float | None = None,
         label: str | None = None,
+        permits: int = 1,
+        retry_for: float | None = None,
     ):
-        self._last_link = self._link_class(redis, name)
+        if retry_for is not None:
+            self.retry_for = retry_for
+        self._last_link = self._link_class(redis, name, self.retry_for)
         # valkey-py's Lock has the second name.
         self.redis = self.valkey = redis
         self.name: Any = name
@@ -79,6 +95,9 @@ class LockLogic:
         self._mode: tuple[object, ...] = ("SHARED",) if shared or limit is not None else ()
         if limit is not None:
             self._mode += ("LIMIT", limit)
+        if type(permits) is not int or permits != 1:
+            _check_permits(permits, limit)
+            self._mode += ("PERMITS", permits)
 
         self._check_arguments()
         self.register_scripts()
@@ -100,8 +119,10 @@ class LockLogic:
     def _link(self) -> LinkWithKeeper:
         # As with redis-py, a program may give a lock, or a copy of it, another name or client.
         link = self._last_link
-        if link.client is not self.redis or link.name is not self.name:
-            link = self._last_link = self._link_class(self.redis, self.name)
+        is_current = link.client is self.redis and link.name is self.name and link.retry_for is self.retry_for
+        # `redislock.testing` replaces the class.
+        if not is_current or type(link) is not self._link_class:
+            link = self._last_link = self._link_class(self.redis, self.name, self.retry_for)
         return link
 
     @property
@@ -194,32 +215,35 @@ class LockLogic:
         began = now()
 
         try:
-            acquisition = Acquisition(lease, link.keeper, Terms(self._mode, self.session, self.label), end)
-            if await acquisition.run(sleep, lambda granted: self._keep(granted, sets_token, began)):
+            terms = Terms(self._mode, self.session and link.has_connections, self.label)
+            acquisition = Acquisition(lease, link.keeper, terms, began, end)
+            if await acquisition.run(sleep, partial(self._keep, link, acquisition.caller, sets_token, began)):
                 return True
             _cycle.set("")
         except Deadlock as cycle:
             warn("The wait for %r would never end: %s", self.name, str(cycle))
             if end == math.inf:
+                measure("failed", self.name, now() - began)
                 link.fail(str(cycle))
             _cycle.set(f": {cycle}")
+        except Exception as error:
+            if is_of_library(error):
+                measure("failed", self.name, now() - began)
+            raise
 
         measure("refused", self.name, now() - began)
         return False
 
-    def _keep(self, lease: Lease, sets_token: bool, began: float) -> None:
-        link = self._link
-        self._local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease, caller=link.task()))
+    def _keep(self, link: LinkWithKeeper, caller: object, sets_token: bool, began: float, lease: Lease) -> None:
+        self._local.keep(Ticket(), Hold(lease.owner if sets_token else None, lease, caller=caller))
 
-        lease.granted_at = now()
-        lease.waited = lease.granted_at - began
-        measure("granted", self.name, lease.waited)
+        tenure = lease.tenure = Tenure(self.name, began, lease.ends, lease.renews)
+        measure("granted", self.name, tenure.waited)
 
         # Others may release a token that the program chose, and a session may end unnoticed.
         if not lease.chosen and not self.session:
             lease.allow_reclaim()
-        if lease.renews or lease.on_lost or lease.session:
-            link.keeper.watch(lease)
+        link.keep(lease)
 
     async def _release(self) -> None:
         hold = self._local.hold()
@@ -227,14 +251,14 @@ class LockLogic:
             self._link.fail("Cannot release a lock that's not owned or is already unlocked.")
         # After any other error the token stays, so that the caller can try again.
         try:
-            await self._link.result(self.do_release(hold.token))
+            await self._last_link.result(self.do_release(hold.token))
         except self._link.errors.LockNotOwnedError:
             self._local.clear(hold)
             raise
         self._local.clear(hold)
 
     async def _release_owner(self, token: str | bytes) -> None:
-        release = Release(self._lease_of(token), self._link.keeper)
+        release = Release(self._lease_of(token), self._last_link.keeper)
         if not await release.run(RELEASE.replacement(self, token)):
             self._not_owned("release")
 
@@ -260,7 +284,7 @@ class LockLogic:
             # The block has released its lease already, and another task or thread has acquired since.
             if hold.token is None and self._local.token is not None:
                 self._not_owned("release")
-            await self._link.result(self.release())
+            await self._last_link.result(self.release())
         except self._link.errors.LockError:
             if self.raise_on_release_error:
                 raise
@@ -280,7 +304,7 @@ class LockLogic:
         if self.timeout is None:
             self._link.fail(f"Cannot {action} a lock with no timeout")
 
-    async def _renew(self, action: str, ttl: int, script: Callable[[], Any] | None, adds: bool) -> Literal[True]:
+    async def _renew(self, action: str, ttl: int, script: Replacement | None, adds: bool) -> Literal[True]:
         """Gives the lease a new length. One that isn't positive changes nothing, as in redis-py."""
         lease = self._required(f"Cannot {action} an unlocked lock")
         if script and not lease.lost:
@@ -304,10 +328,11 @@ class LockLogic:
         verb, *arguments = lease.renewal(ttl)
         name = CommandName(verb)
 
-        async def attempt() -> bool:
+        async def attempt(limit: float | None) -> bool:
             began = now()
-            if held := await lease.renew((name, *arguments)):
+            if held := await lease.renew((name, *arguments), partial(link.ask, limit=limit)):
                 lease.confirm(began, ttl)
+                self._link.note_end(lease)
             return held
 
         def may_repeat(error: Exception) -> bool:
@@ -315,9 +340,10 @@ class LockLogic:
             return not shortens or not link.may_have_run(name, error)
 
         try:
-            if await link.repeat(attempt, min(now() + link.patience(), lease.until), may_repeat):
+            if await link.repeat(attempt, may_repeat, deadline=lease.until):
                 return True
         except BaseException as error:
+            name.cancel()
             if link.may_have_run(name, error):
                 lease.note_unanswered(ttl)
             raise
@@ -329,11 +355,11 @@ class LockLogic:
         self._lose(lease)
         return False
 
-    async def _run_renewal_script(self, lease: Lease, script: Callable[[], Any]) -> int:
+    async def _run_renewal_script(self, lease: Lease, script: Replacement) -> int:
         """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
         link = lease.link
         try:
-            if not await run_replacement(link, script):
+            if not await script.run(link, lease.is_certain()):
                 self._lose(lease)
         except link.errors.ResponseError as error:
             if code_of(error) != "DEFERRED":
@@ -354,15 +380,14 @@ class LockLogic:
     async def _holds(self, lease: Lease) -> bool:
         """Whether the server knows this holder."""
         for key in lease.link.keys:
-            # A fencing token is never lowered, so 0 is just a look.
-            if not await lease.link.repeat(partial(lease.ask, ("LOCK.FENCE", key, lease.owner, 0))):
+            if not await lease.link.repeat(partial(lease.holds, key)):
                 self._lose(lease)
                 return False
         return True
 
     async def _query(self, command: str, *keys: Key) -> int:
         link = self._link
-        return integer_of(link, command, await link.repeat(partial(link.ask, command, *keys)))
+        return integer_of(link, command, await link.query(link.uncached(command), *keys))
 
     async def _locked(self) -> bool:
         return await self._query("EXISTS", *self._link.keys) > 0
@@ -376,15 +401,12 @@ class LockLogic:
         lease = self._required("Cannot guard a command with an unlocked lock")
         link = lease.link
         try:
-            reply = await GuardedCommand(link, ("LOCK.GUARD", link.keys[0], lease.owner, *command)).run()
+            return await GuardedCommand(link, lease.owner, command).run()
         except link.errors.ResponseError as error:
             if code_of(error) == "NOTHELD":
                 self._lose(lease)
                 self._not_owned("guard a command with")
             raise
-
-        callbacks = getattr(self.redis, "response_callbacks", {})
-        return callbacks[command[0]](reply) if command[0] in callbacks else reply
 
     def _held(self) -> Lease | None:
         """What is held here, also under a token that was put into `local` by hand. A forked process holds nothing."""
@@ -394,9 +416,14 @@ class LockLogic:
     def _lease_of(self, token: str | bytes) -> Lease:
         """The caller's lease if it has this owner. Otherwise a stand-in for a lease that was acquired elsewhere."""
         hold: Hold = self._local.hold()
-        if hold.lease and hold.lease.is_of(token) and hold.is_open() and not hold.is_inherited():
-            return hold.lease
-        return take_over(self._link, self._link.encode(token))
+        lease = hold.lease
+        if lease is None or not lease.is_of(token) or not hold.is_open() or hold.is_inherited():
+            return take_over(self._link, self._link.encode(token))
+
+        link = lease.link
+        if link.retry_for is not self.retry_for:
+            lease.link = type(link)(link.client, link.name, self.retry_for)
+        return lease
 
     def _required(self, problem: str) -> Lease:
         return self._held() or self._link.fail(problem)

@@ -16,7 +16,7 @@ from ._link import Link
 from ._replies import is_token, reject
 from ._report import warn
 from ._runtime import Connection, Signal
-from ._server import Server
+from ._server import RETRY_UNSUPPORTED, Server
 
 # How long a read blocks in the server, in milliseconds.
 READ = 1000
@@ -26,8 +26,6 @@ SILENCE = 4.0
 GRACE = 2.0
 # The reader stays for so many seconds after its last waiter, since a lock that was contended is often so again.
 LINGER = 2.0
-# A server that had no mailboxes is asked again after so many seconds, since it may have been upgraded.
-RETRY_UNSUPPORTED = 60.0
 
 
 class AskAgain(Exception):
@@ -157,7 +155,7 @@ class Mailbox:
         """The client that opened the mailbox closes. Other clients of the same pool may still wait in it."""
         with self.mutex:
             if self._waiters:
-                self.server.connections.remove(self._link.client, self)
+                self.server.connections.remove(self)
             else:
                 self.end("the client was closed")
 
@@ -174,7 +172,7 @@ class Mailbox:
         finally:
             self.end(reason)
             await self._disconnect()
-            self.server.connections.remove(self._link.client, self)
+            self.server.connections.remove(self)
 
     def _fail(self, error: Exception) -> None:
         """Ends all waits with an error that asking again would not cure."""

@@ -1,14 +1,14 @@
 """How a lock is released: the caller waits for a few seconds at most, and the background does the rest."""
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Awaitable
+from functools import partial
 
 from ._clock import STALL, now
-from ._keeper import Keeper, report_end
+from ._keeper import Keeper
 from ._lease import Lease
 from ._library import CommandName
 from ._runtime import Command
-from ._scripts import run_replacement
+from ._scripts import Replacement
 
 
 class Release:
@@ -19,13 +19,15 @@ class Release:
         self._link = lease.link
         self._keeper = keeper
         self._began = now()
-        self._deadline = self._began + STALL
 
-    async def run(self, script: Callable[[], Any] | None) -> bool:
+    async def run(self, script: Replacement | None) -> bool:
         """Releases, and returns whether the lock was held. If that fails, the background goes on with it."""
         lease = self._lease
         link = self._link
-        calls = link.server().calls
+        calls = link.server(self._keeper).calls
+        is_certain = script is not None and lease.is_certain()
+        # Unless the server tells otherwise.
+        is_over = lease.lost or self._began >= lease.until
 
         try:
             lease.released = True
@@ -33,7 +35,7 @@ class Release:
             self._keeper.forget(lease)
 
             if script:
-                held = await link.within(STALL, run_replacement(link, script, self._deadline))
+                held = await script.run(link, is_certain, default_limit=STALL)
             else:
                 held = await self._run_commands()
             self._keeper.settle(lease)
@@ -41,14 +43,15 @@ class Release:
             # A release that is sent again, since its reply was lost, is answered as if the lock had been lost.
             if not held and not (lease.unsure and self._began < lease.until):
                 lease.lost = True
-            return not lease.lost
+            is_over = lease.lost
+            return not is_over
         except BaseException:
             lease.unsure = True
             self._keeper.owe(lease)
             raise
         finally:
-            calls.remove(link.client, self)
-            report_end(lease, "it had ended before its release")
+            calls.remove(self)
+            self._keeper.report_end(lease, "it had ended before its release", is_over)
 
     def stop(self) -> None:
         """The client closes. It waits for this release, which ends by itself."""
@@ -62,16 +65,16 @@ class Release:
                 await self._repeat(command)
         return held
 
-    async def _repeat(self, command: Command) -> bool:
-        return await self._link.repeat(lambda: self._send(command), self._deadline)
+    def _repeat(self, command: Command) -> Awaitable[bool]:
+        # The client may try to connect for minutes, or wait for a reply for ever.
+        return self._link.repeat(partial(self._send, command), default_limit=STALL)
 
-    async def _send(self, command: Command) -> bool:
+    async def _send(self, command: Command, limit: float | None) -> bool:
         verb, *arguments = command
         name = CommandName(verb)
 
         try:
-            # The client may try to connect for minutes, or wait for a reply for ever.
-            return await self._lease.ask((name, *arguments), limit=max(self._deadline - now(), STALL / 10))
+            return await self._lease.ask((name, *arguments), partial(self._link.ask, limit=limit))
         except Exception as error:
             self._lease.unsure |= self._link.may_have_run(name, error)
             raise

@@ -5,6 +5,7 @@ A connection inside MULTI answers `QUEUED`, and a hook may return anything. Neit
 
 from typing import Any, NoReturn, TypeGuard
 
+from ._library import USE_THE_DOUBLE, is_mock
 from ._link import Link
 
 
@@ -15,7 +16,8 @@ def is_token(reply: object) -> TypeGuard[int]:
 
 def reject(link: Link, command: str, reply: object) -> NoReturn:
     """Raises the library's error for a reply that the command never gives."""
-    raise link.errors.InvalidResponse(f"Unexpected reply to {command} for the lock {link.name!r}: {reply!r:.200}")
+    problem = f"Unexpected reply to {command} for the lock {link.name!r}: {reply!r:.200}"
+    raise link.errors.InvalidResponse(f"{problem}. {USE_THE_DOUBLE}" if is_mock(reply) else problem)
 
 
 def integer_of(link: Link, command: str, reply: object) -> int:

@@ -3,10 +3,10 @@
 import atexit
 import logging
 import os
-import queue
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ logger = logging.getLogger("redislock")
 # So many calls may wait for a handler that blocks. Further ones are dropped.
 BACKLOG = 10_000
 
-Kind = Literal["granted", "refused", "lost", "released"]
+Kind = Literal["granted", "refused", "failed", "released", "expired", "lost"]
 
 
 @dataclass(frozen=True)
@@ -32,13 +32,42 @@ class Event:
     """
 
     kind: Kind
-    """An acquisition is `refused` or `granted`. One that was granted is later `released` or `lost`."""
+    """A request ends as `granted`, `refused` or `failed`, which is an error; a cancelled one has no event.
+
+    A grant ends as `released`, `lost` or `expired`, which is a lock that has reached its `timeout`.
+    """
     name: Any
     """The name of the lock, as the program gave it."""
     waited: float
-    """Seconds from the call of `acquire` to the grant or refusal."""
+    """Seconds from the call of `acquire` to the end of the request."""
     held: float
-    """Seconds from the grant to the release or loss; otherwise 0."""
+    """Seconds from the grant to its end; otherwise 0."""
+
+
+class Tenure:
+    """The time from a grant to its end. It outlives a lock that the program drops, and leaves to expire."""
+
+    def __init__(self, name: Any, asked_at: float, ends: float, renews: bool):
+        self._name = name
+        self._granted_at = now()
+        self.waited = self._granted_at - asked_at
+        self.ends = ends
+        self.renews = renews
+        self._is_reported = False
+
+    def report(self, kind: Kind) -> None:
+        """Tells the metrics hook how the grant has ended, unless it has been told."""
+        if not self._is_reported:
+            self._is_reported = True
+            measure(kind, self._name, self.waited, min(now(), self.ends) - self._granted_at)
+
+
+class _Backlog:
+    """A queue that needs only `threading`. gevent may patch `queue` alone, which then fails between threads."""
+
+    def __init__(self) -> None:
+        self.unfinished: deque[Callable[[], object]] = deque()
+        self.unclaimed = threading.Semaphore(0)
 
 
 class _Courier:
@@ -46,34 +75,35 @@ class _Courier:
 
     def __init__(self, name: str):
         self._name = name
-        self._queues: dict[int, queue.Queue[Callable[[], object]]] = {}
+        self._queues: dict[int, _Backlog] = {}
         atexit.register(self._flush)
 
     def submit(self, call: Callable[[], object]) -> None:
         calls = self._queues.get(os.getpid()) or self._start()
-        with suppress(queue.Full):
-            calls.put_nowait(call)
+        if len(calls.unfinished) < BACKLOG:
+            calls.unfinished.append(call)
+            calls.unclaimed.release()
 
-    def _start(self) -> queue.Queue[Callable[[], object]]:
-        new: queue.Queue[Callable[[], object]] = queue.Queue(BACKLOG)
+    def _start(self) -> _Backlog:
+        new = _Backlog()
         calls = self._queues.setdefault(os.getpid(), new)
         if calls is new and not sys.is_finalizing():
             with suppress(RuntimeError):
                 threading.Thread(target=self._deliver, args=(calls,), name=self._name, daemon=True).start()
         return calls
 
-    def _deliver(self, calls: queue.Queue[Callable[[], object]]) -> None:
-        while True:
+    def _deliver(self, calls: _Backlog) -> None:
+        while calls.unclaimed.acquire():
             # A log handler that fails can't be reported anywhere.
             with suppress(Exception):
-                calls.get()()
-            calls.task_done()
+                calls.unfinished[0]()
+            calls.unfinished.popleft()
 
     def _flush(self) -> None:
         """Gives the last calls a second before the process ends."""
         calls = self._queues.get(os.getpid())
         deadline = now() + 1.0
-        while calls is not None and calls.unfinished_tasks and now() < deadline:
+        while calls is not None and calls.unfinished and now() < deadline:
             time.sleep(0.005)
 
 
@@ -83,7 +113,7 @@ _hook: Callable[[Event], object] | None = None
 
 
 def set_metrics_hook(hook: Callable[[Event], object] | None) -> None:
-    """Has `hook` called with an `Event` for each grant, refusal, loss and release in this process. None removes it.
+    """Has `hook` called with an `Event` at the end of each request and each grant in this process. None removes it.
 
     The calls come in order, in a thread of their own, also with asyncio. An exception of the hook is logged.
 
@@ -92,6 +122,11 @@ def set_metrics_hook(hook: Callable[[Event], object] | None) -> None:
     """
     global _hook
     _hook = hook
+
+
+def is_measured() -> bool:
+    """Whether there is a metrics hook."""
+    return _hook is not None
 
 
 def measure(kind: Kind, name: Any, waited: float, held: float = 0.0) -> None:

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from contextvars import Context
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from ._clock import STALL, now
 from ._library import UnsupportedLibrary
@@ -23,6 +23,8 @@ Command = Sequence[object]
 
 # A write of fewer bytes to an open connection never waits, so it needs no timeout.
 SHORT = 4096
+# All threads together wake up about so often in a second at most, or thousands of them would use up a processor.
+_WAKE_UPS = 500
 # Finds within half a minute that the other machine is gone.
 _KEEPALIVE = {
     getattr(socket, name): value
@@ -31,6 +33,44 @@ _KEEPALIVE = {
 }
 # Settings of the client's connections that would resend a command, or that belong to the client's pool.
 _NOT_OURS = ("retry", "maint", "oss_", "orig_", "cache", "client_cache", "health_check")
+
+
+class Address(NamedTuple):
+    """Where a server listens."""
+
+    host: str
+    port: int
+
+
+def private_options(source: Any) -> dict[str, Any]:
+    """The present settings of a pool or of a cluster's node, but with our timeouts, and without resends."""
+    options = {name: value for name, value in source.connection_kwargs.items() if not name.startswith(_NOT_OURS)}
+    options["socket_timeout"] = STALL
+
+    if "path" not in options:
+        options["socket_connect_timeout"] = options.get("socket_connect_timeout") or STALL
+        options["socket_keepalive"] = True
+        options["socket_keepalive_options"] = _KEEPALIVE
+    return options
+
+
+def block_in_slices(block: Callable[[float], bool], seconds: float) -> bool:
+    """Calls `block` with short timeouts until it returns True. False if `seconds` are over first.
+
+    A thread notices an exception that is sent to it, such as Dramatiq's time limit, only when it wakes up. The same
+    goes for a Ctrl-C that comes just before it blocks.
+    """
+    end = now() + seconds
+    longest = 1.0
+
+    while not block(min(max(seconds, 0.0), longest)):
+        seconds = end - now()
+        if seconds <= 0:
+            return False
+
+        if threading.current_thread() is not threading.main_thread():
+            longest = max(1.0, threading.active_count() / _WAKE_UPS)
+    return True
 
 
 class Signal(abc.ABC):
@@ -43,6 +83,17 @@ class Signal(abc.ABC):
     @abc.abstractmethod
     async def wait(self, seconds: float) -> None:
         """Returns when the signal was set, or after `seconds`."""
+
+
+class BlockingSignal(Signal):
+    """A signal for which a thread waits."""
+
+    async def wait(self, seconds: float) -> None:
+        block_in_slices(self._block, seconds)
+
+    @abc.abstractmethod
+    def _block(self, seconds: float) -> bool:
+        """Waits for a short time. If the signal is set, it clears it and returns True."""
 
 
 class Alarm(abc.ABC):
@@ -80,20 +131,20 @@ class Connection(abc.ABC):
         self._socket_status: os.stat_result | None = None
 
     @classmethod
-    async def open(cls, source: Any, errors: Any) -> "Connection":
-        """Opens a private connection with the present settings of a pool, or of a cluster's node."""
-        options = {name: value for name, value in source.connection_kwargs.items() if not name.startswith(_NOT_OURS)}
-        options["socket_timeout"] = STALL
-        if "path" not in options:
-            options["socket_connect_timeout"] = options.get("socket_connect_timeout") or STALL
-            options["socket_keepalive"] = True
-            options["socket_keepalive_options"] = _KEEPALIVE
+    async def open(cls, source: Any, errors: Any, address: Address | None = None) -> "Connection":
+        """Opens a private connection with the settings of a pool or a cluster's node, by default to its server."""
+        options = private_options(source)
+        if address is not None:
+            options |= address._asdict()
 
         connection = cls(source.connection_class(**options), errors)
         _private[id(connection)] = connection
         try:
             # Only `connect` asks Sentinel for the address. A first command would connect to the default address.
-            await connection._connect()
+            raw = connection.raw
+            skips_sentinel = address is not None and hasattr(raw, "connect_to")
+            await connection._complete(raw.connect_to(address) if skips_sentinel else raw.connect())
+
             connection.opened_at = now()
             connection._socket_status = connection._status_of_socket()
 
@@ -109,6 +160,10 @@ class Connection(abc.ABC):
         """Sends a command once, and returns its reply. Raises the library's TimeoutError after `limit` seconds."""
         await self._send(self._pack(command))
         return await self._read(limit)
+
+    async def call_patiently(self, command: Command, limit: float | None) -> Any:
+        """As `call`, for a long wait in the program's own thread or task, which the program may want to end."""
+        return await self.call(command, limit)
 
     async def exchange(self, commands: Sequence[Command], limit: float) -> list[Any]:
         """Sends commands in one go, and returns their replies, errors of the server among them."""
@@ -150,7 +205,8 @@ class Connection(abc.ABC):
         return None
 
     @abc.abstractmethod
-    async def _connect(self) -> None: ...
+    async def _complete(self, call: Any) -> None:
+        """Awaits a call of the library, if it is one of asyncio."""
 
     @abc.abstractmethod
     async def _send(self, data: bytes) -> None: ...

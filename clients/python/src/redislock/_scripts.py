@@ -1,42 +1,65 @@
 """The Lua scripts of redis-py's Lock, for programs that call or replace them, as Celery's redbeat does."""
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import redis.asyncio.lock
 import redis.lock
 
+from ._lease import NO_SUCH_HOLD
+from ._library import CommandName, NotSent
 from ._link import Link
 from ._replies import reject
 
+# A last argument that says what `Lease.is_certain` does. The program's script does not see it.
+_CERTAIN = "redislock: the lease is certain"
 # Those scripts take the lock for a string. This goes before them, and turns their commands on it into LOCK commands.
-_ADAPTER = """
+# In a quarantine, the server's record of a lease counts only if the holder is certain of it, as for a reclaim.
+_ADAPTER = f"""
+local is_certain = ARGV[#ARGV] == '{_CERTAIN}' and table.remove(ARGV)
 local deferred
+local has_begun = false
+local function is_held(key)
+    local fence = redis.pcall('LOCK.FENCE', key, ARGV[1], 0)
+    if type(fence) ~= 'table' or fence.err:find('^WRONGTYPE') then
+        return type(fence) == 'number'
+    elseif is_certain and fence.err:find('^QUARANTINE') then
+        local holds = redis.pcall('LOCK.RELEASE', key, ARGV[1], 'HOLD', '{NO_SUCH_HOLD}')
+        return type(holds) == 'table' and holds.err:find('HOLD does not fit') ~= nil
+    end
+    error('[' .. fence.err .. (has_begun and '; the script has begun]' or '; the script has done nothing]'))
+end
 local function adapt(call)
     return function(command, ...)
         local key, time = ...
         local name = key == KEYS[1] and command:lower()
         if name == 'get' then
-            local fence = redis.pcall('LOCK.FENCE', key, ARGV[1], 0)
-            if type(fence) == 'table' and not fence.err:find('^WRONGTYPE') then error(fence.err) end
-            return type(fence) == 'number' and ARGV[1]
-        elseif name == 'del' or name == 'unlink' then
-            return (call('LOCK.RELEASE', key, ARGV[1], 'ALL') and 1 or 0) + (time and call(name, select(2, ...)) or 0)
+            return is_held(key) and ARGV[1]
+        elseif name == 'pttl' or name == 'ttl' then
+            return call(command, ...)
         elseif name == 'pexpire' or name == 'expire' then
             local ttl = math.max(1, time * (name == 'expire' and 1000 or 1))
             local fence = redis.pcall('LOCK.RENEW', key, ARGV[1], ttl)
             if type(fence) == 'table' and fence.err:find('wait for the replicas') then
-                fence = call('LOCK.FENCE', key, ARGV[1], 0)
+                fence = is_held(key)
                 deferred = fence and ttl
             elseif type(fence) == 'table' then
                 fence = call('LOCK.RENEW', key, ARGV[1], ttl)
             end
+            has_begun = true
             return fence and 1 or 0
+        end
+        has_begun = true
+        if name == 'del' or name == 'unlink' then
+            return (call('LOCK.RELEASE', key, ARGV[1], 'ALL') and 1 or 0) + (time and call(name, select(2, ...)) or 0)
         end
         return call(command, ...)
     end
 end
-local redis = setmetatable({call = adapt(redis.call), pcall = adapt(redis.pcall)}, {__index = redis})
+local redis = setmetatable({{call = adapt(redis.call), pcall = adapt(redis.pcall)}}, {{__index = redis}})
 local server = redis
 local result = (function()
 """
@@ -48,11 +71,88 @@ if deferred then
 end
 return result
 """
+# The adapter's error, within the words that each server puts around the error of a script.
+_REFUSAL = re.compile(r"\[([^\[]*; the script has (?:begun|done nothing))\]")
 
 
 def _adapted(client: Any, text: str | bytes) -> Any:
     text = text if isinstance(text, str) else text.decode()
     return client.register_script(_ADAPTER + text.removeprefix(_ADAPTER).removesuffix(_ENDING) + _ENDING)
+
+
+class Replacement:
+    """One call of a script of the program's. It may not be safe to run twice, so it is repeated only if it has not."""
+
+    def __init__(self, script: Any, arguments: Sequence[Any]):
+        self._script = script
+        self._arguments = arguments
+        self._name = CommandName("EVALSHA")
+
+    async def run(self, link: Link, is_certain: bool, default_limit: float | None = None) -> bool:
+        """Whether the script says that the lock was held. `is_certain` is that of the lease."""
+        if not link.has_connections:
+            raise link.errors.ResponseError("redislock.testing runs no Lua script: this test needs a real server")
+
+        async def attempt(limit: float | None) -> Any:
+            self._name = CommandName("EVALSHA")
+            try:
+                return await link.send(link.server().gate, partial(self._call, link, self._name, is_certain), limit)
+            finally:
+                self._name.cancel()
+
+        reply = await link.repeat(attempt, partial(self._has_not_run, link), default_limit=default_limit)
+        if reply in ("QUEUED", b"QUEUED"):
+            reject(link, "EVALSHA", reply)
+        return bool(reply)
+
+    def _has_not_run(self, link: Link, error: Exception) -> bool:
+        errors = link.errors
+        if isinstance(error, errors.BusyLoadingError | errors.ReadOnlyError | errors.ClusterDownError):
+            return True
+
+        signs = ("connecting to", "previous master is now", "the script has done nothing")
+        return not self._name.is_submitted or any(sign in str(error) for sign in signs)
+
+    async def _call(self, link: Link, name: CommandName, is_certain: bool) -> Any:
+        text = getattr(self._script, "script", None)
+
+        try:
+            if isinstance(text, str | bytes):
+                return await self._evaluate(link, name, _adapted(link.client, text), is_certain)
+
+            # Any function can stand in for a script.
+            name.submit()
+            return await link.result(self._script(keys=[link.name], args=list(self._arguments), client=link.client))
+        except NotSent:
+            raise link.errors.ConnectionError("The script got no reply, and may have run") from None
+        except link.errors.ResponseError as error:
+            if refusal := _REFUSAL.search(str(error)):
+                raise link.errors.ResponseError(refusal[1]) from None
+            raise
+
+    async def _evaluate(self, link: Link, name: CommandName, script: Any, is_certain: bool) -> Any:
+        # The script gets none of the client's resends, so a harmless command first finds a server that answers.
+        with suppress(link.errors.NoPermissionError):
+            await link.execute((link.uncached("PTTL"), link.name))
+
+        options = {}
+        if link.pool is None:
+            # With a node, the client of a cluster follows redirections, but sends nothing again after an error.
+            options["target_nodes"] = link.client.get_node_from_key(link.name)
+        else:
+            name.most_sends = min(name.most_sends, 1)
+
+        command = [name, script.sha, 1, link.name, *self._arguments]
+        if is_certain:
+            command.append(_CERTAIN)
+
+        with suppress(link.errors.NoScriptError):
+            return await link.execute(command, **options)
+
+        name.sent = 0
+        name.is_submitted = False
+        await link.result(link.client.script_load(script.script))
+        return await link.execute(command, **options)
 
 
 class Script:
@@ -69,30 +169,14 @@ class Script:
     def __call__(self, keys: Sequence[Any], args: Sequence[Any], client: Any) -> Any:
         return _adapted(client, self._usual[0])(keys, args)
 
-    def replacement(self, lock: Any, *args: Any) -> Callable[[], Any] | None:
+    def replacement(self, lock: Any, *args: Any) -> Replacement | None:
         """A call of what the program has put in this script's place. Without one, a plain command does the work."""
         script = vars(lock).get(self._name) or getattr(type(lock), self._name)
         if script is self and getattr(lock, self._text) in self._usual:
             return None
         if isinstance(lock.name, list | tuple):
             raise TypeError(f"A lock on several names can't use a replaced {self._name}")
-        script = getattr(lock, self._name)
-        if isinstance(getattr(script, "script", None), str | bytes):
-            script = _adapted(lock.redis, script.script)
-        return lambda: script(keys=[lock.name], args=list(args), client=lock.redis)
-
-
-async def run_replacement(link: Link, script: Callable[[], Any], deadline: float | None = None) -> bool:
-    """Runs a script of the program's. It may not be safe to run twice, so it is repeated only if it has not begun."""
-
-    def has_not_begun(error: Exception) -> bool:
-        is_refused = isinstance(error, link.errors.BusyLoadingError | link.errors.ReadOnlyError)
-        return is_refused or "connecting to" in str(error)
-
-    reply = await link.repeat(lambda: link.result(script()), deadline, has_not_begun)
-    if reply in ("QUEUED", b"QUEUED"):
-        reject(link, "EVALSHA", reply)
-    return bool(reply)
+        return Replacement(getattr(lock, self._name), args)
 
 
 RELEASE, EXTEND, REACQUIRE = Script("lua_release"), Script("lua_extend"), Script("lua_reacquire")

@@ -13,6 +13,8 @@ T = TypeVar("T")
 
 # The same warning about one server is logged once in so many seconds, however many locks it concerns.
 QUIET = 10.0
+# A server that lacked a feature is asked again after so many seconds, since it may have been upgraded.
+RETRY_UNSUPPORTED = 60.0
 # The attribute in which a pool keeps its `Server`.
 ATTRIBUTE = "_redislock"
 
@@ -29,20 +31,19 @@ class Unfinished:
 
     def __init__(self, runtime: Runtime):
         self._runtime = runtime
-        self._by_client: dict[int, set[Work]] = {}
+        # Each change is one step, so it needs no mutex.
+        self._clients: dict[Work, object] = {}
 
     def add(self, client: object, work: Work) -> None:
-        """Notes that work has begun. The work refers to its client, so the client's id stays unique."""
-        with self._runtime.mutex:
-            self._by_client.setdefault(id(client), set()).add(work)
+        """Notes that work has begun."""
+        self._clients[work] = client
 
-    def remove(self, client: object, work: Work) -> None:
+    def remove(self, work: Work) -> None:
         """Notes that work is over, if it was added."""
-        with self._runtime.mutex:
-            unfinished = self._by_client.get(id(client), set())
-            unfinished.discard(work)
-            if not unfinished:
-                self._by_client.pop(id(client), None)
+        self._clients.pop(work, None)
+
+    def _of(self, client: object) -> set[Work]:
+        return {work for work, starter in self._clients.copy().items() if starter is client}
 
     async def finish(self, client: object) -> None:
         """Stops the client's work, and waits for its end. Gives up when nothing has ended for a few seconds."""
@@ -50,13 +51,12 @@ class Unfinished:
         fewest = math.inf
         deadline = math.inf
 
-        while (unfinished := self._by_client.get(id(client))) and now() < deadline:
+        while (unfinished := self._of(client)) and now() < deadline:
             if len(unfinished) < fewest:
                 fewest = len(unfinished)
                 deadline = now() + STALL
 
-            with self._runtime.mutex:
-                new = unfinished - stopped
+            new = unfinished - stopped
             stopped |= new
             for work in new:
                 work.stop()
@@ -86,12 +86,16 @@ class Server:
 
         # When the server last said that it has no mailboxes, or none for this user.
         self.no_mailbox_at = -math.inf
+        # When it last said that it does not know the option GT.
+        self.no_gt_at = -math.inf
         # The database that the client said it has selected, and whether it may be asked.
         self.database: int | None = None
         self.tells_database = True
 
         self.sentinel_due = 0.0 if hasattr(pool, "get_master_address") and pool.is_master else math.inf
         self.primary = Primary(address=(), asked_at=-math.inf)
+        # The Sentinels, members and primaries that a search for the primary is busy with.
+        self.searching: set[object] = set()
         self._warned_at: dict[str, float] = {}
 
     def current(self, kind: type[T]) -> T | None:

@@ -41,7 +41,7 @@ async def bind(lease: Lease, keeper: Keeper) -> bool:
             session = server.open[Session] = Session(link, server, keeper)
         session.submit(request)
 
-    await request.signal.wait(2 * STALL)
+    await request.signal.wait(link.attempt_limit or 2 * STALL)
     if request.result is None:
         raise link.errors.TimeoutError("The connection for sessions does not answer")
     if isinstance(request.result, Exception):
@@ -85,7 +85,7 @@ class Session:
             self._idle_until = 0.0
             self._alarm.set()
             if self._leases:
-                self._server.connections.remove(self._link.client, self)
+                self._server.connections.remove(self)
 
     async def _run(self) -> None:
         connection = None
@@ -102,7 +102,7 @@ class Session:
             if connection is not None:
                 await connection.close()
             self._alarm.close()
-            self._server.connections.remove(self._link.client, self)
+            self._server.connections.remove(self)
 
     async def _serve(self, connection: Connection) -> None:
         beat_at = now() + BEAT

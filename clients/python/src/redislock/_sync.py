@@ -46,7 +46,16 @@ class Lock(LockLogic, redis.lock.Lock):
     - `ttl`: the lease of a lock without a `timeout`, in seconds; 30 by default.
     - `shared`: whether others that ask for a shared lock may hold it at the same time.
     - `limit`: how many may hold it at the same time, at the most; implies `shared`.
-    - `session`: whether the lease ends as soon as the connection of this process ends, not only by time.
+    - `permits`: how many of the `limit` this holder takes, all or none. Before you use more than 1, upgrade the module
+      on all servers to 0.5.0: an older replica stops at the first such lock.
+    - `session`: whether the lease ends as soon as the connection of this process ends, not only by time. All such
+      locks of a pool share a private connection. They are lost when it breaks, when it is silent for five seconds, or
+      when Sentinel names another primary. If it is closed unnoticed, `lost` can be up to six seconds late.
+    - `retry_for`: for how many seconds a call waits for a server that is down, silent, or replies with a transient
+      error. 0 makes one attempt, of a second at most. It applies neither to a `blocking_timeout` nor to the
+      background. Without it, a call retries for five seconds, and the client's timeouts apply to each attempt; but
+      a client without retries, or with a socket timeout below a second, gives up when the server can't be reached.
+      With it, commands may run in a worker thread, since nothing else can interrupt a blocking client.
     - `on_lost`: is called once, in a thread of its own, when the lock is lost before it was released.
     - `label`: a text of up to 256 bytes that says why the lock is held. `holders()` shows it to everybody.
 
@@ -54,6 +63,14 @@ class Lock(LockLogic, redis.lock.Lock):
 
     >>> redislock.Lock(client, "printers", timeout=10, limit=2).acquire(blocking=False)
     True
+
+    One object can serve several threads: each renews, releases and sees the lease that it has acquired. A thread that
+    has acquired nothing acts on the latest lease only with `thread_local=False`. A forked child holds none of its
+    parent's locks.
+
+    A subclass may override `do_acquire`, which makes `acquire` poll, and `do_release`, `do_extend` and `do_reacquire`.
+    For one name, it may replace `lua_release`, `lua_extend` and `lua_reacquire`. In these scripts, GET, DEL, UNLINK,
+    PEXPIRE and EXPIRE of the lock's key act on the lease of `ARGV[1]`. A script that may have run is not sent again.
     """
 
     _link_class = ThreadLink
@@ -108,7 +125,13 @@ class Lock(LockLogic, redis.lock.Lock):
         """Takes the lock, and returns whether that worked within `blocking_timeout` seconds.
 
         `token` is the name by which the server knows the holder; by default a new one for each call. While a token
-        that you choose holds the lock, it is refused like any other.
+        that you choose holds the lock, it is refused like any other. Its lease lasts for two seconds until a renewal
+        has confirmed the grant, and is left to expire if the reply is lost. After a release that failed or was
+        cancelled, choose another token: the background repeats that release, and would end the next lease.
+
+        A wait that would close a cycle of `with` blocks ends at once: with False if it has a `blocking_timeout`, and
+        otherwise with a `LockError`. Locks that were acquired outside of a block, or with `thread_local=False`, are
+        not part of such cycles, since somebody else might release them. Locks with the same `token` always are.
 
         >>> lock = client.lock("orders:42", timeout=10)
         >>> lock.acquire(blocking_timeout=2)
@@ -120,6 +143,10 @@ class Lock(LockLogic, redis.lock.Lock):
 
     def release(self) -> None:
         """Gives the lock back. Raises `LockNotOwnedError` when it was lost before.
+
+        If the server does not answer, it raises after `retry_for`, five seconds by default, and the background goes
+        on. For that, the command runs in a worker thread unless the client's own timeout ends it in time. A hook in
+        `execute_command` sees the caller's context variables there, but not its `threading.local`.
 
         >>> lock = client.lock("orders:42", timeout=10)
         >>> lock.acquire()
@@ -160,6 +187,9 @@ class Lock(LockLogic, redis.lock.Lock):
 
     def owned(self) -> bool:
         """Whether the server says that this lock is held here.
+
+        In a quarantine, or without a majority, the server's record counts only together with this holder's clock. That
+        is not enough for a lock with `session=True` or a `token` of yours, which raises the server's error then.
 
         >>> client.lock("orders:42").owned()
         False

@@ -66,8 +66,8 @@ class TaskConnection(Connection):
 
     private_attributes = ("_reader", "_writer")
 
-    async def _connect(self) -> None:
-        await self.raw.connect()
+    async def _complete(self, call: Any) -> None:
+        await call
 
     async def _send(self, data: bytes) -> None:
         # A timeout costs a task.
@@ -147,10 +147,25 @@ class TaskKeeper(Keeper):
         await asyncio.sleep(seconds)
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
+        # A task of its own lets a release finish although its caller is cancelled.
         task = self._create_task(work)
-        # asyncio would log an error that comes after the caller has left.
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())
-        await asyncio.wait([task], timeout=seconds)
+        loop = task.get_loop()
+        woken = loop.create_future()
+
+        def wake(_: object = None) -> None:
+            # asyncio would log an error that comes after the caller has left.
+            if task.done() and not task.cancelled():
+                task.exception()
+            if not woken.done():
+                woken.set_result(None)
+
+        task.add_done_callback(wake)
+        timer = loop.call_later(seconds, wake)
+        try:
+            await woken
+        finally:
+            timer.cancel()
+
         if task.cancel():
             raise timeout_error(f"No reply within {seconds:.1f} seconds")
         return task.result()

@@ -2,7 +2,6 @@
 
 import math
 import os
-import queue
 import selectors
 import socket
 import sys
@@ -11,20 +10,17 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context, copy_context
+from functools import partial
 from typing import Any, TypeVar
 
 from ._clock import STALL, now
+from ._gevent import GreenletSignal, binds_sockets_to_threads, close_event_loop, current_greenlet, interrupt_after
 from ._keeper import REST, Keeper, LinkWithKeeper
 from ._report import warn
-from ._runtime import SHORT, Alarm, Connection, Signal, after_fork
+from ._runtime import SHORT, Alarm, BlockingSignal, Command, Connection, Signal, after_fork, block_in_slices
+from ._settings import longest_silence
 
 T = TypeVar("T")
-
-# The longest single wait, in seconds. A longer wait is split into several.
-_LONGEST = 3600.0
-
-# The same for the main thread. Python notices a Ctrl-C that comes just before a wait only when that wait ends.
-_LONGEST_IN_MAIN_THREAD = 1.0
 
 # A worker thread ends after so many seconds without a job.
 _IDLE = 10.0
@@ -52,6 +48,15 @@ def spawn(name: str, work: Callable[[], object]) -> threading.Thread:
     return thread
 
 
+class _Inbox:
+    """Passes one job to a worker. gevent may patch `queue` alone, which then fails between threads."""
+
+    def __init__(self) -> None:
+        self.jobs: list[Job] = []
+        self.is_filled = threading.Lock()
+        self.is_filled.acquire()
+
+
 class Workers:
     """Threads that are used again. A job may hang, so it never waits for a thread: another one starts if none is idle.
 
@@ -60,7 +65,7 @@ class Workers:
 
     def __init__(self) -> None:
         # The inbox of each idle thread. Appending, popping and removing are atomic.
-        self._idle: list[queue.SimpleQueue[Job]] = []
+        self._idle: list[_Inbox] = []
 
     def submit(self, job: Job) -> bool:
         """Starts a job. False if there is no thread for it, as while Python shuts down."""
@@ -70,30 +75,34 @@ class Workers:
         try:
             inbox = self._idle.pop()
         except IndexError:
-            inbox = queue.SimpleQueue()
+            inbox = _Inbox()
             try:
                 spawn("worker", lambda: self._serve(inbox))
             except RuntimeError:
                 return False
 
-        inbox.put(job)
+        inbox.jobs.append(job)
+        inbox.is_filled.release()
         return True
 
-    def _serve(self, inbox: "queue.SimpleQueue[Job]") -> None:
+    def _serve(self, inbox: _Inbox) -> None:
         while True:
-            try:
+            if inbox.is_filled.acquire(timeout=_IDLE):
                 # No variable keeps the job, which may refer to a lock that the program drops.
-                inbox.get(timeout=_IDLE)()
-            except queue.Empty:
-                # If the inbox is not in the list, a job is on its way.
-                with suppress(ValueError):
-                    self._idle.remove(inbox)
-                    return
-            else:
+                inbox.jobs.pop()()
                 self._idle.append(inbox)
+                continue
+
+            # If the inbox is not in the list, a job is on its way.
+            with suppress(ValueError):
+                self._idle.remove(inbox)
+                break
+
+        if binds_sockets_to_threads():
+            close_event_loop()
 
 
-class ThreadSignal(Signal):
+class ThreadSignal(BlockingSignal):
     """A lock that is free while the signal is set."""
 
     def __init__(self) -> None:
@@ -104,13 +113,8 @@ class ThreadSignal(Signal):
         with suppress(RuntimeError):
             self._lock.release()
 
-    async def wait(self, seconds: float) -> None:
-        end = now() + seconds
-        longest = _LONGEST_IN_MAIN_THREAD if threading.current_thread() is threading.main_thread() else _LONGEST
-
-        while not self._lock.acquire(timeout=min(max(end - now(), 0.0), longest)):
-            if now() >= end:
-                return
+    def _block(self, seconds: float) -> bool:
+        return self._lock.acquire(timeout=seconds)
 
 
 class ThreadAlarm(Alarm):
@@ -144,8 +148,8 @@ class ThreadConnection(Connection):
 
     private_attributes = ("_sock",)
 
-    async def _connect(self) -> None:
-        self.raw.connect()
+    async def _complete(self, call: Any) -> None:
+        pass
 
     async def _send(self, data: bytes) -> None:
         if len(data) >= SHORT:
@@ -155,6 +159,21 @@ class ThreadConnection(Connection):
     async def _read(self, limit: float | None) -> Any:
         self._set_timeout(limit)
         return self.raw.read_response(disconnect_on_error=False)
+
+    async def call_patiently(self, command: Command, limit: float | None) -> Any:
+        # A selector that gevent has not patched would stop the thread's other greenlets.
+        if binds_sockets_to_threads():
+            return await self.call(command, limit)
+
+        await self._send(self._pack(command))
+
+        # The library's `can_read` would swallow the TimeoutError of a signal handler.
+        with selectors.DefaultSelector() as selector:
+            selector.register(self.fileno(), selectors.EVENT_READ)
+            if not block_in_slices(lambda seconds: bool(selector.select(seconds)), limit or math.inf):
+                raise self._errors.TimeoutError("The server has not answered at the end of the wait")
+
+        return await self._read(limit)
 
     def _set_timeout(self, timeout: float | None) -> None:
         # A change costs a system call.
@@ -193,7 +212,7 @@ class ThreadKeeper(Keeper):
         spawn("on-lost", notice)
 
     def signal(self) -> Signal:
-        return ThreadSignal()
+        return GreenletSignal() if binds_sockets_to_threads() else ThreadSignal()
 
     def alarm(self) -> Alarm:
         return ThreadAlarm()
@@ -202,9 +221,13 @@ class ThreadKeeper(Keeper):
         time.sleep(seconds)
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T], timeout_error: type[Exception]) -> T:
+        if binds_sockets_to_threads():
+            return await interrupt_after(seconds, work, timeout_error(f"No reply within {seconds:.1f} seconds"))
+
         # Nothing can interrupt a call of the client, so only another thread lets the caller leave in time.
         context = copy_context()
-        done = ThreadSignal()
+        done = threading.Lock()
+        done.acquire()
         results: list[T] = []
         errors: list[BaseException] = []
 
@@ -213,13 +236,13 @@ class ThreadKeeper(Keeper):
                 results.append(context.run(run, work))
             except BaseException as error:
                 errors.append(error)
-            done.set()
+            done.release()
 
         # Programs release in `atexit` and `__del__`, where Python may start no thread.
         if not self._workers.submit(job):
             return await work
 
-        await done.wait(seconds)
+        block_in_slices(partial(done.acquire, True), seconds)
         if errors:
             raise errors.pop()
         if not results:
@@ -276,8 +299,17 @@ class ThreadLink(LinkWithKeeper):
         return call
 
     def task(self) -> object:
-        return threading.get_ident()
+        return current_greenlet() if binds_sockets_to_threads() else threading.get_ident()
+
+    def ends_within(self, seconds: float) -> bool:
+        return longest_silence(self.client, self.pool) <= seconds
+
+    def shares_sockets(self) -> bool:
+        return not binds_sockets_to_threads()
 
     def shares_client(self) -> bool:
+        if binds_sockets_to_threads():
+            return False
+
         # Only newer libraries guard the connection of a `single_connection_client` against other threads.
         return getattr(self.client, "connection", None) is None or hasattr(self.client, "single_connection_lock")

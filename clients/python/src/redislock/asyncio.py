@@ -69,6 +69,10 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
 
     `on_lost` is called in the event loop, for example `asyncio.current_task().cancel`.
 
+    A task inherits the lease of the task that started it. If that lease is lost and the parent acquires the lock again,
+    the child's next `reacquire`, `extend` or `owned` moves it to the new lease. If the child acquires it again, the
+    parent goes on with that lease, unless the child took it with `async with`, or had queued and is still running.
+
     >>> lock = redislock.asyncio.Lock(client, "printers", timeout=10, limit=2)
     >>> await lock.acquire()
     True

@@ -1,0 +1,92 @@
+"""How patient the program's client is, by its timeouts and retries."""
+
+import ipaddress
+import math
+from collections.abc import Mapping
+from functools import cache
+from inspect import signature
+from typing import Any
+
+from ._library import is_hooked
+
+# A client with a socket timeout below so many seconds is meant to fail fast.
+SHORT_TIMEOUT = 1.0
+
+
+def fails_fast(client: Any) -> bool:
+    """Whether the client has no retries, or a short timeout."""
+    return not _has_retries(client) or has_short_timeout(client)
+
+
+def has_short_timeout(client: Any) -> bool:
+    """Whether the program has given the client a short time to connect, or to get a reply."""
+    settings = _settings_of(client)
+    timeouts = [settings.get(name) or math.inf for name in ("socket_timeout", "socket_connect_timeout")]
+    return min(timeouts) < SHORT_TIMEOUT
+
+
+def forbids_retries(pool: Any) -> bool:
+    """Whether the program has given the pool `Retry(..., 0)`, as opposed to no `retry` at all."""
+    retry: Any = getattr(pool, "connection_kwargs", {}).get("retry")
+    return hasattr(retry, "get_retries") and retry.get_retries() == 0
+
+
+def longest_silence(client: Any, pool: Any) -> float:
+    """After how many seconds the client itself gives up on a silent server. Infinite unless that is certain."""
+    # Other pools wait for a free connection, or for Sentinel.
+    if not _is_plain(pool.__class__) or _has_retries(client):
+        return math.inf
+    if client.connection is not None or is_hooked(client):
+        return math.inf
+
+    settings = pool.connection_kwargs
+    if settings.get("credential_provider") or _needs_lookup(settings.get("host", "localhost")):
+        return math.inf
+
+    read = settings.get("socket_timeout", _default(pool.connection_class, "socket_timeout")) or math.inf
+    connect = settings.get("socket_connect_timeout", _default(pool.connection_class, "socket_connect_timeout"))
+    return float(max(read, connect or read))
+
+
+def _settings_of(client: Any) -> Mapping[str, Any]:
+    settings: Mapping[str, Any] = client.get_connection_kwargs() if hasattr(client, "get_connection_kwargs") else {}
+    return settings
+
+
+def _has_retries(client: Any) -> bool:
+    settings = _settings_of(client)
+    # The client of a cluster has its own policy, beside that of its connections.
+    retry = getattr(client, "retry", None) or settings.get("retry")
+
+    if retry is None:
+        attempts = getattr(client, "cluster_error_retry_attempts", 0)
+        return bool(attempts or settings.get("retry_on_error") or settings.get("retry_on_timeout"))
+
+    # redis-py 5 and valkey-py have no public way to the number.
+    count = retry.get_retries() if hasattr(retry, "get_retries") else getattr(retry, "_retries", None)
+    return count != 0
+
+
+@cache
+def _is_plain(pool_class: type) -> bool:
+    return pool_class.__name__ == "ConnectionPool" and pool_class.__module__.startswith(("redis.", "valkey."))
+
+
+@cache
+def _needs_lookup(host: str) -> bool:
+    """No socket timeout applies to the lookup of a name."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host != "localhost"
+    return False
+
+
+@cache
+def _default(connection_class: type, argument: str) -> float | None:
+    """The timeout of a connection that is given none. It differs between versions."""
+    for base in connection_class.__mro__:
+        parameter = signature(vars(base).get("__init__", object.__init__)).parameters.get(argument)
+        if parameter is not None:
+            return parameter.default if isinstance(parameter.default, int | float) else None
+    return None

@@ -1,0 +1,212 @@
+"""Sends the renewals and releases of the background. There are three routes to the server:
+
+1. The program's client, with its hooks. Only there does Null prove a loss.
+2. A private connection to the client's server, when the client's pool is exhausted or hangs on a dead connection.
+3. A private connection to the primary that any Sentinel or member names, when a renewal is overdue.
+
+A private connection may lack the client's key prefix or database. So only the lease's own token counts there.
+"""
+
+import abc
+import math
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from ._clock import STALL, now
+from ._discovery import Question, questions_for
+from ._gate import Priority
+from ._lease import Lease, Sender
+from ._runtime import Address, Command, Connection, Runtime, Signal
+from ._server import Server
+
+# Each so many leases that are due together get a connection, up to the width of the gate.
+LEASES_PER_CONNECTION = 16
+
+
+class Schedule(Runtime):
+    """What `Upkeep` needs of the keeper."""
+
+    @abc.abstractmethod
+    def is_tended(self, lease: Lease) -> bool:
+        """Whether the lease is still held, or its release is still to be sent."""
+
+    @abc.abstractmethod
+    def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float) -> None:
+        """Acts on the reply to a renewal or a release that was sent at `began`."""
+
+    @abc.abstractmethod
+    def try_again(self, lease: Lease) -> None:
+        """Has the lease tended again after a pause."""
+
+
+class _CommandInFlight:
+    """A renewal or release of the background."""
+
+    def stop(self) -> None:
+        """The client closes. It waits for this command, which ends by itself."""
+
+
+class Upkeep:
+    """Renews or releases leases of one server that are due together."""
+
+    def __init__(self, schedule: Schedule, server: Server, leases: list[Lease]):
+        self._schedule = schedule
+        self._server = server
+        self._leases = leases
+        self._link = leases[0].link
+        self._began = now()
+        self._answered: set[Lease] = set()
+
+    async def run(self, may_use_client: bool) -> None:
+        """Takes the first two routes. The client gets a sixth of the shortest lease."""
+        if may_use_client:
+            deadline = now() + 5 * min(lease.pace for lease in self._leases)
+            await self._spread(self._leases, self._tend_through_client, deadline)
+
+        connect = partial(self._link.connect, self._server.database)
+        await self._spread(self._leases, partial(self._tend_privately, connect, is_certain=not may_use_client))
+
+        for lease in filter(self._is_due, self._leases):
+            self._schedule.try_again(lease)
+
+    async def search(self) -> None:
+        """Takes the third route. No question and no renewal waits for another, since any machine may be silent."""
+        for informant, question in questions_for(self._link).items():
+            self._start_once(informant, partial(self._follow, question))
+
+    async def _follow(self, question: Question) -> None:
+        answer = await question()
+
+        by_primary: dict[Address, list[Lease]] = {}
+        for lease in self._leases:
+            if primary := answer.primary_of(lease.link.keys[0]):
+                by_primary.setdefault(primary, []).append(lease)
+
+        for primary, leases in by_primary.items():
+            connect = partial(self._link.connect, self._server.database, answer.source, primary)
+            self._start_once(primary, partial(self._spread, leases, partial(self._renew_elsewhere, connect)))
+
+    def _start_once(self, peer: object, work: Callable[[], Awaitable[None]]) -> None:
+        """Starts work in the background, unless a search is still busy with the same peer."""
+        busy = self._server.searching
+
+        async def run() -> None:
+            with self._schedule.mutex:
+                if peer in busy:
+                    return
+                busy.add(peer)
+
+            try:
+                await work()
+            except Exception as error:
+                self._server.warn("A search for the primary of %r failed: %s", self._link.name, error)
+            finally:
+                busy.discard(peer)
+
+        self._schedule.start(run())
+
+    async def _spread(
+        self,
+        leases: list[Lease],
+        tend: Callable[[Iterator[Lease]], Coroutine[Any, Any, None]],
+        deadline: float = math.inf,
+    ) -> None:
+        """With the setting `replicas` each renewal blocks its connection for a while, so many leases use several."""
+        queue = deque(sorted(filter(self._is_due, leases), key=lambda lease: (lease.released, lease.until)))
+        count = min(self._server.gate.width, math.ceil(len(queue) / LEASES_PER_CONNECTION))
+        signals = [self._schedule.signal() for _ in range(count)]
+
+        def take() -> Iterator[Lease]:
+            with suppress(IndexError):
+                while now() <= deadline:
+                    yield queue.popleft()
+
+        async def work(done: Signal) -> None:
+            try:
+                await tend(filter(self._is_due, take()))
+            except Exception as error:
+                self._warn(leases[0], error)
+            finally:
+                done.set()
+
+        for done in signals:
+            self._schedule.start(work(done))
+        for done in signals:
+            await done.wait(max(0.0, deadline - now()))
+
+    def _is_due(self, lease: Lease) -> bool:
+        is_renewed = not lease.released and lease.confirmed_at >= self._began
+        return not is_renewed and lease not in self._answered and self._schedule.is_tended(lease)
+
+    async def _tend_through_client(self, leases: Iterator[Lease]) -> None:
+        for lease in leases:
+            link = lease.link
+            send = partial(link.ask, priority=Priority.BACKGROUND)
+            await link.follow_sentinel(self._server)
+
+            # A command that the closing of the client interrupts would open its pool again.
+            command = _CommandInFlight()
+            self._server.calls.add(link.client, command)
+            try:
+                await self._schedule.in_context(lease.context, self._tend(lease, send, is_certain=True))
+            finally:
+                self._server.calls.remove(command)
+
+    async def _renew_elsewhere(self, connect: Callable[[], Awaitable[Connection]], leases: Iterator[Lease]) -> None:
+        await self._tend_privately(connect, (lease for lease in leases if not lease.released), is_certain=False)
+
+    async def _tend_privately(
+        self, connect: Callable[[], Awaitable[Connection]], leases: Iterator[Lease], is_certain: bool
+    ) -> None:
+        connection = await connect()
+
+        async def send(lease: Lease, command: Command) -> Any:
+            reply = await connection.call(command, STALL)
+            return reply if is_certain or lease.released else _without_other_tokens(reply, lease.fence)
+
+        try:
+            for lease in leases:
+                await self._tend(lease, partial(send, lease), is_certain)
+        finally:
+            await connection.close()
+
+    async def _tend(self, lease: Lease, send: Sender, is_certain: bool) -> None:
+        """Raises only if the route has failed. `is_certain` says whether a no ends the matter."""
+        # Another thread may have released the lease and closed the client.
+        if not self._schedule.is_tended(lease):
+            return
+
+        began = now()
+        is_release = lease.released
+
+        try:
+            if is_release:
+                held = all([await lease.ask(release, send) for release in lease.clean_up()])
+            else:
+                held = await lease.renew(lease.renewal(), partial(lease.without_shortening, send))
+        except (lease.link.errors.ResponseError, lease.link.errors.InvalidResponse) as error:
+            self._warn(lease, error)
+            if is_certain:
+                self._answered.add(lease)
+                self._schedule.try_again(lease)
+            return
+
+        if held or is_certain:
+            self._answered.add(lease)
+            self._schedule.note_reply(lease, is_release, held, began)
+
+    def _warn(self, lease: Lease, error: Exception) -> None:
+        if lease.released:
+            self._server.warn("The release of %r failed, and is tried again: %s", lease.link.name, error)
+        else:
+            self._server.warn("The renewal of %r failed, and is tried again: %s", lease.link.name, error)
+
+
+def _without_other_tokens(reply: Any, fence: int) -> Any:
+    """The reply to a renewal, with Null in place of anything but this token."""
+    if isinstance(reply, list):
+        return [_without_other_tokens(token, fence) for token in reply]
+    return reply if reply == fence else None
