@@ -27,5 +27,5 @@ FROM ${MODULES} AS modules
 
 FROM ${SERVER}
 COPY --from=modules /usr/lib/redislock /tmp/redislock/
-COPY redis.conf.example packaging/image.sh packaging/server.sh packaging/stop-hook.sh packaging/ready-probe.sh /tmp/redislock/
+COPY redis.conf.example packaging/*.sh /tmp/redislock/
 RUN sh /tmp/redislock/image.sh && rm -r /tmp/redislock

@@ -19,7 +19,7 @@ fi
 chmod 755 "$libc/libredislock.so" ./*.sh
 mkdir -p /usr/lib/redis/modules /usr/share/redislock /usr/local/libexec/redislock /etc/redislock
 cp "$libc/libredislock.so" /usr/lib/redis/modules/
-cp stop-hook.sh ready-probe.sh /usr/share/redislock/
+cp start-wait.sh stop-hook.sh ready-probe.sh pod-*.sh /usr/share/redislock/
 
 # server.sh takes the server's place, under the same name: the entry point of redis:8 drops root only for that path.
 family=redis

@@ -46,7 +46,8 @@ $1 644 share/bash-completion/completions/redislock "$tool" completions bash
 $1 644 "$zsh/_redislock" "$tool" completions zsh
 $1 644 share/fish/vendor_completions.d/redislock.fish "$tool" completions fish
 $1 644 share/redislock/redis.conf sed "s|/usr/lib/|$prefix/lib/|" packaging/redis.conf
-for file in stop-hook.sh ready-probe.sh; do
+$1 644 share/redislock/systemd.conf sed "s|/usr/share/|$prefix/share/|" packaging/systemd.conf
+for file in start-wait.sh stop-hook.sh ready-probe.sh; do
     $1 755 "share/redislock/$file" cat "packaging/$file"
 done
 for file in redislock.lua alerts.yml dashboard.json; do

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: locks
+  name: locks-config
 data:
   redis.conf: |
     loadmodule /usr/lib/redis/modules/libredislock.so replicas 2 quarantine-time 30000
@@ -13,70 +13,78 @@ data:
     timeout 0
     tcp-keepalive 10
     repl-backlog-size 16mb
+    repl-diskless-sync-delay 0
 
   sentinel.conf: |
-    sentinel resolve-hostnames yes
-    sentinel announce-hostnames yes
     sentinel down-after-milliseconds locks 5000
-    sentinel failover-timeout locks 30000
+    # A failed election is repeated after twice this time, which a default lease survives.
+    sentinel failover-timeout locks 5000
     sentinel parallel-syncs locks 2
-
-  common.sh: |
-    # Prints the primary that at least $1 Sentinels name.
-    named_primary() {
-        for sentinel in $REDISLOCK_SENTINELS; do
-            timeout 3 redis-cli -h "${sentinel%:*}" -p "${sentinel#*:}" SENTINEL GET-MASTER-ADDR-BY-NAME locks 2>/dev/null |
-                awk -v port="$REDISLOCK_PORT" 'NR == 1 { host = $0 } NR == 2 && $0 == port { print host }'
-        done | sort | uniq -c | awk -v least="$1" '$1 >= least { print $2; exit }'
-    }
-
-    # The password as a word of a configuration file, whatever characters it has.
-    password=\"$(printf %s "$REDISCLI_AUTH" | sed 's/["\\]/\\&/g')\"
-    umask 077
-
-  start-server.sh: |
-    set -eu
-    . /config/common.sh
-
-    # The Sentinels decide the role. A server that trusted its own file could come back as a second primary.
-    until primary=$(named_primary 2) && [ -n "$primary" ]; do
-        echo "waiting for two Sentinels to name the same primary"
-        sleep 1
-    done
-
-    # Sentinel sends CONFIG REWRITE, so the server gets a copy that it can write.
-    {
-        cat /config/redis.conf
-        echo "port $REDISLOCK_PORT"
-        printf 'requirepass %s\n' "$password"
-        printf 'masterauth %s\n' "$password"
-        echo "replica-announce-ip $ADDRESS"
-        [ "$primary" = "$ADDRESS" ] || echo "replicaof $primary $REDISLOCK_PORT"
-    } >/data/redis.conf
-
-    exec redis-server /data/redis.conf --dir /data
-
-  start-sentinel.sh: |
-    set -eu
-    . /config/common.sh
-
-    # Sentinel keeps its identity and the current primary in this file, so only its first start writes it.
-    if [ ! -e /data/sentinel.conf ]; then
-        primary=$(named_primary 1)
-        {
-            echo "port $SENTINEL_PORT"
-            printf 'requirepass %s\n' "$password"
-            echo "sentinel announce-ip $ADDRESS"
-            echo "sentinel monitor locks ${primary:-$FIRST_PRIMARY} $REDISLOCK_PORT 2"
-            printf 'sentinel auth-pass locks %s\n' "$password"
-            cat /config/sentinel.conf
-        } >/data/sentinel.new
-        mv /data/sentinel.new /data/sentinel.conf
-    fi
-
-    exec redis-server /data/sentinel.conf --sentinel
 ---
-# The servers find each other by name before they are ready: a primary is not ready without its replicas.
+# Each pod has a Service, whose address stays when the pod is replaced. Servers and Sentinels know each other only by
+# these addresses, since a name lookup blocks Sentinel, and a cached name can lead to another pod. They must reach each
+# other before they are ready: a primary is not ready without its replicas.
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-0
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-0}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-1
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-1}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-2
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-2}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-sentinel-0
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-sentinel-0}
+  ports:
+    - {name: sentinel, port: 26379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-sentinel-1
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-sentinel-1}
+  ports:
+    - {name: sentinel, port: 26379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: locks-sentinel-2
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: locks-sentinel-2}
+  ports:
+    - {name: sentinel, port: 26379}
+---
+# The Services that the StatefulSets name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -103,6 +111,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: locks
+  labels: {app: locks}
 spec:
   # One more than the module's setting `replicas`.
   replicas: 3
@@ -116,48 +125,74 @@ spec:
     spec:
       # The stop hook may wait for a missing replica before it switches.
       terminationGracePeriodSeconds: 60
-      enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      # This gives the addresses of the Services to the variables below.
+      enableServiceLinks: true
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: locks}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          # DoNotSchedule enforces it, but starts no pod on a node without a zone.
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: locks}
       containers:
         - name: server
           image: redislock:0.4.0 # in your registry
-          command: [sh, /config/start-server.sh]
+          command: [/usr/share/redislock/pod-server.sh, start]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: ADDRESS, value: $(POD).locks.$(NAMESPACE).svc}
             - {name: REDISLOCK_PORT, value: "6379"}
+            - {name: REDISLOCK_TLS, value: "no"}
+            - name: REDISLOCK_MEMBERS
+              value: >-
+                $(LOCKS_0_SERVICE_HOST):6379
+                $(LOCKS_1_SERVICE_HOST):6379
+                $(LOCKS_2_SERVICE_HOST):6379
             - name: REDISLOCK_SENTINELS
               value: >-
-                locks-sentinel-0.locks-sentinel.$(NAMESPACE).svc:26379
-                locks-sentinel-1.locks-sentinel.$(NAMESPACE).svc:26379
-                locks-sentinel-2.locks-sentinel.$(NAMESPACE).svc:26379
+                $(LOCKS_SENTINEL_0_SERVICE_HOST):26379
+                $(LOCKS_SENTINEL_1_SERVICE_HOST):26379
+                $(LOCKS_SENTINEL_2_SERVICE_HOST):26379
             - {name: REDISCLI_AUTH, valueFrom: {secretKeyRef: {name: locks, key: password}}}
-            - {name: REDISLOCK_SENTINEL_AUTH, valueFrom: {secretKeyRef: {name: locks, key: password}}}
+            - {name: REDISLOCK_OTHER_AUTH, valueFrom: {secretKeyRef: {name: locks, key: other-password, optional: true}}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             exec:
-              command: [/usr/share/redislock/ready-probe.sh]
+              command: [/usr/share/redislock/pod-server.sh, ready]
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
             preStop:
               exec:
-                command: [/usr/share/redislock/stop-hook.sh]
+                command: [/usr/share/redislock/pod-server.sh, stop]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:
             - {name: config, mountPath: /config}
+            - {name: tls, mountPath: /tls}
+            - {name: tmp, mountPath: /tmp}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: config, configMap: {name: locks}}
+        - {name: config, configMap: {name: locks-config}}
+        - {name: tls, secret: {secretName: locks-tls, optional: true}}
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -170,6 +205,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: locks-sentinel
+  labels: {app: locks-sentinel}
 spec:
   replicas: 3
   serviceName: locks-sentinel
@@ -180,45 +216,74 @@ spec:
     metadata:
       labels: {app: locks-sentinel}
     spec:
-      enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      # This gives the addresses of the Services to the variables below.
+      enableServiceLinks: true
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: locks-sentinel}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          # DoNotSchedule enforces it, but starts no pod on a node without a zone.
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: locks-sentinel}
       containers:
         - name: sentinel
           image: redislock:0.4.0 # in your registry
-          command: [sh, /config/start-sentinel.sh]
+          command: [/usr/share/redislock/pod-sentinel.sh, start]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: ADDRESS, value: $(POD).locks-sentinel.$(NAMESPACE).svc}
-            - {name: FIRST_PRIMARY, value: locks-0.locks.$(NAMESPACE).svc}
-            - {name: REDISLOCK_PORT, value: "6379"}
-            - {name: SENTINEL_PORT, value: "26379"}
+            - {name: REDISLOCK_PORT, value: "26379"}
+            - {name: REDISLOCK_TLS, value: "no"}
+            - name: REDISLOCK_MEMBERS
+              value: >-
+                $(LOCKS_0_SERVICE_HOST):6379
+                $(LOCKS_1_SERVICE_HOST):6379
+                $(LOCKS_2_SERVICE_HOST):6379
             - name: REDISLOCK_SENTINELS
               value: >-
-                locks-sentinel-0.locks-sentinel.$(NAMESPACE).svc:26379
-                locks-sentinel-1.locks-sentinel.$(NAMESPACE).svc:26379
-                locks-sentinel-2.locks-sentinel.$(NAMESPACE).svc:26379
+                $(LOCKS_SENTINEL_0_SERVICE_HOST):26379
+                $(LOCKS_SENTINEL_1_SERVICE_HOST):26379
+                $(LOCKS_SENTINEL_2_SERVICE_HOST):26379
             - {name: REDISCLI_AUTH, valueFrom: {secretKeyRef: {name: locks, key: password}}}
+            - {name: REDISLOCK_OTHER_AUTH, valueFrom: {secretKeyRef: {name: locks, key: other-password, optional: true}}}
           ports:
             - {name: sentinel, containerPort: 26379}
           readinessProbe:
             exec:
-              command: [sh, -c, 'redis-cli -h "$ADDRESS" -p "$SENTINEL_PORT" SENTINEL CKQUORUM locks | grep -q ^OK']
-            periodSeconds: 2
-            timeoutSeconds: 2
+              command: [/usr/share/redislock/pod-sentinel.sh, ready]
+            periodSeconds: 5
+            timeoutSeconds: 5
+          lifecycle:
+            preStop:
+              exec:
+                command: [/usr/share/redislock/pod-sentinel.sh, stop]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: 20m, memory: 32Mi}
           volumeMounts:
             - {name: config, mountPath: /config}
+            - {name: tls, mountPath: /tls}
+            - {name: tmp, mountPath: /tmp}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: config, configMap: {name: locks}}
+        - {name: config, configMap: {name: locks-config}}
+        - {name: tls, secret: {secretName: locks-tls, optional: true}}
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

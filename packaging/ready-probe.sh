@@ -9,6 +9,8 @@
 # For an independent node of Redlock, run `ready-probe.sh --redlock`. Such a node is not ready in a quarantine: it grants
 # nothing, so the next restart would leave the clients without a majority.
 #
+# While you remove the module, run `ready-probe.sh --without-module`. It accepts a server with or without the module.
+#
 # A new primary is not ready before its replicas run, so a StatefulSet needs `podManagementPolicy: Parallel`, and its
 # Service `publishNotReadyAddresses: true`. Do not use this as a liveness probe. docs/maintenance.md has the procedures.
 #
@@ -43,11 +45,11 @@ has() {
     return 1
 }
 
-case $#:${1:-} in
-0:) is_redlock= ;;
-1:--redlock) is_redlock=yes ;;
+mode=$*
+case $mode in
+'' | --redlock | --without-module) ;;
 *)
-    echo "usage: ready-probe.sh [--redlock]" >&2
+    echo "usage: ready-probe.sh [--redlock | --without-module]" >&2
     exit 2
     ;;
 esac
@@ -55,16 +57,21 @@ esac
 reply=$(here INFO everything)
 
 has role: || not_ready "the server does not answer INFO: $reply"
-has module:name=lock, || not_ready "the redislock module is not loaded"
+has module:name=lock, || [ "$mode" = --without-module ] || not_ready "the redislock module is not loaded"
 has loading:0 || not_ready "the server is loading its data"
 
-if [ -n "$is_redlock" ] && has lock_quarantine: && ! has "lock_quarantine:0$CR"; then
+if [ "$mode" = --redlock ] && has lock_quarantine: && ! has "lock_quarantine:0$CR"; then
     left=${reply#*lock_quarantine:}
     not_ready "this node is in a quarantine for another ${left%%"$CR"*} ms"
 fi
 
 if has role:slave; then
     has master_link_status:up || not_ready "this replica does not follow its primary"
+fi
+
+if has lock_retired:1 && has lock_held:0; then
+    : # No lock is left to protect, so a rolling restart may turn the setting `replicas` off.
+elif has role:slave; then
     ! has lock_failover_ready:0 || not_ready "this replica could not take over without a quarantine"
 
     # Of these two fields, a replica has only the first if its primary has the setting `replicas` and it has not.

@@ -8,6 +8,8 @@
 #
 # 1. If an option or an included file names a module, the line that CONFIG REWRITE wrote for it is removed.
 # 2. If the configuration still names a module, the option for it is dropped.
+#
+# With REDISLOCK_AUTOLOAD=no, the module is loaded only if the configuration or an option names it.
 set -eu
 
 MODULE=/usr/lib/redis/modules/libredislock.so
@@ -124,14 +126,14 @@ esac
 # The server reports a file that is missing.
 [ -r "$file" ] || exec "$server" "$file" "$@"
 
-# This option goes last, so that one of the user's, with settings, has priority.
-set -- "$@" --loadmodule "$MODULE"
-
 options=$(as_configuration "$@")
 elsewhere=$(printf '%s\n' "$input" && printf '%s\n' "$input" "$options" | cat - "$file" | included)
-# The option above must not count: a line that MODULE LOAD and CONFIG REWRITE have left may have settings.
-remove_rewritten "$file" "$(printf '%s\n' "$elsewhere" "${options%loadmodule*}" | modules)"
+remove_rewritten "$file" "$(printf '%s\n' "$elsewhere" "$options" | modules)"
 loaded=$(printf '%s\n' "$elsewhere" | cat - "$file" | modules)
+
+# This option goes last, so that one of the user's, with settings, has priority. Rule 1 does not apply to it: a line that
+# MODULE LOAD and CONFIG REWRITE have left may have settings.
+[ "${REDISLOCK_AUTOLOAD:-}" = no ] || set -- "$@" --loadmodule "$MODULE"
 
 # Rule 2. Each round takes the first argument, and puts it at the end unless it is dropped.
 is_dropped=

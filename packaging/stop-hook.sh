@@ -1,7 +1,7 @@
 #!/bin/sh
 # Run this before you stop a server that keeps locks: as a preStop hook, as ExecStop, or by hand. It waits until the group
 # can spare the server. If the server is a primary, it then makes a replica the primary, under Sentinel or in a cluster.
-# It does not stop the server. docs/failover.md has the procedures.
+# It does not stop the server. docs/maintenance.md has the procedures.
 #
 # Exit status: 0 if the server can stop now, 1 if that may cost a pause or a quarantine. It usually takes a few seconds.
 # Allow it 60 s (terminationGracePeriodSeconds, TimeoutStopSec).
@@ -123,6 +123,23 @@ replicas() {
     done
 }
 
+replica_addresses() {
+    replicas | while read -r address _; do
+        printf '%s\n' "$address"
+    done
+}
+
+# role_of HOST:PORT: prints master or slave. It prints nothing if no other server answers there: an outdated address
+# can lead to this one.
+role_of() {
+    other_info=$(at "$1" INFO)
+    case $other_info in
+    *"run_id:$run_id"*) ;;
+    *role:master*) echo master ;;
+    *role:slave*) echo slave ;;
+    esac
+}
+
 is_replica() {
     [ "$(here INFO replication | field role)" = slave ]
 }
@@ -189,17 +206,24 @@ have_replicas_caught_up() {
 
 # --- Sentinel -------------------------------------------------------------------------------------------------------
 
-# Sets `sentinel` and `group` to the first Sentinel that takes this server for a primary, and to its name for the group.
-find_sentinel() {
+# Sets `watchers` to the Sentinels that take this server for a primary, and `group` to their name for the group. Fails if
+# there is none. Only these are asked during a switch, in which a silent Sentinel would prolong the pause.
+find_watchers() {
+    watchers=
+
     for sentinel in $sentinels; do
-        group=$(at_sentinel "$sentinel" SENTINEL MASTERS | while IFS= read -r name && IFS= read -r value; do
+        found=$(at_sentinel "$sentinel" SENTINEL MASTERS | while IFS= read -r name && IFS= read -r value; do
             [ "$name" != name ] || candidate=$value
             [ "$name:$value" != "runid:$run_id" ] || printf '%s\n' "$candidate"
         done)
-        [ -z "$group" ] || return 0
+
+        if [ -n "$found" ]; then
+            group=$found
+            watchers="$watchers $sentinel"
+        fi
     done
 
-    return 1
+    [ -n "$watchers" ]
 }
 
 # sees_all_replicas SENTINEL: whether its view of the replicas is up to date, which can take ten seconds. It does not
@@ -215,39 +239,116 @@ sees_all_replicas() {
     [ "$healthy" -ge "$(replicas | count '*')" ]
 }
 
-# A Sentinel does nothing in TILT mode, or during another failover.
-are_sentinels_ready() {
-    find_sentinel || return 1
-    [ "$(at_sentinel "$sentinel" INFO sentinel | field sentinel_tilt)" != 1 ] || return 1
-    [ "$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)" = master ] || return 1
-
-    for other in $sentinels; do
-        sees_all_replicas "$other" || return 1
-    done
+# A Sentinel in TILT mode would accept a failover, and carry it out up to 30 s later.
+is_tilted() {
+    [ "$(at_sentinel "$1" INFO sentinel | field sentinel_tilt)" = 1 ]
 }
 
-primary_by_sentinel() {
-    at_sentinel "$sentinel" SENTINEL GET-MASTER-ADDR-BY-NAME "$group" |
+# Whether all Sentinels that answer are up to date, and one of them can begin a failover.
+are_sentinels_ready() {
+    find_watchers || return 1
+
+    for sentinel in $sentinels; do
+        sees_all_replicas "$sentinel" || return 1
+    done
+
+    for sentinel in $watchers; do
+        flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
+        [ "$flags" != master ] || is_tilted "$sentinel" || return 0
+    done
+
+    return 1
+}
+
+# Removes the watchers that don't answer any more. Sets `is_failover_running`, and `votes` to the other primaries that
+# the watchers name.
+poll_watchers() {
+    answering=
+    votes=
+    is_failover_running=
+
+    for sentinel in $watchers; do
+        # In this order, a failover that ends between the two questions is not taken for one that has failed.
+        flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
+
+        if [ -z "$flags" ] || ! named=$(primary_named_by "$sentinel"); then
+            say "the Sentinel $sentinel does not answer any more"
+            is_outcome_unknown=yes
+            continue
+        fi
+
+        answering="$answering $sentinel"
+        case $flags in *failover_in_progress*) is_failover_running=yes ;; esac
+        [ "$named" = "$old_primary" ] || [ "$(role_of "$named")" != master ] || votes="$votes $named"
+    done
+
+    watchers=$answering
+}
+
+primary_named_by() {
+    at_sentinel "$1" SENTINEL GET-MASTER-ADDR-BY-NAME "$group" |
         { read -r ip && read -r primary_port && printf '%s:%s\n' "$ip" "$primary_port"; }
 }
 
-# Whether the Sentinel has promoted a replica, which is then `new_primary`, or has given up.
-has_failover_ended() {
-    # In this order, a failover that ends between the two questions is not taken for one that has failed.
-    flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
-    named=$(primary_by_sentinel)
-    [ -n "$flags" ] && [ -n "$named" ] || return 1
+# Sets `new_primary` if most watchers name the same one. A promotion that only one knows of could end with that Sentinel.
+# shellcheck disable=SC2086 # both lists are split into words
+have_watchers_agreed() {
+    set -- $watchers
 
-    if [ "$named" != "$old_primary" ]; then
-        new_primary=$named
-        return 0
-    fi
+    for named in $votes; do
+        if [ "$(printf '%s\n' $votes | count "$named")" -gt $(($# / 2)) ]; then
+            new_primary=$named
+            return 0
+        fi
+    done
 
-    case $flags in *failover_in_progress*) return 1 ;; esac
+    return 1
 }
 
-have_sentinels_switched() {
-    ! find_sentinel
+# Fails if each watcher has been asked.
+ask_next_watcher() {
+    for sentinel in $watchers; do
+        case "$asked " in *" $sentinel "*) continue ;; esac
+        asked="$asked $sentinel"
+        ! is_tilted "$sentinel" || continue
+
+        reply=$(at_sentinel "$sentinel" SENTINEL FAILOVER "$group")
+        [ "$reply" = OK ] || say "the Sentinel $sentinel has replied: ${reply:-nothing}"
+        return 0
+    done
+
+    return 1
+}
+
+# One step of the switch. It succeeds when there is a `new_primary`, or when each watcher is known to have given up.
+advance_failover() {
+    poll_watchers
+
+    if have_watchers_agreed; then
+        return 0
+    elif [ -n "$is_failover_running$votes" ] || ask_next_watcher; then
+        return 1
+    fi
+
+    [ -z "$is_outcome_unknown" ]
+}
+
+# If the Sentinels don't tell the outcome, the replicas do. Sets `new_primary`, or ends the hook.
+find_promoted_replica() {
+    silent=
+
+    for new_primary in $candidates; do
+        case $(role_of "$new_primary") in
+        master) return 0 ;;
+        '') silent=$new_primary ;;
+        esac
+    done
+
+    [ -n "$silent" ] || fail "Sentinel has promoted no replica"
+
+    # One more write here would give a promoted replica a quarantine.
+    trap restore_pings EXIT
+    fail "$silent does not answer, and may have been promoted. Writes stay paused for a few more seconds"
 }
 
 # Stops the replication stream, so that every replica can have all of it. Even a PING that the promoted replica lacks
@@ -271,6 +372,10 @@ pause() {
 
 resume() {
     here CLIENT UNPAUSE >/dev/null
+    restore_pings
+}
+
+restore_pings() {
     here CONFIG SET repl-ping-replica-period "$ping_period" >/dev/null
 
     # Sentinel may have written the long period into the file. This also stores the new role, if the file is writable.
@@ -285,18 +390,21 @@ switch_by_sentinel() {
     esac
 
     [ -n "$sentinels" ] || fail "this is a primary with replicas, and REDISLOCK_SENTINELS is not set"
-    find_sentinel || fail "no Sentinel answers that takes this server for a primary: $sentinels"
+    find_watchers || fail "no Sentinel answers that takes this server for a primary: $sentinels"
 
-    old_primary=$(primary_by_sentinel)
-    [ -n "$old_primary" ] || fail "the Sentinel $sentinel does not name the primary of $group"
+    for sentinel in $watchers; do
+        ! old_primary=$(primary_named_by "$sentinel") || break
+    done
 
+    candidates=$(replica_addresses)
     pause
     wait_for "$CATCH_UP_SECONDS" 0.1 have_replicas_caught_up || say "a replica lags behind"
 
     new_primary=
-    reply=$(at_sentinel "$sentinel" SENTINEL FAILOVER "$group")
-    wait_for "$SWITCH_SECONDS" 0.1 has_failover_ended
-    [ -n "$new_primary" ] || fail "the Sentinel $sentinel has promoted no replica. Its reply was: $reply"
+    asked=
+    is_outcome_unknown=
+    wait_for "$SWITCH_SECONDS" 0.2 advance_failover
+    [ -n "$new_primary" ] || find_promoted_replica
 
     # Sentinel would do this only ten seconds later, and the pause must not end while this server can write.
     reply=$(here REPLICAOF "${new_primary%:*}" "${new_primary##*:}")
@@ -335,7 +443,7 @@ is_cluster_ready() {
 }
 
 switch_in_cluster() {
-    for replica in $(replicas | while read -r address _; do printf '%s\n' "$address"; done); do
+    for replica in $(replica_addresses); do
         reply=$(at "$replica" CLUSTER FAILOVER)
 
         if [ "$reply" = OK ] && wait_for "$SWITCH_SECONDS" 0.2 is_replica; then
@@ -345,13 +453,6 @@ switch_in_cluster() {
     done
 
     is_replica || fail "no replica has taken over"
-}
-
-# Redis 6.2 can leave another replica behind the old primary, where it confirms nothing.
-repoint_replicas() {
-    replicas | while read -r address _; do
-        at "$address" CLUSTER REPLICATE "$(at "$(primary)" CLUSTER MYID)" >/dev/null
-    done
 }
 
 # --- The hook -------------------------------------------------------------------------------------------------------
@@ -368,15 +469,28 @@ is_ready_to_switch() {
     fi
 }
 
+# A replica that is left behind the old primary confirms nothing. That happens in a cluster of Redis 6.2, and if a
+# Sentinel stops in the middle of its failover.
+repoint_replicas() {
+    target=$(primary)
+
+    for replica in $(replica_addresses); do
+        if [ "$is_cluster" = 1 ]; then
+            at "$replica" CLUSTER REPLICATE "$(at "$target" CLUSTER MYID)" >/dev/null
+        elif [ "$(role_of "$replica")" = slave ]; then
+            at "$replica" REPLICAOF "${target%:*}" "${target##*:}" >/dev/null
+            at "$replica" CONFIG REWRITE >/dev/null
+        fi
+    done
+}
+
 has_settled() {
     [ "$(here INFO replication | field master_link_status)" = up ] || return 1
 
-    if [ "$is_cluster" = 1 ]; then
-        repoint_replicas
-        is_group_complete
-    else
-        is_group_complete && have_sentinels_switched
-    fi
+    repoint_replicas
+    is_group_complete || return 1
+
+    [ "$is_cluster" = 1 ] || ! find_watchers
 }
 
 case $wait_seconds in *[!0-9]* | 0?*) fail "REDISLOCK_WAIT must be a number of seconds: $wait_seconds" ;; esac

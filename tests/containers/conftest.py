@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 from images import ARCHITECTURE, Store, add_busybox
-from support import NATIVE_MODULE, VERSION, output
+from support import VERSION, output
+
+from kit.paths import MODULE
 
 
 @pytest.fixture(scope="session")
@@ -31,7 +33,7 @@ def archives(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
     folder = tmp_path_factory.mktemp("archives")
     module = tmp_path_factory.mktemp("module") / "libredislock.so"
-    output("strip", "-o", module, NATIVE_MODULE)
+    output("strip", "-o", module, MODULE)
 
     for libc in ["glibc", "musl"]:
         name = f"redislock-{VERSION}-linux-{ARCHITECTURE}-{libc}"

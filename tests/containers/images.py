@@ -8,7 +8,9 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from support import ROOT, output, wait_until
+from support import output, wait_until
+
+from kit.paths import ROOT
 
 HERE = Path(__file__).parent
 ARCHITECTURE = output("dpkg", "--print-architecture")

@@ -1,36 +1,43 @@
 #!/usr/bin/env bash
-# Tests the images with buildah, and the Kubernetes manifests without a cluster. The images need root.
-# REDISLOCK_MODULE is the module to load, REDISLOCK_SERVERS names the servers; arguments go to pytest.
-# With --release, the images have the archives of target/dist, and the slow tests run, too.
+# Tests the shipped scripts, the images with buildah, and the manifest in a stand-in for Kubernetes. The last two need root.
+# REDISLOCK_MODULE is the module to load, and REDISLOCK_SERVERS names the servers.
+#
+# run.sh [ARGUMENT...]            runs the tests and three scenes. The arguments go to pytest
+# run.sh --release [ARGUMENT...]  also runs the slow tests of the images, with the archives of target/dist
+# run.sh --scenes [WORD...]       runs all scenes, or some (--help). Those of an upgrade need `make variants`
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-environment=$(realpath -m "${CARGO_TARGET_DIR:-target}")/containers
-[[ -x $environment/bin/pip ]] || python3 -m venv "$environment"
-export PATH=$environment/bin:$PATH PYTHONDONTWRITEBYTECODE=1
-pip install --quiet --no-compile --disable-pip-version-check --requirement tests/containers/requirements.txt
-
-python=(tests/containers tests/dist scripts/version.py)
-ruff check --no-cache --config clients/python/pyproject.toml "${python[@]}"
-ruff format --no-cache --config clients/python/pyproject.toml --check "${python[@]}"
-mypy --strict --cache-dir "$environment/mypy" "${python[@]}"
-check-jsonschema --builtin-schema vendor.compose-spec compose.yaml
-check-jsonschema --builtin-schema vendor.github-issue-forms .github/ISSUE_TEMPLATE/*.yml
+# shellcheck source=tests/containers/environment.sh
+. tests/containers/environment.sh
 
 as_root=()
 [[ $(id -u) == 0 ]] || as_root=(sudo --preserve-env env "PATH=$PATH")
-pytest=(env PYTHONPATH=tests/dist pytest -p no:cacheprovider --rootdir tests/containers)
+python=(env PYTHONPATH=tests:tests/dist:clients/python/src python)
+pytest=("${python[@]}" -m pytest -p no:cacheprovider --rootdir tests/containers)
+scenes=("${as_root[@]}" "${python[@]}" tests/containers/run_scenes.py)
+unprivileged=(tests/containers/test_manifest.py tests/containers/test_scripts.py)
 images=(tests/containers/test_images.py)
 
-if [[ ${1:-} == --release ]]; then
+case ${1:-} in
+--scenes) exec "${scenes[@]}" "${@:2}" ;;
+--release)
     shift
     export REDISLOCK_ARCHIVES=${CARGO_TARGET_DIR:-target}/dist
     images+=(tests/containers/test_release_images.py)
-fi
-
-"${pytest[@]}" tests/containers/test_kubernetes.py "$@"
+    ;;
+esac
 
 if ! "${as_root[@]}" unshare --mount --net --pid --fork mount -t tmpfs none /mnt 2>/dev/null; then
-    echo "containers: the images are NOT TESTED: this machine does not allow mounts, as is usual in containers" >&2
-    exit 0
+    echo "containers: the images and scenes are NOT TESTED: this machine allows no mounts, as is usual in containers" >&2
+    [[ ${CI:-} != true ]] || exit 1
+    exec "${pytest[@]}" "${unprivileged[@]}" "$@"
 fi
+
+# Both mostly wait, so they run side by side.
+status=0
+"${pytest[@]}" "${unprivileged[@]}" "$@" &
+"${scenes[@]}" node_dies without_its_volume dies_in_the_promotion || status=1
+wait $! || status=1
+
 "${as_root[@]}" "${pytest[@]}" "${images[@]}" "$@"
+exit "$status"

@@ -7,15 +7,17 @@ from pathlib import Path
 import pytest
 import yaml
 from images import Container, Store, add_busybox, add_server, copy, install
-from support import LONG, NATIVE_SERVER, ROOT, SERVER_NAMES, SERVERS, output, serve
+from support import LONG, NATIVE_SERVER, output, serve
+
+from kit.paths import ROOT, VERSIONS, server_program
 
 MODULE = "/usr/lib/redis/modules/libredislock.so"
 DEFAULT_MAX_TTL = 86_400_000
 
 
-@pytest.fixture(scope="module", params=SERVER_NAMES)
+@pytest.fixture(scope="module", params=VERSIONS)
 def image(request: pytest.FixtureRequest, store: Store, modules_image: str) -> str:
-    server = SERVERS / request.param / "redis-server"
+    server = server_program(request.param)
     family = output(server, "--version").split()[0].lower()
 
     with store.stand_in(f"official-{request.param}", family) as root:
@@ -112,6 +114,19 @@ def test_the_configuration_comes_on_standard_input(container: Container) -> None
     command = ["sh", "-c", f"echo loadmodule {MODULE} max-ttl 5000 | docker-entrypoint.sh redis-server -"]
 
     assert_loads_once(container, command, max_ttl=5000)
+
+
+def test_the_module_can_be_left_out(container: Container) -> None:
+    with container.started(["env", "REDISLOCK_AUTOLOAD=no", *container.entrypoint, *container.default_arguments]):
+        assert "bundled" in container.modules()
+        assert "lock" not in container.modules()
+
+
+def test_it_has_the_scripts_of_the_manifest(container: Container) -> None:
+    named = re.findall(r"/usr/share/redislock/[\w.-]+", (ROOT / "packaging/kubernetes.yaml").read_text())
+
+    for script in {*named, "/usr/share/redislock/start-wait.sh"}:
+        assert "usage:" in container.run("sh", "-c", f"REDISLOCK_TLS=no REDISCLI_AUTH=a {script} 2>&1 || true")
 
 
 def test_sentinel_and_the_tools_still_work(container: Container) -> None:

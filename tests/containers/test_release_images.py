@@ -5,7 +5,9 @@ import shutil
 from pathlib import Path
 
 from images import ARCHITECTURE, Container, Store, add_busybox, add_server, copy
-from support import LONG, NATIVE_SERVER, ROOT, TARGET, VERSION, output
+from support import LONG, NATIVE_SERVER, VERSION, output
+
+from kit.paths import ROOT, TARGET
 
 
 def assert_grants_a_lock(store: Store, image: str) -> None:

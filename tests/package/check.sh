@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 package=$1
 export CARGO_TARGET_DIR=$2 DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
-unit=/lib/systemd/system/redis-server.service
+units=(/lib/systemd/system/redis-server.service)
 socket=/run/redis/test.sock
 
 step() {
@@ -27,20 +27,21 @@ apt_install() {
 
 # The paths that the unit file of Debian's redis-server names in a setting, as far as they exist.
 paths() {
-    sed -n "s/^$1=//p" "$unit" | tr ' ' '\n' | sed 's/^-//' | while read -r path; do
+    sed -n "s/^$1=//p" "${units[@]}" | tr ' ' '\n' | sed 's/^-//' | while read -r path; do
         [ ! -e "$path" ] || realpath "$path"
     done | sort -u
 }
 
 # serve LOG OPTION...: the server with what its unit file allows: its user, no rights, which files it may write, and
-# from where it may load code. There is no systemd here, so mounts do it.
+# from where it may load code. There is no systemd here, so mounts do it. It has no network.
 serve() {
-    local log=$1 path writable executable
+    local log=$1 path writable executable command
+    read -ra command < <(sed -n 's/^ExecStart=//p' "${units[@]}" | tail -n 1)
     writable=$(paths 'ReadWrite[A-Za-z]*')
     executable=$(paths ExecPaths)
     shift
     # shellcheck disable=SC2016 # the inner shell expands it
-    WRITABLE=$writable EXECUTABLE=$executable unshare --mount bash -euc '
+    WRITABLE=$writable EXECUTABLE=$executable unshare --mount --net bash -euc '
         for path in $EXECUTABLE $(command -v setpriv); do
             mount --bind "$path" "$path"
         done
@@ -49,9 +50,8 @@ serve() {
             mount -o remount,bind,noexec "$path"
         done
         mount -o remount,bind,ro,noexec /
-        exec setpriv --reuid redis --regid redis --clear-groups --bounding-set=-all --no-new-privs \
-            /usr/bin/redis-server /etc/redis/redis.conf --daemonize no --port 0 "$@"
-    ' bash --unixsocket "$socket" "$@" >"$log" 2>&1 &
+        exec setpriv --reuid redis --regid redis --clear-groups --bounding-set=-all --no-new-privs "$@"
+    ' bash "${command[@]}" --supervised no --port 0 --unixsocket "$socket" "$@" >"$log" 2>&1 &
     server=$!
     for _ in {1..1200}; do
         kill -0 "$server" 2>/dev/null || return 1
@@ -89,7 +89,7 @@ step "installing the package"
 apt_install "$package"
 man --where redislock >/dev/null || die "there is no manual page"
 bash -n /usr/share/bash-completion/completions/redislock
-for script in stop-hook.sh ready-probe.sh; do
+for script in start-wait.sh stop-hook.sh ready-probe.sh; do
     [ -x "/usr/share/redislock/$script" ] || die "$script is missing"
 done
 
@@ -123,6 +123,14 @@ lives upgrade
 stop
 serve /tmp/served || die "the server does not start after the upgrade"
 lives restart
+
+step "a start through the drop-in for systemd, with no Sentinel to ask"
+stop
+units+=(/usr/share/redislock/systemd.conf)
+REDISLOCK_MEMBERS=127.0.0.1:6379 REDISLOCK_ADDRESS=127.0.0.1:6379 REDISLOCK_SENTINELS=127.0.0.1 \
+    REDISLOCK_DATA=/var/lib/redis/dump.rdb serve /tmp/served || die "the drop-in starts no server: $(cat /tmp/served)"
+grep -q 'fails: Could not connect' /tmp/served || die "the start wait can't run its tools: $(cat /tmp/served)"
+lives "the start wait"
 
 step "removing it while the server runs"
 installed=$(dpkg --listfiles redislock)

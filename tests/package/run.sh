@@ -27,6 +27,7 @@ fi
 
 if ! "${as_root[@]}" unshare --mount mount -t tmpfs none /mnt 2>/dev/null; then
     echo "package: NOT TESTED: this machine does not allow mounts, as is usual in containers" >&2
+    [ "${CI:-}" != true ] || exit 1
     exit 0
 fi
 

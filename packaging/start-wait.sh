@@ -1,0 +1,318 @@
+#!/bin/sh
+# start-wait.sh redis-server ARGUMENT...: starts a server of a Sentinel group in a role that loses no data.
+#
+# A primary that restarts before Sentinel notices takes its role back. That costs a quarantine, and if it has lost its
+# files, it erases its replicas. So this script waits, and then runs the command with the option --replicaof:
+#
+# - If another server is the primary, this one follows it.
+# - A server with data waits for 15 s at most, so that a replica can take over.
+# - A server without data waits until there is a primary to follow. It starts without one only if all other members are
+#   known to be empty, as in a first installation. To give up their data, create the file `start-empty` beside
+#   REDISLOCK_DATA. The server then starts as an empty primary, and the file is removed.
+#
+# systemd.conf shows its use, and docs/sentinel.md has the setup. Exit status: 2 for a wrong setting.
+#
+#   REDISLOCK_MEMBERS                all servers of the group as the Sentinels name them, as "host:port host:port"
+#   REDISLOCK_ADDRESS                which of them this server is
+#   REDISLOCK_DATA                   what this server loads: the path of appendonlydir, appendonly.aof or dump.rdb
+#   REDISLOCK_GROUP                  the Sentinels' name for the group (locks)
+#   REDISLOCK_SENTINELS              all Sentinels, as "host:port host:port", where the port may be left out (26379)
+#   REDISLOCK_USER, REDISCLI_AUTH    the login of the servers (none). It needs INFO
+#   REDISLOCK_SENTINEL_USER, REDISLOCK_SENTINEL_AUTH   the login of the Sentinels (none). It needs SENTINEL and CLIENT
+#   REDISLOCK_CLI                    the client program (redis-cli, or else valkey-cli)
+#   REDISLOCK_CLI_OPTIONS            its options for every connection, such as "--tls --cacert /tls/ca.crt" (none)
+#
+# It needs the client program, `timeout`, and the usual tools of POSIX.
+set -uf
+
+cli=${REDISLOCK_CLI:-$(command -v redis-cli || echo valkey-cli)}
+members=${REDISLOCK_MEMBERS:-}
+address=${REDISLOCK_ADDRESS:-}
+data=${REDISLOCK_DATA:-}
+group=${REDISLOCK_GROUP:-locks}
+sentinels=${REDISLOCK_SENTINELS:-}
+override=${data%/?*}/start-empty
+
+# A round takes up to 2 s, so the last one ends within 15 s.
+WAIT_SECONDS=12
+request_seconds=1
+LF='
+'
+
+say() {
+    printf 'start-wait: %s\n' "$*" >&2
+}
+
+refuse() {
+    say "$@"
+    exit 2
+}
+
+is_member() {
+    for member in $members; do
+        [ "$member" != "$1" ] || return 0
+    done
+
+    return 1
+}
+
+# --- Asking the others ----------------------------------------------------------------------------------------------
+
+# at HOST:PORT COMMAND...: prints the reply or the error, and nothing after a timeout. It replaces its process, so it
+# must run in a pipeline or in the background.
+at() {
+    other_port=${1##*:}
+    other_host=${1%:*}
+    shift
+
+    # An IPv6 address may stand in brackets.
+    other_host=${other_host#\[}
+    other_host=${other_host%\]}
+
+    # shellcheck disable=SC2086 # the options are several words
+    exec timeout "$request_seconds" "$cli" ${REDISLOCK_CLI_OPTIONS:-} ${REDISLOCK_USER:+--user "$REDISLOCK_USER"} \
+        -h "$other_host" -p "$other_port" "$@" 2>&1
+}
+
+# at_sentinel HOST[:PORT] COMMAND...: the same with the login of the Sentinels.
+at_sentinel() {
+    case $1 in
+    *:*) other=$1 ;;
+    *) other=$1:26379 ;;
+    esac
+    shift
+
+    REDISLOCK_USER=${REDISLOCK_SENTINEL_USER:-}
+    unset REDISCLI_AUTH VALKEYCLI_AUTH
+    if [ -n "${REDISLOCK_SENTINEL_AUTH:-}" ]; then
+        export REDISCLI_AUTH="$REDISLOCK_SENTINEL_AUTH"
+    fi
+
+    at "$other" "$@"
+}
+
+describe_sentinel() {
+    at_sentinel "$1" SENTINEL GET-MASTER-ADDR-BY-NAME "$group" | awk -v sentinel="$1" '
+        NR == 1 { first = $0 }
+        /^[0-9]+$/ { named = previous ":" $0 }
+        { previous = $0 }
+        END {
+            if (named) print sentinel, "names", named
+            else if (NR == 0) print sentinel, "does not answer"
+            else if (first == "") print sentinel, "does not know the group"
+            else print sentinel, "fails:", first
+        }'
+}
+
+describe_server() {
+    at "$1" INFO everything | awk -F : -v server="$1" '
+        { sub(/\r/, "") }
+        NR == 1 { first = $0 }
+        { info[$1] = $2 }
+        # The token counter is data, too.
+        /^db[0-9]+:/ || /^loading:1/ || /^lock_last_fence:[1-9]/ { has_data = 1 }
+        END {
+            if (NR == 0) print server, "is silent"
+            else if (!info["role"]) print server, "fails:", first
+            else print server, (has_data ? "has data" : "is empty")
+
+            if (info["role"] == "master") print server, "is a primary"
+            if (info["lock_majority"] == 1) print server, "has a majority"
+            if (info["lock_failover_ready"] == 1) print server, "can take over"
+        }'
+}
+
+# A server that waits here can't answer INFO. If it is empty, it says so by the name of a connection to each Sentinel.
+# Unlike a stored note, that ends with the wait.
+announce_emptiness() {
+    # shellcheck disable=SC2086 # one process for each Sentinel
+    set -- $announcers
+    announcers=
+
+    for sentinel in $sentinels; do
+        if [ $# -gt 0 ] && kill -0 "$1" 2>/dev/null; then
+            announcers="$announcers $1"
+        else
+            request_seconds=20 at_sentinel "$sentinel" -r 20 -i 1 CLIENT SETNAME "redislock-empty@$address" >/dev/null &
+            announcers="$announcers $!"
+        fi
+
+        [ $# = 0 ] || shift
+    done
+}
+
+end_announcements() {
+    # shellcheck disable=SC2086 # several processes
+    [ -z "$announcers" ] || kill $announcers 2>/dev/null
+    wait 2>/dev/null
+    announcers=
+}
+
+# An idle connection is one that a dead machine has left open.
+describe_announcements() {
+    at_sentinel "$1" CLIENT LIST | sed -n 's/.* name=redislock-empty@\([^ ]*\) .*idle=[0-2] .*/\1 is empty/p'
+}
+
+# Prints a line "HOST:PORT FACT" for each fact. It asks all at once, so that silent machines cost one timeout together.
+survey() {
+    for sentinel in $sentinels; do
+        describe_sentinel "$sentinel" &
+        [ -z "$is_empty" ] || describe_announcements "$sentinel" &
+    done
+
+    for member in $members; do
+        [ "$member" = "$address" ] || describe_server "$member" &
+    done
+
+    wait
+}
+
+# --- Choosing the role ----------------------------------------------------------------------------------------------
+
+# In a folder of append-only files, the server loads only what a manifest names.
+has_data() {
+    if [ -d "$data" ]; then
+        [ -n "$(find -L "$data" -maxdepth 1 -name '*.manifest' ! -name 'temp-*')" ]
+    else
+        [ -s "$data" ]
+    fi
+}
+
+is_fact() {
+    case $LF$facts$LF in *"$LF$1$LF"*) return 0 ;; esac
+    return 1
+}
+
+# some_peer FACT: whether this is true of another server, which is then `peer`.
+some_peer() {
+    for peer in $members; do
+        ! is_fact "$peer $1" || return 0
+    done
+
+    return 1
+}
+
+# Prints the primary that a majority of the Sentinels names.
+named_primary() {
+    # shellcheck disable=SC2086 # this counts the words
+    set -- $sentinels
+    printf '%s\n' "$facts" | awk -v all=$# '$2 == "names" && ++votes[$3] > all / 2 { print $3; exit }'
+}
+
+are_all_peers_empty() {
+    ! some_peer 'has data' || return 1
+
+    for member in $members; do
+        [ "$member" = "$address" ] || is_fact "$member is empty" || return 1
+    done
+}
+
+may_peer_take_over() {
+    some_peer 'can take over' || some_peer 'is a primary' || some_peer 'is silent'
+}
+
+# The clock may be set back while a machine boots.
+is_wait_over() {
+    waited=$(($(date +%s) - began))
+    [ "$waited" -ge "$WAIT_SECONDS" ] || [ "$waited" -lt 0 ]
+}
+
+# Sets `primary`, or fails if the server must wait. If that stays empty, the server's own configuration decides.
+choose_primary() {
+    primary=$(named_primary)
+
+    # Otherwise a server could follow itself under another name, or join another group.
+    if [ -n "$primary" ] && ! is_member "$primary"; then
+        refuse "the Sentinels name the primary $primary, which is not in REDISLOCK_MEMBERS: $members"
+    fi
+
+    if is_fact "$primary is a primary"; then
+        return 0
+    elif some_peer 'has a majority'; then
+        # The Sentinels are away, or have not heard of a failover yet.
+        primary=$peer
+        is_wait_over
+    elif [ -z "$is_empty" ]; then
+        is_wait_over || { [ "$primary" = "$address" ] && ! may_peer_take_over; }
+    elif [ -e "$override" ]; then
+        primary=$address
+    else
+        are_all_peers_empty
+    fi
+}
+
+explain_wait() {
+    if [ -z "$is_empty" ]; then
+        say "waiting for up to 15 s for another server to become the primary"
+    else
+        say "$data has no data: waiting for a primary, or for all members to be empty"
+        say "to start as an empty primary, which ERASES the other members, create $override"
+    fi
+
+    printf '%s\n' "$facts" | sed 's/^/start-wait:   /' >&2
+}
+
+# --- The start ------------------------------------------------------------------------------------------------------
+
+[ $# -gt 0 ] || refuse "usage: start-wait.sh redis-server ARGUMENT..."
+[ -n "$sentinels" ] || refuse "REDISLOCK_SENTINELS is not set"
+is_member "$address" || refuse "REDISLOCK_ADDRESS ($address) must be one of REDISLOCK_MEMBERS ($members)"
+
+for member in $members; do
+    printf '%s\n' "$member" | grep -qE '^[^][,]+:[0-9]+$' ||
+        refuse "REDISLOCK_MEMBERS needs host:port, without brackets or commas: $member"
+done
+
+case $data in /*) ;; *) refuse "REDISLOCK_DATA must be an absolute path: $data" ;; esac
+
+for name in appendonlydir appendonly.aof dump.rdb; do
+    [ ! -e "$data/$name" ] || refuse "REDISLOCK_DATA must be what the server loads, such as $data/$name"
+done
+
+for program in "$cli" timeout; do
+    command -v "$program" >/dev/null || refuse "$program is not installed"
+done
+
+# The first process of a container gets only the signals that it handles.
+trap 'exit 0' TERM
+announcers=
+trap end_announcements EXIT
+
+began=$(date +%s)
+explained=
+is_empty=
+
+# An empty server has no deadline, so it can be patient with slow machines.
+if ! has_data; then
+    is_empty=yes
+    request_seconds=3
+fi
+
+while true; do
+    [ -z "$is_empty" ] || announce_emptiness
+    facts=$(survey 2>/dev/null | sort -u)
+    ! choose_primary || break
+
+    [ "$facts" = "$explained" ] || explain_wait
+    explained=$facts
+    sleep 1
+done
+
+# The announcements must end before this server can get data, and an override must not stay for a later start.
+end_announcements
+rm -f "$override" || refuse "$override can't be removed"
+
+case $primary in
+'')
+    say "no majority of the Sentinels names a primary: starting in the configured role"
+    exec "$@"
+    ;;
+"$address")
+    say "starting as the primary"
+    exec "$@" --replicaof no one
+    ;;
+*)
+    say "starting as a replica of $primary"
+    exec "$@" --replicaof "${primary%:*}" "${primary##*:}"
+    ;;
+esac
