@@ -3,9 +3,9 @@
 import { createInterface } from "node:readline";
 import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
+import { Mutex, RedlockMutex } from "redis-semaphore";
 import { Locks } from "redislock-client";
 import * as redlock from "redlock";
-import { Mutex, RedlockMutex } from "redis-semaphore";
 
 const KEY = "contested";
 // The lease, in milliseconds. Nobody is to lose a lock in the middle of a measurement.

@@ -2,6 +2,8 @@
 # Builds and packs the package in a fresh folder, installs it into another one, and runs the tests against that.
 # REDISLOCK_MODULE is the module that the servers load; a word after the command runs the tests whose file has it.
 # REDISLOCK_LIBRARIES=all adds the oldest supported versions of ioredis and node-redis to the newest.
+# REDISLOCK_LATEST=yes takes the registry's newest versions in place of the pinned ones.
+# The slow tests, *.scene.ts, run on the first server only, and not with REDISLOCK_SCENES=no.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
@@ -12,12 +14,15 @@ export REDISLOCK_MODULE=${REDISLOCK_MODULE:-$root/target/release/libredislock.so
 fresh=$root/target/clients-node
 rm -rf "$fresh"
 mkdir -p "$fresh/installed"
-cp -r package.json package-lock.json .npmrc tsconfig.json biome.json README.md LICENSE-* src test "$fresh"
+cp -r package.json package-lock.json .npmrc tsconfig.json README.md LICENSE-* src test "$fresh"
 cd "$fresh"
 export npm_config_prefer_offline=true
 # As in a fresh checkout: it installs the tools and builds by itself.
 npm pack --loglevel=error
-node_modules/.bin/biome ci --error-on-warnings
+if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
+    npm install --prefer-offline=false --prefer-online --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
+        --save-dev ioredis@latest redis@latest
+fi
 
 # The client libraries are found one folder up, the package itself is the one that was packed.
 cd installed
@@ -27,8 +32,18 @@ mv ../test .
 node test/readme.mjs node_modules/redislock-client/README.md current
 node test/readme.mjs test/released.md released
 ../node_modules/.bin/tsc --project test
+
+shopt -s nullglob
+tests=(test/dist/*"${1:-}"*.test.js)
+scenes=(test/dist/*"${1:-}"*.scene.js)
+[[ ${REDISLOCK_SCENES:-} != no ]] || scenes=()
+((${#tests[@]} + ${#scenes[@]})) || { echo "no test file has '${1:-}' in its name" >&2 && exit 1; }
+
 servers=${REDISLOCK_SERVERS:-default}
 for server in ${servers//,/ }; do
     REDISLOCK_SERVERS=$server node --test --test-reporter=spec --test-force-exit --test-timeout=300000 \
-        --test-concurrency=2 test/dist/*"${1:-}"*.test.js
+        --test-concurrency=3 "${scenes[@]}" "${tests[@]}"
+
+    scenes=()
+    ((${#tests[@]})) || break
 done

@@ -12,7 +12,8 @@ const faults = {
 
   "2-waits-with-the-full-ttl": (words, send) => send(words.includes("VIA") ? words.with(3, "600000") : words),
 
-  "3-relies-on-a-longer-lease": (words, send) => send(words[0] === "LOCK.REENTER" ? words.with(3, words[3] / 2) : words),
+  "3-relies-on-a-longer-lease": (words, send) =>
+    send(words[0] === "LOCK.REENTER" ? words.with(3, words[3] / 2) : words),
 
   async "3-overrates-an-outcome"(words, send) {
     const reply = await send(words);

@@ -1,22 +1,22 @@
+import { Claim } from "./claim.js";
 import { type Arg, ignore } from "./drivers/driver.js";
 import {
   codeOf,
   isTransient,
   isUnknownOption,
-  LockLostError,
-  LockNotGrantedError,
   LocksClosedError,
   LockUnavailableError,
   messageOf,
   NoAnswerError,
   WaitInterrupted,
 } from "./errors.js";
-import { Lease, type Request } from "./lease.js";
+import type { Renewed, Request } from "./lease.js";
 import type { Mailbox, Outcome, Ticket } from "./mailbox.js";
+import { callLimit, retryTime } from "./options.js";
 import { newOwner } from "./origin.js";
 import type { Server } from "./server.js";
 import { onAbort } from "./signals.js";
-import { ANSWER_TIME, now, RETRY_TIME, validity, within } from "./time.js";
+import { ANSWER_TIME, later, now, validity, within } from "./time.js";
 
 /** The longest ttl that a waiter asks for, in milliseconds. It limits how long a dead waiter can block its key. */
 const LONGEST_WAITING_TTL = 30_000;
@@ -26,6 +26,10 @@ const PROVISIONAL_TTL = 2000;
 const MOST_LATE_GRANTS = 5;
 /** No mailbox has this name. A server answers a request with it as usual, or with NOMAILBOX if it would have to block. */
 const WITHOUT_BLOCKING = ["VIA", "none", "1"];
+
+/** Among renewals, those of held locks are due at their deadlines. Extensions follow, and new grants come last. */
+const EXTENSIONS_DUE = Number.MAX_VALUE;
+const CONFIRMATIONS_DUE = Infinity;
 
 /** The server has said yes. Without a `deadline`, a renewal must first give the lease its full ttl. */
 interface Grant {
@@ -49,10 +53,11 @@ export class Acquisition {
   readonly #began = now();
   /** When the time to wait for other holders is over. */
   readonly #end: number;
-  /** When the time to wait for the server is over. Even a try has a few seconds for that. */
+  /** When the time to wait for the server is over. A try has `retryFor` for that. */
   #retryEnd: number;
-  #hasFailed = false;
-  #lease: Lease;
+  #lastError?: unknown;
+  #outageAlarm?: NodeJS.Timeout;
+  #lease: Claim;
   /** Whether the server may have a grant or a queued request of this owner. */
   #needsCleanUp = false;
   /** The request that was sent, and is not answered yet. */
@@ -64,20 +69,20 @@ export class Acquisition {
   #stopped?: { reason: unknown };
   #rejectStep?: (reason: unknown) => void;
 
-  constructor(request: Request, lease = new Lease(request, newOwner(request.terms.label))) {
+  constructor(lease: Claim, request: Request) {
     this.#request = request;
     this.#end = this.#began + request.terms.wait;
-    this.#retryEnd = Math.max(this.#end, this.#began + RETRY_TIME);
+    this.#retryEnd = this.#began + (request.terms.wait || retryTime(request.terms));
     this.#lease = lease;
   }
 
   /** Takes the lock. After a failure, nothing stays behind in the server. */
-  acquire(): Promise<Lease> {
+  acquire(): Promise<Claim> {
     return this.#run(false);
   }
 
   /** Goes on with what the owner holds already. After a failure the owner keeps that, so the caller can try again. */
-  takeOver(): Promise<Lease> {
+  takeOver(): Promise<Claim> {
     return this.#run(true);
   }
 
@@ -87,12 +92,13 @@ export class Acquisition {
     this.#rejectStep?.(reason);
   }
 
-  async #run(isTakeOver: boolean): Promise<Lease> {
+  async #run(isTakeOver: boolean): Promise<Claim> {
     const { scope, terms } = this.#request;
     const { signal } = terms;
     signal?.throwIfAborted();
     scope.enter(this);
     const unwatch = signal && onAbort(signal, () => this.stop(signal.reason));
+    const limit = terms.retryFor === undefined ? undefined : this.#stopAfter(terms.wait + callLimit(terms));
 
     try {
       for (;;) {
@@ -110,20 +116,57 @@ export class Acquisition {
         }
       }
     } catch (error) {
-      if (!isTakeOver) this.#withdraw().catch(ignore);
+      if (isTakeOver) throw error;
+
+      this.#lease.reportRejection(error, this.#began);
+      this.#withdraw().catch(ignore);
       throw error;
     } finally {
+      clearTimeout(limit);
+      clearTimeout(this.#outageAlarm);
       unwatch?.();
       scope.leave(this);
     }
   }
 
+  /** Ends the call after `ms`, even in the middle of an attempt. */
+  #stopAfter(ms: number): NodeJS.Timeout | undefined {
+    if (ms === Infinity) return undefined;
+
+    const { link, key } = this.#lease;
+    const message = `no answer within ${ms} ms`;
+    const stop = () => this.stop(this.#unavailable() ?? link.outage(key, message) ?? new NoAnswerError(message));
+
+    // After the event loop was blocked, timers come before replies that have long arrived.
+    return later(ms, () => setImmediate(stop));
+  }
+
+  /** The client's offline queue must not keep the caller beyond the time that it wants to wait. */
+  #stopIfStillAway(): void {
+    const { link, key } = this.#lease;
+    if (this.#retryEnd === Infinity) return;
+
+    this.#outageAlarm ??= later(Math.max(0, this.#retryEnd - now()), () => {
+      const outage = link.outage(key, `no answer within ${Math.round(now() - this.#began)} ms`);
+      if (outage) this.stop(outage);
+    });
+  }
+
+  /** The program's error, if the last attempt got a transient error from the server. */
+  #unavailable(): LockUnavailableError | undefined {
+    const cause = this.#lastError;
+    if (!codeOf(cause)) return undefined;
+
+    return new LockUnavailableError(`the server can't grant ${this.#lease.name} now: ${messageOf(cause)}`, { cause });
+  }
+
   /** Resolves with the deadline of the lease. */
   async #attempt(): Promise<number> {
-    const { link, terms } = this.#request;
-    const { key } = this.#lease;
+    const { terms } = this.#request;
+    const { link, key } = this.#lease;
     const server = link.serverOf(key);
     const ttl = terms.session ? Math.min(terms.ttl, PROVISIONAL_TTL) : terms.ttl;
+    if (!server.isConnected) this.#stopIfStillAway();
 
     // 1. Ask. With an open mailbox the same request also waits, which saves a round trip.
     const mailbox = server.readyMailbox;
@@ -132,15 +175,15 @@ export class Acquisition {
 
     if (mailbox && (waits || (server.hasReplicas && this.#mayTryWithMailbox()))) {
       grant = await this.#askWithMailbox(server, mailbox, ttl, waits);
-      if (!grant && (waits || now() >= this.#end)) throw this.#refusal();
+      if (!grant && (waits || now() >= this.#end)) throw this.#lease.refusal();
     } else if (!waits) {
       grant = await this.#ask(server, ttl);
-      if (!grant && now() >= this.#end) throw this.#refusal();
+      if (!grant && now() >= this.#end) throw this.#lease.refusal();
     }
 
     // 2. Wait in the server's queue.
     grant ??= await this.#wait(Math.min(ttl, LONGEST_WAITING_TTL));
-    if (!grant) throw this.#refusal();
+    if (!grant) throw this.#lease.refusal();
 
     // 3. Confirm a lease that is shorter than the program asked for, or is not bound to its session yet.
     return grant.deadline ?? this.#confirm();
@@ -163,8 +206,7 @@ export class Acquisition {
    * have confirmed its grant. So only a lone request is plain, and those of a burst share a confirmation in the mailbox.
    */
   async #ask(server: Server, ttl: number): Promise<Grant | undefined> {
-    const { link } = this.#request;
-    const { key } = this.#lease;
+    const { link, key } = this.#lease;
 
     if (!server.hasReplicas || !server.hasOpenMailbox) {
       const reply = await this.#step(server.requests.pass(key, () => this.#sendUnlessItBlocksOthers(server, ttl)));
@@ -205,8 +247,8 @@ export class Acquisition {
   #send(ttl: number, options: Arg[]): Promise<Grant | "pending" | undefined>;
   async #send(ttl: number, options?: Arg[]): Promise<Grant | "pending" | undefined> {
     if (this.#stopped) return undefined; // it was cancelled at the gate, and nobody listens
-    const { link } = this.#request;
     const lease = this.#lease;
+    const { link } = lease;
     const resends = link.driver.resends();
     const askedAt = now();
 
@@ -231,8 +273,7 @@ export class Acquisition {
   }
 
   async #wait(ttl: number): Promise<Grant | undefined> {
-    const { link } = this.#request;
-    const { key } = this.#lease;
+    const { link, key } = this.#lease;
 
     const server = await this.#step(link.connectedServerOf(key));
     const mailbox = await this.#step(server.mailbox(key, this.#order));
@@ -261,7 +302,7 @@ export class Acquisition {
 
       // In a cluster that was a redirection, and the mailbox still serves the node's other slots.
       const interruption = new WaitInterrupted(messageOf(error), { cause: error });
-      if (!this.#request.link.driver.isCluster) mailbox.end(interruption);
+      if (!lease.link.driver.isCluster) mailbox.end(interruption);
       throw interruption;
     } finally {
       ticket?.discard();
@@ -283,8 +324,9 @@ export class Acquisition {
 
   /** The fallback without a mailbox. Only the renewal that follows shows that the program's client has the lock. */
   async #waitBlocking(server: Server): Promise<Grant | undefined> {
-    const { link, terms } = this.#request;
+    const { terms } = this.#request;
     const lease = this.#lease;
+    const { link } = lease;
     const connection = server.blockingConnection(await this.#step(link.database(lease.key)), terms);
 
     try {
@@ -306,7 +348,7 @@ export class Acquisition {
   }
 
   async #confirm(): Promise<number> {
-    const deadline = await this.#renew();
+    const deadline = await this.#renew(CONFIRMATIONS_DUE);
     if (deadline !== undefined) return deadline;
 
     // Of several keys some may still be held, and the owner could then never take all of them.
@@ -315,20 +357,26 @@ export class Acquisition {
   }
 
   async #renewHeld(): Promise<number> {
-    const deadline = await this.#renew().catch((error) => {
+    const deadline = await this.#renew(EXTENSIONS_DUE).catch((error) => {
       if (codeOf(error) !== "WRONGTYPE") throw error;
     });
     if (typeof deadline === "number") return deadline;
 
-    const { name, owner } = this.#lease;
-    throw new LockLostError(`${name} is lost: the server says that ${owner} does not hold it`);
+    throw this.#lease.notHeld();
   }
 
   /** Gives the lease its full ttl, and binds it with `session`. Undefined if the owner does not hold the lock. */
-  async #renew(): Promise<number | undefined> {
-    const { link, terms } = this.#request;
+  async #renew(due: number): Promise<Renewed> {
+    const { terms } = this.#request;
     const lease = this.#lease;
-    if (!terms.session) return this.#step(lease.renew(terms.ttl));
+    const { link } = lease;
+
+    if (!terms.session) {
+      // The renewals of held locks go first, so this one may never get its turn.
+      let isWanted = true;
+      const renewal = lease.renewer.renew({ ttl: terms.ttl, due, isWanted: () => isWanted });
+      return this.#step(this.#untilTimeIsOver(renewal)).finally(() => (isWanted = false));
+    }
 
     const session = await this.#step(link.sessionConnection(lease.key));
     const deadline = await this.#step(lease.bind(session));
@@ -362,24 +410,18 @@ export class Acquisition {
     lease.waited = time - this.#began;
   }
 
-  #refusal(): LockNotGrantedError {
-    const lease = this.#lease;
-    lease.waited = now() - this.#began;
-    lease.report("refused");
-    return new LockNotGrantedError(`${lease.name} was not granted within ${this.#request.terms.wait} ms`);
-  }
-
   /** Resolves when it is time for the next attempt. Rejects with the program's error if there is to be none. */
   async #prepareRetry(error: unknown): Promise<void> {
-    const { link, terms } = this.#request;
-    const { key, name } = this.#lease;
+    const { terms } = this.#request;
+    const { link, key, name } = this.#lease;
 
     if (this.#stopped) throw this.#stopped.reason;
     if (!isTransient(error)) throw error;
 
     // The seconds of a try count from the server's first error, since a burst may have used them up at the gate.
-    if (!this.#hasFailed && codeOf(error) && this.#end < this.#retryEnd) this.#retryEnd = now() + RETRY_TIME;
-    this.#hasFailed = true;
+    const isTry = terms.wait === 0;
+    if (isTry && !this.#lastError && codeOf(error)) this.#retryEnd = now() + retryTime(terms);
+    this.#lastError = error;
 
     if (error instanceof LateGrant) {
       if (++this.#lateGrants < MOST_LATE_GRANTS && now() < this.#retryEnd && link.driver.isOpen()) return;
@@ -394,25 +436,26 @@ export class Acquisition {
     if (!link.driver.isOpen())
       throw isInterruption ? new LocksClosedError("the client was closed during the wait") : error;
 
+    if (isTry && link.failsFast(terms, error)) throw error;
+
     // An interrupted wait says nothing about the lock. So even if the time is over, one last request asks for it.
     if (now() >= this.#retryEnd) {
       this.#isLastRequest = isInterruption;
       if (isInterruption) return;
-      if (!codeOf(error)) throw error;
-      throw new LockUnavailableError(`the server can't grant ${name} now: ${messageOf(error)}`, { cause: error });
+      throw this.#unavailable() ?? error;
     }
 
     const server = link.serverOf(key);
     if (now() < this.#end && (!isInterruption || this.#failures > 2)) {
       server.warnOfTrouble(terms, `the request for ${name} failed, and is tried again: ${messageOf(error)}`);
     }
-    await this.#step(server.pause(this.#failures++));
+    await this.#step(within(server.pause(this.#failures++), Math.max(0, this.#retryEnd - now())).catch(ignore));
   }
 
   /** A binding that got no answer may still run, and would end this owner's next lease with its connection. */
   #changeOwner(): void {
     this.#lease.giveBack({ endsWait: true }).catch(ignore);
-    this.#lease = new Lease(this.#request, newOwner(this.#request.terms.label));
+    this.#lease = new Claim(this.#lease.link, this.#request, newOwner(this.#request.terms.label));
     this.#needsCleanUp = false;
   }
 

@@ -1,10 +1,11 @@
 import type { Driver } from "./drivers/driver.js";
 import { type IoRedis, ioredisDriver } from "./drivers/ioredis.js";
 import { type NodeRedis, nodeRedisDriver } from "./drivers/node-redis.js";
+import { FOR_TESTS } from "./errors.js";
 
 /**
  * The client that your program has: `Redis` or `Cluster` of ioredis, or what `createClient`, `createCluster` or
- * `createSentinel` of node-redis returns.
+ * `createSentinel` of node-redis returns. A derived client, as from `withAbortSignal`, stands for its origin.
  */
 export interface Client {
   duplicate(...options: never[]): unknown;
@@ -27,7 +28,8 @@ export function driverOf(client: Client): Driver {
   const has = (method: string): boolean => typeof (client as unknown as Record<string, unknown>)[method] === "function";
 
   if (typeof client === "object" && client !== null) {
-    if (has("duplicate") && has("call")) return ioredisDriver(client as unknown as IoRedis);
+    // An automatic mock has all methods, but no options.
+    if (has("duplicate") && has("call") && "options" in client) return ioredisDriver(client as unknown as IoRedis);
 
     // A pool of node-redis has none of these.
     if (has("sendCommand") && (has("unref") || has("nodeClient") || has("getMasterNode"))) {
@@ -37,6 +39,6 @@ export function driverOf(client: Client): Driver {
   }
 
   throw new TypeError(
-    "client must be one Redis or Cluster of ioredis, or createClient, createCluster or createSentinel of node-redis 5 or later",
+    `client must be one Redis or Cluster of ioredis, or createClient, createCluster or createSentinel of node-redis 5 or later. ${FOR_TESTS}`,
   );
 }

@@ -1,6 +1,7 @@
 import { type Arg, type Dial, ignore, type Socket } from "./drivers/driver.js";
 import { codeOf, explained, messageOf, NoAnswerError } from "./errors.js";
 import { origin } from "./origin.js";
+import { Pacer, type Route } from "./pacer.js";
 import { ANSWER_TIME, within } from "./time.js";
 
 /** This is transient whatever the server said, such as "max number of clients": the program's client may still work. */
@@ -55,7 +56,9 @@ export interface SessionHolder {
 }
 
 /** The connection that SESSION leases are bound to. It also carries guarded writes, which must not be sent twice. */
-export class SessionConnection {
+export class SessionConnection implements Route {
+  readonly renewals = new Pacer();
+  lacksGtUntil = 0;
   readonly ready: Promise<this>;
   /** It may be dead, or lead to another server than the program's client. It gets no new work. */
   isRetired = false;

@@ -20,6 +20,9 @@ export function tokenIn(reply: unknown): number {
   return token;
 }
 
+/** In the reply for several keys, one that was overwritten may have an error. */
+export const isHeld = (reply: unknown): boolean => reply !== null && !(reply instanceof Error);
+
 /** An array, which must have `length` elements if that is given. */
 export function listIn(reply: unknown, length?: number): unknown[] {
   if (!Array.isArray(reply) || reply.length !== (length ?? reply.length)) throw new UnexpectedReplyError(reply);

@@ -28,6 +28,9 @@ export class LocksClosedError extends Error {
 /** A wait broke off although the server may be healthy, so the request must be sent again. Programs never see it. */
 export class WaitInterrupted extends Error {}
 
+/** A guarded command has keys in places that the server can't name beforehand. */
+export class KeysNotFoundError extends TypeError {}
+
 /** The reply is none of those that the command has. It says nothing about the lock, and the command may still run. */
 export class UnexpectedReplyError extends Error {
   constructor(reply: unknown) {
@@ -50,14 +53,20 @@ export function wrongType(name: string, right: string, value: unknown): TypeErro
 
 export const messageOf = (error: unknown): string => String((error as Error)?.message || error);
 
+export const FOR_TESTS = "A mock can't lock: in unit tests, use the MemoryClient of redislock-client/testing";
+
 /** Adds the cause and the cure to those errors of a server that don't name them. */
 export function explained(error: unknown): unknown {
   const message = messageOf(error);
 
   const unknown = /^ERR unknown command .LOCK\.\w+./i.exec(message);
   if (unknown) {
-    const cure = 'Build it from the source of redislock: see "What it needs" in the README of redislock-client';
-    return new Error(`${unknown[0]}: the server lacks the redislock module. ${cure}`, { cause: error });
+    const cure = 'See "Installation" in the README of redislock-client.';
+    return new Error(`${unknown[0]}: the server lacks the redislock module. ${cure} ${FOR_TESTS}`, { cause: error });
+  }
+
+  if (/^ERR unknown option .PERMITS/i.test(message)) {
+    return new Error("ERR the option permits needs the module 0.5.0 or later, on all servers", { cause: error });
   }
 
   if (message.startsWith("ERR ttl must be between") && !message.includes("max-ttl")) {
@@ -92,14 +101,18 @@ const TRANSIENT = new Set([
 /** Whether it makes sense to ask again: after an error of the connection, or one of the codes above. */
 export function isTransient(error: unknown): boolean {
   const code = codeOf(error);
-  if (code !== undefined) return TRANSIENT.has(code);
+  if (code !== undefined) return TRANSIENT.has(code) || messageOf(error).startsWith("ERR max number of clients");
 
   return !(
+    error instanceof KeysNotFoundError ||
     error instanceof UnexpectedReplyError ||
     error instanceof LockNotGrantedError ||
     error instanceof LockLostError
   );
 }
+
+/** Whether the server refused a command for several keys, but would take one command for each. */
+export const needsOneByOne = (error: unknown): boolean => /^(NOPERM|CROSSSLOT)$/.test(codeOf(error) ?? "");
 
 /** Whether the module is too old for an option of the command. */
 export const isUnknownOption = (error: unknown): boolean => messageOf(error).startsWith("ERR unknown option");

@@ -19,6 +19,8 @@ export interface Holder {
   timeLeft: number;
   /** Whether it is a read lock or a permit of a semaphore. */
   shared: boolean;
+  /** How many permits of a semaphore it has, and 1 for any other lock. `holders` always sets it. */
+  permits?: number;
 }
 
 /** Reads the reply to LOCK.INFO. The oldest grant comes first. */
@@ -42,5 +44,6 @@ function holderOf(fields: Record<string, unknown>, mode: string): Holder {
     age: isForeign ? undefined : countIn(fields.held),
     timeLeft: countIn(fields.ttl),
     shared: mode === "shared",
+    permits: countIn(fields.permits ?? 1),
   };
 }

@@ -7,5 +7,5 @@ export { LockLostError, LockNotGrantedError, LocksClosedError, LockUnavailableEr
 export type { Holder } from "./holders.js";
 export type { Lock } from "./lock.js";
 export { Locks } from "./locks.js";
-export type { LockOptions } from "./options.js";
+export type { LockOptions, LocksOptions, SentinelOptions } from "./options.js";
 export type { LockEvent, Logger } from "./reports.js";

@@ -1,14 +1,13 @@
 import { type EventEmitter, errorMonitor } from "node:events";
-import { isAnyArrayBuffer, isStringObject, isUint8Array } from "node:util/types";
+import { Bypass } from "./bypass.js";
 import { type Client, driverOf, originOf } from "./clients.js";
 import type { SessionConnection } from "./connection.js";
 import type { Arg, Driver, Home } from "./drivers/driver.js";
-import { codeOf, explained, isTransient, messageOf, NoAnswerError, UnexpectedReplyError, wrongType } from "./errors.js";
+import { codeOf, explained, isTransient, messageOf, NoAnswerError, UnexpectedReplyError } from "./errors.js";
+import { callLimit, retryTime, type Terms } from "./options.js";
+import { warn } from "./reports.js";
 import { Server } from "./server.js";
-import { ANSWER_TIME, backoff, now, RETRY_TIME, within } from "./time.js";
-
-/** A node of a cluster that is silent for this many milliseconds may have been replaced. */
-const SUSPICION_TIME = 1000;
+import { ANSWER_TIME, backoff, now, SUSPICION_TIME, until, within } from "./time.js";
 
 const EXPLAINED = { explain: explained };
 
@@ -16,16 +15,20 @@ const EXPLAINED = { explain: explained };
 export class Link {
   static readonly #links = new WeakMap<Client, Link>();
   readonly driver: Driver;
+  readonly bypass: Bypass;
   readonly #servers = new WeakMap<Home, Server>();
   /** The servers that may have private connections, which end with the client. */
   readonly #inUse = new Set<Server>();
   /** Why the client last failed to connect. */
   #lastError?: unknown;
   #nextRefresh = 0;
+  #hasWarnedOfBlindness = false;
 
   private constructor(client: Client) {
     this.driver = driverOf(client);
+    this.bypass = new Bypass(this.driver.topology, this.driver.isOpen);
     this.driver.onClose(() => {
+      this.bypass.close();
       for (const server of this.#inUse) server.close();
     });
     (client as unknown as EventEmitter).on(errorMonitor, (error) => (this.#lastError = error));
@@ -39,23 +42,6 @@ export class Link {
     return link;
   }
 
-  /** The name that the program's other commands would give this key. */
-  prefixed(key: Arg): Arg {
-    const { prefix } = this.driver;
-    if (typeof key === "string" && typeof prefix === "string") return prefix + key;
-    if (typeof key !== "string" && ![isUint8Array, isAnyArrayBuffer, isStringObject].some((is) => is(key))) {
-      throw wrongType("key", 'one string or Buffer, as in acquire("orders:42", { ttl: 5000 })', key);
-    }
-    return Buffer.concat([prefix, key].map((part) => Buffer.from(part as string)));
-  }
-
-  /** The same for several keys, each of them once. */
-  allPrefixed(keys: readonly Arg[]): Arg[] {
-    const prefixed = keys.map((key) => this.prefixed(key));
-    const byBytes = new Map(prefixed.map((key) => [Buffer.from(key as string).toString("latin1"), key]));
-    return [...byBytes.values()];
-  }
-
   /** Sends a command through the program's client. */
   ask(key: Arg, command: Arg[]): Promise<unknown> {
     const reply = this.driver.send(key, command);
@@ -63,20 +49,48 @@ export class Link {
   }
 
   /**
-   * Calls `attempt` again after transient errors, for a few seconds. It is for calls that don't wait for a lock.
+   * Calls `attempt` again after transient errors, as `retryFor` says. It is for calls that don't wait for a lock.
    * @param end The latest time for another attempt, if that is earlier.
    */
-  async retry<T>(attempt: () => Promise<T>, end = Infinity): Promise<T> {
-    const last = Math.min(end, now() + RETRY_TIME);
+  async retry<T>(terms: Terms, attempt: () => Promise<T>, end = Infinity): Promise<T> {
+    const last = Math.min(end, now() + retryTime(terms));
+    const limit = now() + callLimit(terms);
+    let cause: unknown;
 
     for (let failures = 0; ; failures++) {
       try {
-        return await attempt();
+        return await until(attempt(), limit);
       } catch (error) {
-        if (!isTransient(error) || !this.driver.isOpen() || now() >= last) throw error;
+        if (!isTransient(error) || !this.driver.isOpen() || this.failsFast(terms, error)) throw error;
+
+        // An attempt that the limit has cut short says less than the one before.
+        if (!cause || now() < limit) cause = error;
+        if (now() >= last) throw cause;
       }
       await backoff(failures, last - now());
     }
+  }
+
+  /** Whether the client's settings ask for this error to reach the caller at once, and `retryFor` does not object. */
+  failsFast(terms: Terms, error: unknown): boolean {
+    return terms.retryFor === undefined && !(error instanceof NoAnswerError) && this.driver.hasGivenUp(error);
+  }
+
+  /** The error for a call that ends while the client fails to connect to the server of `key`, if it does. */
+  outage(key: Arg, message: string): NoAnswerError | undefined {
+    const cause = this.#lastError;
+    if (!cause || this.driver.home(key).isReady()) return undefined;
+
+    return new NoAnswerError(`${message}: the client is not connected (${messageOf(cause)})`, { cause });
+  }
+
+  /** Warns once if the bypass can't find the Sentinels. */
+  warnIfBlind(terms: Terms): void {
+    if (!this.driver.topology.isBlind || this.#hasWarnedOfBlindness) return;
+
+    this.#hasWarnedOfBlindness = true;
+    const cure = "pass the options of createSentinel as the option sentinel";
+    warn(terms, `node-redis hides its Sentinels, so locks can be lost when a machine goes silent: ${cure}`);
   }
 
   /** The server that the program's client would send a command for `key` to. */
@@ -132,10 +146,7 @@ export class Link {
       await this.ask(key, ["PING"]);
     } catch (error) {
       if (codeOf(error)) return; // any reply shows that there is a connection
-      if (!(error instanceof NoAnswerError) || !this.#lastError) throw error;
-
-      const cause = this.#lastError;
-      throw new NoAnswerError(`${error.message}: the client is not connected (${messageOf(cause)})`, { cause });
+      throw (error instanceof NoAnswerError && this.outage(key, error.message)) || error;
     }
   }
 

@@ -1,11 +1,9 @@
-import type { SessionConnection, SessionHolder } from "./connection.js";
 import type { Arg } from "./drivers/driver.js";
 import { codeOf, LockLostError, messageOf, wrongType } from "./errors.js";
-import type { Lease } from "./lease.js";
-import { withPrefix } from "./prefix.js";
+import type { Lease, Renewed } from "./lease.js";
 import { warn } from "./reports.js";
-import { askingFor } from "./signals.js";
-import { backoff, later, now, validity } from "./time.js";
+import { checkedBeforeUse } from "./signals.js";
+import { later, now, validity } from "./time.js";
 
 function wordOf(arg: unknown): Arg {
   if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
@@ -32,7 +30,7 @@ export class Lock {
   /**
    * Aborts when the lock is lost, before its lease can be over. The event is late when the process was busy or stopped.
    * `aborted` and `throwIfAborted` are not: they ask the clock. The reason is a {@link LockLostError}. It never aborts
-   * after the release.
+   * after the release. A signal that `AbortSignal.any` makes of it gets only the event.
    */
   declare readonly signal: AbortSignal;
   /** @internal */
@@ -40,10 +38,6 @@ export class Lock {
   #lease!: Lease;
   /** When `maxHold` is reached. */
   #holdEnd = 0;
-  /** The database that it is in, once a guarded write has asked for it. */
-  #database?: number;
-  #sessionHolder?: SessionHolder;
-  #isMoving = false;
   #renewal?: NodeJS.Timeout;
   /** Counts the renewals that were due in the background. */
   #renewalsDue = 0;
@@ -61,7 +55,7 @@ export class Lock {
 
   /** @internal The request was granted. */
   begin(lease: Lease): this {
-    const { ttl, maxHold, renew } = lease.request.terms;
+    const { ttl, maxHold, renew, session, onEvent } = lease.request.terms;
     this.#lease = lease;
     (this as { fence: number }).fence = lease.fence;
 
@@ -70,16 +64,16 @@ export class Lock {
     this.#holdEnd = began + maxHold;
     if (renew) this.#renewAfter(began + ttl / 3 - lease.grantedAt);
 
-    if (lease.session) {
-      this.#sessionHolder = { lose: () => this.#lose("its connection ended"), move: () => this.#moveSession() };
-      lease.session.bind(this.#sessionHolder);
-    }
+    // Nothing else would notice the end of a fixed lease, report it, and let go of its session.
+    if (!renew && (onEvent || session)) this.#watch();
+
+    lease.attach({ isOver: () => this.#isOver(), lose: (why) => this.#lose(why) });
     return this;
   }
 
   /**
    * Renews the lease: it becomes its full ttl from now. Only needed with `renew: false`.
-   * Rejects with a {@link LockLostError} when the lock is lost. After transient errors it tries again for 5 seconds, and
+   * Rejects with a {@link LockLostError} when the lock is lost. After transient errors it tries again for `retryFor`, and
    * then rejects with the last one: the lease runs on to its old end, and asking again is right.
    */
   renew(): Promise<void>;
@@ -89,15 +83,18 @@ export class Lock {
       throw new TypeError("renew() takes no ttl: give it to acquire(key, { ttl })");
     }
 
-    await lease.request.link.retry(() => this.#renewOnce(), lease.deadline);
-  }
-
-  async #renewOnce(): Promise<void> {
-    const lease = this.#lease;
     this.#check();
 
+    let isAbandoned = false;
+    await this.#accept(lease.renew(() => !(isAbandoned = this.#isOver())));
+    if (isAbandoned) this.#check();
+  }
+
+  async #accept(renewal: Promise<Renewed>): Promise<void> {
+    const lease = this.#lease;
+
     try {
-      const deadline = await lease.renew();
+      const deadline = await renewal;
       if (deadline === undefined) this.#lose("the server says that it is not held");
       else if (!this.#loseIfExpired()) lease.deadline = Math.max(lease.deadline, deadline);
     } catch (error) {
@@ -116,19 +113,13 @@ export class Lock {
    * ends before the reply, the client's error says so, and the command may have run.
    */
   async guarded(command: string, ...args: (Arg | number)[]): Promise<unknown> {
-    const { key, owner, request } = this.#lease;
+    const { request } = this.#lease;
     const words = [command, ...args].flat().map(wordOf);
     if (request.keys.length > 1) throw new TypeError("guarded() checks one key, so it needs a lock from acquire()");
     this.#check();
 
-    // Nothing of the write is sent until there is a connection, so these steps are safe to repeat.
-    const { link } = request;
-    const guarded = await withPrefix(link, key, words);
-    const connection = await link.retry(() => link.sessionConnection(key, this.#database), this.#lease.deadline);
-    this.#database = connection.database;
-
     try {
-      return await connection.ask(["LOCK.GUARD", key, owner, ...guarded]);
+      return await this.#lease.guard(words);
     } catch (error) {
       if (codeOf(error) === "NOTHELD") this.#lose("the server says that it is not held");
       throw this.#loseIfExpired() ?? error;
@@ -141,7 +132,7 @@ export class Lock {
    * Rejects as {@link renew} does, and then the lock is not handed over.
    */
   async handOver(): Promise<string> {
-    if (this.#lease.session) {
+    if (this.#lease.request.terms.session) {
       throw new TypeError("a lock with session ends with this process, so it can't be handed over");
     }
 
@@ -157,7 +148,7 @@ export class Lock {
 
   /**
    * Releases the lock; the next waiter has it at once. Resolves when the server has answered; without an answer
-   * after 5 seconds, and then it goes on trying in the background. Rejects with a {@link LockLostError} when the lock
+   * after `retryFor`, and then it goes on trying in the background. Rejects with a {@link LockLostError} when the lock
    * had been lost before. Calling it again changes nothing.
    */
   release(): Promise<void> {
@@ -167,9 +158,6 @@ export class Lock {
 
     // A listener of the signal may have released it just now.
     this.#released ??= this.#lease.release(lost);
-
-    const { session } = this.#lease;
-    if (session) this.#released = this.#released.finally(() => session.unbind(this.#sessionHolder!));
     return this.#released;
   }
 
@@ -189,22 +177,24 @@ export class Lock {
 
   async #renewInBackground(): Promise<void> {
     const { name, request } = this.#lease;
-    const { link, terms } = request;
+    const { terms } = request;
     if (this.#loseIfExpired()) return;
 
     // The next renewal does not wait for this one, whose connection may be silent.
     this.#renewAfter(terms.ttl / 3);
 
-    // Nothing is sent through a closed client. The timer goes on until the lease expires, since the program may reconnect.
-    if (!link.driver.isOpen()) return;
+    const began = now();
+    const number = ++this.#renewalsDue;
+    const isWanted = () => number === this.#renewalsDue && !this.#isHandingOver && !this.#isOver();
 
     try {
-      await this.#renewWhenThereIsRoom();
+      await this.#accept(this.#lease.renewInBackground(isWanted));
       this.#isRenewalFailing = false;
     } catch (error) {
+      if (!isWanted()) return;
+
       clearTimeout(this.#renewal);
-      if (this.#lost || this.#released) return;
-      this.#renewAfter(terms.ttl / 10);
+      this.#renewAfter(Math.max(0, began + terms.ttl / 10 - now()));
 
       if (!this.#isRenewalFailing)
         warn(terms, `the renewal of ${name} failed, and is tried again: ${messageOf(error)}`);
@@ -212,65 +202,21 @@ export class Lock {
     }
   }
 
-  /**
-   * With the setting `replicas`, each renewal blocks the program's connection for a round trip to the replicas. So only
-   * a few renewals are sent at a time, and the program's commands get in between. An overdue renewal is sent at once.
-   */
-  #renewWhenThereIsRoom(): Promise<void> {
-    const { key, request, session, deadline } = this.#lease;
-    const server = request.link.serverOf(key);
-    const number = ++this.#renewalsDue;
-
-    const renew = async (): Promise<void> => {
-      if (number === this.#renewalsDue && !this.#isHandingOver) await this.#renewOnce();
-    };
-
-    const isOverdue = deadline - now() < request.terms.ttl / 2;
-    return server.hasReplicas && !session && !isOverdue ? server.blockingRenewals.pass(key, renew) : renew();
-  }
-
-  /** Binds the lease to a new connection, which leads to the server that the program's client uses now. */
-  async #moveSession(): Promise<void> {
-    if (this.#isMoving) return;
-    const lease = this.#lease;
-    const former = lease.session!;
-
-    this.#isMoving = true;
-    const next = await this.#nextSessionConnection(former.database);
-    if (!next) return;
-
-    // After an error it is unknown which connection the lease ends with.
-    const deadline = await lease.bind(next).catch(() => undefined);
-    if (deadline === undefined) this.#lose("its session could not follow the client to its new connection");
-    else if (!this.#released) next.bind(this.#sessionHolder!);
-
-    former.unbind(this.#sessionHolder!);
-    this.#isMoving = false;
-    if (next.isRetired) this.#moveSession();
-  }
-
-  /** Undefined if the lock ends before the server can be reached. */
-  async #nextSessionConnection(database: number | undefined): Promise<SessionConnection | undefined> {
-    const { key, request } = this.#lease;
-    const isOver = () => this.#released || this.#loseIfExpired();
-
-    for (let failures = 0; !isOver(); failures++) {
-      const connection = await request.link.sessionConnection(key, database).catch(() => backoff(failures));
-      if (connection && !isOver()) return connection;
-    }
-    return undefined;
-  }
-
   /** The signal and its timer are costly, and most holders never ask for them. */
   #makeSignal(): AbortSignal {
     this.#controller = new AbortController();
     if (this.#lost) this.#controller.abort(this.#lost);
     this.#watch();
-    return askingFor(() => this.#loseIfExpired(), this.#controller.signal);
+    return checkedBeforeUse(this.#controller.signal, () => this.#loseIfExpired());
   }
 
   #watch(): void {
-    if (!this.#loseIfExpired() && !this.#released) this.#alarm = later(this.#timeLeft(), () => this.#watch());
+    clearTimeout(this.#alarm);
+    if (!this.#isOver()) this.#alarm = later(this.#timeLeft(), () => this.#watch());
+  }
+
+  #isOver(): boolean {
+    return Boolean(this.#loseIfExpired() || this.#released);
   }
 
   #timeLeft(): number {
@@ -283,15 +229,15 @@ export class Lock {
 
     // To let a fixed lease expire is a common way to end it, as in a guard against double submits.
     if (now() >= this.#holdEnd) this.#lose("maxHold is reached");
-    else this.#lose("it was not renewed in time", !this.#lease.request.terms.renew);
+    else this.#lose("it was not renewed in time", this.#lease.request.terms.renew ? "lost" : "expired");
     return this.#lost;
   }
 
-  #lose(why: string, isExpected = false): void {
+  #lose(why: string, outcome: "lost" | "expired" = "lost"): void {
     if (this.#lost || this.#released) return;
     this.#stopTimers();
     this.#lost = new LockLostError(`${this.#lease.name} is lost: ${why}`);
-    this.#lease.reportEnd(this.#lost, isExpected);
+    this.#lease.end(outcome, this.#lost);
     this.#controller?.abort(this.#lost);
   }
 

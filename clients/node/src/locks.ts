@@ -1,28 +1,38 @@
-import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
 import type { Arg } from "./drivers/driver.js";
 import { wrongType } from "./errors.js";
-import { type Holder, holdersIn } from "./holders.js";
-import { Lease, MOST_KEYS, type Request } from "./lease.js";
-import { Link } from "./link.js";
+import type { Holder } from "./holders.js";
+import { allPrefixed, MOST_KEYS, prefixed } from "./keys.js";
+import type { Lease, Request } from "./lease.js";
 import { Lock } from "./lock.js";
-import { type LockOptions, termsOf } from "./options.js";
+import { callLimit, type LockOptions, type LocksOptions, termsOf, termsOfDefaults } from "./options.js";
+import { newOwner } from "./origin.js";
 import { Scope } from "./scope.js";
+import { type Store, storeOf } from "./store.js";
 
 type Key = string | Buffer;
 type Work<T> = (lock: Lock) => Promise<T> | T;
 
-/** Locks in one Redis server, or in a cluster. */
+/**
+ * Locks in one Redis server, or in a cluster.
+ *
+ * Requests, renewals and releases go through the client, with its database, login, hooks and key prefix, and run in
+ * the async context of their caller. A blocking command such as BLPOP on that client delays them. Don't SELECT another
+ * database while a lock is held.
+ *
+ * All `Locks` of a client share up to three more connections to each primary: one that reads the outcomes of waits, one
+ * for sessions and guarded writes, and one for renewals while the client is stuck. They close with the client.
+ */
 export class Locks {
-  readonly #link: Link;
-  readonly #defaults: LockOptions;
+  readonly #store: Store;
+  readonly #defaults: LocksOptions;
   readonly #scope = new Scope();
 
   /** `client` is what your program has already: of ioredis or node-redis, connected. `defaults` hold for every lock. */
-  constructor(client: Client, defaults: LockOptions = {}) {
-    this.#link = Link.of(client);
+  constructor(client: Client, defaults: LocksOptions = {}) {
+    this.#store = storeOf(client, defaults?.sentinel);
     this.#defaults = defaults; // not a copy: the program may change them later
-    termsOf(defaults);
+    termsOfDefaults(defaults);
   }
 
   /**
@@ -32,7 +42,7 @@ export class Locks {
    * signal's reason. After any of them nothing is held.
    */
   async acquire(key: Key, options?: LockOptions): Promise<Lock> {
-    const granted = new Acquisition(this.#request([this.#link.prefixed(key)], options)).acquire();
+    const granted = this.#take(this.#request([prefixed(this.#store.prefix, key)], options));
     return new Lock().begin(await granted);
   }
 
@@ -45,31 +55,30 @@ export class Locks {
     if (request.terms.shared || request.terms.limit) {
       throw new TypeError("acquireAll takes exclusive locks: it can't go with shared or limit");
     }
-    return new Lock().begin(await new Acquisition(request).acquire());
+    return new Lock().begin(await this.#take(request));
   }
 
   /**
    * Goes on with a lock that another process has left by {@link Lock.handOver}, under the same fencing token. Rejects
    * with a {@link LockLostError} when `owner` does not hold it. `wait` is how long to try while the server is away.
-   * For a lock from {@link acquireAll}, give the array of its keys.
+   * For a lock from {@link acquireAll}, give the array of its keys. Give the owner to one process only. A lock that was
+   * taken over can't be reclaimed, so it expires in a quarantine.
    */
   async takeOver(key: Key | readonly Key[], owner: string, options?: LockOptions): Promise<Lock> {
     if (typeof owner !== "string") throw wrongType("owner", "the string from await lock.handOver()", owner);
     if (options?.label) throw new TypeError("takeOver takes no label: the owner has the label of its request");
 
-    const keys = Array.isArray(key) ? this.#keysOf(key) : [this.#link.prefixed(key as Key)];
+    const keys = Array.isArray(key) ? this.#keysOf(key) : [prefixed(this.#store.prefix, key as Key)];
     const request = this.#request(keys, options);
-    return new Lock().begin(await new Acquisition(request, new Lease(request, owner)).takeOver());
+    return new Lock().begin(await this.#store.takeOver(this.#store.lease(request, owner), request));
   }
 
   /**
    * Asks the server who holds a key. The list is empty if nobody does, and begins with the oldest grant. After transient
-   * errors it tries again for 5 seconds.
+   * errors it tries again for `retryFor`.
    */
   async holders(key: Key): Promise<Holder[]> {
-    const link = this.#link;
-    const name = link.prefixed(key);
-    return holdersIn(await link.retry(() => link.ask(name, ["LOCK.INFO", name])));
+    return this.#store.holders(prefixed(this.#store.prefix, key), termsOfDefaults(this.#defaults));
   }
 
   /**
@@ -90,17 +99,21 @@ export class Locks {
 
   /**
    * For a shutdown: all waits of this object, and all later calls, reject with a {@link LocksClosedError}. Resolves when
-   * the waits have left their queues and the releases that have begun are answered, or else after 5 seconds. Locks that
-   * are held stay held, and the client stays open.
+   * the waits have left their queues and the releases that have begun are answered, or else after 5 seconds or a
+   * shorter `retryFor`. Locks that are held stay held, and the client stays open.
    */
   close(): Promise<void> {
-    return this.#scope.close();
+    return this.#scope.close(callLimit(termsOfDefaults(this.#defaults)));
+  }
+
+  #take(request: Request): Promise<Lease> {
+    return this.#store.acquire(this.#store.lease(request, newOwner(request.terms.label)));
   }
 
   #keysOf(keys: readonly Key[]): Arg[] {
     if (!Array.isArray(keys)) throw wrongType("keys", "an array of keys", keys);
 
-    const distinct = this.#link.allPrefixed(keys);
+    const distinct = allPrefixed(this.#store.prefix, keys);
     if (distinct.length === 0 || distinct.length > MOST_KEYS) {
       throw new RangeError(`keys must be 1 to ${MOST_KEYS} keys, not ${distinct.length}`);
     }
@@ -108,7 +121,7 @@ export class Locks {
   }
 
   #request(keys: Arg[], options?: LockOptions): Request {
-    return { link: this.#link, scope: this.#scope, keys, terms: termsOf(options, termsOf(this.#defaults)) };
+    return { scope: this.#scope, keys, terms: termsOf(options, termsOfDefaults(this.#defaults)) };
   }
 }
 

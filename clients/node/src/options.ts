@@ -1,5 +1,9 @@
+import type { SentinelOptions } from "./drivers/driver.js";
 import { wrongType } from "./errors.js";
 import type { Reporting } from "./reports.js";
+import { RETRY_TIME } from "./time.js";
+
+export type { SentinelOptions };
 
 /** How a lock is asked for. All times are whole milliseconds. */
 export interface LockOptions extends Reporting {
@@ -7,13 +11,30 @@ export interface LockOptions extends Reporting {
   ttl?: number;
   /** How long to wait for the lock: 0 tries once, `Infinity` waits without limit. Default: 10,000. */
   wait?: number;
+  /**
+   * How long a call waits for a server that is away or answers with transient errors: a try, `renew`, `release`,
+   * `holders` and `guarded`. A request with a `wait` retries for that time instead, and gives a silent server this much
+   * longer. With 0 there is one attempt, which may take a second. Work in the background goes on regardless.
+   *
+   * Default: 5,000, and the last attempt may take 5 seconds more. But if the client is set to fail fast (no offline
+   * queue, few retries, a command timeout), the call fails as soon as the client gives up.
+   */
+  retryFor?: number;
   /** Ends the wait, and leaves neither a lock nor a queued request behind. A lock that is held stays. */
   signal?: AbortSignal;
   /** A read lock: shared holders exclude only exclusive ones. Default: false. */
   shared?: boolean;
-  /** A semaphore: shared by so many holders at most. Use one number everywhere: the smallest of all holders counts. */
+  /** A semaphore: shared, with this many permits in all. Use one number everywhere: the smallest of all holders counts. */
   limit?: number;
-  /** The lock also ends with the process's connection: the next waiter need not wait for the ttl. Default: false. */
+  /**
+   * How many permits of `limit` this holder takes, all at once. Default: 1. Upgrade all servers to 0.5.0 before you use
+   * more: an older replica stops at the first such lock.
+   */
+  permits?: number;
+  /**
+   * The lock also ends with a connection of this process, so the next waiter need not wait for the ttl. If the server
+   * closes that connection unnoticed, the holder's signal may abort up to one ttl too late. Default: false.
+   */
   session?: boolean;
   /** Renews the lease in the background, at a third of its ttl. Default: true. */
   renew?: boolean;
@@ -23,30 +44,53 @@ export interface LockOptions extends Reporting {
   label?: string;
 }
 
+/** The defaults for all locks of a `Locks`, and what it must know about its client. */
+export interface LocksOptions extends LockOptions {
+  /**
+   * For node-redis, which hides them: the options that you gave to `createSentinel`. With them, renewals find the new
+   * primary while the client still waits for a machine that has gone silent.
+   */
+  sentinel?: SentinelOptions;
+}
+
 /** The options of a request, with their defaults. */
 export type Terms = LockOptions & typeof DEFAULTS;
 
 export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
-const NAMES = [...Object.keys(DEFAULTS), "limit", "label", "signal", "logger", "onEvent"];
+const NAMES = [...Object.keys(DEFAULTS), "limit", "permits", "retryFor", "label", "signal", "logger", "onEvent"];
+const NAMES_OF_DEFAULTS = [...NAMES, "sentinel"];
+/** How long the only attempt of `retryFor: 0` may take, in milliseconds. */
+const SINGLE_ATTEMPT_TIME = 1000;
 /** In bytes of UTF-8. The server takes owners of up to 512 bytes. */
 const LONGEST_LABEL = 256;
 
+/** For how long a call is repeated. */
+export const retryTime = ({ retryFor = RETRY_TIME }: LockOptions): number => retryFor;
+
+/** When a call ends even in the middle of an attempt. By default it does not, since a burst takes its time. */
+export const callLimit = ({ retryFor = Infinity }: LockOptions): number => retryFor || SINGLE_ATTEMPT_TIME;
+
+export const termsOfDefaults = (defaults: LocksOptions): Terms => termsOf(defaults, DEFAULTS, NAMES_OF_DEFAULTS);
+
 /** Checks `options`, and puts them over `base`. An option that is undefined is not given. */
-export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
+export function termsOf(options?: LockOptions, base: Terms = DEFAULTS, names = NAMES): Terms {
   if (!options && options !== null) return base; // also `isUrgent && { wait: 0 }`
-  checkNames(options, NAMES);
+  checkNames(options, names);
   const { ttl = base.ttl, wait = base.wait, maxHold = base.maxHold, limit = base.limit } = options;
   const { shared = base.shared, session = base.session, renew = base.renew, signal = base.signal } = options;
   if (signal && signal.aborted === undefined) throw wrongType("signal", "an AbortSignal", signal);
   const { logger = base.logger, onEvent = base.onEvent } = options;
   checkReporting(options);
-  const permits = limit && (Number(`${limit}`) || limit);
+  const { permits = base.permits, retryFor = base.retryFor } = options;
+  const total = count("limit", limit);
   return {
     // The drift allowance leaves nothing of a shorter lease.
     ttl: number("ttl", ttl, isWhole(ttl, 3), "a whole number of milliseconds, from 3"),
     wait: Number(wait) === 0 ? 0 : number("wait", wait, wait > 0, "a number of milliseconds, from 0, or Infinity"),
     maxHold: number("maxHold", maxHold, maxHold > 0, "a number of milliseconds, more than 0"),
-    limit: permits === undefined ? permits : number("limit", permits, isWhole(permits, 1), "a whole number, from 1"),
+    limit: total,
+    permits: permitsWithin(total, count("permits", permits)),
+    retryFor: checkRetryFor(retryFor),
     shared: flag("shared", shared),
     session: flag("session", session),
     renew: flag("renew", renew),
@@ -55,6 +99,35 @@ export function termsOf(options?: LockOptions, base: Terms = DEFAULTS): Terms {
     logger,
     onEvent,
   };
+}
+
+/** A count often comes from an environment variable, so it may be text. */
+function count(name: string, given: number | undefined): number | undefined {
+  if (given === undefined) return undefined;
+
+  const value = given && (Number(`${given}`) || given);
+  return number(name, value, isWhole(value, 1), "a whole number, from 1");
+}
+
+function permitsWithin(limit: number | undefined, permits: number | undefined): number | undefined {
+  if (permits === undefined) return undefined;
+  if (limit === undefined) throw new TypeError("permits needs a limit, as in { limit: 10, permits: 6 }");
+
+  return number("permits", permits, permits <= limit, `at most the limit of ${limit}`);
+}
+
+export function checkRetryFor(time: number | undefined): number | undefined {
+  return time === undefined ? time : number("retryFor", time, time >= 0, "a number of milliseconds, from 0");
+}
+
+export function checkSentinel(options: SentinelOptions | undefined): void {
+  if (options === undefined) return;
+
+  const nodes = options?.sentinelRootNodes;
+  const hasNodes = Array.isArray(nodes) && nodes.length > 0 && nodes.every((node) => node?.host && node.port);
+  if (hasNodes && typeof options.name === "string") return;
+
+  throw wrongType("sentinel", "the options of createSentinel, with name and sentinelRootNodes", options);
 }
 
 export function checkReporting({ logger, onEvent }: Reporting): void {

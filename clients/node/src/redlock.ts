@@ -3,18 +3,26 @@
  * @module
  */
 import { EventEmitter } from "node:events";
-import { Acquisition } from "./acquisition.js";
 import type { Client } from "./clients.js";
-import { LockNotGrantedError, wrongType } from "./errors.js";
-import { Lease, MOST_KEYS, needsOneByOne, type Request } from "./lease.js";
-import { Link } from "./link.js";
+import { LockLostError, LockNotGrantedError, needsOneByOne, wrongType } from "./errors.js";
+import { allPrefixed, MOST_KEYS } from "./keys.js";
+import type { Lease, Request } from "./lease.js";
 import { Lock as Held } from "./lock.js";
-import { checkNames, checkReporting, DEFAULTS, number, termsOf } from "./options.js";
+import {
+  callLimit,
+  checkNames,
+  checkReporting,
+  checkRetryFor,
+  DEFAULTS,
+  type LocksOptions,
+  number,
+  termsOf,
+} from "./options.js";
 import { newOwner } from "./origin.js";
-import type { Reporting } from "./reports.js";
 import { Scope } from "./scope.js";
-import { askingFor } from "./signals.js";
-import { now, validity } from "./time.js";
+import { checkedBeforeUse } from "./signals.js";
+import { type Store, storeOf } from "./store.js";
+import { now, RETRY_TIME, validity } from "./time.js";
 
 const SETTINGS = {
   retryCount: 10,
@@ -25,7 +33,7 @@ const SETTINGS = {
 };
 
 /** A request waits for `retryCount` times `retryDelay`, with -1 without limit. The other numbers have no effect. */
-export type Settings = typeof SETTINGS & Reporting;
+export type Settings = typeof SETTINGS & Pick<LocksOptions, "logger" | "onEvent" | "retryFor" | "sentinel">;
 export type RedlockAbortSignal = AbortSignal & { error?: Error };
 /** What the one server said. `votesAgainst` has a {@link ResourceLockedError} only if somebody else has the lock. */
 export type ExecutionStats = {
@@ -78,7 +86,7 @@ export default class Redlock extends EventEmitter {
   readonly clients: Set<Client>;
   readonly settings: Settings;
   readonly #client: Client;
-  readonly #link: Link;
+  readonly #store: Store;
   readonly #scope = new Scope();
   /** The leases behind the resources of a lock. Only they know its tokens, and whether a request may still arrive. */
   readonly #granted = new WeakMap<string[], Lease[]>();
@@ -89,7 +97,7 @@ export default class Redlock extends EventEmitter {
     if (this.clients.size !== 1) throw new TypeError("write new Redlock([client]): it locks in one server or cluster");
 
     this.#client = [...this.clients][0]!;
-    this.#link = Link.of(this.#client);
+    this.#store = storeOf(this.#client, settings?.sentinel);
     this.settings = settingsOf(SETTINGS, settings);
   }
 
@@ -101,6 +109,7 @@ export default class Redlock extends EventEmitter {
     const { owner, deadline } = leases.at(-1)!;
     const lock = new Lock(this, [...resources], owner, this.#attempts(), wallClockTime(deadline));
     this.#granted.set(lock.resources, leases);
+    for (const lease of leases) lease.watchExpiry();
     return lock;
   }
 
@@ -113,8 +122,11 @@ export default class Redlock extends EventEmitter {
     const end = wallClockTime(now() + validity(duration));
     lock.expiration = Math.min(lock.expiration, end);
 
-    const leases = this.#granted.get(lock.resources) ?? [new Lease(request, lock.value)];
-    await Promise.all(leases.map((lease) => new Acquisition(request, lease).takeOver())).catch(this.#fail);
+    const granted = this.#granted.get(lock.resources);
+    const leases = granted ?? [this.#store.lease(request, lock.value)];
+
+    await Promise.all(leases.map((lease) => this.#extendLease(lease, request))).catch(this.#fail);
+    for (const lease of granted ?? []) lease.watchExpiry();
 
     lock.expiration = 0;
     return new Lock(this, lock.resources, lock.value, this.#attempts(), end);
@@ -122,7 +134,7 @@ export default class Redlock extends EventEmitter {
 
   async release(lock: Lock, settings?: Partial<Settings>): Promise<ExecutionResult> {
     const leases = this.#granted.get(lock?.resources) ?? [
-      new Lease(this.#request(lock?.resources, DEFAULTS.ttl, settings), lock.value),
+      this.#store.lease(this.#request(lock?.resources, DEFAULTS.ttl, settings), lock.value),
     ];
 
     lock.expiration = 0;
@@ -153,7 +165,7 @@ export default class Redlock extends EventEmitter {
 
   /** Ends all waits, lets the releases finish, and closes the client. */
   async quit(): Promise<void> {
-    await this.#scope.endWaits();
+    await this.#scope.endWaits(callLimit(this.settings));
 
     // What `createSentinel` of node-redis makes has only `close`.
     for (const client of this.clients as Set<Client & { quit?(): unknown; close(): unknown }>) {
@@ -161,30 +173,43 @@ export default class Redlock extends EventEmitter {
     }
   }
 
+  /** An extension waits for no other holder. So it has `retryFor`, unless the retries that are set last longer. */
+  async #extendLease(lease: Lease, request: Request): Promise<void> {
+    const { terms } = request;
+    const wait = terms.retryFor === undefined && terms.wait > RETRY_TIME ? terms.wait : 0;
+
+    try {
+      await this.#store.takeOver(lease, { ...request, terms: { ...terms, wait } });
+    } catch (error) {
+      if (error instanceof LockLostError) lease.end("lost", error);
+      throw error;
+    }
+  }
+
   #request(resources: string[], ttl: number, settings?: Partial<Settings>): Request {
     if (!Array.isArray(resources) || !resources.length) throw wrongType("resources", "an array of keys", resources);
     if (typeof ttl !== "number") throw wrongType("duration", "a number of milliseconds", ttl);
 
-    const { retryCount, retryDelay, logger, onEvent } = settingsOf(this.settings, settings);
+    const { retryCount, retryDelay, retryFor, logger, onEvent } = settingsOf(this.settings, settings);
     const wait = retryCount === -1 ? Infinity : Math.max(retryCount, 0) * Math.max(retryDelay, 1);
-    const terms = termsOf({ ttl, wait, maxHold: Infinity, logger, onEvent });
+    const terms = termsOf({ ttl, wait, maxHold: Infinity, retryFor, logger, onEvent });
 
     // node-redlock takes numbers, too, and people lock by the ids of their rows.
     const names = resources.map((key) => (typeof key === "number" ? `${key}` : key));
-    return { link: this.#link, scope: this.#scope, keys: this.#link.allPrefixed(names.sort()), terms };
+    return { scope: this.#scope, keys: allPrefixed(this.#store.prefix, names.sort()), terms, hasFallback: true };
   }
 
   /** Takes all keys with one command, where the server allows that. */
   async #take(request: Request, keepsRenewing: boolean): Promise<Taken> {
     if (request.keys.length <= MOST_KEYS) {
       try {
-        const lease = await new Acquisition(request).acquire();
+        const lease = await this.#store.acquire(this.#store.lease(request, newOwner()));
         return { leases: [lease], held: keepsRenewing ? [new Held().begin(lease)] : [] };
       } catch (error) {
         if (request.keys.length === 1 || !needsOneByOne(error)) throw error;
       }
     }
-    return takeOneByOne(request, keepsRenewing);
+    return takeOneByOne(this.#store, request, keepsRenewing);
   }
 
   /** The statistics of node-redlock, for one attempt at one server. */
@@ -208,7 +233,7 @@ interface Taken {
 }
 
 /** The keys are sorted, so two callers never wait for each other. The earlier ones are renewed during the wait. */
-async function takeOneByOne(request: Request, keepsRenewing: boolean): Promise<Taken> {
+async function takeOneByOne(store: Store, request: Request, keepsRenewing: boolean): Promise<Taken> {
   const owner = newOwner();
   const leases: Lease[] = [];
   const held: Held[] = [];
@@ -216,7 +241,7 @@ async function takeOneByOne(request: Request, keepsRenewing: boolean): Promise<T
   try {
     for (const key of request.keys) {
       const forOneKey = { ...request, keys: [key] };
-      const lease = await new Acquisition(forOneKey, new Lease(forOneKey, owner)).acquire();
+      const lease = await store.acquire(store.lease(forOneKey, owner));
       leases.push(lease);
       if (keepsRenewing || leases.length < request.keys.length) held.push(new Held().begin(lease));
     }
@@ -227,13 +252,14 @@ async function takeOneByOne(request: Request, keepsRenewing: boolean): Promise<T
   } catch (error) {
     // A lock that was handed over is released by its lease only.
     await Promise.allSettled(held.map((lock) => lock.release()));
-    await Promise.allSettled(leases.map((lease) => lease.giveBack()));
+    await Promise.allSettled(leases.filter((lease) => !lease.hasEnded).map((lease) => lease.release()));
     throw error;
   }
 }
 
 function settingsOf(base: Settings, settings: Partial<Settings> = {}): Settings {
-  checkNames(settings, [...Object.keys(SETTINGS), "logger", "onEvent"]);
+  checkNames(settings, [...Object.keys(SETTINGS), "logger", "onEvent", "retryFor", "sentinel"]);
+  checkRetryFor(settings.retryFor);
   checkReporting(settings);
 
   const given = Object.entries(settings).filter(([, value]) => value !== undefined);
@@ -250,7 +276,12 @@ const releaseAll = (locks: (Held | Lease)[]): Promise<unknown> => Promise.all(lo
 
 function signalOf(held: Held[]): RedlockAbortSignal {
   const any = new AbortController();
-  for (const { signal } of held) signal.addEventListener("abort", () => any.abort(signal.reason));
-  const loss = (): Error | undefined => held.find(({ signal }) => signal.aborted)?.signal.reason;
-  return Object.defineProperty(askingFor(loss, any.signal), "error", { get: loss });
+
+  for (const { signal } of held) {
+    if (signal.aborted) any.abort(signal.reason);
+    else signal.addEventListener("abort", () => any.abort(signal.reason));
+  }
+
+  const signal = checkedBeforeUse(any.signal, () => held.some((lock) => lock.signal.aborted));
+  return Object.defineProperty(signal, "error", { get: () => signal.reason });
 }

@@ -7,13 +7,18 @@ export interface Logger {
 
 /** Something that happened to a lock. Times are milliseconds. */
 export interface LockEvent {
-  /** A request ends as `granted` or `refused`, unless it fails. A grant ends as `released` or `lost`. */
-  type: "granted" | "refused" | "released" | "lost";
+  /**
+   * A request ends as `granted`, `refused` or `failed`, unless the program cancels it. A grant ends as `released`,
+   * `expired` (a lease without renewal has reached its end) or `lost`, in the process that has it last.
+   */
+  type: "granted" | "refused" | "failed" | "released" | "expired" | "lost";
+  /** Why the request has `failed`. */
+  error?: unknown;
   /** The keys of the lock, with the client's key prefix. */
   keys: readonly (string | Buffer)[];
-  /** The time from the call to the grant or the refusal. */
+  /** The time from the call to the end of the request. */
   waited: number;
-  /** The time since the grant; 0 for `granted` and `refused`. */
+  /** The time since the grant; 0 for `granted`, `refused` and `failed`. */
   held: number;
 }
 
@@ -21,7 +26,7 @@ export interface LockEvent {
 export interface Reporting {
   /** Gets a warning for a lost lock, a failing renewal, and a server that can't grant locks. Default: `console`. */
   logger?: Logger;
-  /** Is called for every grant, refusal, release and loss. Its result and its errors are ignored. */
+  /** Is called for the outcome of each request and each grant. Its result and its errors are ignored. */
   onEvent?: (event: LockEvent) => unknown;
 }
 

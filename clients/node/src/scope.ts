@@ -15,8 +15,12 @@ export class Scope {
   #isClosed = false;
   readonly #closers: (() => void)[] = [];
 
-  enter(acquisition: Stoppable): void {
+  checkIsOpen(): void {
     if (this.#isClosed) throw new LocksClosedError("the locks are closed");
+  }
+
+  enter(acquisition: Stoppable): void {
+    this.checkIsOpen();
     acquisition.index = this.#acquisitions.push(acquisition) - 1;
   }
 
@@ -39,19 +43,19 @@ export class Scope {
   }
 
   /** The same as `endWaits`, and no further acquisition may begin. */
-  close(): Promise<void> {
+  close(limit: number): Promise<void> {
     this.#isClosed = true;
-    return this.endWaits();
+    return this.endWaits(limit);
   }
 
   /** Resolves when all waits have ended and all releases are answered, or the server has had its time to answer. */
-  async endWaits(): Promise<void> {
+  async endWaits(limit: number): Promise<void> {
     const reason = new LocksClosedError("the locks were closed during the wait");
-    for (const acquisition of this.#acquisitions) acquisition.stop(reason);
+    for (const acquisition of [...this.#acquisitions]) acquisition.stop(reason);
 
     const finished = new Promise<void>((resolve) => this.#closers.push(resolve));
     this.#wakeClosers();
-    await within(finished, ANSWER_TIME).catch(ignore);
+    await within(finished, Math.min(limit, ANSWER_TIME)).catch(ignore);
   }
 
   #wakeClosers(): void {

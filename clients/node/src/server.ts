@@ -4,25 +4,23 @@ import { type Arg, type Driver, type Home, ignore } from "./drivers/driver.js";
 import { codeOf, messageOf } from "./errors.js";
 import { Gate } from "./gate.js";
 import { Mailbox, type Surroundings } from "./mailbox.js";
+import { Pacer, type Route } from "./pacer.js";
 import { type Reporting, warn } from "./reports.js";
-import { backoff, now } from "./time.js";
+import { backoff, now, RECHECK_TIME } from "./time.js";
 
-/** A server without mailboxes is asked for one again after this many milliseconds: the right may have been granted. */
-const RECHECK_TIME = 60_000;
 /** However many waiters meet trouble, it is logged once in this many milliseconds. */
 const WARNING_INTERVAL = 10_000;
 /** How many requests for locks may be unanswered at one server. */
 const MOST_REQUESTS = 64;
 /** The same for requests that block the program's connection until the replicas have confirmed them. */
 const MOST_BLOCKING_REQUESTS = 1;
-/** The same for renewals. With two, the second travels while the first waits for the replicas. */
-const MOST_BLOCKING_RENEWALS = 2;
 
 /** All that is kept for one primary. In a cluster each has its own, so that a hung node holds up no other. */
-export class Server {
+export class Server implements Route {
   readonly requests: Gate;
   readonly blockingRequests: Gate;
-  readonly blockingRenewals: Gate;
+  readonly renewals = new Pacer();
+  lacksGtUntil = 0;
   /** Whether a reply has shown that the module has the setting `replicas`. */
   hasReplicas = false;
   /** False once a reply has shown that the module is older than 0.3.0. */
@@ -42,10 +40,13 @@ export class Server {
   constructor(driver: Driver, home: Home, connect: (key: Arg) => Promise<void>) {
     this.requests = new Gate(MOST_REQUESTS, home, connect);
     this.blockingRequests = new Gate(MOST_BLOCKING_REQUESTS, home, connect);
-    this.blockingRenewals = new Gate(MOST_BLOCKING_RENEWALS, home, connect);
     this.#driver = driver;
     this.#home = home;
     home.onInterruption(() => this.#interrupted());
+  }
+
+  get isConnected(): boolean {
+    return this.#home.isReady();
   }
 
   get hasOpenMailbox(): boolean {
@@ -145,6 +146,7 @@ export class Server {
     }
 
     this.#noMailboxUntil = 0;
+    this.lacksGtUntil = 0;
     this.knowsVia = true;
     this.#mailbox?.interrupt("the client has lost its connection");
     for (const connection of this.#blocked) connection.close();

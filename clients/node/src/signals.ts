@@ -23,14 +23,24 @@ export function onAbort(signal: AbortSignal, callback: () => void): () => void {
   };
 }
 
-/** A timer sends the event, and is late when the process was busy or stopped. So each look at `signal` asks anew. */
-export function askingFor(loss: () => Error | undefined, signal: AbortSignal): AbortSignal {
-  const throwIfAborted = (): void => {
-    if (loss()) throw loss();
+/**
+ * A timer aborts `signal`, and is late when the process was busy or stopped. So each look at this one signal first calls
+ * `check`, which aborts it if it is due. The answer is always the runtime's own: Deno reads `aborted` while it aborts,
+ * and sends no event if that is true already.
+ */
+export function checkedBeforeUse(signal: AbortSignal, check: () => unknown): AbortSignal {
+  const read = (name: keyof AbortSignal): unknown => {
+    check();
+    return Reflect.get(Object.getPrototypeOf(signal), name, signal);
   };
+
+  const throwIfAborted = (): void => {
+    if (signal.aborted) throw signal.reason;
+  };
+
   return Object.defineProperties(signal, {
-    aborted: { get: () => loss() !== undefined },
-    reason: { get: loss },
+    aborted: { get: () => read("aborted") },
+    reason: { get: () => read("reason") },
     throwIfAborted: { value: throwIfAborted },
   });
 }

@@ -7,6 +7,10 @@ import { NoAnswerError } from "./errors.js";
 export const ANSWER_TIME = 5000;
 /** For how long a call that does not wait for a lock is repeated after transient errors, in milliseconds. */
 export const RETRY_TIME = 5000;
+/** A server that is silent for this many milliseconds may have been replaced. */
+export const SUSPICION_TIME = 1000;
+/** A server that lacks a feature is asked again after this many milliseconds: it may have been upgraded. */
+export const RECHECK_TIME = 60_000;
 
 const LONGEST_TIMER = 2 ** 31 - 1;
 
@@ -81,6 +85,10 @@ interface WithinOptions {
   /** Default: true. */
   keepsProcessAlive?: boolean;
 }
+
+/** The outcome of `work`, or a NoAnswerError at the time `end`, which may be Infinity. */
+export const until = <T>(work: Promise<T>, end: number): Promise<T> =>
+  end === Infinity ? work : within(work, Math.max(0, Math.ceil(end - now())));
 
 /** The outcome of `work`, or a NoAnswerError if it takes longer than about `ms`. */
 export function within<T>(work: Promise<T>, ms: number, options?: WithinOptions): Promise<T> {

@@ -26,6 +26,12 @@ const WRONG_OPTIONS: [unknown, RegExp][] = [
   [{ ttl: 2 }, /^RangeError: ttl must be .* from 3/],
   [{ ttl: 10.5 }, /^RangeError: ttl/],
   [{ wait: NaN }, /^RangeError: wait/],
+  [{ permits: 2 }, /^TypeError: permits needs a limit/],
+  [{ limit: 2, permits: 3 }, /^RangeError: permits must be at most the limit of 2/],
+  [{ limit: 2, permits: 1.5 }, /^RangeError: permits/],
+  [{ retryFor: -1 }, /^RangeError: retryFor/],
+  [{ retryFor: "5" }, /^TypeError: retryFor/],
+  [{ sentinel: { name: "locks" } }, /^TypeError: (sentinel must be|unknown option sentinel)/],
   [{ limit: 0 }, /^RangeError: limit/],
 ];
 

@@ -172,10 +172,10 @@ describe("as a guest", { concurrency: true }, () => {
 
     const lock = await locks.acquire(t.name, { ttl: 5000, renew: false });
     if (!lock.signal.aborted) await once(lock.signal, "abort");
-    await eventually(async () => events.includes("lost"));
+    await eventually(async () => events.includes("expired"));
     assert.deepEqual(warnings, []);
 
     await assert.rejects(lock.release(), LockLostError);
-    assert.deepEqual([warnings.length, events], [1, ["granted", "lost"]]);
+    assert.deepEqual([warnings.length, events], [1, ["granted", "expired"]]);
   });
 });

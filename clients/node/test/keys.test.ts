@@ -2,13 +2,12 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { Redis } from "ioredis";
-import { LockLostError, LockNotGrantedError, Locks } from "redislock-client";
+import { LockNotGrantedError, Locks } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { all } from "./libraries.js";
-import { Relay } from "./relay.js";
 import { type Server, start } from "./servers.js";
 
-const logger = { warn() {} };
+const _logger = { warn() {} };
 const keysUpTo = (count: number): string[] => Array.from({ length: count }, (_, at) => `many ${at}`);
 
 describe("several keys", () => {
@@ -44,35 +43,6 @@ describe("several keys", () => {
       }
       await lock.release();
       assert.equal(await server.admin.exists("a", "b"), 0);
-    });
-
-    test(`${library.name}: the loss of one key is the loss of the lock, and the others are released`, async (t) => {
-      const { client, close } = await library.open(server.port);
-      t.after(close);
-
-      for (const harm of [() => server.admin.del("c"), () => server.admin.set("c", "text")]) {
-        for (const call of ["renew", "release"] as const) {
-          const lock = await new Locks(client, { logger }).acquireAll(["c", "d"], { wait: 0 });
-          await harm();
-          await assert.rejects(lock[call](), LockLostError);
-          await assert.rejects(lock.release(), LockLostError);
-          assert.equal(await server.admin.exists("d"), 0);
-          await server.admin.del("c");
-        }
-      }
-    });
-
-    test(`${library.name}: a request whose reply is lost counts once`, async (t) => {
-      const relay = await Relay.to(server.port);
-      const { client, close } = await library.open(relay.port);
-      t.after(close);
-
-      relay.cutAfter = "LOCK.MACQUIRE";
-      await new Locks(client, { logger }).usingAll(["e", "f"], { wait: Infinity }, async ({ fence }) => {
-        assert.equal(relay.cutAfter, undefined);
-        assert.equal((await server.info("f"))!.holders[0]!.fence, fence);
-      });
-      assert.equal(await server.admin.exists("e", "f"), 0);
     });
   }
 

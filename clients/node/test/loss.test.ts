@@ -33,6 +33,27 @@ describe("a loss", () => {
     await assert.rejects(lock.release(), LockLostError);
   });
 
+  test("reaches the listeners in a runtime that reads `aborted` while it aborts, as Deno does", async (t) => {
+    const { abort } = AbortController.prototype;
+    t.mock.method(AbortController.prototype, "abort", function (this: AbortController, reason: unknown) {
+      if (!this.signal.aborted) abort.call(this, reason);
+    });
+
+    const lock = await locks.acquire(t.name);
+    const listener = t.mock.fn();
+    lock.signal.addEventListener("abort", listener);
+
+    await server.admin.del(t.name);
+    await assert.rejects(lock.renew(), LockLostError);
+    assert.equal(listener.mock.callCount(), 1);
+  });
+
+  test("is seen through a signal that was read before the event loop was blocked", async ({ name: k }) => {
+    const { signal } = await locks.acquire(k, { ttl: 500 });
+    for (const end = performance.now() + 500; performance.now() < end; );
+    assert.throws(() => signal.throwIfAborted(), LockLostError);
+  });
+
   test("costs no signal until the holder asks for one", async (t) => {
     const { mock } = t.mock.getter(AbortController.prototype, "signal");
     await locks.using(t.name, {}, (lock) => lock.renew());

@@ -2,7 +2,11 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 
 const [page, name] = process.argv.slice(2);
-const text = readFileSync(page, "utf8").replaceAll('"redis://127.0.0.1:6379"', "process.env.REDIS_URL!");
+const text = readFileSync(page, "utf8")
+  .replaceAll('"redis://127.0.0.1:6379"', "process.env.REDIS_URL!")
+  .replaceAll(/\["10\.0\.0\.1".*\}\)\)/g, "JSON.parse(process.env.SENTINELS)");
+if (text.includes("10.0.0.")) throw new Error(`an example of ${page} would connect to another machine`);
+
 const blocks = (language) =>
   [...text.matchAll(new RegExp(`^\`\`\`${language}\n([^]*?)^\`\`\``, "gm"))].map(([, code]) => code);
 const folder = new URL(`examples/${name}/`, import.meta.url);

@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { dirname } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { hasGuard, program, type Server, start } from "./servers.js";
+import { hasGuard, type Server, start } from "./servers.js";
 
 describe("the README's examples", () => {
   const folder = fileURLToPath(new URL("examples/", import.meta.url));
@@ -16,17 +15,12 @@ describe("the README's examples", () => {
   /** Runs a program to its end, which it must find by itself. */
   async function run(name: string): Promise<string> {
     await server.admin.flushall();
-    const env = {
-      REDIS_URL: `redis://127.0.0.1:${server.port}`,
-      PATH: `${dirname(program)}:${process.env.PATH}`,
-      REDISLOCK_MODULE: process.env.REDISLOCK_MODULE,
-    };
+    const env = { REDIS_URL: `redis://127.0.0.1:${server.port}` };
     return (await promisify(execFile)(process.execPath, [folder + name], { env, timeout: 60_000 })).stdout;
   }
 
   const pages = {
-    current:
-      /^held under \d+\nonly here: \d+\na permit, \d+\nmany.*\nuntil.*\nboth.*\nscheduler 2 leads, on \S+ as \d+\n11\ngranted .*\nreleased .*\n$/,
+    current: /^11\nexport has 6 GB\n$/,
     released: /^held under \d+\nonly here: \d+\na place, \d+\nmany.*\nuntil.*\n11\n$/,
   };
 
@@ -40,7 +34,7 @@ describe("the README's examples", () => {
     });
   }
 
-  // Those of today are in docs/changeover.md, which tests/recipes runs.
+  // Those of today are in docs/migrating.md, which tests/recipes runs.
   test("released: they work after the change-over, as they did before", async () => {
     for (const name of ["after-0", "after-1"]) {
       await run(`released/${name}.js`);
@@ -48,18 +42,16 @@ describe("the README's examples", () => {
     }
   });
 
-  test("a program's test starts its own server", async () => {
-    assert.match(await run("current/plain-0.js"), /pass 1\n/);
+  test("a program's test needs no server", async () => {
+    assert.match(await run("current/plain-2.js"), /pass 1\n/);
   });
 });
 
-test("the package has its licenses, and the links of its README lead to pages", () => {
+test("the package has its licenses, and its README has no link that is dead on a registry's page", () => {
   const packed = (name: string): string => readFileSync(`node_modules/redislock-client/${name}`, "utf8");
   const source = (name: string): string => readFileSync(`${process.env.REDISLOCK_ROOT}/${name}`, "utf8");
   for (const name of ["LICENSE-MIT", "LICENSE-APACHE"]) assert.equal(packed(name), source(name));
-  for (const [, path] of packed("README.md").matchAll(/\]\((?!https:)([^#)]+)/g)) {
-    assert.ok(source(`clients/node/${path}`), `the link to ${path}`);
-  }
+  assert.doesNotMatch(packed("README.md"), /\]\((?!https:|#)/);
   const address = /^repository = "(.*)"/m.exec(source("Cargo.toml"))?.[1];
   assert.equal(JSON.parse(packed("package.json")).homepage, address);
 });

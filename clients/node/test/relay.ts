@@ -16,21 +16,35 @@ export class Relay {
   answer?: (request: string) => string | undefined;
   /** All that clients have sent. */
   requests = "";
+  readonly #server = createServer({ noDelay: true }, (near) => this.#serve(near));
 
   /** New connections lead to `target`. */
   private constructor(public target: number) {}
 
   static async to(target: number): Promise<Relay> {
     const relay = new Relay(target);
-    const server = createServer({ noDelay: true }, (near) => relay.#serve(near));
-    await once(server.listen(0, "127.0.0.1").unref(), "listening");
-    relay.port = (server.address() as AddressInfo).port;
+    await relay.listen();
     return relay;
+  }
+
+  async listen(): Promise<void> {
+    await once(this.#server.listen(this.port, "127.0.0.1").unref(), "listening");
+    this.port = (this.#server.address() as AddressInfo).port;
+  }
+
+  /** Cuts every connection, and closes the port until `listen` is called. */
+  refuse(): void {
+    this.#server.close();
+    this.cut();
   }
 
   /** Cuts every connection, and accepts no new one until `isDown` is cleared. */
   goDown(): void {
     this.isDown = true;
+    this.cut();
+  }
+
+  cut(): void {
     for (const socket of this.sockets) socket.destroy();
   }
 

@@ -1,38 +1,15 @@
 /** Bursts and quarantines on a server with the setting `replicas`. */
 import assert from "node:assert/strict";
 import { describe, type TestContext, test } from "node:test";
+import type { Redis } from "ioredis";
 import { LockLostError, LockNotGrantedError, Locks, LockUnavailableError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
+import { startGroup } from "./groups.js";
 import { all, ioredis, type Library } from "./libraries.js";
 import { Relay } from "./relay.js";
-import { eventually, run, type Server, start } from "./servers.js";
+import { eventually, type Server, start } from "./servers.js";
 
-const SETTINGS = [
-  'save ""',
-  "repl-diskless-sync-delay 0",
-  `loadmodule "${process.env.REDISLOCK_MODULE}" replicas 1 max-ttl 600000`,
-];
 const logger = { warn() {} };
-
-/** A primary whose replica is `distance` milliseconds away. A new replica begins a quarantine of ten minutes. */
-async function startGroup(t: TestContext, distance = 0): Promise<{ primary: Server; quarantine(): Promise<void> }> {
-  const primary = await run(...SETTINGS);
-  const link = await Relay.to(primary.port);
-  const startReplica = () => run(...SETTINGS, `replicaof 127.0.0.1 ${link.port}`);
-  const isInQuarantine = async () => /lock_quarantine:[1-9]/.test(await primary.admin.info("everything"));
-
-  let replica = await startReplica();
-  t.after(() => Promise.all([primary.stop(), replica.stop()]));
-  await eventually(() => primary.admin.call("LOCK.QUARANTINE", "END").then(Boolean, () => false));
-  link.delay = distance;
-
-  async function quarantine(): Promise<void> {
-    await replica.stop();
-    replica = await startReplica();
-    await eventually(isInQuarantine);
-  }
-  return { primary, quarantine };
-}
 
 async function connect(t: TestContext, library: Library, server: Server) {
   const relay = await Relay.to(server.port);
@@ -91,6 +68,69 @@ test("a burst of sessions is not granted faster than it can be bound", async (t)
   assert.ok(plainRequests(relay) >= 20);
 });
 
+describe("with a distant replica", { concurrency: true }, () => {
+  const CROWD = 100;
+
+  /** Each prepares a crowd of renewals, and returns the function that sets it off. */
+  const crowds: Record<string, (locks: Locks, redlock: Redlock) => Promise<() => unknown>> = {
+    async "in the background"(locks) {
+      await Promise.all(keys(CROWD, "held").map((key) => locks.acquire(key, { ttl: 15_000 })));
+      return () => {};
+    },
+    async "by hand"(locks) {
+      const held = await Promise.all(keys(CROWD, "held").map((key) => locks.acquire(key)));
+      return () => Promise.allSettled(held.map((lock) => lock.renew()));
+    },
+    async "of node-redlock"(_, redlock) {
+      const held = await Promise.all(keys(CROWD, "held").map((key) => redlock.acquire([key], 600_000)));
+      return () => Promise.allSettled(held.map((lock) => lock.extend(600_000)));
+    },
+    async "for readers that have waited"(locks) {
+      const writer = await locks.acquire("read");
+      Promise.allSettled(keys(CROWD, "").map(() => locks.acquire("read", { shared: true, wait: 60_000 })));
+      await assert.rejects(locks.acquire("read", { wait: 500 }), LockNotGrantedError);
+      return () => writer.release();
+    },
+  };
+
+  for (const [name, prepare] of Object.entries(crowds)) {
+    test(`a GET and an urgent renewal get ahead of renewals ${name}`, async (t) => {
+      const { primary, link } = await startGroup(t);
+      const { relay, client, locks } = await connect(t, ioredis, primary);
+
+      // With an open mailbox, no reply shows that the server has the setting.
+      const urgent = await locks.acquire("urgent", { ttl: 15_000, renew: false });
+      locks.acquire("urgent", { wait: Infinity }).catch(() => {});
+      await primary.until("urgent", (info) => info?.waiters === 1);
+      const setOff = await prepare(locks, new Redlock([client], { logger }));
+
+      const renewals = (): number => count(relay.requests, /LOCK\.RENEW/g);
+      link.delay = 100;
+      relay.requests = "";
+      setOff();
+      await eventually(async () => renewals() >= 6);
+
+      await Promise.all([(client as Redis).get("text"), urgent.renew()]);
+      assert.ok(renewals() < CROWD / 2, `${renewals()} renewals came first`);
+    });
+  }
+
+  test("but renewals at a distant server without the setting travel together", async (t) => {
+    const server = await start();
+    t.after(() => server.stop());
+    const { relay, locks } = await connect(t, ioredis, server);
+    const held = await Promise.all(keys(300, "held").map((key) => locks.acquire(key)));
+
+    let answered = 0;
+    let mostInFlight = 0;
+    relay.delay = 50;
+    relay.answer = () => void (mostInFlight = Math.max(mostInFlight, count(relay.requests, /LOCK\.RENEW/g) - answered));
+
+    await Promise.all(held.map((lock) => lock.renew().then(() => answered++)));
+    assert.ok(mostInFlight >= 16, `at most ${mostInFlight} were in flight`);
+  });
+});
+
 describe("in a quarantine", { concurrency: true }, () => {
   for (const library of all) {
     test(`${library.name} reclaims the leases that it knows to be its own, and no others`, async (t) => {
@@ -128,20 +168,6 @@ describe("a reclaim", { concurrency: true }, () => {
   }
   const QUARANTINE = "-QUARANTINE this server may have lost grants\r\n";
 
-  test("is sent by a renewal in the background, and an older module's error is transient", async (t) => {
-    const { relay, locks } = await setUp(t);
-    const lock = await locks.acquire("k", { ttl: 9000 });
-
-    relay.answer = (request) => (request.includes("RECLAIM") ? "-ERR unknown option 'RECLAIM'\r\n" : QUARANTINE);
-    await eventually(async () => relay.requests.includes(`RECLAIM\r\n$16\r\n${lock.fence}\r\n`));
-
-    let refusals = 2;
-    const { answer } = relay;
-    relay.answer = (request) => (refusals-- > 0 ? answer(request) : undefined);
-    await lock.renew();
-    await lock.release();
-  });
-
   test("is not sent after the release, or when a shorter renewal may have ended the lease", async (t) => {
     const { relay, client, locks } = await setUp(t);
     const redlock = new Redlock([client], { retryCount: 0, logger });
@@ -165,21 +191,4 @@ describe("a reclaim", { concurrency: true }, () => {
     await assert.rejects(fixed.extend(3), /QUARANTINE/);
     assert.doesNotMatch(relay.requests, /RECLAIM/);
   });
-});
-
-test("a renewal that returns a lower token is a loss", async (t) => {
-  const server = await start();
-  t.after(() => server.stop());
-  const locks = new Locks(server.admin, { logger });
-  const first = await locks.acquire("k");
-  const owner = await first.handOver();
-
-  const older = await server.admin.dumpBuffer("k");
-  await server.admin.call("LOCK.FENCE", "k", owner, first.fence + 1);
-  const lock = await locks.takeOver("k", owner);
-  await lock.renew();
-
-  await server.admin.restore("k", 0, older, "REPLACE");
-  await assert.rejects(lock.renew(), LockLostError);
-  assert.deepEqual([lock.fence, (await locks.holders("k"))[0]!.fence], [first.fence + 1, first.fence]);
 });

@@ -3,6 +3,7 @@ import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 
@@ -46,6 +47,17 @@ export class Server {
 
   async connections(): Promise<number> {
     return Number(/connected_clients:(\d+)/.exec(await this.admin.info("clients"))![1]);
+  }
+
+  /** As a machine without power, it answers nothing. New connections hang once the kernel's accept queue is full. */
+  async silence(): Promise<void> {
+    this.process.kill("SIGSTOP");
+
+    for (let isAccepted = true; isAccepted; ) {
+      const socket = connect(this.port, "127.0.0.1");
+      isAccepted = await once(socket, "connect", { signal: AbortSignal.timeout(500) }).then(Boolean, () => false);
+      socket.destroy();
+    }
   }
 
   async stop(): Promise<void> {

@@ -81,14 +81,4 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
     else await assert.rejects(write, /LOCK.GUARD needs/);
     assert.equal(attempts, 2);
   });
-
-  test("a request is given up after five late grants", async (t) => {
-    const relay = await Relay.to(server.port);
-    const client = quiet(new Redis(relay.port, "127.0.0.1"));
-    t.after(() => client.disconnect());
-
-    relay.delay = 50;
-    await assert.rejects(new Locks(client).acquire("late", { ttl: 20, wait: Infinity }), /too short/);
-    assert.equal(relay.requests.match(/lock\.reenter/g)!.length, 5);
-  });
 });

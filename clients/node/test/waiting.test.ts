@@ -55,17 +55,6 @@ for (const library of all) {
       assert.equal(await server.calls(/^lock.renew/i), 0);
     });
 
-    test("a long lease is waited for with 30 s, and then renewed once", async (t) => {
-      const server = await contested(t);
-      const waiting = (await locksOf(t, library, server.port)).acquire("k", { ttl: 600_000 });
-      await queued(server, 1);
-
-      const replies = await server.admin.multi().call("LOCK.RELEASE", "k", "rival").pttl("k").exec();
-      assert.ok(Number(replies![1]![1]) <= 30_001);
-      await waiting;
-      assert.ok((await server.admin.pttl("k")) > 500_000);
-    });
-
     test("waiters keep their positions when the client reconnects", async (t) => {
       const server = await contested(t);
       const relay = await Relay.to(server.port);

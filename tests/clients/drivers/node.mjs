@@ -17,21 +17,24 @@ const notices = {};
 async function openIoredis(addresses, sentinel, isCluster, hasDefaults) {
   let client;
   if (isCluster) client = new library.Cluster(addresses);
-  else if (sentinel) client = new library.default({ name: sentinel, sentinels: addresses, failoverDetector: !hasDefaults });
+  else if (sentinel)
+    client = new library.default({ name: sentinel, sentinels: addresses, failoverDetector: !hasDefaults });
   else client = new library.default(addresses[0]);
 
   await client.on("error", () => {}).ping();
   return { client, close: () => client.disconnect() };
 }
 
-async function openNodeRedis(addresses, sentinel, isCluster) {
+async function openNodeRedis(addresses, name, isCluster) {
+  const sentinel = name && { name, sentinelRootNodes: addresses };
+
   let client;
   if (isCluster) client = library.createCluster({ rootNodes: addresses.map((socket) => ({ socket })) });
-  else if (sentinel) client = library.createSentinel({ name: sentinel, sentinelRootNodes: addresses });
+  else if (sentinel) client = library.createSentinel(sentinel);
   else client = library.createClient({ socket: addresses[0] });
 
   await client.on("error", () => {}).connect();
-  return { client, close: () => client.destroy() };
+  return { client, sentinel, close: () => client.destroy() };
 }
 
 /** The value of the option `name=value`. */
@@ -42,10 +45,15 @@ const verbs = {
     const open = process.argv[2].startsWith("ioredis") ? openIoredis : openNodeRedis;
     const ports = [port, ...(named("others", options)?.split(",") ?? [])];
     const addresses = ports.map((each) => ({ host, port: Number(each) }));
-    const sentinel = named("sentinel", options);
+    const name = named("sentinel", options);
 
-    const { client, close } = await open(addresses, sentinel, options.includes("cluster"), options.includes("defaults"));
-    programs[port] = { client, locker: new Locks(client, { logger }), closeClient: close };
+    const { client, sentinel, close } = await open(
+      addresses,
+      name,
+      options.includes("cluster"),
+      options.includes("defaults"),
+    );
+    programs[port] = { client, locker: new Locks(client, { logger, sentinel }), closeClient: close };
   },
 
   async close(_, port) {
@@ -63,6 +71,7 @@ const verbs = {
       session: options.includes("session"),
       shared: options.includes("shared"),
       limit: Number(named("limit", options)) || undefined,
+      permits: named("permits", options) && Number(named("permits", options)),
       label: named("label", options),
       signal: cancellers[id].signal,
     };
@@ -81,6 +90,7 @@ const verbs = {
     if (!first) return "free";
 
     const fields = [first.fence, first.host, first.pid, first.age, first.timeLeft, first.label || undefined];
+    if (first.permits > 1) fields.push(`permits=${first.permits}`);
     return `held ${fields.map((field) => field ?? "-").join(" ")}`;
   },
 

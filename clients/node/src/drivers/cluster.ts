@@ -1,6 +1,6 @@
 /** What the cluster clients of both libraries share. */
 import { NoAnswerError } from "../errors.js";
-import { type Arg, type Home, ignore } from "./driver.js";
+import { type Arg, type Dial, type Discovery, type Home, ignore } from "./driver.js";
 import { slotOf } from "./slot.js";
 
 /** Stands in for a node while the client does not know which one has a key, or has not connected to it. */
@@ -22,6 +22,31 @@ export function homesOf<Node extends object>(homeOf: (node: Node) => Home): (nod
     if (!node) return unknown;
     if (!homes.has(node)) homes.set(node, homeOf(node));
     return homes.get(node)!;
+  };
+}
+
+/** So many members are asked for the slots, however large the cluster is. */
+const MOST_INFORMANTS = 3;
+
+type SlotRange = [first: unknown, last: unknown, primary: [host: unknown, port: unknown]];
+
+/** @param others The members that the client knows, except the one that it sends the key to. */
+export function discoveryIn<Node>(others: (key: Arg) => Node[], dialerOf: (node: Node) => Dial): Discovery {
+  return {
+    informants(key) {
+      const shuffled = others(key).map((node) => ({ node, rank: Math.random() }));
+      shuffled.sort((a, b) => a.rank - b.rank);
+      return shuffled.slice(0, MOST_INFORMANTS).map(({ node }) => dialerOf(node));
+    },
+    question: ["CLUSTER", "SLOTS"],
+    primaryIn(reply, key) {
+      const slot = cachedSlotOf(key);
+
+      for (const [first, last, [host, port]] of reply as SlotRange[]) {
+        if (host && Number(first) <= slot && slot <= Number(last)) return `${host}:${port}`;
+      }
+      return undefined;
+    },
   };
 }
 

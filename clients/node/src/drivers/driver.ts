@@ -1,4 +1,5 @@
 /** What the package needs from a Redis library. No file outside this folder knows which library the program uses. */
+import type { Address, AddressMap } from "./addresses.js";
 
 export type Arg = string | Buffer;
 
@@ -26,10 +27,40 @@ export interface Home {
   onInterruption(listener: () => void): void;
 }
 
+/** The options of `createSentinel` of node-redis, as far as they say how to find the primary. */
+export interface SentinelOptions {
+  name: string;
+  sentinelRootNodes: readonly Address[];
+  sentinelClientOptions?: object;
+  nodeAddressMap?: AddressMap;
+}
+
+/** How to ask Sentinels or the members of a cluster for a primary. */
+export interface Discovery {
+  informants(key: Arg): Dial[];
+  readonly question: Arg[];
+  /** The primary of `key` in one informant's reply, as `host:port`. */
+  primaryIn(reply: unknown, key: Arg): string | undefined;
+}
+
+/** How to reach a primary without the connections of the program's client. */
+export interface Topology {
+  /** A client for one address has none. A new connection may still lead to a new primary, by DNS for example. */
+  discovery?: Discovery;
+  /** The way to the primary that the informants name, or else to the client's one address. */
+  dialer(address: string): Dial;
+  /** Whether the library hides its Sentinels, and `configure` has not named them. */
+  isBlind?: boolean;
+  configure?(options: SentinelOptions): void;
+}
+
 /** The program's client. */
 export interface Driver {
   readonly prefix: Arg;
   readonly isCluster: boolean;
+  readonly topology: Topology;
+  /** Whether the library fails a command with this error because the program has set it to fail fast. */
+  hasGivenUp(error: unknown): boolean;
   /** False once the program has closed its client. */
   isOpen(): boolean;
   /** A count that rises whenever the library may have sent a command twice without telling. */

@@ -1,6 +1,16 @@
-import { codeOf, NoAnswerError } from "../errors.js";
-import { cachedSlotOf, homesOf } from "./cluster.js";
-import { type Arg, type Driver, type Home, ignore, KEEP_ALIVE, type Socket } from "./driver.js";
+import { codeOf, messageOf, NoAnswerError } from "../errors.js";
+import { type Address, type AddressMap, resolveAddress } from "./addresses.js";
+import { cachedSlotOf, discoveryIn, homesOf } from "./cluster.js";
+import {
+  type Arg,
+  type Dial,
+  type Driver,
+  type Home,
+  ignore,
+  KEEP_ALIVE,
+  type Socket,
+  type Topology,
+} from "./driver.js";
 
 /** The parts of `Redis` and `Cluster` that are used here. */
 export interface IoRedis {
@@ -13,13 +23,20 @@ export interface IoRedis {
     port?: number;
     connectionName?: string | null;
     enableAutoPipelining?: boolean;
-    sentinels?: unknown[] | null;
+    enableOfflineQueue?: boolean;
+    maxRetriesPerRequest?: number | null;
+    natMap?: AddressMap;
+    name?: string;
+    sentinels?: Partial<Address>[] | null;
+    sentinelUsername?: string;
+    sentinelPassword?: string;
+    sentinelTLS?: object;
     enableTLSForSentinelMode?: boolean;
   };
   slots: string[][];
   condition?: { select: number } | null;
   stream?: { _host?: string | null; remoteAddress?: string; remotePort?: number; unref(): void; destroy(): void };
-  nodes(role: "master"): IoRedis[];
+  nodes(role: "master" | "all"): IoRedis[];
   refreshSlotsCache(): void;
   call(...command: Arg[]): Promise<unknown>;
   sendCommand(command: object): Promise<unknown>;
@@ -28,6 +45,9 @@ export interface IoRedis {
   disconnect(): void;
   on(event: string, listener: () => void): void;
 }
+
+/** The default of `maxRetriesPerRequest`. */
+const USUAL_RETRIES = 20;
 
 export function ioredisDriver(client: IoRedis): Driver {
   // After a reconnection, ioredis sends every unanswered command again.
@@ -41,12 +61,22 @@ export function ioredisDriver(client: IoRedis): Driver {
     // Version 5 never reaches "end" if it is closed between two attempts to reconnect.
     isOpen: () => client.status !== "end" && !(client.status === "reconnecting" && client.manuallyClosing),
     resends: () => resends,
+    hasGivenUp: (error) => hasGivenUp(client, messageOf(error)),
     onClose: (listener) => client.on("end", listener),
     ...(client.isCluster ? clusterRouting(client, countResend) : singleRouting(client)),
   };
 }
 
-type Routing = Pick<Driver, "send" | "home" | "refreshSlots">;
+function hasGivenUp({ options }: IoRedis, message: string): boolean {
+  if (message.includes("maxRetriesPerRequest")) return (options.maxRetriesPerRequest ?? USUAL_RETRIES) < USUAL_RETRIES;
+
+  // The nodes of a cluster close like this whatever the settings are.
+  if (message.startsWith("Connection is closed")) return options.enableOfflineQueue === false;
+
+  return /enableOfflineQueue|^Command timed out/.test(message);
+}
+
+type Routing = Pick<Driver, "send" | "home" | "topology" | "refreshSlots">;
 
 function singleRouting(client: IoRedis): Routing {
   // Only `call` keeps a release behind the writes that wait for the next pipeline.
@@ -56,6 +86,39 @@ function singleRouting(client: IoRedis): Routing {
   return {
     send: (_key, command) => (build ? client.sendCommand(build(command)) : client.call(...command)),
     home: () => home,
+    topology: topologyOf(client),
+  };
+}
+
+function topologyOf(client: IoRedis): Topology {
+  const { options } = client;
+  const { sentinels } = options;
+
+  // Version 5 forgets the database while it reconnects.
+  let selected = client.condition?.select;
+  client.on("select", (database?: number) => (selected = database));
+
+  const dialer = (address: object): Dial =>
+    dialerOf(client, { ...address, ...(selected !== undefined && { db: selected }) });
+  if (!sentinels) return { dialer: () => dialer({}) };
+
+  const forSentinels = {
+    sentinels: null,
+    port: 26379,
+    db: 0,
+    username: options.sentinelUsername,
+    password: options.sentinelPassword,
+    tls: options.sentinelTLS,
+    enableReadyCheck: false,
+  };
+
+  return {
+    dialer: (address) => dialer(withoutSentinels(client, resolveAddress(address, options.natMap))),
+    discovery: {
+      informants: () => sentinels.map((address) => dialerOf(client, { ...forSentinels, ...address })),
+      question: ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", `${options.name}`],
+      primaryIn: (reply) => (Array.isArray(reply) ? reply.join(":") : undefined),
+    },
   };
 }
 
@@ -71,7 +134,20 @@ function clusterRouting(cluster: IoRedis, countResend: () => void): Routing {
     return cluster.nodes("master").find(({ options }) => `${options.host}:${options.port}` === address);
   }
 
+  function othersThanNodeOf(key: Arg): IoRedis[] {
+    const own = nodeOf(key);
+    return cluster.nodes("all").filter((node) => node !== own);
+  }
+
+  function dialer(address: string): Dial {
+    const [model] = cluster.nodes("all");
+    if (!model) throw new NoAnswerError("the cluster client knows no node");
+
+    return dialerOf(model, { ...resolveAddress(address, cluster.options.natMap), readOnly: false });
+  }
+
   return {
+    topology: { dialer, discovery: discoveryIn(othersThanNodeOf, (node) => dialerOf(node, { readOnly: false })) },
     send(key, command) {
       return (nodeOf(key) ?? cluster).call(...command).catch((error) => {
         if (!/^(MOVED|ASK|TRYAGAIN|CLUSTERDOWN)$/.test(codeOf(error) ?? "")) throw error;
@@ -88,27 +164,27 @@ function homeOf(client: IoRedis): Home {
     isReady: () => client.status === "ready",
     // Version 5 forgets the database while it reconnects.
     database: () => (client.status === "ready" ? client.condition?.select : undefined),
-    dialer() {
-      const address = client.options.sentinels ? currentAddress(client) : {};
-      return (database, closed) =>
-        open(client, { ...address, ...(database !== undefined && { db: database }) }, closed);
-    },
+    dialer: () => dialerOf(client, client.options.sentinels ? withoutSentinels(client, currentAddress(client)) : {}),
     onInterruption: (listener) => client.on("close", listener),
   };
 }
 
 /** During a failover, the Sentinels may name another primary than the one that the program's client still uses. */
-function currentAddress({ stream, options }: IoRedis): object {
+function currentAddress({ stream }: IoRedis): Partial<Address> {
   // Without an address, ioredis would connect to localhost.
   if (!stream?.remotePort) throw new NoAnswerError("ioredis does not show which server it is connected to");
 
-  return {
-    sentinels: null,
-    // TLS checks the certificate against the host name, if the Sentinel gave one.
-    host: stream._host ?? stream.remoteAddress,
-    port: stream.remotePort,
-    ...(!options.enableTLSForSentinelMode && { tls: undefined }),
-  };
+  // TLS checks the certificate against the host name, if the Sentinel gave one.
+  return { host: stream._host ?? stream.remoteAddress, port: stream.remotePort };
+}
+
+/** The options that take a client with Sentinels straight to one server. */
+function withoutSentinels({ options }: IoRedis, address: Partial<Address>): object {
+  return { sentinels: null, ...address, ...(!options.enableTLSForSentinelMode && { tls: undefined }) };
+}
+
+function dialerOf(model: IoRedis, overrides: object): Dial {
+  return (database, closed) => open(model, { ...overrides, ...(database !== undefined && { db: database }) }, closed);
 }
 
 function open(model: IoRedis, overrides: object, closed: () => void): Socket {

@@ -1,6 +1,9 @@
 import { errorMonitor } from "node:events";
-import { cachedSlotOf, homesOf } from "./cluster.js";
-import { type Arg, type Dial, type Driver, type Home, ignore, KEEP_ALIVE } from "./driver.js";
+import { fieldsIn } from "../contract.js";
+import { messageOf, NoAnswerError } from "../errors.js";
+import { type Address, resolveAddress } from "./addresses.js";
+import { cachedSlotOf, discoveryIn, homesOf } from "./cluster.js";
+import { type Arg, type Dial, type Driver, type Home, ignore, KEEP_ALIVE, type Topology } from "./driver.js";
 import { isReady, type Node, ownReply } from "./replies.js";
 
 /** What the three kinds of client have in common. */
@@ -23,6 +26,7 @@ interface Single extends NodeRedis, Node {
 interface Cluster extends NodeRedis {
   slots?: { master: Member }[];
   masters: Member[];
+  nodeByAddress: Map<string, Member>;
   nodeClient(member: Member): Promise<Single>;
   sendCommand(key: Arg, isReadonly: boolean, command: Arg[], options: object): Promise<unknown>;
   _self?: { _slots?: { rediscover?(startWith: Single): Promise<unknown> } };
@@ -44,6 +48,7 @@ export function nodeRedisDriver(client: NodeRedis): Driver {
     isCluster: "nodeClient" in client,
     isOpen: () => client.isOpen,
     resends: () => 0,
+    hasGivenUp,
     onClose: (listener: () => void) => client.on("end", listener),
   };
 
@@ -51,6 +56,10 @@ export function nodeRedisDriver(client: NodeRedis): Driver {
   if ("getMasterNode" in client) return { ...driver, ...sentinelRouting(client as NodeRedis as Sentinel) };
   return { ...driver, ...singleRouting(client as Single) };
 }
+
+/** The errors of `disableOfflineQueue` and of a command's `timeout`. One of them has neither a message nor a name. */
+const hasGivenUp = (error: unknown): boolean =>
+  /^(The client is offline|Command timed out)/.test(messageOf(error)) || error?.constructor?.name === "TimeoutError";
 
 /** The error for a version of node-redis that lacks something without which locks would go wrong. */
 const unsupported = (what: string): TypeError => new TypeError(`this version of node-redis is not supported: ${what}`);
@@ -68,7 +77,7 @@ function prefixOf(client: NodeRedis): Arg {
   return key;
 }
 
-type Routing = Pick<Driver, "send" | "home"> & Partial<Driver>;
+type Routing = Pick<Driver, "send" | "home" | "topology"> & Partial<Driver>;
 
 /** Replies come as the server sends them, whatever types the program has asked for. */
 const PLAIN_TYPES = { typeMapping: {} };
@@ -82,6 +91,58 @@ function singleRouting(client: Single): Routing {
   return {
     send: (_key, command) => sendTo(client, command),
     home: () => home,
+    topology: { dialer: () => dialerOf(client) },
+  };
+}
+
+function clusterTopology(cluster: Cluster, memberOf: (key: Arg) => Member | undefined): Topology {
+  // Only a member's client shows its login, and what `nodeAddressMap` makes of its address.
+  function modelOf(member: Member | undefined): Single {
+    if (member && !member.client) cluster.nodeClient(member).catch(ignore);
+    if (!member?.client) throw new NoAnswerError("the cluster client has no connection to follow");
+    return member.client;
+  }
+
+  const others = (key: Arg): Member[] => cluster.masters.filter((member) => member !== memberOf(key));
+
+  return {
+    discovery: discoveryIn(others, (member) => dialerOf(modelOf(member))),
+    dialer(address) {
+      const known = cluster.nodeByAddress.get(address);
+      return known ? dialerOf(modelOf(known)) : dialerAt(modelOf(cluster.masters[0]), resolveAddress(address));
+    },
+  };
+}
+
+/** @param model The client of the last primary. There is one as soon as a lock was granted. */
+function sentinelTopology(model: () => Single): Topology {
+  return {
+    isBlind: true,
+    dialer() {
+      throw new NoAnswerError("the Sentinels are unknown");
+    },
+    configure({ name, sentinelRootNodes, sentinelClientOptions, nodeAddressMap }) {
+      // The primary's login and TLS settings are not those of the Sentinels.
+      const blank = { username: undefined, password: undefined, credentialsProvider: undefined, database: undefined };
+      const settings = { ...blank, socket: {}, ...sentinelClientOptions };
+
+      const informant = ({ host, port }: Address): Dial => {
+        const address = resolveAddress(`${host}:${port}`, nodeAddressMap);
+        return dialerOf(model(), { ...settings, socket: { ...settings.socket, ...address } });
+      };
+
+      this.isBlind = false;
+      this.dialer = (address) => dialerAt(model(), resolveAddress(address, nodeAddressMap));
+      this.discovery = {
+        informants: () => sentinelRootNodes.map(informant),
+        // The library sends this command itself, so its user has the right.
+        question: ["SENTINEL", "MASTER", name],
+        primaryIn(reply) {
+          const { ip, port } = fieldsIn(reply);
+          return `${ip}:${port}`;
+        },
+      };
+    },
   };
 }
 
@@ -97,6 +158,7 @@ function clusterRouting(cluster: Cluster): Routing {
       if (!member) return route();
       return ownReply(member.client ?? (await cluster.nodeClient(member)), route);
     },
+    topology: clusterTopology(cluster, memberOf),
     home: (key) => homes(memberOf(key)?.client),
     onClose: (listener) => cluster.on("disconnect", listener),
     refreshSlots(key) {
@@ -152,6 +214,7 @@ function sentinelRouting(sentinel: Sentinel): Routing {
       });
     },
     home: () => home,
+    topology: sentinelTopology(() => primary!),
     resends: () => resends,
   };
 }
@@ -169,13 +232,18 @@ function homeOf(client: Single): Home {
   };
 }
 
-function dialerOf(model: Single): Dial {
+const dialerAt = (model: Single, address: Address): Dial =>
+  dialerOf(model, { socket: { ...model.options?.socket, ...address } });
+
+function dialerOf(model: Single, overrides: { socket?: object } = {}): Dial {
   return (database, closed) => {
     const client = model.duplicate({
+      ...overrides,
+      readonly: false,
       url: undefined, // its parts are among the options
       ...(database !== undefined && { database }),
       socket: {
-        ...model.options?.socket,
+        ...(overrides.socket ?? model.options?.socket),
         reconnectStrategy: false,
         socketTimeout: undefined,
         keepAlive: true,

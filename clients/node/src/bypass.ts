@@ -1,0 +1,118 @@
+import { Connection } from "./connection.js";
+import { outsideContext } from "./context.js";
+import { type Arg, ignore, type Topology } from "./drivers/driver.js";
+import { codeOf, NoAnswerError } from "./errors.js";
+import { Pacer, type Route } from "./pacer.js";
+import { ANSWER_TIME, later, now, SUSPICION_TIME, within } from "./time.js";
+
+/** After the first informant has answered, the others have this many milliseconds. */
+const STRAGGLER_TIME = 300;
+/** A connection is closed after this many milliseconds without a renewal. That outlasts a third of the default ttl. */
+const IDLE_TIME = 15_000;
+
+/** A private connection for renewals. */
+export class BypassConnection implements Route {
+  readonly renewals = new Pacer();
+  lacksGtUntil = 0;
+  #idle?: NodeJS.Timeout;
+
+  constructor(readonly connection: Connection) {
+    this.#closeWhenIdle();
+  }
+
+  async ask(command: Arg[]): Promise<unknown> {
+    this.#closeWhenIdle();
+
+    try {
+      return await within(this.connection.send(command), ANSWER_TIME);
+    } catch (error) {
+      // The same address may lead to another server by now.
+      if (!codeOf(error) || codeOf(error) === "READONLY") this.connection.close();
+      throw error;
+    }
+  }
+
+  #closeWhenIdle(): void {
+    clearTimeout(this.#idle);
+    this.#idle = later(IDLE_TIME, () => this.connection.close());
+  }
+}
+
+/**
+ * The way to a primary that does not depend on the program's client. A machine that loses power closes no socket, and a
+ * library may wait for it for minutes. Nothing is remembered of the topology: each search starts from the client's.
+ */
+export class Bypass {
+  readonly #topology: Topology;
+  readonly #isClientOpen: () => boolean;
+  readonly #connections = new Map<string, BypassConnection>();
+  /** All leases share one survey, while it runs and for a moment afterwards. */
+  #survey?: Promise<unknown[]>;
+  #surveyEnd = 0;
+
+  constructor(topology: Topology, isClientOpen: () => boolean) {
+    this.#topology = topology;
+    this.#isClientOpen = isClientOpen;
+  }
+
+  /** A connection to the primary of `key`. */
+  async to(key: Arg): Promise<BypassConnection> {
+    const address = await this.#primaryOf(key);
+    if (!this.#isClientOpen()) throw new NoAnswerError("the client is closed");
+
+    // The connection goes on opening, while the caller asks whether its server has been replaced.
+    const route = this.#connections.get(address) ?? outsideContext(() => this.#open(address));
+    await within(route.connection.ready, SUSPICION_TIME);
+    return route;
+  }
+
+  close(): void {
+    for (const { connection } of this.#connections.values()) connection.close();
+  }
+
+  #open(address: string): BypassConnection {
+    const connection = new Connection(this.#topology.dialer(address), undefined, () =>
+      this.#connections.delete(address),
+    );
+    const route = new BypassConnection(connection);
+    this.#connections.set(address, route);
+    return route;
+  }
+
+  /** A former primary may still renew, so the word of one outdated informant must not count against the others. */
+  async #primaryOf(key: Arg): Promise<string> {
+    const { discovery } = this.#topology;
+    if (!discovery) return "";
+
+    if (!this.#survey || now() > this.#surveyEnd) {
+      this.#surveyEnd = Infinity;
+      this.#survey = outsideContext(() => this.#askInformants(key)).finally(() => {
+        this.#surveyEnd = now() + SUSPICION_TIME / 2;
+      });
+    }
+
+    const votes = (await this.#survey).flatMap((reply) => discovery.primaryIn(reply, key) ?? []);
+    const winner = votes.find((address) => 2 * votes.filter((vote) => vote === address).length > votes.length);
+    if (winner === undefined) throw new NoAnswerError("the servers don't agree on the primary");
+    return winner;
+  }
+
+  async #askInformants(key: Arg): Promise<unknown[]> {
+    const discovery = this.#topology.discovery!;
+    const connections = discovery.informants(key).map((dial) => new Connection(dial, undefined));
+    const replies: unknown[] = [];
+
+    const answers = connections.map(async (connection) => {
+      await connection.ready;
+      replies.push(await connection.send(discovery.question));
+    });
+
+    try {
+      await within(Promise.any(answers), ANSWER_TIME);
+      await within(Promise.allSettled(answers), STRAGGLER_TIME).catch(ignore);
+      return replies;
+    } finally {
+      for (const connection of connections) connection.close();
+    }
+  }
+}

@@ -1,0 +1,235 @@
+import { Binding } from "./binding.js";
+import type { SessionConnection } from "./connection.js";
+import { countIn, isHeld, listIn, tokenIn } from "./contract.js";
+import { type Arg, ignore } from "./drivers/driver.js";
+import { codeOf, isTransient, type LockLostError, NoAnswerError, needsOneByOne } from "./errors.js";
+import { MOST_KEYS } from "./keys.js";
+import { type Keeper, Lease, type Renewed, type Request } from "./lease.js";
+import type { Link } from "./link.js";
+import { callLimit, retryTime } from "./options.js";
+import { withPrefix } from "./prefix.js";
+import { Renewer } from "./renewer.js";
+import { backoff, later, now, until } from "./time.js";
+
+interface GiveBackOptions {
+  /** The owner's queued request goes, too. */
+  endsWait?: boolean;
+  /** If a request may come late, the release is repeated after this many milliseconds. */
+  repeatAfter?: number;
+  /** It is told of each error after which the release is sent again. */
+  onRetry?: (error: unknown, failures: number) => void;
+}
+
+/** A lease in a server: the commands that take, renew and release what one owner has. */
+export class Claim extends Lease {
+  /** The first key. All commands go to its server. */
+  readonly key: Arg;
+  /** The connection that it is bound to, with `session`. */
+  session?: SessionConnection;
+  /** Whether a request for it may still reach the server, on a connection that the client has given up. */
+  mayComeLate = false;
+  /** Whether we know that nothing but time can have ended it: it was granted here, without a session, and is not released. */
+  isReclaimable = false;
+  #renewer?: Renewer;
+  #binding?: Binding;
+  /** The database that it is in, once a guarded write has asked for it. */
+  #database?: number;
+
+  constructor(
+    readonly link: Link,
+    request: Request,
+    owner: string,
+  ) {
+    super(request, owner);
+    this.key = request.keys[0]!;
+  }
+
+  /** Most locks are released before their first renewal, and never need it. */
+  get renewer(): Renewer {
+    return (this.#renewer ??= new Renewer(this));
+  }
+
+  /** The command that takes the lock. If it is sent twice, it counts once. */
+  takeCommand(ttl: number): Arg[] {
+    const { keys, terms } = this.request;
+    if (keys.length > 1) return this.#forAllKeys("LOCK.MACQUIRE", `${ttl}`);
+
+    // ioredis is quicker with names in lower case, so the two commands of a free lock have them.
+    const command = ["lock.reenter", this.key, this.owner, `${ttl}`, "HOLD", "1"];
+    if (terms.shared || terms.limit) command.push("SHARED");
+    if (terms.limit) command.push("LIMIT", `${terms.limit}`);
+    if (terms.permits && terms.permits > 1) command.push("PERMITS", `${terms.permits}`);
+    return command;
+  }
+
+  /** The token in a grant of `takeCommand`. */
+  tokenOfGrant(reply: unknown): number {
+    if (this.request.keys.length > 1) return tokenIn(reply);
+
+    const [, token] = listIn(reply, 2);
+    return tokenIn(token);
+  }
+
+  releaseCommand(): Arg[] {
+    return this.request.keys.length > 1 ? this.#forAllKeys("LOCK.MRELEASE") : this.#releaseOf(this.key);
+  }
+
+  attach(keeper: Keeper): void {
+    const { terms } = this.request;
+
+    if (this.session) {
+      this.#binding = new Binding(this, keeper);
+      this.session.bind(this.#binding);
+    } else if (terms.renew) {
+      this.link.warnIfBlind(terms);
+    }
+  }
+
+  renew(isWanted: () => boolean): Promise<Renewed> {
+    const { terms } = this.request;
+    const attempt = () => this.renewer.renew({ ttl: terms.ttl, due: this.deadline, isWanted });
+    return this.link.retry(terms, attempt, this.deadline);
+  }
+
+  renewInBackground(isWanted: () => boolean): Promise<Renewed> {
+    return this.renewer.renewByAnyRoute({
+      ttl: this.request.terms.ttl,
+      due: this.deadline,
+      onlyExtends: true,
+      // Nothing is sent for a closed client. That is no error, since the program may connect it again.
+      isWanted: () => this.link.driver.isOpen() && isWanted(),
+    });
+  }
+
+  /** Renews the lease, and binds it to a connection. That is urgent, since a new grant lasts only for seconds. */
+  bind(session: SessionConnection): Promise<Renewed> {
+    this.session = session;
+    return this.renewer.bind({ ttl: this.request.terms.ttl, due: 0, isWanted: () => true }, session);
+  }
+
+  async guard(command: Arg[]): Promise<unknown> {
+    const { link, key, owner } = this;
+    const { terms } = this.request;
+    const end = now() + callLimit(terms);
+
+    // Nothing of the write is sent until there is a connection, so these steps are safe to repeat.
+    const prepare = async () => ({
+      words: await withPrefix(link, key, command),
+      connection: await link.sessionConnection(key, this.#database),
+    });
+    const { words, connection } = await link.retry(terms, prepare, this.deadline);
+    this.#database = connection.database;
+
+    return until(connection.ask(["LOCK.GUARD", key, owner, ...words]), end);
+  }
+
+  override end(type: "released" | "expired" | "lost", reason?: LockLostError): void {
+    this.isReclaimable = false;
+    super.end(type, reason);
+    if (this.#binding) this.session?.unbind(this.#binding);
+  }
+
+  /** The caller waits for a short time only, and the release then goes on in the background. */
+  protected free(): Promise<boolean> {
+    const { terms } = this.request;
+    const began = now();
+
+    return new Promise((resolve, reject) => {
+      const stopWaitingAfter = (ms: number) => until(done, began + ms).catch(() => resolve(true));
+
+      // Each command has its own time limit, so by default the whole needs one only after an error.
+      const onRetry = (error: unknown, failures: number): void => {
+        if (this.link.failsFast(terms, error)) resolve(true);
+        else if (failures === 0) stopWaitingAfter(retryTime(terms));
+      };
+
+      const done = this.giveBack({ onRetry });
+      done.then(resolve, (error) => (error instanceof NoAnswerError ? resolve(true) : reject(error)));
+      if (terms.retryFor !== undefined) stopWaitingAfter(callLimit(terms));
+      if (this.#binding) done.catch(() => this.session?.unbind(this.#binding!));
+    });
+  }
+
+  /**
+   * Releases all that the owner holds. After errors it tries for as long as the lease may run. False if the server says
+   * that something was not held; a command that was sent twice can't tell.
+   */
+  async giveBack({ endsWait = false, repeatAfter = 1000, onRetry }: GiveBackOptions = {}): Promise<boolean> {
+    const { link } = this;
+    const { scope, keys, terms } = this.request;
+    const resends = link.driver.resends();
+    let mayHaveRun = false;
+    let end: number | undefined;
+
+    this.isReclaimable = false;
+    scope.beginRelease();
+    try {
+      for (let failures = 0; ; failures++) {
+        try {
+          const wasHeld =
+            keys.length > 1
+              ? await this.#releaseAllKeys(endsWait)
+              : isReleased(await link.ask(this.key, this.releaseCommand()));
+          if (this.mayComeLate) this.#repeatRelease(repeatAfter);
+          return wasHeld || mayHaveRun || link.driver.resends() !== resends;
+        } catch (error) {
+          if (codeOf(error) === "WRONGTYPE") return false; // somebody wrote over it
+          mayHaveRun ||= !codeOf(error);
+          end ??= now() + Math.max(terms.ttl, this.#renewer?.longestTtl ?? 0);
+          if (!isTransient(error) || !link.driver.isOpen() || now() > end) throw error;
+          onRetry?.(error, failures);
+        }
+
+        await backoff(failures);
+      }
+    } finally {
+      scope.endRelease();
+    }
+  }
+
+  /** A request that comes late takes the lock for nobody. So the release is repeated, while that beats the lease's end. */
+  #repeatRelease(after: number): void {
+    if (after >= this.request.terms.ttl) return;
+
+    later(after, () => {
+      if (this.link.driver.isOpen()) this.giveBack({ endsWait: true, repeatAfter: 2 * after }).catch(ignore);
+    });
+  }
+
+  /** Resolves with false if any key was not held. */
+  async #releaseAllKeys(endsWait: boolean): Promise<boolean> {
+    const { link } = this;
+    const { keys } = this.request;
+    const releaseKey = (key: Arg) => link.ask(key, this.#releaseOf(key)).catch(nullIfOverwritten);
+
+    // LOCK.MRELEASE does not end a wait.
+    if (endsWait) await releaseKey(this.key);
+
+    let replies: unknown[] | undefined;
+    try {
+      if (keys.length <= MOST_KEYS) replies = listIn(await link.ask(this.key, this.releaseCommand()), keys.length);
+    } catch (error) {
+      if (!needsOneByOne(error) && codeOf(error) !== "WRONGTYPE") throw error;
+    }
+    replies ??= await Promise.all(keys.map(releaseKey));
+
+    return replies.every(isReleased);
+  }
+
+  #releaseOf(key: Arg): Arg[] {
+    return ["lock.release", key, this.owner, "ALL"];
+  }
+
+  #forAllKeys(name: string, ...rest: Arg[]): Arg[] {
+    const { keys } = this.request;
+    return [name, `${keys.length}`, ...keys, this.owner, ...rest];
+  }
+}
+
+/** Reads the reply to the release of one key, which is the number of holds that are left. */
+const isReleased = (reply: unknown): boolean => isHeld(reply) && countIn(reply) >= 0;
+
+function nullIfOverwritten(error: unknown): null {
+  if (codeOf(error) !== "WRONGTYPE") throw error;
+  return null;
+}

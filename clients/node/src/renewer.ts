@@ -1,0 +1,206 @@
+import type { SessionConnection } from "./connection.js";
+import { isHeld, listIn, tokenIn } from "./contract.js";
+import { type Arg, ignore } from "./drivers/driver.js";
+import { codeOf, isTransient, isUnknownOption, needsOneByOne } from "./errors.js";
+import { MOST_KEYS } from "./keys.js";
+import type { Lease, Renewed } from "./lease.js";
+import type { Link } from "./link.js";
+import { partsOf } from "./origin.js";
+import type { Route } from "./pacer.js";
+import { now, RECHECK_TIME, SUSPICION_TIME, validity, within } from "./time.js";
+
+/** One renewal. */
+export interface Renewal {
+  ttl: number;
+  /** Of the renewals that wait for a connection, the one with the lowest number goes first. */
+  due: number;
+  /** It is asked when the renewal's turn has come. */
+  isWanted(): boolean;
+  /** It must not shorten the lease, however late it arrives. */
+  onlyExtends?: boolean;
+}
+
+/** Sends a command to the server of a key. */
+type Ask = (key: Arg, command: Arg[]) => Promise<unknown>;
+
+/** A lease in a server. */
+interface Renewable extends Lease {
+  readonly link: Link;
+  readonly key: Arg;
+  readonly session?: SessionConnection;
+  readonly isReclaimable: boolean;
+}
+
+/** Every renewal of a lease goes through here, where it is paced, reclaimed in a quarantine, and counted. */
+export class Renewer {
+  /** The longest ttl that was sent. */
+  longestTtl = 0;
+  readonly #lease: Renewable;
+  /** The server may still run the renewals that it has not answered, so only the shortest ttl among them is certain. */
+  #unanswered = 0;
+  #certainTtl = 0;
+
+  constructor(lease: Renewable) {
+    this.#lease = lease;
+  }
+
+  renew(renewal: Renewal): Promise<Renewed> {
+    const { link, key, session } = this.#lease;
+    if (!session || session.isRetired) return this.#inTurn(renewal, link.serverOf(key), link.ask.bind(link));
+
+    // A session is renewed over its own connection, which shows that this still works. But after a failover or the move
+    // of a slot, only the program's client knows where the lock is.
+    return this.#inTurn(renewal, session, (_key, command) => session.ask(command)).catch((error) => {
+      if (!codeOf(error) || !isTransient(error)) throw error;
+      return this.#inTurn(renewal, link.serverOf(key), link.ask.bind(link));
+    });
+  }
+
+  /** The same, and binds the lease to a connection. */
+  bind(renewal: Renewal, session: SessionConnection): Promise<Renewed> {
+    return this.#inTurn(renewal, session, (_key, command) => session.ask([...command, "SESSION"]));
+  }
+
+  /** The same as `renew`, but if the program's client is silent or has lost the primary, the bypass renews. */
+  async renewByAnyRoute(renewal: Renewal): Promise<Renewed> {
+    const { link, key, session, owner } = this.#lease;
+
+    // An owner that the program has chosen may hold another lock of this name in the bypass's database.
+    if (session || !partsOf(owner).host) return this.renew(renewal);
+
+    const { renewals } = link.serverOf(key);
+    const usual = this.renew(renewal);
+    const settled = usual.then(ignore, ignore).then(() => true);
+
+    for (;;) {
+      const { finished } = renewals;
+      if (await within(settled, SUSPICION_TIME, { keepsProcessAlive: false }).catch(ignore)) break;
+      if (renewals.finished !== finished) continue;
+
+      const deadline = await Promise.race([this.#bypass(renewal), settled]);
+      if (typeof deadline === "number") return deadline;
+    }
+
+    return usual.catch(async (error) => {
+      const deadline = isTransient(error) && codeOf(error) !== "QUARANTINE" && (await this.#bypass(renewal));
+      if (!deadline) throw error;
+      return deadline;
+    });
+  }
+
+  /**
+   * The bypass lacks the client's hooks, so it may see other keys. Only the lease's own token counts there, and
+   * undefined says nothing about the lock.
+   */
+  async #bypass(renewal: Renewal): Promise<number | undefined> {
+    const { link, key, fence } = this.#lease;
+    if (!renewal.isWanted()) return undefined;
+
+    try {
+      const route = await link.bypass.to(key);
+
+      return await this.#inTurn(renewal, route, async (_key, command) => {
+        const reply = await route.ask(command);
+        return [reply].flat().every((token) => `${token}` === `${fence}`) ? reply : null;
+      });
+    } catch {
+      return undefined;
+    }
+  }
+
+  async #inTurn(renewal: Renewal, route: Route, ask: Ask): Promise<Renewed> {
+    let isSent = false;
+
+    const deadline = await route.renewals.pass(renewal.due, async () => {
+      isSent = renewal.isWanted();
+      return isSent ? this.#count(renewal, route, ask) : undefined;
+    });
+    return isSent ? deadline : this.#lease.deadline;
+  }
+
+  /** Sends the renewal, and works out how long the lease is certain to last. */
+  async #count(renewal: Renewal, route: Route, ask: Ask): Promise<Renewed> {
+    const { ttl } = renewal;
+    const lease = this.#lease;
+    const { driver } = lease.link;
+    const resends = driver.resends();
+    const askedAt = now();
+
+    // A shorter ttl counts at once, since its reply may be lost.
+    lease.deadline = Math.min(lease.deadline, askedAt + validity(ttl));
+    this.#certainTtl = this.#unanswered++ === 0 ? ttl : Math.min(this.#certainTtl, ttl);
+    this.longestTtl = Math.max(this.longestTtl, ttl);
+
+    let replies: unknown[];
+    try {
+      replies = await this.#negotiate(renewal, route, ask);
+    } catch (error) {
+      if (codeOf(error) && driver.resends() === resends) this.#unanswered--;
+      throw error;
+    }
+    if (!replies.every(isHeld)) return undefined;
+
+    const token = replies.map(tokenIn).reduce((lowest, each) => Math.min(lowest, each));
+    if (driver.resends() === resends) this.#unanswered--;
+
+    // A lower token belongs to an older lease of this owner: the server has lost ours.
+    if (token < lease.fence) return undefined;
+
+    lease.fence = token;
+    return askedAt + validity(this.#certainTtl);
+  }
+
+  /** Sends the renewal again without GT for an older module, and with RECLAIM in a quarantine. */
+  async #negotiate(renewal: Renewal, route: Route, ask: Ask): Promise<unknown[]> {
+    const lease = this.#lease;
+    let hasGt = Boolean(renewal.onlyExtends) && now() >= route.lacksGtUntil;
+    let quarantine: unknown;
+
+    for (;;) {
+      // A reclaim says that the lease has not ended. That must be true when it is sent, and when it is answered.
+      const { deadline } = lease;
+      const reclaim: Ask = (key, command) =>
+        lease.isReclaimable && now() < deadline ? ask(key, command) : Promise.reject(quarantine);
+
+      const words = [`${renewal.ttl}`];
+      if (quarantine) words.push("RECLAIM", `${lease.fence}`);
+      if (hasGt) words.push("GT");
+
+      try {
+        const replies = await this.#send(quarantine ? reclaim : ask, words);
+        if (quarantine && now() >= deadline) throw quarantine;
+        return replies;
+      } catch (error) {
+        if (hasGt && isUnknownOption(error)) {
+          hasGt = false;
+          route.lacksGtUntil = now() + RECHECK_TIME;
+        } else if (!quarantine && codeOf(error) === "QUARANTINE") {
+          quarantine = error;
+        } else {
+          throw quarantine && isUnknownOption(error) ? quarantine : error;
+        }
+
+        if (!renewal.isWanted()) throw error;
+      }
+    }
+  }
+
+  /** Resolves with one reply for each key. `words` follow the owner. */
+  async #send(ask: Ask, words: Arg[]): Promise<unknown[]> {
+    const { key: first, owner, request } = this.#lease;
+    const { keys } = request;
+
+    if (keys.length > 1 && keys.length <= MOST_KEYS) {
+      try {
+        return listIn(await ask(first, ["LOCK.MRENEW", `${keys.length}`, ...keys, owner, ...words]), keys.length);
+      } catch (error) {
+        if (!needsOneByOne(error)) throw error;
+      }
+    }
+
+    // In turn, since together they would occupy the connection for as many confirmations.
+    const replies = [];
+    for (const key of keys) replies.push(await ask(key, ["LOCK.RENEW", key, owner, ...words]));
+    return replies;
+  }
+}

@@ -1,0 +1,115 @@
+/** A silent machine, with what tests/clients does not vary: logins, databases, prefixes, and the README's settings. */
+import assert from "node:assert/strict";
+import { describe, type TestContext, test } from "node:test";
+import { Redis } from "ioredis";
+import { createSentinel } from "redis";
+import { Locks } from "redislock-client";
+import { all, quiet } from "./libraries.js";
+import { Relay } from "./relay.js";
+import { eventually, run, type Server, start } from "./servers.js";
+
+const password = "a-long-password";
+const sentinelPassword = "a-sentinel-password";
+const logger = { warn() {} };
+
+/** The connection of `admin` is open already, and stays logged in. */
+async function protect({ admin }: Server, secret: string): Promise<void> {
+  await admin.call("ACL", "SETUSER", "default", `>${secret}`);
+  admin.options.password = secret;
+}
+
+async function startSentinelGroup(t: TestContext) {
+  const [primary, replica] = await Promise.all([start(), start()]);
+  await Promise.all([protect(primary, password), protect(replica, password)]);
+  await primary.admin.config("SET", "repl-diskless-sync-delay", "0");
+  await replica.admin.config("SET", "masterauth", password);
+  await replica.admin.replicaof("127.0.0.1", primary.port);
+  await eventually(async () => /master_link_status:up/.test(await replica.admin.info("replication")));
+
+  const lines = [`sentinel monitor locks 127.0.0.1 ${primary.port} 2`, `sentinel auth-pass locks ${password}`];
+  const sentinels = await Promise.all([run(...lines), run(...lines)]);
+  await Promise.all(sentinels.map((sentinel) => protect(sentinel, sentinelPassword)));
+  t.after(() => Promise.all([primary, replica, ...sentinels].map((server) => server.stop())));
+
+  return { primary, replica, sentinels };
+}
+
+/** The end of the lease, counted from its grant. */
+async function grantedUntil(server: Server, key: string): Promise<number> {
+  const holder = (await server.info(key))?.holders[0];
+  return Number(holder?.held) + Number(holder?.ttl);
+}
+
+describe("a silent machine", { concurrency: true }, () => {
+  test("under Sentinel costs no lock, and the README's clients go on locking", async (t) => {
+    const { primary, replica, sentinels } = await startSentinelGroup(t);
+    const addresses = sentinels.map(({ port }) => ({ host: "127.0.0.1", port }));
+
+    t.mock.method(console, "error", () => {});
+    process.env.SENTINELS = JSON.stringify(addresses);
+    const examples = await Promise.all([0, 1].map((at) => import(`./examples/current/plain-${at}.js`)));
+    t.after(() => Promise.all([examples[0].redis.disconnect(), examples[1].redis.destroy()]));
+    for (const { locks } of examples) await locks.using("before", {}, () => {});
+
+    const sentinel = {
+      name: "locks",
+      sentinelRootNodes: addresses,
+      keyPrefix: "app:",
+      nodeClientOptions: { password, database: 3 },
+      sentinelClientOptions: { password: sentinelPassword },
+    };
+    const nodeRedis = await quiet(createSentinel(sentinel)).connect();
+    const ioredis = quiet(
+      new Redis({ name: "locks", sentinels: addresses, keyPrefix: "app:", password, sentinelPassword }),
+    );
+    t.after(() => void [ioredis.disconnect(), nodeRedis.destroy()]);
+
+    const warnings: string[] = [];
+    const blind = new Locks(nodeRedis, { logger: { warn: (line) => warnings.push(line) } });
+    for (const key of ["first", "second"]) await blind.using(key, {}, () => {});
+    assert.match(warnings.join("\n"), /^redislock: node-redis hides its Sentinels.*$/);
+
+    const lockers = [new Locks(ioredis, { logger }), new Locks(nodeRedis, { logger, sentinel })];
+    await Promise.all([ioredis.select(3), replica.admin.select(3)]);
+    const held = await Promise.all(lockers.map((locks, at) => locks.acquire(`${at}`)));
+    await eventually(async () => (await replica.admin.exists("app:0", "app:1")) === 2);
+
+    const [silent, survivor] = sentinels;
+    await eventually(async () => `${await survivor.admin.call("SENTINEL", "REPLICAS", "locks")}`.includes("status,ok"));
+    await Promise.all([primary.silence(), silent.silence()]);
+    await eventually(() => survivor.admin.call("SENTINEL", "FAILOVER", "locks").then(Boolean, () => false));
+
+    await Promise.all(examples.map(({ locks }) => locks.using("after", { wait: 60_000, logger }, () => {})));
+    for (const [at, lock] of held.entries()) {
+      await eventually(async () => (await grantedUntil(replica, `app:${at}`)) > 35_000);
+      assert.equal(lock.signal.aborted, false);
+    }
+  });
+
+  for (const library of all) {
+    test(`behind one address: a new connection of ${library.name} renews, but only with the lease's token`, async (t) => {
+      const [former, primary] = await Promise.all([start(), start()]);
+      const relay = await Relay.to(former.port);
+      const { client, close } = await library.open(relay.port);
+      t.after(() => Promise.all([close(), former.stop(), primary.stop()]));
+
+      const locks = new Locks(client, { ttl: 12_000, logger });
+      const kept = await locks.acquire("kept");
+      const missing = await locks.acquire("missing");
+      const another = await locks.acquire("another");
+      await former.admin.call("LOCK.ACQUIRE", "chosen", "anna", 600_000);
+      const chosen = await locks.takeOver("chosen", "anna");
+
+      for (const key of ["kept", "chosen"]) await primary.admin.restore(key, 0, await former.admin.dumpBuffer(key));
+      await primary.admin.call("LOCK.ACQUIRE", "another", (await locks.holders("another"))[0]!.owner, 600_000);
+      relay.target = primary.port;
+      former.process.kill("SIGSTOP");
+
+      for (const { signal } of [missing, another, chosen]) {
+        await eventually(async () => signal.aborted);
+        assert.match(signal.reason.message, /not renewed in time/);
+      }
+      assert.equal(kept.signal.aborted, false);
+    });
+  }
+});
