@@ -144,10 +144,11 @@ export class Acquisition {
   /** The client's offline queue must not keep the caller beyond the time that it wants to wait. */
   #stopIfStillAway(): void {
     const { link, key } = this.#lease;
-    if (this.#retryEnd === Infinity) return;
+    const { wait } = this.#request.terms;
+    if (wait === 0 || wait === Infinity) return;
 
-    this.#outageAlarm ??= later(Math.max(0, this.#retryEnd - now()), () => {
-      const outage = link.outage(key, `no answer within ${Math.round(now() - this.#began)} ms`);
+    this.#outageAlarm ??= later(Math.max(0, this.#end - now()), () => {
+      const outage = link.outage(key, `no answer within ${wait} ms`);
       if (outage) this.stop(outage);
     });
   }
@@ -357,6 +358,8 @@ export class Acquisition {
   }
 
   async #renewHeld(): Promise<number> {
+    this.#stopIfStillAway();
+
     const deadline = await this.#renew(EXTENSIONS_DUE).catch((error) => {
       if (codeOf(error) !== "WRONGTYPE") throw error;
     });

@@ -31,7 +31,10 @@ export class Link {
       this.bypass.close();
       for (const server of this.#inUse) server.close();
     });
-    (client as unknown as EventEmitter).on(errorMonitor, (error) => (this.#lastError = error));
+
+    const events = client as unknown as EventEmitter;
+    events.on(errorMonitor, (error) => (this.#lastError = error));
+    events.on("ready", () => (this.#lastError = undefined));
   }
 
   /** One for each client, however many objects lock with it. */
@@ -144,6 +147,7 @@ export class Link {
   async #connect(key: Arg): Promise<void> {
     try {
       await this.ask(key, ["PING"]);
+      this.#lastError = undefined;
     } catch (error) {
       if (codeOf(error)) return; // any reply shows that there is a connection
       throw (error instanceof NoAnswerError && this.outage(key, error.message)) || error;

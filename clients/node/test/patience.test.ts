@@ -74,6 +74,7 @@ describe("while the server is away", { concurrency: true }, () => {
         locks.acquire(`${name} free`, { wait: 300 }),
         locks.holders(name),
         locks.takeOver(name, "anna"),
+        locks.takeOver(name, "anna", { wait: 300 }),
         kept.renew(),
         kept.guarded("SET", "never", 1),
         redlock.acquire([`${name} free`], 600_000),
