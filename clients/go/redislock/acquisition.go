@@ -37,6 +37,9 @@ type acquisition struct {
 	// arrival is its place in that order. It is 0 until the request first uses a mailbox.
 	arrival int64
 
+	// isCancellable is set if the caller's context can end.
+	isCancellable bool
+
 	// mayRemain is set when the server may have a position or a lease for this owner.
 	mayRemain bool
 	// inFlight is the request that was on its way when the context ended.
@@ -51,13 +54,17 @@ type grant struct {
 	began      time.Duration
 }
 
-func acquire(ctx context.Context, c *claim) (*Lock, error) {
+func acquire(ctx context.Context, c *claim, isCancellable bool) (*Lock, error) {
 	began := now()
 	a := &acquisition{
-		claim:    c,
-		patience: c.client.link.patience(c.terms.RetryStrategy, c.terms.Wait),
-		status:   errNoAnswer,
+		claim:         c,
+		patience:      c.client.patience(c.terms.RetryStrategy, c.terms.Wait),
+		status:        errNoAnswer,
+		isCancellable: isCancellable,
 	}
+
+	ctx, cancel := a.patience.limit(ctx)
+	defer cancel()
 
 	lock, err := a.run(ctx)
 	a.passTurn()
@@ -67,9 +74,7 @@ func acquire(ctx context.Context, c *claim) (*Lock, error) {
 		return lock, nil
 	}
 
-	if errors.Is(err, ErrNotObtained) {
-		c.client.reporter.event(Event{Kind: EventRefused, Keys: c.keys, Waited: now() - began})
-	}
+	c.client.reporter.notGranted(c.keys, now()-began, err)
 
 	a.isWithdrawn.Store(true)
 	if a.mayRemain {
@@ -108,8 +113,14 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 		}
 	}
 
-	if context.Cause(ctx) == ErrClosed {
+	switch cause := context.Cause(ctx); {
+	case cause == ErrClosed:
 		return nil, ErrClosed
+	case cause == errNoAnswer && a.status == ErrNotObtained:
+		// A server that answers would have ended the wait.
+		return nil, errNoAnswer
+	case cause == errNoAnswer:
+		return nil, a.status
 	}
 
 	return nil, fmt.Errorf("%w: %w", a.status, ctx.Err())
@@ -151,7 +162,7 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 }
 
 func (a *acquisition) askOrWait(ctx context.Context) (grant, error) {
-	if box := a.readyMailbox(ctx); box != nil {
+	if box := a.readyMailbox(); box != nil {
 		return a.askWithMailbox(ctx, box, true)
 	}
 
@@ -203,6 +214,7 @@ func (a *acquisition) firstTTL() time.Duration {
 // request asks for the lock through the program's client. It has options only if it names a mailbox.
 func (a *acquisition) request(ctx context.Context, call *call, ttl time.Duration, options ...any) (grant, error) {
 	call.ttl.milliseconds = ttl.Milliseconds()
+	call.timeout = a.patience.answerTime()
 
 	reply := a.send(ctx, call, append(a.acquireCommand(a.keys, &call.ttl), options...)).wait(ctx)
 

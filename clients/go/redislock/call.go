@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -29,6 +30,8 @@ type call struct {
 	key         string
 	keyPosition int8
 	lane        lane
+	// timeout replaces answerTime, unless it is 0.
+	timeout time.Duration
 	// The time behind our own commands is not the server's, so answerTime begins after the gate unless this is set.
 	countsTimeAtGate bool
 	// mayShareConfirmation lets a request of a burst end with errWouldBlock, so that it is sent again with a mailbox.
@@ -77,7 +80,8 @@ func (c *call) wait(ctx context.Context) reply {
 }
 
 func (c *call) run(ctx context.Context, link *link) reply {
-	overdue := time.AfterFunc(answerTime, func() {
+	timeout := cmp.Or(c.timeout, answerTime)
+	overdue := time.AfterFunc(timeout, func() {
 		c.leaveGate(errNoAnswer)
 		c.settle(reply{err: errNoAnswer})
 	})
@@ -101,7 +105,7 @@ func (c *call) run(ctx context.Context, link *link) reply {
 			return reply{err: err}
 		}
 		if !c.countsTimeAtGate {
-			overdue.Reset(answerTime)
+			overdue.Reset(timeout)
 		}
 	}
 	c.answersBefore = node.gate.answers.Load()

@@ -98,6 +98,8 @@ func (c *claim) acquireCommand(keys []string, ttl any) []any {
 	switch {
 	case c.isMulti():
 		return args
+	case c.terms.Permits > 1:
+		args = append(args, "SHARED", "LIMIT", c.terms.Limit, "PERMITS", c.terms.Permits)
 	case c.terms.Limit > 0:
 		args = append(args, "SHARED", "LIMIT", c.terms.Limit)
 	case c.terms.Shared:
@@ -130,8 +132,8 @@ func (c *claim) send(ctx context.Context, call *call, args []any) *call {
 }
 
 // askAboutKey runs a command whose first argument is one key of the claim.
-func (c *claim) askAboutKey(ctx context.Context, args ...any) reply {
-	call := c.newCall(holderLane)
+func (c *claim) askAboutKey(ctx context.Context, lane lane, args ...any) reply {
+	call := c.newCall(lane)
 	call.keyPosition = 1
 
 	return call.start(ctx, &c.client.link, args...).wait(ctx)
@@ -139,17 +141,12 @@ func (c *claim) askAboutKey(ctx context.Context, args ...any) reply {
 
 // releaseKey releases one key of the claim, and ends its wait.
 func (c *claim) releaseKey(ctx context.Context, key string) error {
-	return c.askAboutKey(ctx, "LOCK.RELEASE", key, c.owner, "ALL").released(1)
+	return c.askAboutKey(ctx, holderLane, "LOCK.RELEASE", key, c.owner, "ALL").released(1)
 }
 
-// newRenewal returns a call for sendRenewal.
-func (c *claim) newRenewal(ttl time.Duration) *call {
-	renewal := c.newCall(holderLane)
+func (c *claim) newRenewal(lane lane, ttl time.Duration) *call {
+	renewal := c.newCall(lane)
 	renewal.ttl.milliseconds = ttl.Milliseconds()
 
 	return renewal
-}
-
-func (c *claim) sendRenewal(ctx context.Context, renewal *call, options ...any) reply {
-	return c.send(ctx, renewal, append(c.renewCommand(c.keys, &renewal.ttl), options...)).wait(ctx)
 }

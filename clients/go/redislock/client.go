@@ -2,6 +2,24 @@
 //
 // It works on go-redis 9, and has the API of github.com/bsm/redislock. Waiters are queued in the server, and each
 // grant has a fencing token. [Client.With] runs work under a lock that is renewed.
+//
+// # Connections
+//
+// Requests, renewals and releases go through your go-redis client, so they have its server, database, login and hooks.
+// At most 16 requests, and 16 renewals or releases, are in flight to one server. With a small pool, each of these
+// limits is half the pool's size. If your own commands exhaust the pool for a whole lease, the lock can be lost.
+//
+// For each go-redis client and server, the package opens one private connection for all waiters, and one for all locks
+// with [Options.Session]. During a failover, renewals use further ones. All have your client's dialer and credentials,
+// and are closed after 10 idle seconds. While one is open under Sentinel, the package looks for the primary by opening
+// and closing a connection about once a second.
+//
+// # Hooks
+//
+// Hooks find the values of your context in every command, also in background renewals. A hook's panic goes on in the
+// goroutine that called this package; in the background it counts as a failed command. A hook that adds a prefix to
+// keys must change cmd.Args() in place, or private connections won't see the prefix. With the module's setting
+// replicas, a tracer shows the error NOMAILBOX for the first burst of requests: that is how the package learns of it.
 package redislock
 
 import (
@@ -21,7 +39,7 @@ type RedisClient interface {
 	redis.Scripter
 }
 
-// Config says how a [Client] reports what happens. Logger and OnEvent are called in the background, so no lock is
+// Config has the settings of a [Client]. Logger and OnEvent are called in the background, so no lock is
 // affected if they block or panic. Reports are dropped while 65,536 of them are waiting.
 type Config struct {
 	// Logger gets warnings about lost locks, failed renewals and servers that are unavailable.
@@ -29,6 +47,16 @@ type Config struct {
 	Logger *slog.Logger
 	// OnEvent is a hook for metrics. It gets one event at a time, in the order in which they happened.
 	OnEvent func(Event)
+	// RetryFor limits how long a call waits for a server that is unavailable. With -1 it makes one attempt. A call with
+	// [Options.Wait] or a strategy tries until that wait is over. Renewals and releases in the background go on regardless.
+	//
+	// The default is 5 seconds, also for a shorter wait. But if the go-redis client is set to fail fast, the default is
+	// one attempt when the server can't be reached. Such a client has MaxRetries -1 (in a cluster MaxRedirects -1), or a
+	// ReadTimeout or DialTimeout below a second.
+	RetryFor time.Duration
+	// Sentinel is the value that you gave to redis.NewFailoverClient, which does not disclose it. When a machine dies
+	// silently, renewals use it to find the new primary. Without it they wait for go-redis, and locks can be lost.
+	Sentinel *redis.FailoverOptions
 }
 
 // Client takes locks. Many goroutines may use it at once. It is cheap to make, because all Clients of one go-redis
@@ -37,6 +65,8 @@ type Client struct {
 	link link
 	// unusable says what is wrong with the go-redis client, if anything.
 	unusable error
+	retryFor time.Duration
+	sentinel *redis.FailoverOptions
 	reporter reporter
 	tasks    tasks
 }
@@ -46,11 +76,21 @@ func New(client RedisClient) *Client {
 	return NewWithConfig(client, Config{})
 }
 
-// NewWithConfig is [New] with your own logger, or with a hook for metrics.
+// NewWithConfig is [New] with settings.
 func NewWithConfig(client RedisClient, config Config) *Client {
 	link, err := linkOf(client)
 
-	return &Client{link: link, unusable: err, reporter: newReporter(config)}
+	if sentinel := config.Sentinel; sentinel != nil && (sentinel.MasterName == "" || len(sentinel.SentinelAddrs) == 0) {
+		err = errors.New("redislock: Config.Sentinel needs MasterName and SentinelAddrs")
+	}
+
+	return &Client{
+		link:     link,
+		unusable: err,
+		retryFor: min(config.RetryFor, Forever),
+		sentinel: config.Sentinel,
+		reporter: newReporter(config),
+	}
 }
 
 // Obtain calls [Client.Obtain] on a new Client.
@@ -67,7 +107,7 @@ func ObtainMulti(ctx context.Context, client RedisClient, keys []string, ttl tim
 //
 // The error is [ErrNotObtained] only if the server said that somebody else has the lock. When ctx ends, Obtain returns
 // at once, and errors.Is finds the context's error, too. A lock that was granted does not end with ctx.
-// After transient errors it tries again until the wait is over, and for 5 seconds at least.
+// After transient errors it tries again until the wait is over, or for [Config.RetryFor].
 func (c *Client) Obtain(ctx context.Context, key string, ttl time.Duration, opt *Options) (*Lock, error) {
 	return c.ObtainMulti(ctx, []string{key}, ttl, opt)
 }
@@ -89,10 +129,12 @@ func (c *Client) ObtainMulti(ctx context.Context, keys []string, ttl time.Durati
 	}
 
 	claim := newClaim(ctx, c, keys, newOwner(terms.Label), terms)
+	isCancellable := ctx.Done() != nil
+
 	ctx = c.tasks.beginRequest(ctx)
 	defer c.tasks.endRequest(ctx)
 
-	lock, err := acquire(ctx, claim)
+	lock, err := acquire(ctx, claim, isCancellable)
 
 	return lock, resumePanic(err)
 }
@@ -153,10 +195,12 @@ func (c *Client) TakeOver(ctx context.Context, key, token string, ttl time.Durat
 		lock.reportGrant(began)
 		return lock, nil
 	case saysNotHeld(err):
-		return nil, ErrLockNotHeld
+		err = ErrLockNotHeld
 	case context.Cause(ctx) == ErrClosed:
-		return nil, ErrClosed
+		err = ErrClosed
 	}
+
+	c.reporter.notGranted(keys, now()-began, err)
 
 	return nil, resumePanic(err)
 }

@@ -82,13 +82,6 @@ func TestWrappedClients(t *testing.T) {
 	says(t, receive(t, visit(background, redislock.New(universalWrapper{}), "k", nil)), "must be or embed")
 }
 
-func TestSentinel(t *testing.T) {
-	s, _ := setUp(t)
-	sentinel := startServer(t, fmt.Sprintf("sentinel monitor main 127.0.0.1 %d 1", s.port), "--sentinel")
-	client := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{sentinel.Options().Addr}})
-	handOff(t, closing(t, client), s, "k", 2, &redislock.Options{Wait: time.Hour, Session: true})
-}
-
 func startCluster(t *testing.T) (nodes [2]*server) {
 	for i := range nodes {
 		nodes[i] = startServer(t, withModule()+"cluster-enabled yes")

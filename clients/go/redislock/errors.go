@@ -1,10 +1,13 @@
 package redislock
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -20,7 +23,8 @@ var (
 	ErrClosed = errors.New("redislock: the client is closed")
 	// ErrNoModule means that the server does not know the LOCK commands.
 	ErrNoModule = errors.New("redislock: the server lacks the redislock module: build it with `make build` in the " +
-		"redislock repository, and start the server with `--loadmodule libredislock.so` (most hosted servers can't)")
+		"redislock repository, and start the server with `--loadmodule libredislock.so` (most hosted servers can't); " +
+		"for unit tests, see Testing in the package's README")
 
 	errReleased         = fmt.Errorf("%w: it was released", ErrLockNotHeld)
 	errNoAnswer         = errors.New("redislock: the server did not answer in time")
@@ -67,6 +71,33 @@ func saysNotHeld(err error) bool {
 	return errors.Is(err, redis.Nil) || codeOf(err) == "WRONGTYPE"
 }
 
+// IsTransient says whether the same call may succeed later: the server was unreachable, or in a passing state such as
+// loading, a failover or a quarantine. It is false for a refusal, a lost lock, a cancelled context and a wrong request.
+//
+// After an error of the connection, the command of [Lock.Guarded] may have run.
+func IsTransient(err error) bool {
+	if !transient(err) || isAny(err, ErrNotObtained, context.Canceled) {
+		return false
+	}
+
+	var network net.Error
+
+	return answered(err) || errors.As(err, &network) ||
+		isAny(err, io.EOF, io.ErrUnexpectedEOF, redis.ErrPoolTimeout, redis.ErrPoolExhausted) ||
+		isAny(err, errNoAnswer, errConnectionClosed, errClientClosed, errMoved) ||
+		// go-redis has no value for this error.
+		strings.Contains(err.Error(), "redis: all sentinels")
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+// unreachable says whether a transient error comes from the network.
+func unreachable(err error) bool {
+	return !answered(err) && !isAny(err, errTooLate, errMoved)
+}
+
 // transient says whether it makes sense to send the request again.
 func transient(err error) bool {
 	switch codeOf(err) {
@@ -86,9 +117,13 @@ func isFinal(err error) bool {
 		panicIn(err) != nil
 }
 
-// isUnknownOption says whether the module is too old for an option of the command.
+// isUnknownOption says whether the module is too old for an option that the command can do without.
 func isUnknownOption(err error) bool {
-	return codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option")
+	return codeOf(err) == "ERR" && redis.HasErrorPrefix(err, "unknown option") && !lacksPermits(err)
+}
+
+func lacksPermits(err error) bool {
+	return redis.HasErrorPrefix(err, "unknown option 'PERMITS'")
 }
 
 // explained adds what the program's author has to change.
@@ -98,6 +133,8 @@ func explained(err error) error {
 		return err
 	case redis.HasErrorPrefix(err, "unknown command"):
 		return fmt.Errorf("%w: %w", ErrNoModule, err)
+	case lacksPermits(err):
+		return fmt.Errorf("%w: Options.Permits needs the module 0.5.0 or later on all servers", err)
 	case redis.HasErrorPrefix(err, "ttl must be") && !strings.Contains(err.Error(), "max-ttl"):
 		return fmt.Errorf("%w: the limit is the module's setting max-ttl", err)
 	}

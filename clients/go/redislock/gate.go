@@ -11,7 +11,7 @@ const widestLane = 16
 type lane int
 
 const (
-	// requestLane is for requests for a lock.
+	// requestLane is for requests for a lock, the renewals that complete them, and queries.
 	requestLane lane = iota
 	// holderLane is for renewals and releases, so that they never queue behind a crowd of requests.
 	holderLane

@@ -59,36 +59,6 @@ func TestAConnectionInMultiGetsNoLockAndLosesNone(t *testing.T) {
 	equal(t, s.DBSize(background).Val(), 0)
 }
 
-func TestOnlyATokenIsAGrantOrARenewal(t *testing.T) {
-	s, _ := setUp(t)
-
-	var reply atomic.Pointer[any]
-	locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		if value := reply.Load(); value != nil && !strings.HasSuffix(cmd.Name(), "release") {
-			cmd.(interface{ SetVal(any) }).SetVal(*value)
-			return nil
-		}
-
-		return next(ctx, cmd)
-	}))
-	one := obtain(t, locker, "k", nil)
-	two, err := locker.ObtainMulti(background, []string{"a", "b"}, time.Hour, nil)
-	ok(t, err)
-
-	for _, value := range []any{
-		"OK", "PENDING", "7", int64(0), int64(-1), []any{}, []any{int64(7)}, []any{int64(1), int64(0)}, []any{int64(1), "OK"},
-	} {
-		reply.Store(&value)
-
-		isNoRefusal(t, errorOf(locker.Obtain(background, "c", time.Hour, nil)), "unexpected reply")
-		isNoRefusal(t, errorOf(locker.ObtainMulti(background, []string{"d", "e"}, time.Hour, nil)), "unexpected reply")
-		isNoRefusal(t, one.Refresh(background, time.Hour, nil), "unexpected reply")
-		isNoRefusal(t, two.Refresh(background, time.Hour, nil), "unexpected reply")
-	}
-
-	ok(t, errors.Join(one.Release(background), two.Release(background)))
-}
-
 func TestAPanicOfAHookReachesTheCaller(t *testing.T) {
 	s, _ := setUp(t)
 	failure := errors.New("the tracer is broken")

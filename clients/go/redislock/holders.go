@@ -26,17 +26,19 @@ type Holder struct {
 	TTL time.Duration
 	// Shared is set for a read lock, and for a permit of a semaphore.
 	Shared bool
+	// Permits is how many permits a shared holder has. It is 0 for any other holder.
+	Permits int
 }
 
 // Holders asks the server who holds a key. The list is empty if nobody does, and begins with the oldest grant.
-// After transient errors it tries again for 5 seconds.
+// After transient errors it tries again for [Config.RetryFor].
 func (c *Client) Holders(ctx context.Context, key string) ([]Holder, error) {
 	if err := cmp.Or(c.unusable, checkKeys([]string{key})); err != nil {
 		return nil, err
 	}
 
 	var info reply
-	err := c.link.patience(nil, 0).retry(ctx, func() error {
+	err := c.patience(nil, 0).retry(ctx, func(ctx context.Context) error {
 		query := &call{key: key, lane: requestLane, keyPosition: 1}
 		info = query.start(ctx, &c.link, "LOCK.INFO", key).wait(ctx)
 
@@ -71,6 +73,11 @@ func holdersIn(value any) ([]Holder, error) {
 		holder.Age = milliseconds(fields["held"])
 		holder.TTL = milliseconds(fields["ttl"])
 		holder.Shared = info["mode"] == "shared"
+		if holder.Shared {
+			permits, _ := fields["permits"].(int64)
+			holder.Permits = max(1, int(permits))
+		}
+
 		holders = append(holders, holder)
 	}
 	slices.SortFunc(holders, func(first, second Holder) int { return cmp.Compare(first.Fence, second.Fence) })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -84,6 +85,30 @@ func unwrap[T any](value reflect.Value, depth int) (client T, found bool) {
 	}
 
 	return client, found
+}
+
+// clusterOptions is for a link to a cluster. A wrapper may hide the options, and then they count as the defaults.
+func (l *link) clusterOptions() *redis.ClusterOptions {
+	if client, ok := l.cluster.(interface{ Options() *redis.ClusterOptions }); ok {
+		return client.Options()
+	}
+
+	return &redis.ClusterOptions{MaxRedirects: 3}
+}
+
+// failsFast says whether the program has told go-redis not to wait for a server. go-redis has turned each -1 into 0.
+func (l *link) failsFast() bool {
+	isShort := func(timeout time.Duration) bool { return timeout > 0 && timeout < time.Second }
+
+	if l.cluster != nil {
+		options := l.clusterOptions()
+
+		return options.MaxRedirects == 0 || isShort(options.ReadTimeout) || isShort(options.DialTimeout)
+	}
+
+	options := l.single.client.Options()
+
+	return options.MaxRetries == 0 || isShort(options.ReadTimeout) || isShort(options.DialTimeout)
 }
 
 // sentOnce keeps go-redis from sending a command again. We must know of each lost reply.

@@ -23,6 +23,8 @@ type Lock struct {
 	lease     lease
 	// refreshes counts the calls of Refresh.
 	refreshes atomic.Int64
+	// noGTUntil is a reading of the clock. Before it, the module counts as too old for the option GT.
+	noGTUntil atomic.Int64
 	// leaveSession is nil for a lock without a session. It may be called twice.
 	leaveSession func()
 
@@ -52,6 +54,7 @@ func newLock(c *claim, granted grant, bound *session) (*Lock, error) {
 	}
 
 	if c.terms.AutoRefresh {
+		c.warnIfSentinelsAreUnknown()
 		go l.keepRenewing(granted.began + ttl/3 - l.grantedAt)
 	}
 
@@ -84,11 +87,13 @@ func (l *Lock) stayIn(bound *session) {
 }
 
 func (l *Lock) reportLoss(why error) {
+	kind := EventExpired
 	if !l.wasLeftToExpire(why) {
+		kind = EventLost
 		l.warnOfLoss(why)
 	}
 
-	l.claim.client.reporter.event(Event{Kind: EventLost, Keys: l.claim.keys, Held: now() - l.grantedAt, Err: why})
+	l.claim.client.reporter.event(Event{Kind: kind, Keys: l.claim.keys, Held: now() - l.grantedAt, Err: why})
 }
 
 // wasLeftToExpire recognizes a common way to end a fixed lease, as in a guard against double submits.
@@ -148,18 +153,16 @@ func (l *Lock) Done() <-chan struct{} {
 }
 
 // TTL asks the server whether the lock is held. It returns for how long you may rely on it, or 0.
-// After transient errors it tries again for 5 seconds.
+// After transient errors it tries again for [Config.RetryFor].
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l == nil {
 		return 0, ErrLockNotHeld
 	}
 
-	patience := l.claim.client.link.patience(nil, 0)
+	patience := l.claim.client.patience(nil, 0)
 
 	for _, key := range l.claim.keys {
-		err := patience.retry(ctx, func() error {
-			return l.checkToken(l.claim.askAboutKey(ctx, "LOCK.FENCE", key, l.Token(), 0), 1)
-		})
+		err := patience.retry(ctx, func(ctx context.Context) error { return l.askIfHeld(ctx, key) })
 		if saysNotHeld(err) {
 			l.lease.lose(notHeld)
 			break
@@ -174,9 +177,29 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	return left, nil
 }
 
+// askIfHeld returns nil if the server has the lease of this key on record.
+func (l *Lock) askIfHeld(ctx context.Context, key string) error {
+	err := l.checkToken(l.claim.askAboutKey(ctx, requestLane, "LOCK.FENCE", key, l.Token(), 0), 1)
+	if code := codeOf(err); code != "QUARANTINE" && code != "NOREPLICAS" {
+		return err
+	}
+
+	// LOCK.INFO works in these states. It is the second choice, since it lists all holders and needs another right.
+	info := l.claim.askAboutKey(ctx, requestLane, "LOCK.INFO", key)
+	holders, _ := holdersIn(info.value)
+
+	for _, holder := range holders {
+		if holder.Owner == l.Token() && holder.Fence >= l.fence {
+			return nil
+		}
+	}
+
+	return err
+}
+
 // Refresh renews the lease: it ends ttl from now. The error is [ErrNotObtained] if the lock is lost.
-// After transient errors it tries again while the lease lasts: for 5 seconds, or longer if Wait or RetryStrategy of the
-// options say so.
+// After transient errors it tries again while the lease lasts: for [Config.RetryFor], or as Wait or RetryStrategy of
+// the options say.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) error {
 	if l == nil {
 		return ErrNotObtained
@@ -192,10 +215,10 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 	ttl = min(ttl, Forever)
 	refresh := l.refreshes.Add(1)
 
-	err := l.claim.client.link.patience(opt.RetryStrategy, min(opt.Wait, Forever)).retry(ctx, func() error {
+	err := l.claim.client.patience(opt.RetryStrategy, min(opt.Wait, Forever)).retry(ctx, func(ctx context.Context) error {
 		end := now() + ttl
 
-		isSure, err := l.renew(ctx, ttl)
+		isSure, err := l.renew(ctx, renewal{ttl: ttl})
 		if err == nil && !isSure {
 			l.renewUntil(end, refresh)
 		}
@@ -212,12 +235,12 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 // Guarded runs a command only if the server finds the lock held at that moment. Otherwise its error wraps
 // [ErrLockNotHeld]. The command is never sent twice: after an error of the connection, it may or may not have run.
 // It needs Redis 7.0 or later, or Valkey. In a cluster its keys must be in the slot of the lock. Of a lock with several
-// keys, the server checks the first one.
+// keys, the server checks the first one. Once it is sent, the timeouts of your go-redis client apply.
 func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 	var cmd *redis.Cmd
 	link := &l.claim.client.link
 
-	_ = link.patience(nil, 0).retry(ctx, func() error {
+	_ = l.claim.client.patience(nil, 0).retry(ctx, func(ctx context.Context) error {
 		// Hooks may change the arguments, so each try has its own.
 		cmd = redis.NewCmd(ctx, append([]any{"LOCK.GUARD", l.Key(), l.Token()}, args...)...)
 		cmd.SetFirstKeyPos(1)
@@ -229,7 +252,8 @@ func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 		link.process(ctx, cmd)
 
 		// Without a connection nothing was written, so only these errors are safe to retry.
-		if err := resumePanic(cmd.Err()); dialFailed(err) || errors.Is(err, redis.ErrPoolTimeout) {
+		err := resumePanic(cmd.Err())
+		if dialFailed(err) || errors.Is(err, redis.ErrPoolTimeout) || redis.IsMaxClientsError(err) {
 			return err
 		}
 
@@ -244,7 +268,7 @@ func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 }
 
 // Release gives the lock back, also if ctx has ended. The error is [ErrLockNotHeld] if the lock was lost or released
-// before. If the server is away, Release returns nil after 5 seconds at most, and goes on in the background.
+// before. If the server is away, Release returns nil after [Config.RetryFor], and goes on in the background.
 func (l *Lock) Release(ctx context.Context) error {
 	if l == nil {
 		return ErrLockNotHeld

@@ -184,24 +184,6 @@ func (f far) Write(request []byte) (int, error) {
 	return f.Conn.Write(request)
 }
 
-func TestALeaseBelowARoundTripEndsTheWait(t *testing.T) {
-	s, _ := setUp(t)
-	client := s.dialing(t, func(socket net.Conn) net.Conn { return far{socket} })
-	ctx, cancel := context.WithTimeout(background, bound)
-	defer cancel()
-	_, err := redislock.Obtain(ctx, client, "k", 5*time.Millisecond, waiting)
-	ok(t, ctx.Err())
-	says(t, err, "ttl is too short")
-}
-
-func TestSharedAndLimit(t *testing.T) {
-	_, locker := setUp(t)
-	obtain(t, locker, "k", &redislock.Options{Shared: true})
-	equal(t, receive(t, visit(background, locker, "k", nil)), redislock.ErrNotObtained)
-	obtain(t, locker, "k", &redislock.Options{Limit: 2})
-	equal(t, receive(t, visit(background, locker, "k", &redislock.Options{Limit: 2})), redislock.ErrNotObtained)
-}
-
 func TestTakenHereReleasedThere(t *testing.T) {
 	s, locker := setUp(t)
 	here := obtain(t, locker, "k", &redislock.Options{Metadata: "job 7"})

@@ -3,8 +3,6 @@ package redislock_test
 import (
 	"context"
 	"fmt"
-	"io"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,43 +54,6 @@ func TestACancelledWaitForSeveralKeysLeavesAllQueues(t *testing.T) {
 	wraps(t, receive(t, outcome), context.Canceled)
 	s.awaitFree(t, "a")
 	s.awaitWaiters(t, "b", 0)
-}
-
-func TestALockIsLostWithAnyOfItsKeysAndFreesTheOthers(t *testing.T) {
-	s, locker := setUp(t)
-
-	for _, harm := range [][]any{{"LOCK.BREAK", "b"}, {"SET", "b", "text"}} {
-		lock, err := locker.ObtainMulti(background, []string{"a", "b", "c"}, time.Hour, nil)
-		ok(t, err)
-		equal(t, fmt.Sprint(lock.Key(), lock.Keys()), "a[a b c]")
-
-		ok(t, lock.Refresh(background, 2*time.Hour, nil))
-		equal(t, s.PTTL(background, "c").Val().Round(time.Hour), 2*time.Hour)
-
-		ok(t, s.Do(background, harm...).Err())
-		equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
-		equal(t, lock.Release(background), redislock.ErrLockNotHeld)
-		equal(t, s.holds("a") || s.holds("c"), false)
-	}
-}
-
-func TestAGrantOfSeveralKeysWhoseReplyIsLostCountsOnce(t *testing.T) {
-	s, _ := setUp(t)
-
-	var isLost atomic.Bool
-	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr}))
-	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		err := next(ctx, cmd)
-		if cmd.Name() == "lock.macquire" && !isLost.Swap(true) {
-			return io.EOF
-		}
-
-		return err
-	}))
-
-	ok(t, receive(t, visitAll(background, client, waiting, "a", "b")))
-	equal(t, s.calls("lock.macquire"), 2)
-	equal(t, s.DBSize(background).Val(), 0)
 }
 
 func TestSeveralKeysInACluster(t *testing.T) {

@@ -27,6 +27,7 @@ type nodeState struct {
 	gate    *gate
 	turns   turns
 	primary primaryProbe
+	bypass  bypass
 
 	// mutex is held to open the mailbox or the session. Each is nil unless it is in use.
 	mutex   sync.Mutex
@@ -36,6 +37,7 @@ type nodeState struct {
 	// noMailboxUntil is a reading of the clock. Before it, waiters don't try to open a mailbox.
 	noMailboxUntil      atomic.Int64
 	hasWarnedOfFallback atomic.Bool
+	hasWarnedOfSentinel atomic.Bool
 	// hasReplicas is set when a reply has shown that the module has the setting replicas.
 	hasReplicas atomic.Bool
 }
@@ -121,6 +123,8 @@ func (n *nodeState) noteNoMailbox() {
 }
 
 func (n *nodeState) closeIdleConnections() {
+	n.bypass.close()
+
 	if box := n.mailbox.Load(); box != nil {
 		box.closeIfIdleFor(0)
 	}

@@ -38,9 +38,14 @@ type Options struct {
 	MaxHold time.Duration
 	// Shared lets other shared holders hold the lock at the same time.
 	Shared bool
-	// Limit makes the lock a semaphore: at most so many holders share it.
+	// Limit makes the lock a semaphore: its holders share so many permits.
 	Limit int
+	// Permits is how many of them this holder takes, all or none: from 1, the default, to Limit. Upgrade the module on
+	// all servers before you use more than 1, because a replica with a module before 0.5.0 stops at such a lock.
+	Permits int
 	// Session binds the lease to a private connection. When the process dies, the next waiter has the lock at once.
+	// All such locks at a server are lost when that connection breaks, is silent for 10 seconds, or the primary changes.
+	// If the server closes it unnoticed, the lock is free up to 11 seconds before its holder knows.
 	Session bool
 	// Label says who holds the lock or why, in up to 256 bytes of UTF-8. It becomes the end of the owner's name, where
 	// operators and [Client.Holders] see it.
@@ -90,6 +95,10 @@ func (o *Options) check(keys []string, ttl time.Duration) error {
 		return fmt.Errorf("redislock: MaxHold is %v, but must be at least %v", o.MaxHold, shortestTTL)
 	case o.Limit < 0:
 		return fmt.Errorf("redislock: Limit is %d, but must not be negative", o.Limit)
+	case o.Permits != 0 && o.Limit == 0:
+		return errors.New("redislock: Permits needs a Limit")
+	case o.Permits < 0 || o.Permits > o.Limit:
+		return fmt.Errorf("redislock: Permits is %d, but must be from 1 to the Limit of %d", o.Permits, o.Limit)
 	case len(o.Metadata) > longestLabel:
 		return fmt.Errorf("redislock: Metadata has %d bytes, but may have at most %d", len(o.Metadata), longestLabel)
 	case len(o.Label) > longestLabel:

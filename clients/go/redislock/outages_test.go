@@ -286,7 +286,7 @@ func TestAWaitWithoutAMailboxLeavesAClusterNodeThatHangs(t *testing.T) {
 	equal(t, successor.calls("lock.release"), 1)
 }
 
-func TestADeadlineBeforeTheReplicasConfirmIsNoRefusal(t *testing.T) {
+func TestACancellationBeforeTheReplicasConfirmIsNoRefusal(t *testing.T) {
 	t.Parallel()
 	primary, replica := startGroup(t)
 
@@ -299,10 +299,10 @@ func TestADeadlineBeforeTheReplicasConfirmIsNoRefusal(t *testing.T) {
 	ok(t, receive(t, outcome))
 
 	ok(t, replica.process.Signal(syscall.SIGSTOP))
-	ctx, cancel := context.WithTimeout(background, 500*time.Millisecond)
-	defer cancel()
+	ctx, cancel := context.WithCancel(background)
+	time.AfterFunc(500*time.Millisecond, cancel)
 	_, err := locker.Obtain(ctx, "k", 10*time.Second, waiting)
 
-	wraps(t, err, context.DeadlineExceeded)
+	wraps(t, err, context.Canceled)
 	equal(t, errors.Is(err, redislock.ErrNotObtained), false)
 }

@@ -60,6 +60,21 @@ func TestTheReadmeInstallsThePackageFromGitAndRunsItsProgram(t *testing.T) {
 	says(t, versions, "go-redis/v9 v9.19.0\n")
 }
 
+func TestTheReadmeQuotesTestedCode(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile(name)
+		ok(t, err)
+
+		return strings.ReplaceAll(string(text), "\t", "")
+	}
+
+	// The first block is the program that the other test runs.
+	for _, rest := range strings.Split(read("README.md"), "```go\n")[2:] {
+		block, _, _ := strings.Cut(rest, "```")
+		says(t, read("bypass_test.go")+read("example_testing_test.go"), block)
+	}
+}
+
 func shell(t *testing.T, folder string, environment []string, script string) string {
 	t.Helper()
 

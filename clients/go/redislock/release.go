@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// giveBack ends the lease. It returns after answerTime at the latest, and goes on for as long as the lease may run.
+// giveBack ends the lease. It returns after Config.RetryFor at the latest, and goes on for as long as the lease may run.
 // The error is the server's reply, or says that the program has closed its go-redis client.
 func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	tasks := &c.client.tasks
@@ -16,7 +16,11 @@ func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	first := c.newCall(holderLane)
 	first.countsTimeAtGate = true
 
-	err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(ctx).released(len(c.keys))
+	patience := c.client.patience(nil, 0)
+	limited, cancel := patience.limit(ctx)
+	defer cancel()
+
+	err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(limited).released(len(c.keys))
 	if !transient(err) && !c.isPartlyOverwritten(err) {
 		c.repeatRelease(ctx, time.Second)
 		return err
@@ -31,7 +35,11 @@ func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	select {
 	case err := <-outcome:
 		return err
-	case <-time.After(answerTime - time.Since(began)):
+	case <-time.After(patience.leftAfter(err)):
+		if saysNotHeld(err) {
+			return err
+		}
+
 		return nil
 	}
 }

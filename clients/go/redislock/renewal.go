@@ -10,8 +10,9 @@ import (
 
 // renewOnce renews a lease that has no Lock yet to its full ttl.
 func (c *claim) renewOnce(ctx context.Context) (grant, error) {
-	renewal := c.newRenewal(c.terms.TTL)
-	result := c.sendRenewal(ctx, renewal)
+	// A crowd of readers is granted at once. In the holders' lane, their renewals would delay those of running leases.
+	renewal := c.newRenewal(requestLane, c.terms.TTL)
+	result := c.send(ctx, renewal, c.renewCommand(c.keys, &renewal.ttl)).wait(ctx)
 
 	fence, err := result.token(len(c.keys))
 	if err != nil {
@@ -34,7 +35,7 @@ func (c *claim) renewToLock(ctx context.Context) (*Lock, error) {
 func (c *claim) takeOver(ctx context.Context) (*Lock, error) {
 	// A session needs this renewal, too: it shows the key as the hooks of the program's client leave it.
 	var granted grant
-	err := c.client.link.patience(nil, 0).retry(ctx, func() (err error) {
+	err := c.client.patience(nil, 0).retry(ctx, func(ctx context.Context) (err error) {
 		granted, err = c.renewOnce(ctx)
 		return err
 	})
@@ -80,19 +81,23 @@ func (c *claim) bindToSession(ctx context.Context) (lock *Lock, err error) {
 	return nil, explained(err)
 }
 
+// renewal says how to renew a Lock.
+type renewal struct {
+	ttl time.Duration
+	// onlyExtends adds GT, so that a renewal in the background never shortens a lease.
+	onlyExtends bool
+	reclaims    bool
+	// bypass replaces the program's client, unless it is nil.
+	bypass *link
+}
+
 // renew asks for a lease that ends ttl from now. isSure is false if we can't rely on all of that time, because a
 // renewal with a shorter ttl may still reach the server.
-func (l *Lock) renew(ctx context.Context, ttl time.Duration) (isSure bool, err error) {
-	isSure, err = l.sendRenewal(ctx, ttl)
-
-	// A quarantine refuses renewals, unless the holder can say that its lease has not ended. We can't say that of a
-	// session, or of an owner that another process may have released.
-	if codeOf(err) == "QUARANTINE" && !l.claim.terms.Session && !l.claim.isTakenOver {
-		refusal := err
-
-		if isSure, err = l.sendRenewal(ctx, ttl, "RECLAIM", l.fence); isUnknownOption(err) {
-			err = refusal
-		}
+func (l *Lock) renew(ctx context.Context, r renewal) (isSure bool, err error) {
+	if l.claim.isSoleUser() && l.claim.client.canBypass() {
+		isSure, err = l.renewOrBypass(ctx, r)
+	} else {
+		isSure, err = l.renewOrReclaim(ctx, r)
 	}
 
 	if err != nil && l.Err() == nil {
@@ -102,37 +107,91 @@ func (l *Lock) renew(ctx context.Context, ttl time.Duration) (isSure bool, err e
 	return isSure, err
 }
 
+// isSoleUser says whether only this process can end the lease. A session may end unnoticed, and an owner from another
+// process may have been released there.
+func (c *claim) isSoleUser() bool {
+	return !c.terms.Session && !c.isTakenOver
+}
+
+// renewOrReclaim adapts the renewal to the server's state and to the module's version.
+func (l *Lock) renewOrReclaim(ctx context.Context, r renewal) (isSure bool, err error) {
+	r.onlyExtends = r.onlyExtends && now() >= time.Duration(l.noGTUntil.Load())
+
+	var quarantine error
+
+	for {
+		isSure, err = l.sendRenewal(ctx, r)
+
+		switch {
+		case isUnknownOption(err) && r.onlyExtends:
+			r.onlyExtends = false
+			l.noGTUntil.Store(int64(now() + recheckTime))
+		case isUnknownOption(err) && r.reclaims:
+			return false, quarantine
+		case codeOf(err) == "QUARANTINE" && !r.reclaims && l.claim.isSoleUser():
+			// A quarantine refuses renewals, unless the holder can say that its lease has not ended.
+			r.reclaims = true
+			quarantine = err
+		default:
+			return isSure, err
+		}
+	}
+}
+
 // sendRenewal sends nothing after a release or a loss, and its reply counts only if it arrives before the old deadline.
-func (l *Lock) sendRenewal(ctx context.Context, ttl time.Duration, options ...any) (isSure bool, err error) {
+func (l *Lock) sendRenewal(ctx context.Context, r renewal) (isSure bool, err error) {
 	if err := l.Err(); err != nil {
 		return false, err
 	}
 
-	asked := l.lease.beginRenewal(ttl)
-	renewal := l.claim.newRenewal(ttl)
+	link, keys := &l.claim.client.link, l.claim.keys
+	if r.bypass != nil {
+		link, keys = r.bypass, l.claim.serverKeys()
+	}
+
+	call := l.claim.newRenewal(holderLane, r.ttl)
+	args := l.claim.renewCommand(keys, &call.ttl)
+	if r.onlyExtends {
+		args = append(args, "GT")
+	}
+	if r.reclaims {
+		args = append(args, "RECLAIM", l.fence)
+	}
+
+	asked := l.lease.beginRenewal(r.ttl)
 	sureTTL := make(chan time.Duration, 1)
 
 	// The lease learns of the reply even if it comes after ctx has ended.
-	renewal.onReturn = func(result reply) {
-		err := l.checkToken(result, len(l.claim.keys))
+	call.onReturn = func(result reply) {
+		err := l.checkRenewal(r, result)
 
 		switch {
-		case saysNotHeld(err):
+		case saysNotHeld(err) && r.bypass == nil:
 			l.lease.lose(notHeld)
-		case !answered(err) && !renewal.ttl.abandon():
-			l.lease.doubtRenewal(ttl)
+		case !answered(err) && !call.ttl.abandon():
+			l.lease.doubtRenewal(r.ttl)
 		default:
 			sureTTL <- l.lease.finishRenewal(asked, err == nil)
 		}
 	}
 
-	if err := l.checkToken(l.claim.sendRenewal(ctx, renewal, options...), len(l.claim.keys)); err != nil {
-		renewal.ttl.abandon()
+	if err := l.checkRenewal(r, call.start(ctx, link, args...).wait(ctx)); err != nil {
+		call.ttl.abandon()
 
 		return false, err
 	}
 
-	return <-sureTTL >= ttl, nil
+	return <-sureTTL >= r.ttl, nil
+}
+
+// checkRenewal accepts only the lease's own token from a bypass, which may lead to another key or database.
+func (l *Lock) checkRenewal(r renewal, result reply) error {
+	keys := len(l.claim.keys)
+	if token, err := result.token(keys); r.bypass != nil && err == nil && token != l.fence {
+		return redis.Nil
+	}
+
+	return l.checkToken(result, keys)
 }
 
 // checkToken returns nil if a reply for so many keys says that the lock is held. A lower token belongs to an older lease
@@ -160,7 +219,7 @@ func (l *Lock) renewUntil(end time.Duration, refresh int64) {
 			return
 		}
 
-		if isSure, _ := l.renew(l.claim.background, ttl); !isSure {
+		if isSure, _ := l.renew(l.claim.background, renewal{ttl: ttl, onlyExtends: true}); !isSure {
 			l.renewUntil(end, refresh)
 		}
 	})
@@ -185,7 +244,7 @@ func (l *Lock) keepRenewing(first time.Duration) {
 			go func() {
 				if l.claim.isClientClosed() {
 					cancel(redis.ErrClosed)
-				} else if _, err := l.renew(ctx, ttl); err != nil {
+				} else if _, err := l.renew(ctx, renewal{ttl: ttl, onlyExtends: true}); err != nil {
 					next.Reset(ttl / 10)
 				}
 			}()

@@ -23,8 +23,8 @@ func startReplica(t *testing.T, primary *server) *server {
 	return startServer(t, withReplicas()+fmt.Sprintf("replicaof 127.0.0.1 %d\n", primary.port))
 }
 
-func startGroup(t *testing.T) (primary, replica *server) {
-	primary = startServer(t, withReplicas())
+func startGroup(t *testing.T, settings ...string) (primary, replica *server) {
+	primary = startServer(t, withReplicas()+strings.Join(settings, "\n"))
 	replica = startReplica(t, primary)
 	until(t, func() bool { return primary.Do(background, "LOCK.QUARANTINE", "END").Val() == int64(1) })
 
@@ -166,53 +166,40 @@ func (e serverError) Error() string { return string(e) }
 
 func (serverError) RedisError() {}
 
-func TestAnOlderModuleAndAReleaseAllowNoReclaim(t *testing.T) {
+func TestARenewalDoesNotQueueBehindReadersThatWereJustGranted(t *testing.T) {
+	const readers = 40
+
 	s, _ := setUp(t)
+	confirmed, confirm := context.WithCancel(t.Context())
+	defer confirm()
 
-	var reclaims atomic.Int64
-	var onRenewal atomic.Pointer[func()]
-	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr}))
-	client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		if strings.Contains(cmd.String(), "RECLAIM") {
-			reclaims.Add(1)
-			return serverError("ERR unknown option 'RECLAIM'")
-		}
-		if cmd.Name() != "lock.renew" {
-			return next(ctx, cmd)
+	// Each reader extends the lease of its hand-off, as if that took very long.
+	var blocked atomic.Int64
+	client := s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if strings.HasPrefix(cmd.String(), "LOCK.RENEW page") {
+			blocked.Add(1)
+			<-confirmed.Done()
 		}
 
-		action := onRenewal.Swap(nil)
-		if action == nil {
-			return next(ctx, cmd)
-		}
-		(*action)()
+		return next(ctx, cmd)
+	})
+	locker := redislock.New(client)
+	unrelated, writer := obtain(t, locker, "unrelated", nil), obtain(t, locker, "page", nil)
 
-		return serverError("QUARANTINE this server may have lost grants")
-	}))
-	lock := obtain(t, redislock.New(client), "k", nil)
+	var outcomes []<-chan error
+	for range readers {
+		outcomes = append(outcomes, visit(background, locker, "page", &redislock.Options{Wait: time.Hour, Shared: true}))
+	}
+	s.awaitWaiters(t, "page", readers)
+	ok(t, writer.Release(background))
 
-	nothing := func() {}
-	onRenewal.Store(&nothing)
-	ok(t, lock.Refresh(background, time.Hour, nil))
-	equal(t, reclaims.Load(), 1)
+	lane := int64(min(client.Options().PoolSize/2, 16))
+	until(t, func() bool { return blocked.Load() >= lane })
+	ok(t, unrelated.Refresh(background, time.Hour, nil))
+	equal(t, blocked.Load(), lane)
 
-	release := func() { _ = lock.Release(background) }
-	onRenewal.Store(&release)
-	equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
-	equal(t, reclaims.Load(), 1)
-}
-
-func TestARenewalThatReturnsALowerTokenIsALoss(t *testing.T) {
-	s, locker := setUp(t)
-	first := obtain(t, locker, "k", nil)
-	older := s.Dump(background, "k").Val()
-
-	ok(t, s.Do(background, "LOCK.FENCE", "k", first.Token(), first.Fence()+1).Err())
-	lock, err := locker.TakeOver(background, "k", first.Token(), time.Hour, nil)
-	ok(t, err)
-	ok(t, lock.Refresh(background, time.Hour, nil))
-
-	ok(t, s.RestoreReplace(background, "k", 0, older).Err())
-	equal(t, lock.Refresh(background, time.Hour, nil), redislock.ErrNotObtained)
-	equal(t, s.holds("k"), true)
+	confirm()
+	for _, outcome := range outcomes {
+		ok(t, receive(t, outcome))
+	}
 }

@@ -2,6 +2,8 @@ package redislock
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -11,12 +13,19 @@ import (
 // EventKind says what has happened to a lock. Its values are fit to be labels of a metric.
 type EventKind string
 
-// Each granted lock has one more event: it is either lost or released.
+// A request ends as granted, refused or failed. It has no event if its caller cancels it before any refusal.
+// A grant ends as released, expired or lost.
 const (
-	EventGranted  EventKind = "granted"
-	EventRefused  EventKind = "refused"
-	EventLost     EventKind = "lost"
+	EventGranted EventKind = "granted"
+	// EventRefused means that somebody else has the lock.
+	EventRefused EventKind = "refused"
+	// EventFailed means that an error ended the request.
+	EventFailed   EventKind = "failed"
 	EventReleased EventKind = "released"
+	// EventExpired means that a lease without [Options.AutoRefresh] reached its end.
+	EventExpired EventKind = "expired"
+	// EventLost is any other end of a lock.
+	EventLost EventKind = "lost"
 )
 
 // Event is what [Config.OnEvent] gets.
@@ -24,11 +33,11 @@ type Event struct {
 	Kind EventKind
 	// Keys has one element, unless the request came from [Client.ObtainMulti].
 	Keys []string
-	// Waited is how long the request took, for [EventGranted] and [EventRefused].
+	// Waited is how long the request took, for [EventGranted], [EventRefused] and [EventFailed].
 	Waited time.Duration
-	// Held is the time since the grant, for [EventLost] and [EventReleased].
+	// Held is the time since the grant, for [EventReleased], [EventExpired] and [EventLost].
 	Held time.Duration
-	// Err says why, for [EventLost].
+	// Err says why, for [EventFailed], [EventExpired] and [EventLost].
 	Err error
 }
 
@@ -76,6 +85,16 @@ func newReporter(config Config) reporter {
 func (r *reporter) event(event Event) {
 	if r.onEvent != nil {
 		r.enqueue(event)
+	}
+}
+
+// notGranted reports a request that has ended with err.
+func (r *reporter) notGranted(keys []string, waited time.Duration, err error) {
+	switch {
+	case errors.Is(err, ErrNotObtained), errors.Is(err, ErrLockNotHeld):
+		r.event(Event{Kind: EventRefused, Keys: keys, Waited: waited})
+	case !errors.Is(err, context.Canceled) && !errors.Is(err, ErrClosed):
+		r.event(Event{Kind: EventFailed, Keys: keys, Waited: waited, Err: err})
 	}
 }
 

@@ -112,8 +112,18 @@ func TestEachLockHasItsEvents(t *testing.T) {
 	equal(t, kinds, "granted lost")
 	equal(t, lock.Release(background), redislock.ErrLockNotHeld)
 
-	obtain(t, locker, "k", nil)
+	ok(t, errorOf(locker.Obtain(background, "k", time.Second, nil)))
 	next(redislock.EventGranted)
+	next("expired")
+
+	// The caller's own cancellation is no event.
+	cancelled, cancel := context.WithCancel(background)
+	cancel()
+	wraps(t, receive(t, visit(cancelled, locker, "k", nil)), context.Canceled)
+
+	ok(t, s.Set(background, "k", "text", 0).Err())
+	says(t, receive(t, visit(background, locker, "k", nil)), "WRONGTYPE")
+	says(t, next("failed").Err, "WRONGTYPE")
 }
 
 // stuck is a writer that blocks until the test ends.

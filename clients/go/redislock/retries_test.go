@@ -6,7 +6,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -15,29 +14,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	"redislock"
 )
-
-func TestEveryCallOutlastsTransientErrors(t *testing.T) {
-	s, _ := setUp(t)
-
-	failures := make(chan error, 2)
-	locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		select {
-		case err := <-failures:
-			return err
-		default:
-			return next(ctx, cmd)
-		}
-	}))
-
-	for _, call := range everyCall(locker, obtain(t, locker, "k", nil)) {
-		failures <- io.EOF
-		failures <- serverError("LOADING the data set")
-
-		ok(t, call())
-		equal(t, len(failures), 0)
-	}
-	equal(t, s.holds("k"), false)
-}
 
 func TestAGuardedWriteIsRepeatedOnlyIfItGotNoConnection(t *testing.T) {
 	s, _ := setUp(t)
@@ -80,15 +56,115 @@ func TestATryFindsTheSuccessorOfADeadNode(t *testing.T) {
 	}
 }
 
-func TestARequestIsGivenUpAfterFiveLateGrants(t *testing.T) {
+func TestTheProgramDecidesWhetherACallIsRepeated(t *testing.T) {
 	s, _ := setUp(t)
-	client, requests := s.counting(t, func(command string) bool {
-		time.Sleep(5 * time.Millisecond)
+	loading := serverError("LOADING the data set")
 
-		return strings.HasPrefix(command, "LOCK.REENTER")
+	for name, test := range map[string]struct {
+		options    *redis.Options
+		retryFor   time.Duration
+		failure    error
+		isRepeated bool
+	}{
+		"default":                 {options: &redis.Options{}, failure: io.EOF, isRepeated: true},
+		"no retries":              {options: &redis.Options{MaxRetries: -1}, failure: io.EOF},
+		"short timeout":           {options: &redis.Options{DialTimeout: 900 * time.Millisecond}, failure: io.EOF},
+		"no retries and a reply":  {options: &redis.Options{MaxRetries: -1}, failure: loading, isRepeated: true},
+		"no retries and RetryFor": {options: &redis.Options{MaxRetries: -1}, retryFor: bound, failure: io.EOF, isRepeated: true},
+		"one attempt":             {options: &redis.Options{}, retryFor: -1, failure: loading},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var failsNext atomic.Bool
+
+			test.options.Addr = s.Options().Addr
+			client := closing(t, redis.NewClient(test.options))
+			client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if failsNext.Swap(false) {
+					return test.failure
+				}
+
+				return next(ctx, cmd)
+			}))
+
+			locker := redislock.NewWithConfig(client, redislock.Config{RetryFor: test.retryFor})
+			calls := everyCall(locker, obtain(t, locker, "k", waiting))
+
+			for i, call := range calls {
+				failsNext.Store(true)
+
+				if isRelease := i == len(calls)-1; isRelease || test.isRepeated {
+					ok(t, call())
+				} else {
+					wraps(t, call(), test.failure)
+				}
+			}
+
+			s.awaitFree(t, "k")
+			ok(t, s.Del(background, "free").Err())
+		})
+	}
+}
+
+func TestRetryForEndsTheWaitForASilentServer(t *testing.T) {
+	s, _ := setUp(t)
+
+	// The server answers well within the default time.
+	var isSlow atomic.Bool
+	client := s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if isSlow.Load() {
+			time.Sleep(4 * time.Second)
+		}
+
+		return next(ctx, cmd)
 	})
 
-	_, err := redislock.Obtain(background, client, "k", 5*time.Millisecond, waiting)
-	says(t, err, "ttl is too short")
-	equal(t, requests.Load(), 5)
+	locker := redislock.NewWithConfig(client, redislock.Config{RetryFor: 50 * time.Millisecond})
+	calls := everyCall(locker, obtain(t, locker, "k", waiting))
+	isSlow.Store(true)
+
+	for _, call := range calls[:len(calls)-1] {
+		err := call()
+		isNoRefusal(t, err, "did not answer")
+		equal(t, redislock.IsTransient(err), true)
+	}
+	for _, opt := range []*redislock.Options{{Wait: time.Millisecond}, {RetryStrategy: redislock.NoRetry()}} {
+		isNoRefusal(t, receive(t, visit(background, locker, "free", opt)), "did not answer")
+	}
+
+	ok(t, calls[len(calls)-1]())
+	equal(t, s.holds("k"), true)
+	s.awaitFree(t, "k")
+	s.awaitFree(t, "free")
+}
+
+func TestOnlyOutagesAreTransient(t *testing.T) {
+	s, locker := setUp(t)
+	obtain(t, locker, "k", nil)
+	ok(t, s.Set(background, "text", "x", 0).Err())
+
+	cancelled, cancel := context.WithCancel(background)
+	cancel()
+
+	for _, err := range []error{
+		nil,
+		redislock.ErrClosed,
+		redislock.ErrLockNotHeld,
+		<-visit(background, locker, "k", nil),
+		<-visit(background, locker, "", nil),
+		<-visit(background, locker, "text", nil),
+		<-visit(cancelled, locker, "free", nil),
+	} {
+		equal(t, redislock.IsTransient(err), false)
+	}
+
+	nobody := []string{t.TempDir() + "/nobody"}
+	for _, client := range []redis.UniversalClient{
+		redis.NewClient(&redis.Options{Addr: nobody[0], MaxRetries: -1}),
+		redis.NewClusterClient(&redis.ClusterOptions{Addrs: nobody, MaxRedirects: -1}),
+		redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "locks", SentinelAddrs: nobody, MaxRetries: -1}),
+	} {
+		if err := <-visit(background, redislock.New(closing(t, client)), "k", nil); !redislock.IsTransient(err) {
+			t.Error("not transient:", err)
+		}
+	}
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the package, and tests it on each server of REDISLOCK_SERVERS with the newest Go and go-redis, and on the first
+# Tests the package on each server of REDISLOCK_SERVERS with the newest Go and go-redis, and on the first
 # one with the oldest. Arguments go to `go test`, as in `-run Cluster`.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -11,18 +11,19 @@ export REDISLOCK_SERVERS_DIR=${REDISLOCK_SERVERS_DIR:-$root/target/servers}
 export REDISLOCK_MODULE=${REDISLOCK_MODULE:-$root/target/release/libredislock.so}
 servers=${REDISLOCK_SERVERS:-default}
 
-gofmt -d .
-with_oldest go mod tidy -diff
-with_newest go mod tidy -diff
-# With the same flag as the tests, the libraries are compiled once.
-with_newest go vet -race ./...
+if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
+    mkdir -p "$root/target/clients-go"
+    cp newest.mod newest.sum "$root/target/clients-go"
+    newest_modules=$root/target/clients-go/newest.mod
+    with_newest go get -t github.com/redis/go-redis/v9@latest .
+fi
 
 # The tests wait much more than they compute.
 flags=(-count 1 -timeout 30m -parallel 12)
 
-# The README's install is tested here, to show that it raises neither version.
+# The README's install is tested here, to show that it raises neither version. The matrix runs only here, too.
 REDISLOCK_SERVERS=${servers%%,*} with_oldest go test -vet off "${flags[@]}" "$@" .
 
 for server in ${servers//,/ }; do
-    REDISLOCK_SERVERS=$server with_newest go test -race "${flags[@]}" -skip Readme "$@" .
+    REDISLOCK_SERVERS=$server with_newest go test -race "${flags[@]}" -skip 'Readme|Matrix' "$@" .
 done

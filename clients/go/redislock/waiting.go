@@ -3,11 +3,7 @@ package redislock
 import (
 	"context"
 	"errors"
-	"time"
 )
-
-// confirmationTime is more than a server waits for its replicas to confirm a grant.
-const confirmationTime = 2 * time.Second
 
 // wait queues the request in the server, and returns its outcome.
 func (a *acquisition) wait(ctx context.Context) (grant, error) {
@@ -28,12 +24,12 @@ func (a *acquisition) wait(ctx context.Context) (grant, error) {
 }
 
 // readyMailbox returns a mailbox if the request can be queued at once, which saves the round trip for a refusal.
-func (a *acquisition) readyMailbox(ctx context.Context) *mailbox {
+func (a *acquisition) readyMailbox() *mailbox {
 	link := &a.client.link
 
 	// With the setting replicas, a free lock is PENDING, too. If the context may end before the outcome, only a
 	// refusal shows that somebody else has the lock.
-	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < confirmationTime {
+	if a.isCancellable {
 		return nil
 	}
 

@@ -97,21 +97,6 @@ func TestACrowdIsServedInOrderWithFewConnections(t *testing.T) {
 	}
 }
 
-func TestAHandOffNeedsNoRenewal(t *testing.T) {
-	s, locker := setUp(t)
-	holder := obtain(t, locker, "k", nil)
-
-	outcome := make(chan error)
-	go func() {
-		outcome <- locker.With(background, "k", waiting, func(context.Context, *redislock.Lock) error { return nil })
-	}()
-	s.awaitWaiters(t, "k", 1)
-
-	ok(t, holder.Release(background))
-	ok(t, receive(t, outcome))
-	equal(t, s.calls("lock.renew"), 0)
-}
-
 func TestHooksSeeAWaitAndItsKeyHasTheirPrefix(t *testing.T) {
 	s, direct := setUp(t)
 

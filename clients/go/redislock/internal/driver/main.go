@@ -3,6 +3,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,8 +55,8 @@ func main() {
 func prepare(id, verb string, words []string) func() string {
 	switch verb {
 	case "connect":
-		client := newClient("127.0.0.1:"+words[0], strings.Join(words[1:], " "))
-		programs[words[0]] = program{client: client, locker: redislock.New(client)}
+		client, config := newClient(words[0], words[1:])
+		programs[words[0]] = program{client: client, locker: redislock.NewWithConfig(client, config)}
 
 		return func() string { return answer(client.Ping(context.Background()).Err()) }
 	case "close":
@@ -89,16 +90,31 @@ func prepare(id, verb string, words []string) func() string {
 	return func() string { return answer(r.obey(verb, words[1:])) }
 }
 
-func newClient(address, kind string) redis.UniversalClient {
-	if name, found := strings.CutPrefix(kind, "sentinel="); found {
-		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: name, SentinelAddrs: []string{address}})
+func newClient(port string, words []string) (redis.UniversalClient, redislock.Config) {
+	options := map[string]string{}
+	for _, word := range words {
+		name, value, _ := strings.Cut(word, "=")
+		options[name] = value
 	}
 
-	if kind == "cluster" {
-		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{address}})
+	addresses := []string{"127.0.0.1:" + port}
+	for other := range strings.SplitSeq(options["others"], ",") {
+		if other != "" {
+			addresses = append(addresses, "127.0.0.1:"+other)
+		}
 	}
 
-	return redis.NewClient(&redis.Options{Addr: address})
+	if name, found := options["sentinel"]; found {
+		sentinel := &redis.FailoverOptions{MasterName: name, SentinelAddrs: addresses}
+
+		return redis.NewFailoverClient(sentinel), redislock.Config{Sentinel: sentinel}
+	}
+
+	if _, found := options["cluster"]; found {
+		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses}), redislock.Config{}
+	}
+
+	return redis.NewClient(&redis.Options{Addr: addresses[0]}), redislock.Config{}
 }
 
 func get(client redis.UniversalClient, key string) string {
@@ -120,8 +136,13 @@ func firstHolder(locker *redislock.Client, key string) string {
 
 	first := holders[0]
 
+	permits := ""
+	if first.Permits > 1 {
+		permits = fmt.Sprint(" permits=", first.Permits)
+	}
+
 	return fmt.Sprint("held ", orDash(first.Fence), " ", orDash(first.Host), " ", orDash(first.PID), " ",
-		first.Age.Milliseconds(), " ", first.TTL.Milliseconds(), " ", orDash(first.Label))
+		first.Age.Milliseconds(), " ", first.TTL.Milliseconds(), " ", orDash(first.Label), permits)
 }
 
 // orDash stands for a value that is absent.
@@ -149,6 +170,10 @@ func parseRequest(words []string) *request {
 			r.options.Shared = true
 		case "limit":
 			r.options.Limit, _ = strconv.Atoi(value)
+		case "permits":
+			// In Go, 0 stands for the default. The suite means a number below 1.
+			permits, _ := strconv.Atoi(value)
+			r.options.Permits = cmp.Or(permits, -1)
 		case "label":
 			r.options.Label = value
 		case "also":
