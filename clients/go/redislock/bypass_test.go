@@ -5,6 +5,7 @@ package redislock_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,7 +17,20 @@ import (
 )
 
 func startSentinel(t *testing.T, primary *server) *server {
-	return startServer(t, fmt.Sprintf("sentinel monitor locks 127.0.0.1 %d 9", primary.port), "--sentinel")
+	return startServer(t, fmt.Sprintf("sentinel monitor locks 127.0.0.1 %d 9\ntcp-backlog 16", primary.port), "--sentinel")
+}
+
+// silence stops a server with a short backlog, and fills that, so that new connections hang as well.
+func (s *server) silence(t *testing.T) {
+	ok(t, s.process.Signal(syscall.SIGSTOP))
+
+	for {
+		socket, err := net.DialTimeout("tcp", s.Options().Addr, 200*time.Millisecond)
+		if err != nil {
+			return
+		}
+		t.Cleanup(func() { _ = socket.Close() })
+	}
 }
 
 // connectAsInTheReadme is checked against the README.
@@ -26,9 +40,11 @@ func connectAsInTheReadme(sentinels []string, password, sentinelPassword string)
 		SentinelAddrs:    sentinels, // such as "10.0.0.1:26379"
 		SentinelPassword: sentinelPassword,
 		Password:         password,
-		DialTimeout:      time.Second,
+		Dialer:           (&net.Dialer{Timeout: time.Second}).DialContext,
+		DialTimeout:      20 * time.Second,
 		ReadTimeout:      time.Second,
 		DialerRetries:    1,
+		MaxRetries:       1,
 	}
 	client := redis.NewFailoverClient(options)
 	locker := redislock.NewWithConfig(client, redislock.Config{Sentinel: options})
@@ -37,7 +53,8 @@ func connectAsInTheReadme(sentinels []string, password, sentinelPassword string)
 }
 
 func TestLocksGoOnWhenThePrimaryAndItsSentinelAreSilent(t *testing.T) {
-	old, _ := setUp(t)
+	t.Parallel()
+	old := startServer(t, withModule()+"tcp-backlog 16")
 	successor := startServer(t, withModule())
 	first, second := startSentinel(t, old), startSentinel(t, successor)
 
@@ -57,8 +74,8 @@ func TestLocksGoOnWhenThePrimaryAndItsSentinelAreSilent(t *testing.T) {
 	ok(t, successor.Restore(background, "k", 0, old.Dump(background, "k").Val()).Err())
 
 	ok(t, second.process.Signal(syscall.SIGCONT))
-	ok(t, first.process.Signal(syscall.SIGSTOP))
-	ok(t, old.process.Signal(syscall.SIGSTOP))
+	first.silence(t)
+	old.silence(t)
 
 	ok(t, lock.Refresh(background, 2*time.Hour, &redislock.Options{Wait: bound}))
 	equal(t, successor.PTTL(background, "k").Val() > time.Hour, true)
@@ -66,6 +83,28 @@ func TestLocksGoOnWhenThePrimaryAndItsSentinelAreSilent(t *testing.T) {
 
 	// This ends the private connections. A withdrawal may still be on its way, so the error does not matter.
 	_ = locker.Close()
+}
+
+func TestARequestFindsTheSuccessorOfASilentMember(t *testing.T) {
+	t.Parallel()
+	members := startCluster(t, "tcp-backlog 16")
+	old, successor := members[0], members[1]
+
+	locker := redislock.New(closing(t, redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:         []string{old.Options().Addr},
+		DialTimeout:   time.Second,
+		ReadTimeout:   time.Second,
+		DialerRetries: 1,
+	})))
+	obtain(t, locker, "{b}first", waiting)
+	equal(t, old.holds("{b}first"), true)
+
+	old.silence(t)
+	slot := successor.ClusterKeySlot(background, "b").Val()
+	ok(t, successor.Do(background, "CLUSTER", "SETSLOT", slot, "NODE", successor.ClusterMyID(background).Val()).Err())
+	ok(t, successor.ConfigSet(background, "cluster-node-timeout", "600000").Err())
+
+	ok(t, receive(t, visit(background, locker, "{b}next", waiting)))
 }
 
 // failRenewals makes renewals through the client fail from now on.

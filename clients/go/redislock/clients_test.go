@@ -82,9 +82,9 @@ func TestWrappedClients(t *testing.T) {
 	says(t, receive(t, visit(background, redislock.New(universalWrapper{}), "k", nil)), "must be or embed")
 }
 
-func startCluster(t *testing.T) (nodes [2]*server) {
+func startCluster(t *testing.T, settings ...string) (nodes [2]*server) {
 	for i := range nodes {
-		nodes[i] = startServer(t, withModule()+"cluster-enabled yes")
+		nodes[i] = startServer(t, withModule()+"cluster-enabled yes\n"+strings.Join(settings, "\n"))
 		ok(t, nodes[i].Do(background, "CLUSTER", "SET-CONFIG-EPOCH", i+1).Err())
 		ok(t, nodes[i].ClusterAddSlotsRange(background, i*8192, i*8192+8191).Err())
 	}

@@ -26,7 +26,7 @@ type Holder struct {
 	TTL time.Duration
 	// Shared is set for a read lock, and for a permit of a semaphore.
 	Shared bool
-	// Permits is how many permits a shared holder has. It is 0 for any other holder.
+	// Permits is how many permits the holder has, if that is more than 1. Otherwise it is 0.
 	Permits int
 }
 
@@ -73,10 +73,9 @@ func holdersIn(value any) ([]Holder, error) {
 		holder.Age = milliseconds(fields["held"])
 		holder.TTL = milliseconds(fields["ttl"])
 		holder.Shared = info["mode"] == "shared"
-		if holder.Shared {
-			permits, _ := fields["permits"].(int64)
-			holder.Permits = max(1, int(permits))
-		}
+
+		permits, _ := fields["permits"].(int64)
+		holder.Permits = int(permits)
 
 		holders = append(holders, holder)
 	}

@@ -16,7 +16,8 @@ type patience struct {
 	// The wait for other holders lasts until end. The strategy, if there is one, may move that.
 	strategy RetryStrategy
 	end      time.Duration
-	// The wait for the server lasts at least until retryEnd.
+	waits    bool
+	// A call that does not wait for other holders waits for the server until retryEnd.
 	retryEnd  time.Duration
 	hasFailed bool
 	client    *Client
@@ -25,16 +26,9 @@ type patience struct {
 // patience is for a call that begins now.
 func (c *Client) patience(strategy RetryStrategy, wait time.Duration) *patience {
 	began := now()
-	p := &patience{strategy: strategy, end: began + wait, client: c}
+	retryEnd := began + cmp.Or(c.retryFor, retryTime)
 
-	switch {
-	case c.retryFor == 0:
-		p.retryEnd = began + retryTime
-	case wait == 0 && strategy == nil:
-		p.retryEnd = began + c.retryFor
-	}
-
-	return p
+	return &patience{strategy: strategy, end: began + wait, waits: wait > 0, retryEnd: retryEnd, client: c}
 }
 
 // limit returns a context that ends with the cause errNoAnswer when a silent server has used up Config.RetryFor.
@@ -57,11 +51,15 @@ func (p *patience) answerTime() time.Duration {
 
 // leftAfter returns for how long the caller still waits after a transient error.
 func (p *patience) leftAfter(err error) time.Duration {
-	if p.client.retryFor == 0 && unreachable(err) && p.client.link.failsFast() {
-		return p.left()
+	if left := p.left(); p.waits {
+		return left
 	}
 
-	return max(p.left(), p.retryEnd-now())
+	if p.client.retryFor == 0 && unreachable(err) && p.client.link.failsFast() {
+		return 0
+	}
+
+	return max(0, p.retryEnd-now())
 }
 
 // left returns how long to wait before the next look. Zero means that the time is over.
@@ -71,6 +69,8 @@ func (p *patience) left() time.Duration {
 		p.end = moment + min(p.strategy.NextBackoff(), Forever)
 		if p.end <= moment {
 			p.strategy = nil
+		} else {
+			p.waits = true
 		}
 	}
 	return max(0, p.end-moment)
@@ -81,7 +81,7 @@ func (p *patience) pause(ctx context.Context, err error, tries int) bool {
 	// The default time counts from the first error, since a burst may have used it up at the gate. A silent server has
 	// had its time, unless a cluster may have a successor for it.
 	mayRecover := p.client.link.cluster != nil || !timedOut(err)
-	if p.client.retryFor == 0 && p.end < p.retryEnd && !p.hasFailed && mayRecover {
+	if p.client.retryFor == 0 && !p.hasFailed && mayRecover {
 		p.retryEnd = now() + retryTime
 	}
 	p.hasFailed = true

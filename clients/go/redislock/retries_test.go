@@ -168,3 +168,24 @@ func TestOnlyOutagesAreTransient(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOutageDoesNotLengthenAWait(t *testing.T) {
+	s, _ := setUp(t)
+
+	var failsNext atomic.Bool
+	locker := redislock.New(s.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if !failsNext.Swap(false) {
+			return next(ctx, cmd)
+		}
+
+		time.Sleep(2 * time.Millisecond)
+
+		return io.EOF
+	}))
+
+	failsNext.Store(true)
+	wraps(t, receive(t, visit(background, locker, "k", &redislock.Options{Wait: time.Millisecond})), io.EOF)
+
+	failsNext.Store(true)
+	ok(t, receive(t, visit(background, locker, "k", &redislock.Options{RetryStrategy: redislock.NoRetry()})))
+}
