@@ -10,6 +10,8 @@
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Rust and Python need it.
 
+PHP has only `alone` and `hot`, whose workers are processes.
+
 The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how
 many seconds it is enough. Times are microseconds, leases milliseconds.
 """
@@ -32,6 +34,7 @@ PROGRAMS: dict[str, list[str | Path]] = {
     "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
     "go": [PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],
+    "php": ["php", HERE / "php/locks.php"],
 }
 
 

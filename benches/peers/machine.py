@@ -42,6 +42,10 @@ def in_go(module: str) -> str:
     return re.findall(rf"/{module}(?:/v\d+)? v(\S+)", (ROOT / "benches/peers/go/go.mod").read_text())[0]
 
 
+def in_php(expression: str) -> str:
+    return said_by("php", "-r", f"require 'Illuminate/autoload.php'; echo {expression};")
+
+
 VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
     "rust": lambda: {"rslock": in_rust("rslock")},
     "python": lambda: {
@@ -60,6 +64,11 @@ VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
         **{module: in_go(module) for module in ("go-redis", "bsm/redislock", "redsync", "rueidis")},
     },
     "java": lambda: json.loads((PACKAGES / "java/versions.json").read_text()),
+    "php": lambda: {
+        "PHP": in_php("PHP_VERSION"),
+        "phpredis": in_php("phpversion('redis')"),
+        "Laravel": in_php(r"Illuminate\Foundation\Application::VERSION"),
+    },
     "debian": lambda: {
         "PostgreSQL": said_by(next(DEBIAN.glob("usr/lib/postgresql/*/bin/postgres")), "--version"),
         "psycopg": version("psycopg"),

@@ -31,6 +31,9 @@ bring_go() { go build -C benches/peers/go -o "$PACKAGES/go/locks" .; }
 
 bring_java() { benches/peers/java/build.sh >/dev/null; }
 
+# PHP and its libraries are those that scripts/setup.sh installs.
+bring_php() { php -r 'require "Illuminate/autoload.php"; new Redis();'; }
+
 bring_debian() {
     local debian=$PACKAGES/debian postgres package
     [[ ! -x $debian/usr/bin/etcd ]] || return 0

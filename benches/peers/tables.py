@@ -44,11 +44,13 @@ LIBRARIES = {
     "python": ["redislock", "redis-py", "python-redis-lock"],
     "go": ["redislock", "bsm/redislock", "redsync", "rueidislock"],
     "java": ["redislock", "redislock-jedis", "RLock", "RFairLock", "spring-polling", "spring-pubsub"],
+    "php": ["redislock", "Laravel"],
 }
 # The locks that poll, among those whose hand-offs are measured on loopback.
 POLLING = {"SET DELEX", "rslock", "redis-semaphore", "node-redlock"}
 BOUND_TO_A_CONNECTION = {"LOCK SESSION", "PostgreSQL"}
 HOT_WORKERS = 50
+HOT_PHP_PROCESSES = 20
 
 # The measurement of each column, by its head.
 Columns = dict[str, Measurement]
@@ -101,6 +103,9 @@ def free_lock(language: str, start: StartServer) -> Columns:
 def over_a_link(language: str) -> Columns:
     """What an application sees: a network, waiters in other processes, and a key that is always wanted."""
     contestants = named(language, LIBRARIES[language], distant_redis_server)
+    if language == "php":
+        return {"hot key": hot_keys(contestants, HOT_PHP_PROCESSES)}
+
     # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
     clients = 3 if SMOKE else 20 if language == "java" else 100
 

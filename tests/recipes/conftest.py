@@ -1,66 +1,25 @@
-"""Servers and programs for the tests of the recipes and of the change-over."""
+"""Servers and programs for the tests of the manual's examples."""
 
 import contextlib
 import os
-import random
-import socket
 import subprocess
 import tempfile
-import time
-from pathlib import Path
 
 import pytest
 import redis
 
-ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-SERVERS = Path(os.environ.get("REDISLOCK_SERVERS_DIR", ROOT / "target/servers")).resolve()
-MODULE = Path(os.environ.get("REDISLOCK_MODULE", TARGET / "release/libredislock.so")).resolve()
-PROGRAM = TARGET / "debug/redislock"
+from kit.paths import ROOT, VERSIONS
+from kit.server import Server
+
 # Where the tests of the Node.js package have installed it, beside the libraries that it works with.
 NODE = ROOT / "target/clients-node/installed"
-VERSIONS = os.environ.get("REDISLOCK_SERVERS", "default").split(",")
-
-
-def free_port():
-    """One of this suite's own. A port that the system chooses may go to another program before the server has it."""
-    while True:
-        port = random.randrange(10_900, 10_950)
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
 
 
 @contextlib.contextmanager
 def serve(version, *settings):
     """A server whose module has these settings. Yields a client that knows its port."""
-    port = free_port()
-    with tempfile.TemporaryDirectory(prefix="redislock-") as folder:
-        binary = str(SERVERS / version / "redis-server")
-        options = ["--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder]
-        command = [binary, *options, "--loadmodule", str(MODULE), *settings]
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        client = redis.Redis(port=port, decode_responses=True, retry=None)
-        try:
-            until(lambda: process.poll() is not None or answers(client))
-            assert process.poll() is None, f"{version} does not start"
-            yield client
-        finally:
-            client.close()
-            process.kill()
-            process.wait()
-
-
-def answers(client):
-    with contextlib.suppress(redis.ConnectionError):
-        return client.ping()
-
-
-def until(condition, seconds=30):
-    """Waits for something that must come true soon."""
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, "it did not come true"
-        time.sleep(0.01)
+    with Server(version, settings=settings) as server, redis.Redis(port=server.port, decode_responses=True) as client:
+        yield client
 
 
 def port_of(client):

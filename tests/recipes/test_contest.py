@@ -14,7 +14,9 @@ from pathlib import Path
 
 import redis
 import redislock
-from conftest import PROGRAM, node, output, port_of, start
+from conftest import node, output, port_of, start
+
+from kit.paths import TOOL
 
 KEY, LOG = "mutex:contested", "log"
 TURNS = 3
@@ -63,7 +65,7 @@ def contend(client, contender, lock):
 def run_program(client, contender):
     for _ in range(TURNS):
         options = ["--key", KEY, "--wait", "forever", "--node-timeout", "5s"]
-        command = [PROGRAM, "exec", *options, "--", "sh", "-c", PROGRAM_TURN, contender]
+        command = [TOOL, "exec", *options, "--", "sh", "-c", PROGRAM_TURN, contender]
         output(start(command, client))
 
 

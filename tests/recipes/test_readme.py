@@ -5,7 +5,9 @@ import sys
 
 import pytest
 import redis
-from conftest import ROOT, output, port_of, start
+from conftest import output, port_of, start
+
+from kit.paths import ROOT
 
 
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])

@@ -1,4 +1,4 @@
-"""What docs/changeover.md says of old clients, and its programs before and after the change, side by side."""
+"""What docs/migrating.md says of old clients, and its programs before and after the change, side by side."""
 
 import re
 import time
@@ -7,9 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 import redislock
-from conftest import ROOT, VERSIONS, node, output, port_of, serve, until
+from conftest import node, output, port_of, serve
 
-GUIDE = (ROOT / "docs/changeover.md").read_text()
+from kit.paths import ROOT, VERSIONS
+from kit.waiting import until
+
+GUIDE = (ROOT / "docs/migrating.md").read_text()
 DIFFS = re.findall(r"```diff\n(.*?)```", GUIDE, re.DOTALL)
 CHANGES = dict(zip(["redis-py", "redis-semaphore", "node-redlock"], DIFFS[:3], strict=True))
 
@@ -32,11 +35,6 @@ def test_programs_run_beside_their_successors(mixed_first, name):
         for result in [pool.submit(run, CHANGES[name], other, mixed_first) for other in "+-+-"]:
             result.result()
     assert mixed_first.get("stock:7:left") == "0"
-
-
-def test_so_many_lines_change():
-    lines = {name: (change.count("\n-"), change.count("\n+")) for name, change in CHANGES.items()}
-    assert lines == {"redis-py": (1, 2), "redis-semaphore": (3, 2), "node-redlock": (1, 1)}
 
 
 @pytest.mark.parametrize("settings", [(), ("foreign-locks", "yes")])

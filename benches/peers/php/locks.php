@@ -1,0 +1,98 @@
+<?php
+
+// The contestants that are written in PHP: `locks.php alone|hot NAME URL NUMBER`. contestants.py describes the orders.
+// Both are Laravel's `Cache::lock()` on phpredis, and each worker is a process.
+
+declare(strict_types=1);
+
+use Illuminate\Cache\RedisStore;
+use Illuminate\Container\Container;
+use Illuminate\Redis\RedisManager;
+use Redislock\Laravel\CacheStore;
+
+require __DIR__ . '/../../../clients/php/tests/autoload.php';
+
+const LEASE_SECONDS = 30;
+const WAIT_SECONDS = 3600;
+const HOT_WORK_MICROSECONDS = 1000;
+
+function microseconds(): float
+{
+    return hrtime(true) / 1000;
+}
+
+/** It connects at its first use, so each worker has its own connection. */
+function store(string $name, string $url): RedisStore
+{
+    $redis = new RedisManager(new Container(), 'phpredis', ['default' => ['url' => $url]]);
+
+    return match ($name) {
+        'redislock' => new CacheStore($redis, []),
+        'Laravel' => new RedisStore($redis),
+    };
+}
+
+/** @return list<float> */
+function alone(RedisStore $store, int $count, float $end): array
+{
+    $pairs = [];
+
+    while (count($pairs) < $count && microseconds() < $end) {
+        $start = microseconds();
+        $store->lock('bench', LEASE_SECONDS)->get(fn () => true) || throw new RuntimeException('the lock is taken');
+        $pairs[] = microseconds() - $start;
+    }
+
+    return $pairs;
+}
+
+/** @return list<float> */
+function contend(RedisStore $store, float $end): array
+{
+    $waits = [];
+
+    while (($start = microseconds()) < $end) {
+        $lock = $store->lock('bench', LEASE_SECONDS);
+        $lock->block(WAIT_SECONDS);
+        $waits[] = min(microseconds(), $end) - $start;
+
+        usleep(HOT_WORK_MICROSECONDS);
+        $lock->release();
+    }
+
+    return $waits;
+}
+
+/** @return list<float> */
+function hot(RedisStore $store, int $workers, float $end): array
+{
+    $results = [];
+
+    while (count($results) < $workers) {
+        [$sender, $results[]] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
+
+        if (pcntl_fork() === 0) {
+            fwrite($sender, json_encode(contend($store, $end)) . "\n");
+            exit;
+        }
+        fclose($sender);
+    }
+
+    return array_merge(...array_map(fn (mixed $result): array => json_decode(fgets($result)), $results));
+}
+
+[, $what, $name, $url, $number] = $argv;
+
+// The workers inherit the classes that this loads.
+store($name, $url)->lock('warm-up', LEASE_SECONDS)->block(WAIT_SECONDS, fn () => true);
+$store = store($name, $url);
+echo "[]\n";
+
+while (fscanf(STDIN, '%d %f', $count, $seconds) === 2) {
+    $end = microseconds() + $seconds * 1e6;
+
+    echo json_encode(match ($what) {
+        'alone' => alone($store, $count, $end),
+        'hot' => hot($store, (int) $number, $end),
+    }), "\n";
+}

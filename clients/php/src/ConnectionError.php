@@ -1,0 +1,14 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+/** The server can't be reached, or did not answer in time. */
+class ConnectionError extends ServerError
+{
+    public function isTransient(): bool
+    {
+        return true;
+    }
+}

@@ -1,0 +1,21 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Internal;
+
+use Redislock\ServerError;
+
+/** @internal A token, and until when its lease may be relied on. */
+final class Grant
+{
+    public readonly int $fence;
+    public readonly int $deadline;
+
+    /** We don't know when the server began the lease, so it counts from before the command was sent. */
+    public function __construct(mixed $token, int $sentAt, int $ttl)
+    {
+        $this->fence = is_int($token) && $token > 0 ? $token : throw ServerError::unexpected($token);
+        $this->deadline = $sentAt + Clock::validity($ttl);
+    }
+}

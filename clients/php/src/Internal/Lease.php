@@ -1,0 +1,294 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Internal;
+
+use Redislock\ConnectionError;
+use Redislock\Holder;
+use Redislock\Outcome;
+use Redislock\ServerError;
+
+/** @internal One owner's lease on one key: until when it is valid, and the commands that change it. */
+final class Lease
+{
+    public readonly int $processId;
+    public int $fence = 0;
+    /** How the lease has ended. Nothing revives it. */
+    public ?Outcome $outcome = null;
+
+    private int $began = 0;
+    private int $deadline = 0;
+    /** The hold count in the server. Each upgrade adds one. */
+    private int $holds = 1;
+    private bool $isShared;
+    private ?Session $session = null;
+    /** False if the lease can end without our knowledge: by a session, or by a release in another process. */
+    private bool $mayReclaim;
+    private bool $isRenewalFailing = false;
+
+    /** An unanswered command may reach the server at any time, and undo a later one. */
+    private int $shortestUnansweredTtl = PHP_INT_MAX;
+    private bool $hasUnansweredDowngrade = false;
+
+    public function __construct(
+        private readonly Connection $connection,
+        private readonly Terms $terms,
+        public readonly string $owner,
+        private readonly ?\Closure $onEvent,
+    ) {
+        $this->processId = getmypid();
+        $this->isShared = $terms->shared;
+        $this->mayReclaim = !$terms->session;
+    }
+
+    /** Makes the lease that the application wants of a grant for `$ttl`. Returns false if that came too late. */
+    public function begin(Grant $grant, int $ttl): bool
+    {
+        $this->began = Clock::now();
+        $this->fence = $grant->fence;
+        $left = $grant->deadline - $this->began;
+
+        if ($this->terms->session) {
+            $this->session = new Session($this->connection, $this->terms->key, $this->owner);
+            $grant = $this->sendRenewal($this->terms->ttl, 'SESSION');
+        } elseif ($ttl < $this->terms->ttl || $left < $ttl * 2 / 3) {
+            $grant = $this->sendRenewal($this->terms->ttl);
+        }
+
+        $this->deadline = $grant?->deadline ?? 0;
+
+        return $this->deadline > Clock::now();
+    }
+
+    /** Continues a lease that the server has on record. */
+    public function adopt(): bool
+    {
+        $this->began = Clock::now();
+        $holder = $this->connection->retry($this->lookUp(...));
+        if ($holder === null) {
+            return false;
+        }
+
+        $this->mayReclaim = false;
+        $this->fence = $holder->fence;
+        $this->holds = $holder->holds;
+        $this->isShared = $holder->shared;
+        $this->deadline = $this->began + Clock::validity((int) ($holder->timeLeft * 1000));
+
+        return $this->left() > 0;
+    }
+
+    public function handOver(): string
+    {
+        $this->mayReclaim = false;
+
+        return $this->owner;
+    }
+
+    /** Reads the clock each time, so a process that was stopped notices the end at once. */
+    public function left(): int
+    {
+        $left = $this->deadline - Clock::now();
+
+        if ($left <= 0) {
+            $this->end($this->isRenewalFailing ? Outcome::Lost : Outcome::Expired);
+        } elseif ($this->session?->hasEnded()) {
+            $this->end(Outcome::Lost);
+        }
+
+        return $this->outcome === null ? $left : 0;
+    }
+
+    public function verify(): void
+    {
+        $this->whileValid(fn (): bool => $this->lookUp() !== null);
+    }
+
+    public function renew(int $ttl): bool
+    {
+        return $this->whileValid(function () use ($ttl): bool {
+            $this->isRenewalFailing = true;
+            $grant = $this->renewOrReclaim($ttl);
+
+            // A reply counts only before the old deadline.
+            if ($grant === null || $this->left() === 0) {
+                return false;
+            }
+
+            $this->isRenewalFailing = false;
+            $this->deadline = $grant->deadline;
+
+            return true;
+        }, $this->connection->patienceOfRenewals());
+    }
+
+    /** @param list<string|int> $command */
+    public function guard(array $command): mixed
+    {
+        // Only the connecting is repeated: a command whose reply is lost may have run.
+        $this->connection->retry($this->connection->link(...));
+        if ($this->left() === 0) {
+            throw new ServerError('NOTHELD the lease is over');
+        }
+
+        try {
+            return $this->connection->send('LOCK.GUARD', $this->terms->key, [$this->owner, ...$command]);
+        } catch (ServerError $error) {
+            if ($error->is('NOTHELD')) {
+                $this->end(Outcome::Lost);
+            }
+
+            throw $error;
+        }
+    }
+
+    public function upgrade(Mailbox $mailbox, int $wait): bool
+    {
+        if ($this->hasUnansweredDowngrade) {
+            throw new ServerError('A downgrade got no answer, and could undo the upgrade: release the lock first');
+        }
+
+        $waitUntil = Clock::now() + $wait;
+
+        $isValid = $this->whileValid(function () use ($mailbox, $waitUntil): bool {
+            if (!$this->isShared) {
+                return true;
+            }
+
+            // LOCK.REENTER never shortens a lease, so a ttl of 1 leaves it as it is.
+            $grant = $mailbox->request($this->terms->key, $this->owner, 1, ['HOLD', $this->holds + 1], $waitUntil);
+            if ($grant !== null) {
+                $this->fence = $grant->fence;
+                $this->holds++;
+                $this->isShared = false;
+            }
+
+            return true;
+        }, $wait);
+
+        return $isValid && !$this->isShared;
+    }
+
+    public function downgrade(): bool
+    {
+        $this->isShared = true;
+
+        return $this->whileValid(function (): bool {
+            try {
+                $reply = $this->connection->sendAsHolder('LOCK.DOWNGRADE', $this->terms->key, [$this->owner]);
+            } catch (ConnectionError $error) {
+                $this->hasUnansweredDowngrade = true;
+
+                throw $error;
+            }
+
+            return $this->grantIn($reply, 0, 0) !== null;
+        });
+    }
+
+    /** Returns whether the lease was valid until now. */
+    public function release(): bool
+    {
+        $left = $this->left();
+        $wasOnRecord = true;
+
+        try {
+            $wasOnRecord = $this->connection->release($this->terms->key, $this->owner, max($left, $this->terms->ttl));
+        } finally {
+            // A connection that broke during the release may have been closed long before.
+            $isLost = !$wasOnRecord || $this->session?->hasEnded();
+
+            $this->session?->leave();
+            $this->end($isLost ? Outcome::Lost : Outcome::Released);
+        }
+
+        return $this->outcome === Outcome::Released;
+    }
+
+    /**
+     * Repeats an attempt after transient errors, but not beyond the lease. Returns whether that is still valid.
+     *
+     * @param \Closure(): bool $attempt Returns false if the server does not have the lease.
+     */
+    private function whileValid(\Closure $attempt, int $wait = 0): bool
+    {
+        if (!$this->connection->retry(fn (): bool => $this->left() > 0 && $attempt(), $wait)) {
+            $this->end(Outcome::Lost);
+        }
+
+        return $this->left() > 0;
+    }
+
+    /** A quarantine refuses a renewal, unless the holder can state that its lease has not ended. */
+    private function renewOrReclaim(int $ttl): ?Grant
+    {
+        try {
+            return $this->sendRenewal($ttl);
+        } catch (ServerError $refusal) {
+            if (!$refusal->is('QUARANTINE') || !$this->mayReclaim || $this->left() === 0) {
+                throw $refusal;
+            }
+        }
+
+        try {
+            return $this->sendRenewal($ttl, 'RECLAIM', $this->fence);
+        } catch (ServerError $error) {
+            throw $error->is('ERR unknown option') ? $refusal : $error;
+        }
+    }
+
+    private function sendRenewal(int $ttl, string|int ...$options): ?Grant
+    {
+        $this->session?->cover($ttl);
+
+        // A shorter ttl counts at once, because its reply may be lost.
+        $sentAt = Clock::now();
+        $sureTtl = min($ttl, $this->shortestUnansweredTtl);
+        $this->deadline = min($this->deadline, $sentAt + Clock::validity($ttl));
+        $unansweredBefore = $this->connection->unanswered;
+
+        try {
+            $arguments = [$this->owner, $ttl, ...$options];
+            $reply = $this->connection->sendAsHolder('LOCK.RENEW', $this->terms->key, $arguments);
+        } finally {
+            if ($this->connection->unanswered > $unansweredBefore) {
+                $this->shortestUnansweredTtl = $sureTtl;
+            }
+        }
+
+        return $this->grantIn($reply, $sentAt, $sureTtl);
+    }
+
+    /** A lower token than ours means that a failover has lost an upgrade. */
+    private function grantIn(mixed $reply, int $sentAt, int $ttl): ?Grant
+    {
+        if ($reply === null) {
+            return null;
+        }
+
+        $grant = new Grant($reply, $sentAt, $ttl);
+
+        return $grant->fence < $this->fence ? null : $grant;
+    }
+
+    /** LOCK.INFO also works in a quarantine and without a majority. */
+    private function lookUp(): ?Holder
+    {
+        foreach (Holder::allIn($this->connection->sendAsHolder('LOCK.INFO', $this->terms->key, [])) as $holder) {
+            if ($holder->owner === $this->owner && $holder->fence >= max(1, $this->fence)) {
+                return $holder;
+            }
+        }
+
+        return null;
+    }
+
+    private function end(Outcome $outcome): void
+    {
+        if ($this->outcome === null) {
+            $this->outcome = $outcome;
+            $this->onEvent?->__invoke($outcome, $this->terms->key, (Clock::now() - $this->began) / 1000.0, null);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Internal;
+
+use Redislock\ConnectionError;
+use Redislock\ServerError;
+
+/**
+ * Waits in the server's queue.
+ *
+ * The request is answered PENDING at once, and its outcome is read in short slices. So no read outlasts the client's
+ * timeout, signal handlers run between the slices, and the request keeps its position if the connection breaks.
+ *
+ * @internal
+ */
+final class Mailbox
+{
+    private const LONGEST_SLICE = 250;
+    /** The server keeps a mailbox for 5 seconds after its last read. */
+    private const LIFETIME = 4000;
+    private const LONGEST_BLOCKING_WAIT = 20_000;
+
+    private string $name = '';
+    private int $cursor = 0;
+    private int $lastId = 0;
+    private int $usableUntil = 0;
+    private int $processId = 0;
+    private bool $isDenied = false;
+
+    public function __construct(private readonly Connection $connection)
+    {
+    }
+
+    /**
+     * Sends LOCK.REENTER. It is safe to call this again after an error: the new request takes over the position.
+     *
+     * @param list<string|int> $options
+     * @return ?Grant Null if somebody else has the lock at `$waitUntil`.
+     */
+    public function request(string $key, string $owner, int $ttl, array $options, int $waitUntil): ?Grant
+    {
+        $request = [$owner, $ttl, ...$options];
+
+        // A free lock needs no mailbox.
+        if (!$this->isOpen() || $waitUntil <= Clock::now()) {
+            $sentAt = Clock::now();
+            $reply = $this->connection->send('LOCK.REENTER', $key, $request);
+
+            if ($reply !== null || $waitUntil <= Clock::now()) {
+                return self::grantIn($reply, $sentAt, $ttl);
+            }
+
+            $this->open($key);
+        }
+
+        try {
+            return $this->isDenied
+                ? $this->block($key, $request, $ttl, $waitUntil)
+                : $this->wait($key, $request, $ttl, $waitUntil);
+        } catch (\Throwable $error) {
+            // A mailbox outlasts its connection. After anything else, it is left to expire with what it has.
+            if (!$error instanceof ConnectionError) {
+                $this->usableUntil = 0;
+            }
+
+            throw $error;
+        }
+    }
+
+    private function isOpen(): bool
+    {
+        return Clock::now() < $this->usableUntil && $this->processId === getmypid();
+    }
+
+    private function open(string $key): void
+    {
+        try {
+            $this->read($key, 'NEW', 0);
+            $this->processId = getmypid();
+            $this->isDenied = false;
+        } catch (ServerError $error) {
+            if (!$error->is('NOPERM', 'ERR unknown command')) {
+                throw $error;
+            }
+
+            if (!$this->isDenied) {
+                error_log('redislock: waits block signals and can lose their position: allow the command LOCK.NEXT');
+            }
+            $this->isDenied = true;
+        }
+    }
+
+    /** @param list<string|int> $request */
+    private function wait(string $key, array $request, int $ttl, int $waitUntil): ?Grant
+    {
+        $id = ++$this->lastId;
+        $sentAt = Clock::now();
+        $waiting = ['WAIT', max(1, $waitUntil - $sentAt), 'VIA', $this->name, $id];
+
+        $reply = $this->connection->send('LOCK.REENTER', $key, [...$request, ...$waiting]);
+        if ($reply !== 'PENDING') {
+            return self::grantIn($reply, $sentAt, $ttl);
+        }
+
+        // The server ends the wait with an outcome, unless a signal handler has used the mailbox and read that.
+        while ($id === $this->lastId) {
+            $sentAt = Clock::now();
+            $slice = max(1, min(self::LONGEST_SLICE, intdiv($this->connection->timeout, 3)));
+
+            foreach ($this->read($key, $this->name, $this->cursor, 'WAIT', $slice) as $outcome) {
+                [$outcomeId, $kind, $tokenOrMessage, , $lease] = array_pad($outcome, 5, null);
+
+                if ($outcomeId === $id) {
+                    return match ($kind) {
+                        'granted' => new Grant($tokenOrMessage, $sentAt, $lease),
+                        'refused' => null,
+                        'error' => throw new ServerError($tokenOrMessage),
+                        default => throw ServerError::unexpected($outcome),
+                    };
+                }
+            }
+        }
+
+        throw new ServerError('TRYAGAIN another wait has used the mailbox');
+    }
+
+    /**
+     * Waits without a mailbox.
+     *
+     * @param list<string|int> $request
+     */
+    private function block(string $key, array $request, int $ttl, int $waitUntil): ?Grant
+    {
+        do {
+            $sentAt = Clock::now();
+            $timeout = max(1, min(self::LONGEST_BLOCKING_WAIT, $waitUntil - $sentAt));
+            $reply = $this->connection->send('LOCK.REENTER', $key, [...$request, 'WAIT', $timeout], $timeout);
+
+            // Before the timeout, Null is final: an upgrade has lost its lease.
+            $hasTimedOut = $reply === null && Clock::now() - $sentAt >= Clock::validity($timeout);
+        } while ($hasTimedOut && Clock::now() < $waitUntil);
+
+        return self::grantIn($reply, $sentAt, $ttl);
+    }
+
+    /** @return list<list<string|int>> The outcomes. The next read acknowledges them. */
+    private function read(string $key, string|int ...$arguments): array
+    {
+        $reply = $this->connection->sendToServerOf($key, 'LOCK.NEXT', ...$arguments);
+        if (!is_array($reply) || count($reply) !== 3) {
+            throw ServerError::unexpected($reply);
+        }
+
+        [$this->name, $this->cursor, $outcomes] = $reply;
+        $this->usableUntil = Clock::now() + self::LIFETIME;
+
+        return $outcomes;
+    }
+
+    private static function grantIn(mixed $reply, int $sentAt, int $ttl): ?Grant
+    {
+        if ($reply === null) {
+            return null;
+        }
+
+        [, $token] = is_array($reply) && count($reply) === 2 ? $reply : throw ServerError::unexpected($reply);
+
+        return new Grant($token, $sentAt, $ttl);
+    }
+}

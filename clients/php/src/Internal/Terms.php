@@ -1,0 +1,64 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Internal;
+
+/** @internal What the application asks for. */
+final class Terms
+{
+    private const LONGEST_LABEL = 256;
+
+    public function __construct(
+        public readonly string $key,
+        public readonly int $ttl,
+        private readonly ?string $label,
+        public readonly bool $shared,
+        private readonly ?int $limit,
+        private readonly int $permits,
+        public readonly bool $session,
+    ) {
+        $problem = match (true) {
+            !self::isLabel($label ?? '') => 'label must be UTF-8 text of at most ' . self::LONGEST_LABEL . ' bytes',
+            $limit === null => $permits === 1 ? null : 'permits needs a limit',
+            $limit < 1 => "limit is $limit, but must be at least 1",
+            $permits < 1 || $permits > $limit => "permits is $permits, but must be from 1 to the limit of $limit",
+            default => null,
+        };
+
+        if ($problem !== null) {
+            throw new \InvalidArgumentException($problem);
+        }
+    }
+
+    public static function isLabel(string $text): bool
+    {
+        return strlen($text) <= self::LONGEST_LABEL && preg_match('//u', $text) === 1;
+    }
+
+    /** Each acquisition has a new owner, so that a late release can't end a later lease. */
+    public function newOwner(): string
+    {
+        $host = self::readable((string) gethostname());
+        $program = self::readable(basename($_SERVER['SCRIPT_FILENAME'] ?? ''));
+        $owner = implode('/', [$host, getmypid(), $program, bin2hex(random_bytes(16))]);
+
+        return $this->label === null ? $owner : "$owner $this->label";
+    }
+
+    /** @return list<string|int> The options of a request. */
+    public function mode(): array
+    {
+        return match (true) {
+            $this->permits > 1 => ['SHARED', 'LIMIT', $this->limit, 'PERMITS', $this->permits],
+            $this->limit !== null => ['SHARED', 'LIMIT', $this->limit],
+            $this->shared => ['SHARED'],
+            default => [],
+        };
+    }
+
+    private static function readable(string $name): string
+    {
+        return substr(preg_replace('/[^\w.-]/', '_', $name), 0, 64) ?: 'unknown';
+    }
+}

@@ -1,0 +1,78 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Laravel;
+
+use Illuminate\Cache\Lock;
+use Illuminate\Cache\RedisStore;
+use Illuminate\Redis\RedisManager;
+use Illuminate\Support\Str;
+use Redislock\Internal\Clock;
+use Redislock\Locks;
+
+/** Laravel's Redis cache, with the locks of the module. */
+class CacheStore extends RedisStore
+{
+    /** Another process releases these locks, or nobody does. So they never get a session. */
+    private const OUTLIVE_THEIR_PROCESS = ['laravel_unique_job:*', 'framework/schedule-*', 'framework\\schedule-*'];
+
+    /** @var array<string, Locks> By the name of the connection. */
+    private array $locks = [];
+    /** The ttl of a lock without an expiry. */
+    public readonly float $defaultTtl;
+
+    /** @param array<string, mixed> $config The store's entry in config/cache.php. */
+    public function __construct(
+        RedisManager $redis,
+        private readonly array $config,
+        private readonly ?\Closure $onEvent = null,
+    ) {
+        $connection = $config['connection'] ?? 'default';
+
+        parent::__construct($redis, $config['prefix'] ?? '', $connection, $config['serializable_classes'] ?? null);
+        $this->setLockConnection($config['lock_connection'] ?? $connection);
+
+        $this->defaultTtl = Clock::ttl($this->seconds('default_ttl') ?? 86_400) / 1000;
+    }
+
+    public function lock(mixed $name, mixed $seconds = 0, mixed $owner = null): CacheLock
+    {
+        $session = Str::is($this->config['sessions'] ?? [], $name) && !Str::is(self::OUTLIVE_THEIR_PROCESS, $name);
+
+        if (!is_numeric($seconds ?? 0)) {
+            throw new \InvalidArgumentException('seconds must be a number, not ' . get_debug_type($seconds));
+        }
+
+        return new CacheLock($this, (string) $name, (float) $seconds, $owner, $session);
+    }
+
+    /** @internal The lock of Laravel's own driver. */
+    public function oldLock(string $name, mixed $owner): Lock
+    {
+        return parent::lock($name, 0, $owner);
+    }
+
+    /** For semaphores and shared locks. Their keys don't get the cache's prefix. */
+    public function locks(): Locks
+    {
+        $redis = $this->redis;
+        $name = $this->lockConnection ?? $this->connection;
+
+        // resolve() makes a new client. The application's own may be in a transaction, or be closed under a session.
+        $connect = static fn (): object => $redis->resolve($name)->client();
+
+        return $this->locks[$name] ??= new Locks($connect, $this->seconds('retry_for'), $this->onEvent);
+    }
+
+    private function seconds(string $option): ?float
+    {
+        $value = $this->config[$option] ?? null;
+
+        return match (true) {
+            $value === null => null,
+            is_numeric($value) => (float) $value,
+            default => throw new \InvalidArgumentException("$option must be a number of seconds"),
+        };
+    }
+}

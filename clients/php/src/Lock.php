@@ -1,0 +1,258 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+use Redislock\Internal\Acquisition;
+use Redislock\Internal\Clock;
+use Redislock\Internal\Connection;
+use Redislock\Internal\Lease;
+use Redislock\Internal\Mailbox;
+use Redislock\Internal\Terms;
+
+/**
+ * A reentrant lock. Two objects for one key exclude each other, also within a process. All times are seconds.
+ *
+ * Each method that asks the server may throw a {@see ServerError}.
+ */
+class Lock
+{
+    private ?Lease $lease = null;
+    /** Nested holds are counted here, where no failover can lose one. */
+    private int $holds = 0;
+
+    /** @internal Call {@see Locks::lock()}. */
+    public function __construct(
+        private readonly Connection $connection,
+        private readonly Mailbox $mailbox,
+        private readonly Terms $terms,
+        private readonly ?\Closure $onEvent,
+    ) {
+    }
+
+    /** A copy holds nothing. */
+    public function __clone()
+    {
+        $this->lease = null;
+    }
+
+    /**
+     * Takes the lock. If this object holds it already, it adds a hold, and the lease lasts for at least its ttl again.
+     *
+     * @param float $wait How long to wait in the server's queue: 0 tries once, and INF has no limit.
+     * @return bool False if somebody else has the lock.
+     * @throws LockLost If the earlier holds are lost. The next call asks for a new lease.
+     */
+    public function acquire(float $wait = 10): bool
+    {
+        $timeout = Clock::milliseconds('wait', $wait);
+
+        if ($this->lease() !== null) {
+            $this->reenter();
+
+            return true;
+        }
+
+        $acquisition = new Acquisition($this->connection, $this->mailbox, $this->terms, $this->onEvent);
+
+        try {
+            $this->holds = 1;
+            $this->lease = $acquisition->run($timeout);
+
+            return $this->lease !== null;
+        } catch (\Throwable $error) {
+            // This may come from a signal handler, at any moment.
+            $this->lease = null;
+            $acquisition->withdraw($error);
+
+            throw $error;
+        }
+    }
+
+    /**
+     * Calls a function under the lock, and releases it however the function ends.
+     *
+     * @template Result
+     * @param callable(self): Result $work It must call renew() if it can outlast the lease.
+     * @return Result
+     * @throws LockNotGranted
+     * @throws LockLost If the lease ended before the function did.
+     */
+    public function run(callable $work, float $wait = 10): mixed
+    {
+        if (!$this->acquire($wait)) {
+            throw new LockNotGranted("Somebody else has the lock '{$this->terms->key}'");
+        }
+        $lease = $this->lease;
+
+        try {
+            $result = $work($this);
+        } finally {
+            $wasHeld = $this->releaseAfterWork($lease);
+        }
+
+        return $wasHeld ? $result : throw $this->loss();
+    }
+
+    /**
+     * Lets the lease end `$ttl` from now. Call it after each third of the ttl.
+     *
+     * @return bool False if the lock is lost: stop the work.
+     */
+    public function renew(?float $ttl = null): bool
+    {
+        $length = $ttl === null ? $this->terms->ttl : Clock::ttl($ttl);
+
+        return $this->lease()?->renew($length) ?? false;
+    }
+
+    /**
+     * Releases one hold. After a transient error, the release is sent again with the next call and at shutdown.
+     *
+     * @return bool False if the lock was lost, or not held.
+     */
+    public function release(): bool
+    {
+        $lease = $this->lease();
+        if ($lease === null) {
+            return false;
+        }
+
+        $this->holds--;
+        if ($this->holds > 0) {
+            return $lease->left() > 0;
+        }
+
+        $this->lease = null;
+
+        return $lease->release();
+    }
+
+    /** Whether you may rely on the lock. It asks the clock, and for a session or with `$askServer` the server, too. */
+    public function isHeld(bool $askServer = false): bool
+    {
+        if ($askServer || $this->terms->session) {
+            $this->lease()?->verify();
+        }
+
+        return $this->timeLeft() > 0;
+    }
+
+    /** For how long the lease is valid, by the clock. */
+    public function timeLeft(): float
+    {
+        return ($this->lease()?->left() ?? 0) / 1000;
+    }
+
+    /** The fencing token, which is higher than that of every earlier grant. Null before a grant and after a release. */
+    public function fence(): ?int
+    {
+        return $this->lease()?->fence;
+    }
+
+    /**
+     * Runs a command only if the server finds the lock held at that moment. It needs Redis 7.0 or later, or Valkey.
+     * The client adds no prefix to the command's keys, and serializes nothing.
+     *
+     * @throws LockLost The command has not run.
+     * @throws ConnectionError The command may have run. It is never sent twice.
+     */
+    public function guarded(string $command, string|int ...$arguments): mixed
+    {
+        $lease = $this->lease() ?? throw $this->loss();
+
+        try {
+            return $lease->guard([$command, ...$arguments]);
+        } catch (ServerError $error) {
+            throw $error->is('NOTHELD') ? $this->loss() : $error;
+        }
+    }
+
+    /**
+     * Makes a shared lock exclusive, with a new fencing token. The lease keeps its end.
+     *
+     * @return bool False if others still share it, or if it is lost.
+     * @throws ServerError With the code DEADLOCK if another holder waits for an upgrade, too.
+     */
+    public function upgrade(float $wait = 10): bool
+    {
+        return $this->lease()?->upgrade($this->mailbox, Clock::milliseconds('wait', $wait)) ?? false;
+    }
+
+    /** Makes an exclusive lock shared. Returns false if it is lost. */
+    public function downgrade(): bool
+    {
+        return $this->lease()?->downgrade() ?? false;
+    }
+
+    /**
+     * Returns the owner, for takeOver() in another process. From now on, the lease can't be renewed in a quarantine.
+     * The two processes don't learn of each other's renewals and releases, so only one should go on.
+     */
+    public function handOver(): ?string
+    {
+        return $this->lease()?->handOver();
+    }
+
+    /**
+     * Continues the lease of another process.
+     *
+     * @param bool $renew With false, the lease keeps the end that the server shows, which replicas may not have yet.
+     * @return bool False if that lease is over.
+     */
+    public function takeOver(string $owner, bool $renew = true): bool
+    {
+        if ($this->timeLeft() > 0 || $this->terms->session) {
+            throw new \LogicException('Only a lock that is not held, and has no session, can take over a lease');
+        }
+
+        $lease = new Lease($this->connection, $this->terms, $owner, $this->onEvent);
+        $isHeld = $lease->adopt() && (!$renew || $lease->renew($this->terms->ttl));
+
+        $this->holds = 1;
+        $this->lease = $isHeld ? $lease : null;
+
+        return $isHeld;
+    }
+
+    /** After a fork, the lease stays with the parent. */
+    private function lease(): ?Lease
+    {
+        return $this->lease?->processId === getmypid() ? $this->lease : null;
+    }
+
+    private function reenter(): void
+    {
+        $lease = $this->lease;
+
+        if ($lease->left() < $this->terms->ttl && !$lease->renew($this->terms->ttl)) {
+            $this->lease = null;
+
+            throw $this->loss();
+        }
+
+        $this->holds++;
+    }
+
+    /** Returns whether the lease has outlasted the work. An outage afterwards must not hide the work's result. */
+    private function releaseAfterWork(Lease $lease): bool
+    {
+        try {
+            if ($this->lease === $lease) {
+                $this->release();
+            }
+        } catch (ServerError $error) {
+            if (!$error->isTransient()) {
+                throw $error;
+            }
+        }
+
+        return $lease->outcome === null || $lease->outcome === Outcome::Released;
+    }
+
+    private function loss(): LockLost
+    {
+        return new LockLost("The lock '{$this->terms->key}' is lost");
+    }
+}

@@ -1,0 +1,10 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+/** The lease has ended before its release, so somebody else may have held the lock during the work. */
+class LockLost extends \RuntimeException
+{
+}

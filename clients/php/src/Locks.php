@@ -1,0 +1,86 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+use Redislock\Internal\Clock;
+use Redislock\Internal\Connection;
+use Redislock\Internal\Mailbox;
+use Redislock\Internal\Terms;
+
+/** Makes locks, which share one connection. All times are seconds. */
+class Locks
+{
+    private readonly Connection $connection;
+    private readonly Mailbox $mailbox;
+
+    /**
+     * @param \Closure(): (\Redis|\RedisCluster|\Predis\ClientInterface) $connect Returns a new client, with its login,
+     *     database and key prefix. It is called for the first command, and after a failure or a fork. The client
+     *     belongs to this package, which changes its options and closes it.
+     * @param ?float $retryFor How long a call waits for an unavailable server, unless it waits for a lock. With 0 it
+     *     makes one attempt. The default is 5, and 20 for a renewal. By default, a client whose read timeout is below
+     *     a second does not wait for an unreachable server; phpredis shows that timeout only once it has connected.
+     * @param ?\Closure(Outcome, string, float, ?ServerError): mixed $onEvent For metrics. It gets the outcome, the key,
+     *     the time waited or held, and the cause of a failure. The end of a lease is noticed at its next use.
+     */
+    public function __construct(\Closure $connect, ?float $retryFor = null, private readonly ?\Closure $onEvent = null)
+    {
+        $patience = $retryFor === null ? null : Clock::milliseconds('retryFor', $retryFor);
+
+        $this->connection = new Connection($connect, $patience);
+        $this->mailbox = new Mailbox($this->connection);
+    }
+
+    /**
+     * Describes a lock, and sends nothing.
+     *
+     * @param float $ttl The length of the lease. Nothing renews it in the background.
+     * @param ?string $label Who holds the lock or why, in up to 256 bytes of UTF-8.
+     * @param bool $shared Lets other shared holders hold the lock at the same time.
+     * @param ?int $limit Makes the lock a semaphore with so many permits.
+     * @param int $permits How many of them to take. Upgrade the module on all servers before you use more than 1,
+     *     because a replica with a module before 0.5.0 stops at such a lock.
+     * @param bool $session Ends the lease with the request or the process, and with the connection.
+     */
+    public function lock(
+        string $key,
+        float $ttl = 30,
+        ?string $label = null,
+        bool $shared = false,
+        ?int $limit = null,
+        int $permits = 1,
+        bool $session = false,
+    ): Lock {
+        $terms = new Terms($key, Clock::ttl($ttl), $label, $shared || $limit !== null, $limit, $permits, $session);
+
+        return new Lock($this->connection, $this->mailbox, $terms, $this->onEvent);
+    }
+
+    /**
+     * Asks the server who holds a key.
+     *
+     * @return list<Holder> The oldest grant comes first.
+     * @throws ServerError
+     */
+    public function holders(string $key): array
+    {
+        return Holder::allIn($this->connection->retry(fn (): mixed => $this->connection->send('LOCK.INFO', $key, [])));
+    }
+
+    /**
+     * Ends all leases of a key, but no lock of another library. Holders learn of it only at their next renewal.
+     *
+     * @throws ServerError
+     */
+    public function forceRelease(string $key): void
+    {
+        // A LOCK.BREAK that is sent twice would end the next holder's lease, too.
+        foreach ($this->holders($key) as $holder) {
+            if ($holder->owner !== '') {
+                $this->connection->release($key, $holder->owner, (int) ($holder->timeLeft * 1000));
+            }
+        }
+    }
+}

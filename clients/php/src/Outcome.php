@@ -1,0 +1,18 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+/** A request ends as granted, refused or failed. A grant ends as released, expired or lost. */
+enum Outcome: string
+{
+    case Granted = 'granted';
+    case Refused = 'refused';
+    /** An error of the server or the connection. An exception from a signal handler is no failure. */
+    case Failed = 'failed';
+    case Released = 'released';
+    /** The lease reached its end, and no renewal had failed. */
+    case Expired = 'expired';
+    case Lost = 'lost';
+}

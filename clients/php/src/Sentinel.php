@@ -1,0 +1,58 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock;
+
+/** Finds the primary for phpredis, which can't do that by itself. */
+final class Sentinel
+{
+    /** In seconds. It is short, because a dead machine takes its Sentinel with it. */
+    private const TIMEOUT = 0.5;
+
+    /**
+     * @param list<string> $sentinels Addresses such as `10.0.0.1:26379` or `tls://sentinel-1:26379`.
+     * @param array<string, mixed> $context As for `Redis::connect()`: `auth` for the login, and `stream` for TLS.
+     * @return array{string, int} The host and the port.
+     * @throws \RedisException If no Sentinel names a primary.
+     */
+    public static function primary(string $name, array $sentinels, #[\SensitiveParameter] array $context = []): array
+    {
+        // A Sentinel that is cut off names the old primary, so the next attempt should ask another one.
+        shuffle($sentinels);
+        $failure = new \InvalidArgumentException('There must be at least one Sentinel');
+
+        foreach ($sentinels as $address) {
+            try {
+                return self::ask($address, $name, $context);
+            } catch (\RedisException $error) {
+                $failure = $error;
+            }
+        }
+
+        throw $failure;
+    }
+
+    /**
+     * @param array<string, mixed> $context
+     * @return array{string, int}
+     */
+    private static function ask(string $address, string $name, #[\SensitiveParameter] array $context): array
+    {
+        if (!preg_match('~^\[?(?<host>.+?)\]?:(?<port>\d+)$~', $address, $parts)) {
+            throw new \InvalidArgumentException("The address of a Sentinel is '$address', but must be host:port");
+        }
+
+        $sentinel = new \Redis();
+        $sentinel->connect($parts['host'], (int) $parts['port'], self::TIMEOUT, null, 0, self::TIMEOUT, $context);
+
+        $primary = $sentinel->rawCommand('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', $name);
+        if (!$primary) {
+            throw new \RedisException($sentinel->getLastError() ?? "The Sentinel $address knows no primary '$name'");
+        }
+
+        [$host, $port] = $primary;
+
+        return [$host, (int) $port];
+    }
+}

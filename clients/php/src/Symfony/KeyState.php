@@ -1,0 +1,46 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Symfony;
+
+use Redislock\Lock;
+
+/** @internal What a Key carries. Only when it is serialized do its leases give up the right to be reclaimed. */
+final class KeyState
+{
+    /** @var \SplObjectStorage<Store, Lock> A CombinedStore gives one Key to several stores. */
+    public \SplObjectStorage $locks;
+    /** @var list<string> The owners that came from another process. */
+    private array $received = [];
+
+    public function __construct()
+    {
+        $this->locks = new \SplObjectStorage();
+    }
+
+    /** @return list<string> */
+    public function handOver(): array
+    {
+        $owners = $this->received;
+
+        foreach ($this->locks as $store) {
+            $owners[] = $this->locks[$store]->handOver();
+        }
+
+        return array_values(array_unique(array_filter($owners)));
+    }
+
+    /** @return array{owners: list<string>} */
+    public function __serialize(): array
+    {
+        return ['owners' => $this->handOver()];
+    }
+
+    /** @param array{owners: list<string>} $data */
+    public function __unserialize(array $data): void
+    {
+        $this->locks = new \SplObjectStorage();
+        $this->received = $data['owners'];
+    }
+}

@@ -1,0 +1,155 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Tests;
+
+use Illuminate\Console\Scheduling\Schedule;
+use Illuminate\Contracts\Cache\LockTimeoutException;
+use Illuminate\Queue\Middleware\WithoutOverlapping;
+use Illuminate\Support\Facades\Cache;
+use Illuminate\Support\Facades\Event;
+use Illuminate\Support\Facades\Queue;
+use Redislock\ServerError;
+
+final class LaravelTest extends ServerTestCase
+{
+    public function testOneOwnerGetsTheLockOnceAndReleasesItAnywhere(): void
+    {
+        $this->boot();
+
+        foreach (['user-7', 7, '', "\xff", str_repeat('x', 1000), null] as $owner) {
+            $first = Cache::lock('k', 60, $owner);
+            $this->assertTrue($first->get());
+
+            $second = Cache::lock('k', 60, $first->owner());
+            $this->assertFalse($first->get() || $second->get());
+            $this->assertThrows(LockTimeoutException::class, '', fn () => $second->block(0.01));
+
+            $this->assertFalse(Cache::restoreLock('k', 'somebody else')->release());
+            $this->assertTrue($second->isOwnedByCurrentProcess() && $second->refresh(600));
+            $this->assertTrue(Cache::restoreLock('k', $first->owner())->release());
+            $this->assertFalse($first->release());
+        }
+    }
+
+    public function testBlockOutlastsTheReadTimeout(): void
+    {
+        $this->boot(['retry_for' => 60], ['read_timeout' => 0.5, 'read_write_timeout' => 0.5]);
+        $this->assertTrue(Cache::lock('other', 600)->get() && Cache::lock('k', 1.5)->get());
+
+        $this->assertSame('mine', Cache::lock('k', 60)->block(60, fn () => 'mine'));
+        $this->assertFalse(Cache::lock('other', 60)->get() || Cache::lock('k')->isLocked());
+    }
+
+    public function testALockWithoutExpiryLastsADayAndIsNeverShortened(): void
+    {
+        $this->boot(['default_ttl' => 86_401]);
+        Event::listen('redislock.failed', function (string $key) use (&$failed): void {
+            $failed = $key;
+        });
+        $this->assertThrows(ServerError::class, 'max-ttl', Cache::lock('k')->get(...));
+        $this->assertSame(Cache::getPrefix() . 'k', $failed);
+
+        $this->boot();
+        $this->assertTrue(Cache::lock('k')->get());
+        $this->assertGreaterThan(86_000, $this->server->ttl('app:' . Cache::getPrefix() . 'k'));
+    }
+
+    public function testAUniqueJobIsQueuedOnceAndItsLockOutlivesTheProcess(): void
+    {
+        for ($process = 0; $process < 2; $process++) {
+            $this->killConnections();
+            $this->boot(['sessions' => '*']);
+            UniqueJob::dispatch();
+        }
+        $this->assertSame(1, Queue::size());
+
+        Queue::pop()->fire();
+        $this->assertEquals(1, Cache::get('runs'));
+
+        UniqueJob::dispatch();
+        $this->assertSame(1, Queue::size());
+    }
+
+    public function testWithoutOverlappingEndsWithItsWorker(): void
+    {
+        $this->boot();
+        $run = fn (\Closure $work) => (new WithoutOverlapping('k'))->dontRelease()->handle(new UniqueJob(), $work);
+
+        $run(function () use ($run): void {
+            $run(fn () => $this->fail('the jobs overlap'));
+
+            $this->killConnections();
+            $run(fn () => Cache::increment('runs'));
+        });
+
+        $this->assertEquals(1, Cache::get('runs'));
+    }
+
+    public function testOnOneServerTakesALock(): void
+    {
+        $time = new \DateTimeImmutable();
+
+        foreach ([true, false] as $isFirst) {
+            $this->killConnections();
+            $this->boot(['sessions' => '*']);
+
+            $schedule = new Schedule();
+            $task = $schedule->call(fn () => null)->name('report')->onOneServer();
+            $this->assertSame($isFirst, $schedule->serverShouldRun($task, $time));
+        }
+
+        $this->assertTrue(Cache::lock($task->mutexName() . $time->format('Hi'))->isLocked());
+        $this->assertTrue($task->mutex->create($task) && $task->mutex->exists($task));
+        $task->mutex->forget($task);
+        $this->assertFalse($task->mutex->exists($task));
+    }
+
+    public function testItAndLaravelsOwnLockExcludeEachOther(): void
+    {
+        $this->boot();
+        $old = Cache::store('old');
+
+        $this->assertTrue($old->lock('k', 60)->get());
+        $this->assertFalse(Cache::lock('k', 60)->get());
+        Cache::lock('k')->forceRelease();
+
+        $this->assertTrue(Cache::lock('k', 60)->get());
+        $this->assertFalse($old->lock('k', 60)->get());
+
+        $this->assertTrue($old->lock('no expiry')->get());
+        $this->assertThrows(ServerError::class, 'WRONGTYPE', Cache::lock('no expiry')->get(...));
+        Cache::lock('no expiry')->forceRelease();
+        $this->assertTrue(Cache::lock('no expiry')->get());
+    }
+
+    public function testANewWorkerReleasesTheLockOfAJobFromAnOldApplication(): void
+    {
+        $this->boot();
+        config(['cache.default' => 'old']);
+        UniqueJob::dispatch();
+
+        $this->boot();
+        Queue::pop()->fire();
+
+        UniqueJob::dispatch();
+        $this->assertSame(1, Queue::size());
+    }
+
+    /**
+     * @param array<string, mixed> $store
+     * @param array<string, mixed> $connection
+     */
+    private function boot(array $store = [], array $connection = []): void
+    {
+        $connection += ['host' => '127.0.0.1', 'port' => getenv('PORT')];
+
+        LaravelApp::boot([
+            'client' => getenv('LIBRARY'),
+            'options' => ['prefix' => 'app:'],
+            'default' => $connection,
+            'cache' => ['database' => 1] + $connection,
+        ], $store);
+    }
+}

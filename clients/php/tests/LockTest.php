@@ -1,0 +1,187 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Tests;
+
+use Redislock\ConnectionError;
+use Redislock\Lock;
+use Redislock\LockLost;
+use Redislock\LockNotGranted;
+use Redislock\Locks;
+use Redislock\Outcome;
+use Redislock\ServerError;
+
+/** What the shared suite in tests/clients does not cover. */
+final class LockTest extends ServerTestCase
+{
+    public function testRunNestsAndReleasesHoweverTheWorkEnds(): void
+    {
+        $lock = $this->locks->lock('k');
+
+        $lock->run(function () use ($lock): void {
+            $this->assertSame($lock->fence(), $lock->run(fn (Lock $inner) => $inner->fence()));
+            $this->assertThrows(LockNotGranted::class, "'k'", fn () => (clone $lock)->run(fn () => 1, wait: 0.01));
+        });
+
+        $this->assertThrows(\Error::class, 'mine', fn () => $lock->run(fn () => throw new \Error('mine')));
+        $this->assertThrows(LockLost::class, "'k'", fn () => $lock->run(fn () => $this->locks->forceRelease('k')));
+        $this->assertTrue($lock->run(fn () => $lock->release()));
+        $this->assertSame(0, $this->server->dbSize());
+    }
+
+    public function testAReentryDoesNotHideALoss(): void
+    {
+        $lock = $this->locks->lock('k');
+        $lock->acquire();
+        $this->server->del('k');
+
+        $this->assertThrows(LockLost::class, "'k'", $lock->acquire(...));
+        $this->assertTrue($lock->acquire());
+    }
+
+    public function testTheDatabaseOutlastsErrorsAndLostConnections(): void
+    {
+        $locks = new Locks(function (): object {
+            $client = self::connect();
+            $client->select(1);
+
+            return $client;
+        }, retryFor: 0);
+        $this->assertTrue($locks->lock('k', 600)->acquire());
+
+        $this->server->config('SET', 'min-replicas-to-write', '1');
+        $this->assertThrows(ServerError::class, 'NOREPLICAS', fn () => $locks->lock('k')->acquire(0));
+        $this->server->config('SET', 'min-replicas-to-write', '0');
+        $this->assertFalse($locks->lock('k')->acquire(0));
+
+        $this->killConnections();
+        $this->assertFalse($locks->lock('k')->acquire(0));
+    }
+
+    public function testAClientThatMayBeInAnotherDatabaseIsRefused(): void
+    {
+        $client = self::connect();
+        $client->select(1);
+        $locks = new Locks(fn (): object => $client);
+        $this->assertTrue($locks->lock('k')->acquire());
+
+        $this->killConnections();
+        $this->assertThrows(\LogicException::class, 'a new client', fn () => $locks->lock('k')->acquire());
+
+        $locks = new Locks(function (): object {
+            $client = self::connect();
+            $client->select(99);
+
+            return $client;
+        });
+        $this->assertThrows(ServerError::class, 'out of range', fn () => $locks->lock('k')->acquire());
+    }
+
+    public function testALateReplyAnswersNoOtherRequest(): void
+    {
+        $this->locks->lock('taken', 600)->acquire();
+        $impatient = new Locks(self::connect(...), retryFor: 0.2);
+
+        $this->server->rawCommand('CLIENT', 'PAUSE', 60_000, 'WRITE');
+        $this->assertThrows(ConnectionError::class, '', fn () => $impatient->lock('free')->acquire(0));
+        $this->server->rawCommand('CLIENT', 'UNPAUSE');
+
+        $this->assertFalse($impatient->lock('taken')->acquire(1));
+        $this->assertSame([], $this->locks->holders('free'));
+    }
+
+    public function testRetryForDecidesWhetherACallIsRepeated(): void
+    {
+        $failsNext = true;
+        $connect = function () use (&$failsNext): object {
+            $fails = $failsNext;
+            $failsNext = false;
+
+            return $fails ? new \Predis\Client('unix:' . __DIR__ . '/nobody?read_write_timeout=0.9') : self::connect();
+        };
+
+        // The short timeout makes it fail fast by default.
+        foreach ([0, null] as $retryFor) {
+            $locks = new Locks($connect, $retryFor);
+            $this->assertThrows(ConnectionError::class, 'nobody', fn () => $locks->holders('k'));
+            $failsNext = true;
+        }
+
+        $this->assertSame([], (new Locks($connect, 60))->holders('k'));
+    }
+
+    public function testEachRequestAndEachGrantHasOneOutcome(): void
+    {
+        $outcomes = [];
+        $lock = (new Locks(self::connect(...), onEvent: function (Outcome $outcome) use (&$outcomes): void {
+            $outcomes[] = $outcome->value;
+        }))->lock('k', 2);
+
+        $lock->run(fn () => (clone $lock)->acquire(0));
+
+        $lock->acquire();
+        sleep(2);
+        $this->assertFalse($lock->release());
+
+        $lock->acquire();
+        $this->server->set('k', 'text');
+        $this->assertFalse($lock->renew() || $lock->release());
+        $this->assertThrows(ServerError::class, 'WRONGTYPE', $lock->acquire(...));
+
+        $this->assertSame('granted refused released granted expired granted lost failed', implode(' ', $outcomes));
+    }
+
+    public function testALeaseIsTakenOver(): void
+    {
+        $first = $this->locks->lock('k');
+        $second = $this->locks->lock('k', 600);
+        $first->acquire();
+
+        $this->assertFalse($second->takeOver('somebody else'));
+        $this->assertTrue($second->takeOver($first->handOver()));
+        $this->assertSame($first->fence(), $second->fence());
+        $this->assertGreaterThan(30, $this->server->ttl('k'));
+        $this->assertTrue($second->release());
+    }
+
+    public function testASessionMustNotOutlastTheIdleTimeoutOrItsConnection(): void
+    {
+        $this->server->config('SET', 'timeout', '60');
+        $tooLong = $this->locks->lock('k', 60, session: true);
+        $this->assertThrows(\InvalidArgumentException::class, 'timeout 60', $tooLong->acquire(...));
+
+        $lock = $this->locks->lock('k', 59, session: true);
+        $this->assertTrue($lock->acquire(0));
+        $this->assertThrows(\InvalidArgumentException::class, 'timeout 60', fn () => $lock->renew(60));
+        $this->assertTrue($lock->isHeld());
+
+        $this->killConnections();
+        $this->assertFalse($lock->isHeld());
+    }
+
+    public function testWrongArgumentsAreNamedAndTakeNothing(): void
+    {
+        $persistent = fn (): object => new \Predis\Client(['port' => getenv('PORT'), 'persistent' => true]);
+        $calls = [
+            'ttl is 0' => fn () => $this->locks->lock('k', 0),
+            'must be finite' => fn () => $this->locks->lock('k', INF),
+            'UTF-8' => fn () => $this->locks->lock('k', label: "\xff"),
+            'limit is 0' => fn () => $this->locks->lock('k', limit: 0),
+            'wait is -1' => fn () => $this->locks->lock('k')->acquire(-1),
+            'retryFor is NaN' => fn () => new Locks(self::connect(...), NAN),
+            'not bool' => fn () => (new Locks(fn () => true))->holders('k'),
+            'persistent' => fn () => (new Locks($persistent))->holders('k'),
+        ];
+
+        foreach ($calls as $words => $call) {
+            $this->assertThrows(\InvalidArgumentException::class, $words, $call);
+        }
+        $this->assertSame(0, $this->server->dbSize());
+    }
+
+    public function testTheTypesCanBeStubbed(): void
+    {
+        $this->assertFalse($this->createStub(Locks::class)->lock('k')->acquire());
+    }
+}

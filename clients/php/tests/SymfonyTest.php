@@ -1,0 +1,81 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Tests;
+
+use Redislock\Symfony\Store;
+use Symfony\Component\Lock\Exception\LockConflictedException;
+use Symfony\Component\Lock\Exception\UnserializableKeyException;
+use Symfony\Component\Lock\Key;
+use Symfony\Component\Lock\Lock;
+use Symfony\Component\Lock\Store\RedisStore;
+
+final class SymfonyTest extends ServerTestCase
+{
+    public function testReadersShareAndAreUpgradedAndDowngraded(): void
+    {
+        $first = $this->lock();
+        $second = $this->lock();
+
+        for ($round = 0; $round < 2; $round++) {
+            $this->assertTrue($first->acquireRead() && $second->acquireRead());
+            $this->assertFalse($first->acquire());
+            $this->assertTrue($first->isAcquired());
+
+            $second->refresh(1);
+            $this->assertTrue($first->acquire(true) && $first->acquire());
+            $this->assertFalse($second->isAcquired() || $second->acquireRead());
+        }
+
+        unset($first);
+        $this->assertSame(0, $this->server->dbSize());
+    }
+
+    public function testALostLockIsExpiredAndCanBeTakenAgain(): void
+    {
+        $lock = $this->lock();
+        $lock->acquire();
+        $this->assertLessThan(60, $lock->getRemainingLifetime());
+        $this->server->del('k');
+
+        $this->assertThrows(LockConflictedException::class, '', $lock->refresh(...));
+        $this->assertTrue($lock->isExpired());
+        $this->assertTrue($lock->acquire());
+    }
+
+    public function testASerializedKeyCarriesItsLockUnlessThatHasASession(): void
+    {
+        $key = new Key('k');
+        $store = new Store($this->locks);
+        $store->save($key);
+
+        $received = unserialize(serialize($key));
+        $this->assertSame($this->locks->holders('k')[0]->fence, $store->fence($received));
+        $store->putOffExpiration($received, 600);
+        $this->assertGreaterThan(300, $this->server->ttl('k'));
+        $store->delete($received);
+        $this->assertFalse($store->exists($key));
+
+        (new Store($this->locks, session: true))->save($key);
+        $this->assertThrows(UnserializableKeyException::class, '', fn () => serialize($key));
+    }
+
+    public function testItAndRedisStoreExcludeEachOther(): void
+    {
+        $old = new Lock(new Key('k'), new RedisStore($this->server), 60, false);
+        $new = $this->lock();
+
+        $this->assertTrue($old->acquire());
+        $this->assertFalse($new->acquire() || $new->acquireRead());
+        $old->release();
+
+        $this->assertTrue($new->acquire());
+        $this->assertThrows(\RuntimeException::class, 'Failed to acquire', $old->acquire(...));
+    }
+
+    private function lock(): Lock
+    {
+        return new Lock(new Key('k'), new Store($this->locks), 60);
+    }
+}

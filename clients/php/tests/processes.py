@@ -1,0 +1,114 @@
+"""What happens to locks when a script ends, forks or is killed."""
+
+import os
+import signal
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+from support import HERE, Worker
+
+from kit.server import Server
+from kit.waiting import until
+
+PAGE = """<?php
+require '{autoload}';
+
+$locks = new Redislock\\Locks(function () {{
+    $redis = new Redis();
+    $redis->pconnect('127.0.0.1', {port});
+    return $redis;
+}});
+$locks->lock('lasting', 600)->acquire(0);
+
+$locks->lock('session', 600, session: true)->run(function () {{
+    file_put_contents(__DIR__ . '/process', getmypid());
+    {ending};
+}});
+"""
+ENDINGS = [
+    "exit",
+    "set_time_limit(1); while (true)",
+    "ini_set('memory_limit', '8M'); for ($list = null;; $list = [$list])",
+    "register_shutdown_function(fn () => exit); exit",
+    "posix_kill(getmypid(), 9)",
+]
+
+
+def under_fpm(stack: ExitStack) -> None:
+    server = stack.enter_context(Server())
+    socket = server.folder / "fpm.socket"
+    config = server.folder / "fpm.conf"
+    config.write_text(f"error_log={server.folder}/fpm.log\n[www]\nlisten={socket}\npm=static\npm.max_children=1\n")
+
+    program = max(Path("/usr/sbin").glob("php-fpm*"))
+    fpm = stack.enter_context(subprocess.Popen([program, "--nodaemonize", "--allow-to-run-as-root", "-y", config]))
+    stack.callback(fpm.terminate)
+    until(socket.exists)
+
+    processes = set()
+    for number, ending in enumerate(ENDINGS):
+        page = server.folder / f"page{number}.php"
+        page.write_text(PAGE.format(autoload=HERE / "autoload.php", port=server.port, ending=ending))
+
+        request = {"SCRIPT_FILENAME": str(page), "REQUEST_METHOD": "GET"}
+        subprocess.run(
+            ["cgi-fcgi", "-bind", "-connect", socket], env=request, input=b"", capture_output=True, check=False
+        )
+
+        processes.add((server.folder / "process").read_text())
+        (server.folder / "process").unlink()
+        until(lambda: server.call("KEYS", "*") == ["lasting"], f"the session ends after {ending}", 20, pause=0.1)
+
+    assert len(processes) == 1, "one process with one connection has served all requests"
+
+
+def holding_a_session(stack: ExitStack, server: Server, library: str) -> Worker:
+    worker = Worker(stack)
+    assert worker.run(rf"""
+        $locks = new Redislock\Locks(fn () => Redislock\Tests\Clients::connect('{library}', [{server.port}]));
+        $lock = $locks->lock('k', 600, session: true);
+        return $lock->acquire(60)
+    """)
+    return worker
+
+
+def with_children(stack: ExitStack, library: str) -> None:
+    server = stack.enter_context(Server())
+    parent = holding_a_session(stack, server, library)
+
+    assert parent.run("""
+        if (pcntl_fork() === 0) {
+            $inheritsNothing = !$lock->isHeld() && !$lock->release() && !$lock->acquire(0.1);
+            exit($inheritsNothing && $locks->lock('child', session: true)->acquire() ? 0 : 1);
+        }
+        pcntl_wait($status);
+        return $status === 0 && $lock->renew() && $locks->holders('child') === []
+    """)
+
+    # This child keeps the socket open.
+    child = int(parent.run("return exec('sleep 600 >/dev/null 2>&1 & echo $!')"))
+    stack.callback(os.kill, child, signal.SIGKILL)
+    parent.send("exit")
+
+    holding_a_session(stack, server, library).process.kill()
+    until(lambda: not server.call("EXISTS", "k"))
+
+
+def with_a_signal_handler(stack: ExitStack, library: str) -> None:
+    server = stack.enter_context(Server())
+    worker = holding_a_session(stack, server, library)
+    server.call("LOCK.ACQUIRE", "wanted", "rival", 600_000)
+
+    # The handler uses the package in the middle of a read.
+    worker.send("""
+        pcntl_async_signals(true);
+        pcntl_signal(SIGTERM, fn () => $lock->release());
+        return $locks->lock('wanted')->acquire(INF)
+    """)
+    until(lambda: server.call("LOCK.WAITERS", "wanted"))
+    worker.process.terminate()
+    until(lambda: not server.call("EXISTS", "k"))
+
+    server.call("LOCK.RELEASE", "wanted", "rival")
+    assert worker.value()

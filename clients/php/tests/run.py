@@ -1,0 +1,105 @@
+"""Runs the tests of the package side by side, since most of them wait. test.sh starts this."""
+
+import argparse
+import os
+import subprocess
+import sys
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import failovers
+import matrix
+import processes
+from support import HERE, LIBRARIES, readme_blocks
+
+from kit.paths import ROOT, VERSIONS
+from kit.server import Server
+
+
+def output_of(*command: object, folder: object = HERE, **variables: object) -> str:
+    environment = os.environ | {name: str(value) for name, value in variables.items()}
+    words = [str(word) for word in command]
+    result = subprocess.run(
+        words, cwd=folder, env=environment, capture_output=True, text=True, timeout=300, check=False
+    )
+
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+def phpunit(stack: ExitStack, php: str, library: str, version: str) -> None:
+    server = stack.enter_context(Server(version, settings=["foreign-locks", "yes"]))
+    printed = output_of(php, HERE / "phpunit.php", HERE, folder=server.folder, PORT=server.port, LIBRARY=library)
+
+    assert "\nOK" in printed, printed
+
+
+def the_readme_installs_and_runs(stack: ExitStack) -> None:
+    server = stack.enter_context(Server())
+    dist = server.folder / "dist"
+    dist.mkdir()
+    output_of(HERE.parent / "archive.sh", dist)
+
+    first, _, symfony, _ = readme_blocks("php")
+    program = f"require 'vendor/autoload.php'; {first} require 'Symfony/Component/Lock/autoload.php'; {symfony}"
+
+    for number, steps in enumerate(readme_blocks("sh")):
+        project = server.folder / f"project{number}"
+        project.mkdir()
+        (project / "composer.json").write_text('{"repositories": {"packagist.org": false}}')
+
+        composer = {"COMPOSER_HOME": project / "home", "COMPOSER_NO_INTERACTION": 1}
+        output_of("sh", "-ec", steps, folder=project, DIST=dist, CLONE=ROOT, **composer)
+        assert not (project / "vendor/redislock/redislock").is_symlink()
+
+        printed = output_of("php", "-r", program.replace("6379", str(server.port)), folder=project)
+        assert "I ship order 42 with the fencing token 1" in printed
+
+
+def name_of(test: Callable[..., None], *arguments: object) -> str:
+    return " ".join([test.__name__, *map(str, arguments)])
+
+
+def passes(test: Callable[..., None], *arguments: object) -> bool:
+    try:
+        with ExitStack() as stack:
+            test(stack, *arguments)
+    except Exception:
+        print(f"FAILED {name_of(test, *arguments)}\n{traceback.format_exc()}", flush=True)
+        return False
+
+    return True
+
+
+def main() -> bool:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--newer", action="append", default=[], help="a further PHP with its libraries")
+    parser.add_argument("text", nargs="?", default="", help="only tests with this in their name")
+    options = parser.parse_args()
+
+    oldest_and_newest = ["php", *options.newer[-1:]]
+    tests = [
+        (failovers.under_sentinel, oldest_and_newest),
+        (failovers.in_a_cluster, oldest_and_newest),
+        (failovers.while_a_slot_migrates, oldest_and_newest),
+        *((phpunit, "php", library, version) for library in LIBRARIES for version in VERSIONS),
+        *((phpunit, php, library, VERSIONS[0]) for library in LIBRARIES for php in options.newer),
+        *((matrix.every_method_in, state) for state in matrix.STATES),
+        *((processes.with_children, library) for library in LIBRARIES),
+        *((processes.with_a_signal_handler, library) for library in LIBRARIES),
+        (processes.under_fpm,),
+        (the_readme_installs_and_runs,),
+    ]
+
+    with ThreadPoolExecutor(8) as pool:
+        runs = [pool.submit(passes, *test) for test in tests if options.text in name_of(*test)]
+    results = [run.result() for run in runs]
+
+    print(f"php: {sum(results)} of {len(results)} tests pass")
+    return bool(results) and all(results)
+
+
+if __name__ == "__main__":
+    sys.exit(not main())

@@ -1,0 +1,154 @@
+<?php
+
+// The driver of the package for PHP. A PHP process does one thing at a time, so each lock and each query gets a worker
+// process. All of them answer on the standard output.
+
+declare(strict_types=1);
+
+use Redislock\Lock;
+use Redislock\LockLost;
+use Redislock\Locks;
+use Redislock\Tests\Clients;
+
+require __DIR__ . '/../../../clients/php/tests/autoload.php';
+
+/**
+ * @param list<string> $words
+ * @return array<string, string>
+ */
+function optionsIn(array $words): array
+{
+    return array_column(array_map(fn (string $word): array => explode('=', "$word=", 3), $words), 1, 0);
+}
+
+function connect(string $library, string $port, string ...$words): Locks
+{
+    $options = optionsIn($words);
+    $ports = array_filter([$port, ...explode(',', $options['others'] ?? '')]);
+    $sentinel = $options['sentinel'] ?? null;
+
+    return new Locks(fn (): object => Clients::connect($library, $ports, $sentinel, isset($options['cluster'])));
+}
+
+function answer(string $id, Closure $order): void
+{
+    try {
+        $answer = $order();
+    } catch (LockLost) {
+        $answer = 'lost';
+    } catch (Throwable $error) {
+        $answer = 'error ' . strtr($error->getMessage(), "\n", ' ');
+    }
+
+    echo "$id $answer\n";
+}
+
+function firstHolder(Locks $locks, string $key): string
+{
+    $holder = $locks->holders($key)[0] ?? null;
+    if ($holder === null) {
+        return 'free';
+    }
+
+    $identity = [$holder->fence, $holder->host ?? '-', $holder->processId ?? '-'];
+    $times = [round($holder->age * 1000), round($holder->timeLeft * 1000)];
+    $permits = $holder->permits > 1 ? ["permits=$holder->permits"] : [];
+
+    return implode(' ', ['held', ...$identity, ...$times, $holder->label ?? '-', ...$permits]);
+}
+
+/** @param array<string, string> $options */
+function lockOf(Locks $locks, string $key, float $ttl, array $options): Lock
+{
+    return $locks->lock(
+        $key,
+        $ttl,
+        label: $options['label'] ?? null,
+        shared: isset($options['shared']),
+        limit: isset($options['limit']) ? (int) $options['limit'] : null,
+        permits: (int) ($options['permits'] ?? 1),
+        session: isset($options['session']),
+    );
+}
+
+/** A signal handler cancels the wait, as in a queue worker. */
+function acquire(Lock $lock, float $wait): string
+{
+    $cancellation = new Exception('cancelled');
+
+    try {
+        // This also unblocks the signal.
+        pcntl_signal(SIGUSR1, fn () => throw $cancellation);
+        $isGranted = $lock->acquire($wait);
+        pcntl_signal(SIGUSR1, SIG_IGN);
+
+        return $isGranted ? "granted {$lock->fence()}" : 'refused';
+    } catch (Exception $error) {
+        pcntl_signal(SIGUSR1, SIG_IGN);
+        $lock->release();
+
+        return $error === $cancellation ? 'cancelled' : throw $error;
+    }
+}
+
+/** @param resource $orders */
+function serveLock(mixed $orders, string $id, Locks $locks, string ...$words): void
+{
+    [$key, $ttl, $wait] = array_splice($words, 0, 3);
+
+    answer($id, function () use (&$lock, $locks, $key, $ttl, $wait, $words): string {
+        $lock = lockOf($locks, $key, $ttl / 1000, optionsIn($words));
+
+        return acquire($lock, $wait / 1000);
+    });
+
+    while ($lock?->fence() !== null && $line = fgets($orders)) {
+        [$id, $verb] = $words = explode(' ', rtrim($line));
+
+        answer($id, fn (): string => match ($verb) {
+            'check' => $lock->isHeld(),
+            'renew' => $lock->renew(),
+            'release' => $lock->release(),
+            'guard' => $lock->guarded('INCR', end($words)),
+        } ? 'ok' : 'lost');
+    }
+}
+
+ini_set('default_socket_timeout', '3600');
+pcntl_async_signals(true);
+pcntl_sigprocmask(SIG_BLOCK, [SIGUSR1]);
+
+// The workers inherit the compiled classes.
+foreach (glob(__DIR__ . '/../../../clients/php/src/{,Internal/}*.php', GLOB_BRACE) as $file) {
+    require_once $file;
+}
+Clients::connect('predis', [0]);
+
+$clients = [];
+$workers = [];
+
+while ($line = fgets(STDIN)) {
+    [$id, $verb, $subject] = $words = explode(' ', rtrim($line));
+    $arguments = array_slice($words, 3);
+
+    if ($verb === 'connect') {
+        $clients[$subject] = connect($argv[1], $subject, ...$arguments);
+        echo "$id ok without=background,also,close,get\n";
+    } elseif ($verb === 'cancel') {
+        posix_kill($workers[$subject]['process'], SIGUSR1);
+        echo "$id ok\n";
+    } elseif ($verb === 'acquire' || $verb === 'holders') {
+        [$sender, $receiver] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
+        $workers[$id] = ['process' => pcntl_fork(), 'orders' => $sender];
+
+        if ($workers[$id]['process'] === 0) {
+            unset($workers, $sender);
+            $verb === 'acquire'
+                ? serveLock($receiver, $id, $clients[$subject], ...$arguments)
+                : answer($id, fn (): string => firstHolder($clients[$subject], ...$arguments));
+            exit;
+        }
+    } else {
+        fwrite($workers[$subject]['orders'], $line);
+    }
+}
