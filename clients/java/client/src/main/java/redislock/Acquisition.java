@@ -267,10 +267,18 @@ final class Acquisition {
             return completedFuture(grant);
         }
 
-        return claim.confirm(options, () -> !decided.get()).handle((renewed, thrown) -> {
+        // Behind a backlog of renewals, the attempt ends with its first lease. The outcome of a binding must be known.
+        double latest = options.session || grant.ttl() == 0 ? Double.POSITIVE_INFINITY : grant.deadline();
+        var renewal = claim.confirm(options, () -> !decided.get() && Clock.now() < latest);
+
+        return Tasks.within(latest - Clock.now(), renewal).handle((renewed, thrown) -> {
             if (thrown != null) {
                 if (claim.mayBindLate()) {
                     changeOwner();
+                }
+                if (Clock.now() >= latest) {
+                    throw LockException.noAnswer(
+                            "the lease of " + claim.name() + " ended before the server could extend it", null);
                 }
                 throw LockException.of(thrown);
             }

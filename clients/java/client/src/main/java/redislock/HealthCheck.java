@@ -1,5 +1,7 @@
 package redislock;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
 import java.time.Duration;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -9,15 +11,17 @@ import org.jspecify.annotations.Nullable;
 import redislock.Link.Route;
 import redislock.Node.Use;
 
-/** Finds out whether locks work, with only the rights that locks need, and without taking one. */
+/** Finds out whether locks work, with only the rights that locks need. */
 final class HealthCheck {
     /** A key of one server that the program uses. The ACL user may have no right to any other. */
     static final class Sample {
         private volatile @Nullable String key;
         private volatile boolean wasGranted;
+        private volatile boolean wasRetired;
 
         /** A key that was granted is preferred, so that one request for a forbidden key is no outage. */
         void record(String requested, @Nullable Throwable thrown) {
+            wasRetired = thrown != null && LockException.of(thrown).code().equals("RETIRED");
             if (thrown == null) {
                 wasGranted = true;
             }
@@ -75,7 +79,17 @@ final class HealthCheck {
 
         return send(route, isHarmless, "LOCK.RELEASE", key, owner, "ALL")
                 .thenCompose(done -> send(route, isHarmless, "LOCK.REENTER", key, owner, "1", "HOLD", "2"))
-                .thenCompose(done -> send(route, isHarmless, "LOCK.RENEW", key, owner, "1"));
+                .thenCompose(done -> send(route, isHarmless, "LOCK.RENEW", key, owner, "1"))
+                .thenCompose(done ->
+                        sample.wasRetired ? checkRetired(route, isHarmless, key, owner) : completedFuture(null));
+    }
+
+    /** Only a real request shows whether a module is still retired. If it is not, the lease lasts a millisecond. */
+    private static CompletableFuture<Void> checkRetired(
+            Route route, Predicate<LockException> isHarmless, String key, String owner) {
+        return send(route, isHarmless, "LOCK.REENTER", key, owner, "1").thenRun(() -> {
+            route.node().sample.wasRetired = false;
+        });
     }
 
     private static boolean deniesKey(LockException error) {

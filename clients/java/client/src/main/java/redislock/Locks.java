@@ -12,6 +12,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 
 /**
  * The locks of one server or cluster. Make one for the program, and share it between threads. For unit tests there is
@@ -261,7 +262,8 @@ public class Locks implements AutoCloseable {
      * @param work starts the work
      * @return the future result
      */
-    public <T> CompletableFuture<T> withLockAsync(String key, Function<Lease, ? extends CompletionStage<T>> work) {
+    public <T extends @Nullable Object> CompletableFuture<T> withLockAsync(
+            String key, Function<Lease, ? extends CompletionStage<T>> work) {
         return withLockAsync(key, options, work);
     }
 
@@ -278,7 +280,7 @@ public class Locks implements AutoCloseable {
      * @return completes after the release: with the work's error, else with a LockLostException if the lock was lost,
      *     else with the work's result
      */
-    public <T> CompletableFuture<T> withLockAsync(
+    public <T extends @Nullable Object> CompletableFuture<T> withLockAsync(
             String key, LockOptions options, Function<Lease, ? extends CompletionStage<T>> work) {
         Objects.requireNonNull(work, "work");
         return Scope.run(acquireAsync(key, options), work);
@@ -293,7 +295,7 @@ public class Locks implements AutoCloseable {
      * @param work starts the work
      * @return the future result
      */
-    public <T> CompletableFuture<T> withAllAsync(
+    public <T extends @Nullable Object> CompletableFuture<T> withAllAsync(
             Collection<String> keys, LockOptions options, Function<Lease, ? extends CompletionStage<T>> work) {
         Objects.requireNonNull(work, "work");
         return Scope.run(acquireAllAsync(keys, options), work);
@@ -373,8 +375,9 @@ public class Locks implements AutoCloseable {
     }
 
     /**
-     * Checks that each primary would grant, renew and release a lock for this user. It asks once, and changes nothing.
-     * It tries a key that the program has used, so it sees a missing right to keys only after the first request.
+     * Checks that each primary would grant, renew and release a lock for this user. It asks once, and affects no holder.
+     * It tries a key that the program has used. So it sees a retired module only after a request, and if the user may
+     * not use the key redislock:health, it sees only missing commands and a failed connection until then.
      *
      * @param grace a transient error counts as lasting when all checks have failed for this long
      * @return the result

@@ -24,14 +24,17 @@ final class Pacer {
     /** By how many milliseconds the commands in flight may delay another one. */
     private static final int TOLERATED_DELAY = 100;
 
-    /** One turn in so many goes to the oldest command, so that none starves. */
+    /** One turn in so many goes to the oldest command, so that renewals don't starve new holders. */
     private static final int FAIR_TURN = 8;
+
+    /** But not while a lease has fewer milliseconds left than this: one more holder could then cost it its life. */
+    private static final int URGENT_TIME = 10_000;
 
     private final NavigableSet<Turn> byDeadline =
             new TreeSet<>(Comparator.comparingDouble(Turn::deadline).thenComparingLong(Turn::number));
     private final NavigableSet<Turn> byAge = new TreeSet<>(Comparator.comparingLong(Turn::number));
     private long added;
-    private long started;
+    private long turnsByDeadline;
     private int inFlight;
     private int window = LEAST_WINDOW;
     private double fastestReply = Double.POSITIVE_INFINITY;
@@ -62,8 +65,13 @@ final class Pacer {
         }
 
         inFlight++;
-        started++;
-        Turn turn = started % FAIR_TURN == 0 ? byAge.first() : byDeadline.first();
+        Turn turn = byDeadline.first();
+        turnsByDeadline++;
+        if (turnsByDeadline >= FAIR_TURN && turn.deadline() > Clock.now() + URGENT_TIME) {
+            turn = byAge.first();
+            turnsByDeadline = 0;
+        }
+
         byAge.remove(turn);
         byDeadline.remove(turn);
         return turn;
@@ -73,6 +81,9 @@ final class Pacer {
         inFlight--;
         if (granted) {
             adjustWindow(time);
+        } else {
+            // This turn has cost no round trip to the replicas, so withdrawn commands leave the queue quickly.
+            turnsByDeadline = FAIR_TURN;
         }
 
         if (!byAge.isEmpty()) {

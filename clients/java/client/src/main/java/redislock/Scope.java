@@ -5,12 +5,13 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 
 /** Runs asynchronous work under a lock. The caller's future never carries the lease, so no cancellation can drop it. */
 final class Scope {
     private Scope() {}
 
-    static <T> CompletableFuture<T> run(
+    static <T extends @Nullable Object> CompletableFuture<T> run(
             CompletableFuture<Lease> request, Function<Lease, ? extends CompletionStage<T>> work) {
         var result = new CompletableFuture<T>();
         result.whenComplete((value, error) -> request.cancel(false));
@@ -29,7 +30,8 @@ final class Scope {
         return result;
     }
 
-    private static <T> void releaseAfter(CompletableFuture<T> work, Lease lease, CompletableFuture<T> result) {
+    private static <T extends @Nullable Object> void releaseAfter(
+            CompletableFuture<T> work, Lease lease, CompletableFuture<T> result) {
         work.whenComplete((value, workError) -> lease.closeAsync().whenComplete((done, releaseError) -> {
             Throwable error = workError != null ? workError : releaseError;
             if (error == null) {
