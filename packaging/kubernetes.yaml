@@ -18,7 +18,7 @@ data:
   sentinel.conf: |
     sentinel down-after-milliseconds locks 5000
     # A failed election is repeated after twice this time, which a default lease survives.
-    sentinel failover-timeout locks 5000
+    sentinel failover-timeout locks 4000
     sentinel parallel-syncs locks 2
 ---
 # Each pod has a Service, whose address stays when the pod is replaced. Servers and Sentinels know each other only by
@@ -167,6 +167,7 @@ spec:
                 $(LOCKS_SENTINEL_2_SERVICE_HOST):26379
             - {name: REDISCLI_AUTH, valueFrom: {secretKeyRef: {name: locks, key: password}}}
             - {name: REDISLOCK_OTHER_AUTH, valueFrom: {secretKeyRef: {name: locks, key: other-password, optional: true}}}
+            - {name: REDISLOCK_SENTINEL_AUTH, valueFrom: {secretKeyRef: {name: locks, key: password}}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

@@ -14,7 +14,6 @@ NOBODY=127.0.0.1:1
 
 # The ConfigMap alone decides whether the module is loaded, so that it can be removed.
 export REDISLOCK_AUTOLOAD=no
-export REDISLOCK_SENTINEL_AUTH="$REDISCLI_AUTH"
 
 # --- The configuration ----------------------------------------------------------------------------------------------
 

@@ -118,7 +118,7 @@ describe_server() {
 
             if (info["role"] == "master") print server, "is a primary"
             if (info["lock_majority"] == 1) print server, "has a majority"
-            if (info["lock_failover_ready"] == 1) print server, "can take over"
+            if (info["role"] == "slave" && info["lock_failover_ready"] == 1) print server, "can take over"
         }'
 }
 
@@ -227,7 +227,9 @@ choose_primary() {
     fi
 
     if is_fact "$primary is a primary"; then
-        return 0
+        # A new primary that gets its first majority through this server's full sync begins a quarantine. So a replica
+        # that can resume goes first.
+        is_fact "$primary has a majority" || ! some_peer 'can take over' || is_wait_over
     elif some_peer 'has a majority'; then
         # The Sentinels are away, or have not heard of a failover yet.
         primary=$peer

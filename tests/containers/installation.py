@@ -119,13 +119,17 @@ class Installation:
         return [server for server in self.servers if server is not primary]
 
     def settles(self) -> None:
-        """Waits until all pods are ready, and each Sentinel knows the primary, two replicas and two other Sentinels."""
+        """Waits until all pods are ready, and each Sentinel sees the primary, two replicas and two other Sentinels."""
 
         def knows_the_group(sentinel: Pod) -> bool:
             words = self.ask(sentinel, "SENTINEL", "MASTER", "locks")
             state = dict(zip(words[::2], words[1::2], strict=True))
             expected = {"runid": self.info(self.primary())["run_id"], "num-slaves": "2", "num-other-sentinels": "2"}
-            return expected.items() <= state.items()
+
+            # A connection that was begun while a Service still led to the old pod hangs for 15 s.
+            others = [other for kind in ("REPLICAS", "SENTINELS") for other in self.ask(sentinel, "SENTINEL", kind, "locks")]
+            are_connected = all(int(other[other.index("last-ping-sent") + 1]) < 500 for other in others)
+            return are_connected and expected.items() <= state.items()
 
         wait("all pods are ready", lambda: all(map(self.cluster.is_rolled_out, self.cluster.stateful_sets)))
         wait("the Sentinels know the group", lambda: all(map(knows_the_group, self.sentinels)))

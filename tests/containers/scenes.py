@@ -40,6 +40,14 @@ def switch(site: Installation) -> None:
     assert site.primary().name != "locks-0"
 
 
+def sentinel_that_logs(site: Installation, event: str, cause: Callable[[], None]) -> Pod:
+    earlier = {sentinel: sentinel.log().count(event) for sentinel in site.sentinels}
+    cause()
+
+    first, *_ = until(lambda: [pod for pod in earlier if pod.log().count(event) > earlier[pod]], event)
+    return first
+
+
 # --- Failing machines and containers ---
 
 
@@ -59,6 +67,14 @@ def the_primarys_node_dies_with_a_sentinel_and_a_dns_pod(site: Installation) -> 
         site.settles()
 
     assert site.cluster.dns.queries_of_pods == 0
+
+
+@scene
+def the_leader_of_a_failover_dies(site: Installation) -> None:
+    site.install()
+
+    with judged(site):
+        sentinel_that_logs(site, "+elected-leader", site.primary().lose_power).lose_power()
 
 
 @scene
@@ -276,9 +292,7 @@ def interrupt_a_switch(site: Installation, event: str, interrupt: Callable[[Pod]
     old = site.primary()
 
     with judged(site):
-        earlier = {sentinel: sentinel.log().count(event) for sentinel in site.sentinels}
-        old.delete()
-        asked, *_ = until(lambda: [pod for pod in earlier if pod.log().count(event) > earlier[pod]], event)
+        asked = sentinel_that_logs(site, event, old.delete)
 
         site.cluster.unschedulable.add(asked.name)
         interrupt(asked)
@@ -449,6 +463,22 @@ def an_upgrade_by_a_plain_apply_halts_until_the_steps_are_taken(site: Installati
         site.logs("locks-2", "which is not in REDISLOCK_MEMBERS")
 
     upgrade_from_released(site, apply_everything)
+
+
+@scene
+def an_upgrade_of_only_the_image_keeps_the_released_manifest(site: Installation) -> None:
+    site.use_released_files()
+    site.install()
+    site.cluster.dns.cache_seconds = 5
+
+    with judged(site):
+        site.cluster.images["released"] = site.cluster.images["current"]
+
+        # The second time, the new hook runs.
+        for _ in range(2):
+            site.kubectl.run("kubectl rollout restart statefulset/locks\nkubectl rollout status statefulset/locks")
+
+    assert_hooks_succeeded(site)
 
 
 @scene

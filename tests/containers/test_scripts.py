@@ -59,6 +59,11 @@ class Group:
         usual = {"MEMBERS": members, "ADDRESS": server.address, "DATA": data, "SENTINELS": self.sentinel.address}
         return Script("start-wait.sh", "echo", "server", **usual | variables)
 
+    def announce(self, primary: Server) -> None:
+        """Sends the message by which one Sentinel tells another of a failover."""
+        address = f"127.0.0.1,{primary.port}"
+        self.sentinel.call("PUBLISH", "__sentinel__:hello", f"{address},{'a' * 40},9,locks,{address},9")
+
     def begin_switch(self) -> Script:
         hook = Script("stop-hook.sh", PORT=self.primary.port, SENTINELS=self.sentinel.address)
         until(lambda: "wait-promotion" in self.sentinel.log())
@@ -125,12 +130,24 @@ def test_only_a_primary_with_data_stops_waiting_for_a_failover(group: Group, tmp
     assert not override.exists()
 
 
+def test_a_replica_that_can_resume_joins_a_new_primary_first(group: Group, tmp_path: Path) -> None:
+    promoted, other = group.replicas
+    group.primary.kill()
+    promoted.call("REPLICAOF", "NO", "ONE")
+    group.announce(promoted)
+
+    restarted = group.start_wait(group.primary, tmp_path / "dump.rdb")
+    restarted.says(f"{other.address} can take over")
+
+    other.call("REPLICAOF", "127.0.0.1", promoted.port)
+    restarted.ends(0, f"server --replicaof 127.0.0.1 {promoted.port}")
+
+
 def test_the_hook_follows_no_replica(group: Group) -> None:
     hook = group.begin_switch()
 
-    # The message of a Sentinel that takes a replica for the primary, as after an outdated name lookup.
-    port = group.replicas[0].port
-    group.sentinel.call("PUBLISH", "__sentinel__:hello", f"127.0.0.1,{port},{'a' * 40},9,locks,127.0.0.1,{port},9")
+    # As after an outdated name lookup.
+    group.announce(group.replicas[0])
 
     hook.ends(1, "has promoted no replica")
     assert group.primary.call("SET", "customer", 1) == "OK"
