@@ -244,7 +244,7 @@ is_tilted() {
     [ "$(at_sentinel "$1" INFO sentinel | field sentinel_tilt)" = 1 ]
 }
 
-# Whether all Sentinels that answer are up to date, and one of them can begin a failover.
+# Whether all Sentinels that answer are up to date, no failover runs, and one of them can begin one.
 are_sentinels_ready() {
     find_watchers || return 1
 
@@ -254,34 +254,24 @@ are_sentinels_ready() {
 
     for sentinel in $watchers; do
         flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
-        [ "$flags" != master ] || is_tilted "$sentinel" || return 0
+        case $flags in *failover_in_progress*) return 1 ;; esac
+    done
+
+    for sentinel in $watchers; do
+        is_tilted "$sentinel" || return 0
     done
 
     return 1
 }
 
-# Removes the watchers that don't answer any more. Sets `is_failover_running`, and `votes` to the other primaries that
-# the watchers name.
-poll_watchers() {
+forget_watcher() {
+    say "the Sentinel $1 does not answer any more"
+    is_outcome_unknown=yes
+
     answering=
-    votes=
-    is_failover_running=
-
-    for sentinel in $watchers; do
-        # In this order, a failover that ends between the two questions is not taken for one that has failed.
-        flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
-
-        if [ -z "$flags" ] || ! named=$(primary_named_by "$sentinel"); then
-            say "the Sentinel $sentinel does not answer any more"
-            is_outcome_unknown=yes
-            continue
-        fi
-
-        answering="$answering $sentinel"
-        case $flags in *failover_in_progress*) is_failover_running=yes ;; esac
-        [ "$named" = "$old_primary" ] || [ "$(role_of "$named")" != master ] || votes="$votes $named"
+    for other in $watchers; do
+        [ "$other" = "$1" ] || answering="$answering $other"
     done
-
     watchers=$answering
 }
 
@@ -290,19 +280,13 @@ primary_named_by() {
         { read -r ip && read -r primary_port && printf '%s:%s\n' "$ip" "$primary_port"; }
 }
 
-# Sets `new_primary` if most watchers name the same one. A promotion that only one knows of could end with that Sentinel.
+# has_most_votes HOST:PORT: a promotion that only one watcher knows of could be forgotten with that Sentinel.
 # shellcheck disable=SC2086 # both lists are split into words
-have_watchers_agreed() {
+has_most_votes() {
+    agreeing=$(printf '%s\n' $votes | count "$1")
     set -- $watchers
 
-    for named in $votes; do
-        if [ "$(printf '%s\n' $votes | count "$named")" -gt $(($# / 2)) ]; then
-            new_primary=$named
-            return 0
-        fi
-    done
-
-    return 1
+    [ "$agreeing" -gt $(($# / 2)) ]
 }
 
 # Fails if each watcher has been asked.
@@ -322,11 +306,27 @@ ask_next_watcher() {
 
 # One step of the switch. It succeeds when there is a `new_primary`, or when each watcher is known to have given up.
 advance_failover() {
-    poll_watchers
+    votes=
 
-    if have_watchers_agreed; then
-        return 0
-    elif [ -n "$is_failover_running$votes" ] || ask_next_watcher; then
+    for sentinel in $watchers; do
+        # In this order, a failover that ends between the two questions is not taken for one that has failed.
+        flags=$(at_sentinel "$sentinel" SENTINEL MASTER "$group" | values flags)
+
+        if [ -z "$flags" ] || ! named=$(primary_named_by "$sentinel"); then
+            forget_watcher "$sentinel"
+        elif [ "$named" = "$old_primary" ]; then
+            case $flags in *failover_in_progress*) return 1 ;; esac
+        else
+            votes="$votes $named"
+
+            if has_most_votes "$named" && [ "$(role_of "$named")" = master ]; then
+                new_primary=$named
+                return 0
+            fi
+        fi
+    done
+
+    if [ -n "$votes" ] || ask_next_watcher; then
         return 1
     fi
 
@@ -403,7 +403,8 @@ switch_by_sentinel() {
     new_primary=
     asked=
     is_outcome_unknown=
-    wait_for "$SWITCH_SECONDS" 0.2 advance_failover
+    ask_next_watcher
+    wait_for "$SWITCH_SECONDS" 0.1 advance_failover
     [ -n "$new_primary" ] || find_promoted_replica
 
     # Sentinel would do this only ten seconds later, and the pause must not end while this server can write.

@@ -127,7 +127,9 @@ class Installation:
             expected = {"runid": self.info(self.primary())["run_id"], "num-slaves": "2", "num-other-sentinels": "2"}
 
             # A connection that was begun while a Service still led to the old pod hangs for 15 s.
-            others = [other for kind in ("REPLICAS", "SENTINELS") for other in self.ask(sentinel, "SENTINEL", kind, "locks")]
+            others = [
+                other for kind in ("REPLICAS", "SENTINELS") for other in self.ask(sentinel, "SENTINEL", kind, "locks")
+            ]
             are_connected = all(int(other[other.index("last-ping-sent") + 1]) < 500 for other in others)
             return are_connected and expected.items() <= state.items()
 
