@@ -8,17 +8,19 @@
 
 use crate::ffi::callbacks::Purpose;
 use crate::ffi::{Ctx, event_loop, inner_call};
+use crate::server::files::TrackedFile;
 use crate::server::writes::{self, Writes};
 use crate::shared::{clock, timers};
 use crate::state::{self, State};
 use crate::step::Step;
-use crate::{majority, removed_keys};
+use crate::{closed_connections, majority, removed_keys};
 use redislock_core::{Fault, Millis, Outcome};
 
 /// One of the module's timers has fired.
 pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
     timers().begin_callback(purpose, clock().now());
 
+    closed_connections::check(closed_connections::IN_TIMER);
     majority::work(ctx);
     drain(ctx);
 
@@ -153,5 +155,6 @@ fn store_quarantine_end(ctx: Ctx<'_>, state: &mut State) {
     if let Some(end) = state.quorum.end_to_store(clock().read().offset) {
         ctx.append_to_aof(&std::ffi::CString::new(end.to_string()).unwrap_or_default());
         state.quorum.set_stored_end(end);
+        state.files.aof = TrackedFile::default();
     }
 }

@@ -7,6 +7,7 @@
 //! Read `commands/renew.rs` first, and then `step.rs`, which every command goes through.
 
 mod callbacks;
+mod closed_connections;
 mod commands;
 mod confirmation;
 mod drain;
@@ -28,7 +29,7 @@ mod waiting;
 
 use ffi::string::Argv;
 use ffi::{Ctx, config, data_type, events, info};
-use server::settings;
+use server::{client_events, settings};
 
 /// Unit tests have no server.
 #[cfg(not(test))]
@@ -44,12 +45,16 @@ fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
     state::start(ctx, arguments);
     ffi::callbacks::set(&callbacks::Module);
 
-    accepted("the data type 'redislock'", data_type::register(ctx))?;
-    commands::register(ctx)?;
     accepted("the settings", config::register(ctx, &settings::SETTINGS))?;
+    accepted("the data type 'redislock'", data_type::register(ctx, settings::allow_plain_files()))?;
+    commands::register(ctx)?;
     callbacks::configuration::start(ctx)?;
     accepted("the INFO section", info::register(ctx))?;
     accepted("the event subscriptions", events::subscribe(ctx))?;
+
+    if client_events::are_safe() {
+        accepted("the events of connections", events::subscribe_to_clients(ctx))?;
+    }
 
     state::with(|state| state.logger.log_startup(ctx));
     Ok(())

@@ -8,6 +8,10 @@
 //!    sends the replies that a majority has.
 //!
 //! The filter only wakes the module, since any client can send the same words. The facts come from ROLE and INFO.
+//!
+//! A filter slows every command of the server, so a primary has it only while it awaits acknowledgements or a full sync
+//! may be running. It still learns of each full sync before the replica gets any data: the server either forks for it,
+//! which it reports, or lets the replica join a running sync, whose request the filter sees.
 
 use crate::ffi::{Ctx, command_filter, inner_call, replication};
 use crate::logging::{self, Condition};
@@ -22,16 +26,32 @@ use redislock_core::{Millis, Outcome};
 /// The time between two routine surveys of the replicas' connections, in milliseconds.
 const SURVEY_INTERVAL: u64 = 90;
 
+/// The same while all replicas are online. Events report each change then, except that a replica has fallen silent.
+const QUIET_SURVEY_INTERVAL: u64 = 490;
+
 impl State {
-    /// Registers the command filter if this server needs it in its present role, and removes it if not.
+    /// Registers the command filter if this server needs it now, and removes it if not.
     pub(crate) fn update_command_filter(&self) {
-        let awaits_planned_failover = self.quorum.has_only_quarantine() && !self.quorum.is_primary();
-        command_filter::set_enabled(self.quorum.has_replicas() || awaits_planned_failover);
+        let is_needed = match self.quorum.is_primary() {
+            true => self.quorum.has_replicas() && (self.awaits_acks() || self.majority.may_be_syncing),
+            // A replica refuses to give full syncs, or watches for a planned failover.
+            false => self.quorum.uses_quarantine(),
+        };
+
+        command_filter::set_enabled(is_needed);
+    }
+
+    /// Whether an acknowledgement may change something.
+    pub(crate) fn awaits_acks(&self) -> bool {
+        self.quorum.has_work() || self.majority.screening.has_candidates()
     }
 
     /// Schedules a survey of the replicas, before another acknowledgement is counted.
     pub(crate) fn schedule_survey(&mut self) {
         self.majority.next_survey = Millis::default();
+        self.majority.may_be_syncing = true;
+
+        self.update_command_filter();
         timers().drain_before_sleep();
     }
 
@@ -83,9 +103,10 @@ fn work_with_replicas(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     }
 
     if state.quorum.is_primary() {
-        if state.quorum.has_work() {
+        if state.awaits_acks() {
             round(ctx, state, now);
         }
+        state.update_command_filter();
 
         // No waiter can be granted here. Their clients may find a primary that has a majority.
         if let Err(refusal) = state.quorum.admit(now)
@@ -110,7 +131,13 @@ fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     let full_syncs = links::full_syncs(ctx);
     let previous = std::mem::replace(&mut state.majority.full_syncs, full_syncs);
     let has_full_sync_begun = full_syncs != previous && full_syncs > 0;
-    state.majority.next_survey = now.plus(SURVEY_INTERVAL);
+    let has_sync = connections.iter().any(is_syncing);
+    let may_have_synced = std::mem::replace(&mut state.majority.may_be_syncing, has_sync);
+
+    let is_quiet = state.quorum.is_primary()
+        && connections.len() == usize::from(state.quorum.settings().replicas)
+        && connections.iter().all(|connection| connection.state == LinkState::Online);
+    state.majority.next_survey = now.plus(if is_quiet { QUIET_SURVEY_INTERVAL } else { SURVEY_INTERVAL });
 
     if !state.quorum.may_give_full_sync() {
         // The command filter refuses such a sync. One can get past it if the server postpones its PSYNC.
@@ -120,7 +147,7 @@ fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
         return;
     }
 
-    let links: Vec<Link<'_>> = connections
+    let mut links: Vec<Link<'_>> = connections
         .iter()
         .filter_map(|connection| {
             Some(Link { address: connection.address.as_deref()?, state: connection.state })
@@ -128,23 +155,30 @@ fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
         .collect();
 
     // A full sync has begun and ended between two surveys, so it may have been that of any replica.
-    if has_full_sync_begun && !connections.iter().any(is_syncing) {
+    if has_full_sync_begun && may_have_synced && !has_sync {
         let suspects: Vec<Link<'_>> =
             links.iter().map(|link| Link { state: LinkState::Syncing, ..*link }).collect();
         state.quorum.survey(&suspects, true);
     }
 
+    state.majority.screening.survey(&mut links, now);
     state.quorum.survey(&links, has_full_sync_begun);
 }
 
 /// Sends the replies that are confirmed, fails those that won't be, and asks the replicas about the rest.
 fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     let Some(offsets) = replication::offsets(ctx) else { return };
-    let acks: Vec<Ack<'_>> = offsets
+    let mut acks: Vec<Ack<'_>> = offsets
         .replicas
         .iter()
         .map(|replica| Ack { address: &replica.address, offset: replica.offset })
         .collect();
+
+    let screening = &mut state.majority.screening;
+    if screening.has_candidates() && screening.hear(&acks, now) {
+        survey(ctx, state, now);
+    }
+    acks.retain(|ack| state.majority.screening.is_verified(ack.address));
 
     let round = state.quorum.round(now, offsets.written, &acks);
     let has_replies = !round.confirmed.is_empty() || !round.failed.is_empty();
@@ -169,7 +203,13 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 
     state.majority.is_ask_due |= send_beacon(state, now);
 
-    if std::mem::take(&mut state.majority.is_ask_due) {
+    let screening = &mut state.majority.screening;
+    let must_ask = std::mem::take(&mut state.majority.is_ask_due) || screening.is_challenge_due(now);
+
+    if must_ask && screening.has_candidates() {
+        replication::send_getack_in_transaction();
+        screening.challenged(offsets.written, now);
+    } else if must_ask {
         acks::request(ctx);
     } else if state.quorum.waiting().len() > 0 {
         acks::hurry(ctx);

@@ -10,7 +10,7 @@ use crate::ffi::{Ctx, detached};
 use crate::keyspace::Tracker;
 use crate::message::Message;
 use crate::server::clock::Clock;
-use crate::server::cluster;
+use crate::server::{client_events, cluster};
 use crate::waiting::timers::Timers;
 use std::cell::RefMut;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +39,7 @@ pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
         return Err("the server gives no context for timers".to_owned());
     }
 
+    client_events::detect(ctx);
     cluster::detect(ctx);
     set_primary(ctx.flags().is_primary());
     Ok(())

@@ -5,6 +5,7 @@ use crate::ffi::main_thread::MainThread;
 use crate::keyspace::loading::Load;
 use crate::logging::{Condition, Logger};
 use crate::server::cluster;
+use crate::server::files::Files;
 use crate::server::planned_failover::PlannedFailover;
 use crate::server::replay_rights::ReplayRights;
 use crate::server::resync::Resync;
@@ -12,7 +13,7 @@ use crate::server::settings::{self, Arguments};
 use crate::shared::{is_primary, timers, tracker};
 use crate::waiting::clients::{Clients, PendingReply};
 use once_cell::sync::OnceCell;
-use redislock_core::quorum::Quorum;
+use redislock_core::quorum::{Quorum, Screening};
 use redislock_core::{Engine, Millis, Provisional};
 use std::cell::RefMut;
 
@@ -32,12 +33,14 @@ pub(crate) struct State {
     pub(crate) planned_failover: PlannedFailover,
     pub(crate) replay_rights: ReplayRights,
     pub(crate) load: Load,
+    /// Whether the files of a retired server are plain.
+    pub(crate) files: Files,
     pub(crate) logger: Logger,
     pub(crate) arguments: Arguments,
     /// Whether a lock that arrived with its slot could not be read, so that the migration must be cancelled.
     pub(crate) has_import_failed: bool,
-    /// How many queues the current search for moved slots has checked.
-    pub(crate) queues_checked: usize,
+    /// Where the search for moved slots goes on.
+    pub(crate) queue_cursor: u64,
     /// Records are encoded into this buffer, so that none is allocated for each.
     pub(crate) record_buffer: Vec<u8>,
 }
@@ -55,6 +58,10 @@ pub(crate) struct Majority {
     /// Whether the replicas must still be asked to acknowledge. That is not possible while the server is paused.
     pub(crate) is_ask_due: bool,
     pub(crate) next_survey: Millis,
+    /// Whether a full sync may be running: the last survey has found one, or the next one must look.
+    pub(crate) may_be_syncing: bool,
+    /// Which replicas are known to run the module.
+    pub(crate) screening: Screening,
     /// The server's count of full syncs at the last survey.
     pub(crate) full_syncs: u64,
     /// The condition that was last written to the log.
@@ -82,10 +89,11 @@ pub(crate) fn start(ctx: Ctx<'_>, arguments: Arguments) {
         planned_failover: PlannedFailover::default(),
         replay_rights: ReplayRights::default(),
         load: Load::default(),
+        files: Files::default(),
         logger: Logger::default(),
         arguments,
         has_import_failed: false,
-        queues_checked: 0,
+        queue_cursor: 0,
         record_buffer: Vec::new(),
     };
 

@@ -10,7 +10,7 @@ use crate::server::writes;
 use crate::shared::{clock, is_primary, tracker};
 use crate::state::{self, State};
 use crate::waiting::clients::Subject;
-use crate::{inbox, logging, removed_keys};
+use crate::{closed_connections, inbox, logging, removed_keys};
 use redislock_core::{DeferredEvent, Engine, Keyspace, Millis, Now, Read, WaiterId};
 use std::cell::RefMut;
 
@@ -57,6 +57,7 @@ impl<'a> Step<'a> {
 
     /// Begins a step; `None` while another one runs.
     pub(crate) fn begin(ctx: Ctx<'a>, named: &'a [Str<'a>]) -> Option<Self> {
+        closed_connections::check(closed_connections::IN_COMMAND);
         removed_keys::catch_up();
 
         let time = clock().read();

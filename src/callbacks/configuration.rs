@@ -1,9 +1,11 @@
 //! Checks the settings and puts them into force: when the module is loaded, and after CONFIG SET.
 
+use super::retirement;
 use crate::ffi::{Ctx, inner_call};
 use crate::server::{cluster, links, settings};
-use crate::shared::{clock, is_primary, timers};
+use crate::shared::{clock, is_primary};
 use crate::{logging, state};
+use redislock_core::quorum::Screening;
 use redislock_core::{Fault, Outcome};
 
 /// The module is being loaded, and has its settings.
@@ -42,11 +44,6 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
     engine.log.max_len = usize::try_from(settings::LOG_MAX_LEN.get()).unwrap_or(usize::MAX);
     engine.log.long_wait = Some(settings::LOG_WAIT.get()).filter(|wait| *wait > 0);
 
-    engine.set_retired(settings::RETIRE.is_on());
-    if engine.is_retired() && !engine.queues().is_empty() {
-        timers().drain_before_sleep();
-    }
-
     let now = clock().now();
     let failed = state.quorum.configure(current, settings::QUARANTINE.is_on(), now);
     state.fail(failed, &Outcome::Fault(Fault::NoMajority), now);
@@ -55,11 +52,15 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
         logging::replicas_turned_off(ctx, state.quorum.quarantine(now));
     }
 
+    if previous.replicas == 0 {
+        state.majority.screening = Screening::default();
+    }
     if previous.replicas != current.replicas {
         state.majority.full_syncs = links::full_syncs(ctx);
         state.schedule_survey();
     }
 
+    retirement::configure(ctx, &mut state);
     state.update_command_filter();
     Ok(())
 }

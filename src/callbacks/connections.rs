@@ -1,4 +1,4 @@
-//! What the module does when a connection closes, and when the server asks for the reply of a blocked client.
+//! What the module does when the server asks for the reply of a blocked client, and when that client is gone.
 //!
 //! A grant counts as shown as soon as its reply is written to the client's buffer. The server may still discard that
 //! buffer, or send it and close the connection at once. A module can't tell these apart, so the lease then runs to its
@@ -10,18 +10,7 @@ use crate::inbox::submit;
 use crate::message::Message;
 use crate::shared::{clock, timers};
 use crate::waiting::clients::PendingReply;
-use crate::{mailboxes, reply, state};
-use redislock_core::{Client, DeferredEvent};
-
-/// A connection has closed. Its SESSION leases end, and the mailboxes that it has read expire soon.
-pub(super) fn closed(client: u64) {
-    if let Some(session) = Client::bound(client) {
-        submit(Message::Deferred(DeferredEvent::Closed(session)));
-    }
-    if let Some(connection) = Client::new(client) {
-        submit(Message::Disconnected(connection));
-    }
-}
+use crate::{closed_connections, mailboxes, reply, state};
 
 /// Writes the answer that was decided for a client. Returns whether there was one.
 pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
@@ -66,6 +55,7 @@ pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
 }
 
 /// The connection of a blocked client has closed.
-pub(super) fn disconnected(client: Blocked) {
+pub(super) fn disconnected(ctx: Ctx<'_>, client: Blocked) {
+    closed_connections::suspect(ctx.caller());
     submit(Message::Gone(client));
 }

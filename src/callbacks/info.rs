@@ -1,7 +1,8 @@
 //! The module's section of INFO.
 
+use super::retirement;
 use crate::ffi::callbacks::Field;
-use crate::ffi::{data_type, shield};
+use crate::ffi::{data_type, detached, shield};
 use crate::server::settings;
 use crate::shared::{clock, tracker};
 use crate::state::{self, State};
@@ -10,6 +11,8 @@ use redislock_core::{Client, Durations, Millis};
 use std::ffi::CStr;
 
 pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
+    let retirement = detached::with(retirement::fields);
+
     let Some(state) = state::borrow() else { return Vec::new() };
     let engine = &state.engine;
     let stats = engine.stats;
@@ -50,7 +53,7 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
         (c"settings", Field::Parts(settings.into())),
     ];
 
-    numbers.chain(failover_fields(&state, now)).chain(parts).collect()
+    numbers.chain(failover_fields(&state, now)).chain(retirement).chain(parts).collect()
 }
 
 /// The fields of the settings `replicas` and `quarantine`. A server that uses neither has none.
@@ -75,6 +78,7 @@ fn failover_fields(state: &State, now: Millis) -> Vec<(&'static CStr, Field)> {
         fields.push((c"majority", flag(quorum.has_majority() && !quorum.has_too_many_replicas())));
         fields.push((c"replicas_online", count(quorum.online())));
         fields.push((c"replicas_unproven", count(quorum.unproven())));
+        fields.push((c"replicas_unverified", count(quorum.unverified())));
         fields.push((c"confirming", count(quorum.waiting().len())));
     }
 

@@ -2,7 +2,7 @@
 
 use crate::ffi::clock::wall_millis;
 use crate::ffi::key::Content;
-use crate::ffi::{Ctx, OpenKey, Str, data_type, detached, events};
+use crate::ffi::{Ctx, OpenKey, Str, detached, events, lock_names};
 use crate::inbox::submit;
 use crate::keyspace::removal::Removal;
 use crate::message::Message;
@@ -16,28 +16,25 @@ use redislock_core::{BreakCause, Db, DeferredEvent, Fault, Key, Lease, Lock, Out
 /// before its lease ends. The lock is restored for that time, but this is no incident for LOCK.LOG.
 const ROUNDING: u64 = 2;
 
-/// A keyspace event for a key of any type. It may explain why a lock has left that key.
+/// A keyspace event for a key of any type. Nearly all are about the keys of other applications, and must cost little.
 pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
-    let removal = tracker().removals().take_explained(ctx, key);
+    let was_lock = tracker().removals().is_explained_by(key);
 
-    if let Some(Removal { db: Some(db), lock, .. }) = &removal {
-        tracker().missing().unwatch(Key { db: *db, name: key.as_bytes() }, lock.latest());
+    if was_lock {
+        explain_removal(ctx, event, key);
+    } else if event != b"expire" {
+        tracker().missing().other_value_changed(ctx, key, event == b"evicted");
     }
 
     match event {
-        b"expired" | b"evicted" => {
-            if let Some(removal) = removal {
-                expired_or_evicted(ctx, removal, event == b"evicted");
-            }
-            return;
+        b"expire" | b"persist" | b"restore" => check_key(ctx, event, key),
+        b"rename_from" | b"move_from" => lock_names::get().moved_from(key.as_bytes()),
+        b"rename_to" | b"move_to" => {
+            lock_names::get().moved_to(key.as_bytes());
+            check_key(ctx, event, key);
         }
-        b"rename_from" | b"move_from" => removed_keys::report(removal, None),
-        // RENAME or SET over a lock publishes no `del`. MIGRATE does.
-        b"del" => removed_keys::report(removal, Some(BreakCause::Deletion)),
-        _ => removed_keys::report(removal, Some(BreakCause::Replacement)),
+        _ => {}
     }
-
-    check_lock_at_key(ctx, event, key);
 
     // Valkey 8.1 reports `move_to` on the caller's own connection, and then leaves that connection in the other database
     // (valkey-io/valkey#4024). It does the same after COPY, but there no event names the first database.
@@ -45,6 +42,23 @@ pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
         b"move_from" => tracker().removals().moved_from = ctx.db(),
         b"move_to" => ctx.select(tracker().removals().moved_from),
         _ => {}
+    }
+}
+
+/// This event says why a lock has left its key.
+#[cold]
+fn explain_removal(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
+    let Some(mut removal) = tracker().removals().take_unexplained() else { return };
+
+    let db = *removal.db.get_or_insert_with(|| ctx.db());
+    tracker().missing().unwatch(Key { db, name: key.as_bytes() }, removal.lock.latest());
+
+    match event {
+        b"expired" | b"evicted" => expired_or_evicted(ctx, removal, event == b"evicted"),
+        b"rename_from" | b"move_from" => removed_keys::report(Some(removal), None),
+        // RENAME or SET over a lock publishes no `del`. MIGRATE does.
+        b"del" => removed_keys::report(Some(removal), Some(BreakCause::Deletion)),
+        _ => removed_keys::report(Some(removal), Some(BreakCause::Replacement)),
     }
 }
 
@@ -139,13 +153,17 @@ pub(super) fn is_loading() -> bool {
     detached::with(|ctx| ctx.flags().is_loading())
 }
 
-/// Reports a lock that has come to a key by RENAME, MOVE or RESTORE, or whose native TTL a client has changed.
-fn check_lock_at_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
-    let has_arrived = matches!(event, b"rename_to" | b"move_to" | b"restore");
-    let changes_ttl = matches!(event, b"expire" | b"persist");
-    if !(has_arrived || changes_ttl) || data_type::count() == 0 {
-        return;
+fn check_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
+    if lock_names::get().may_contain(key.as_bytes()) {
+        check_lock_at_key(ctx, event, key);
     }
+}
+
+/// Reports a lock that has come to a key by RENAME, MOVE or RESTORE, or whose native TTL a client has changed.
+#[cold]
+fn check_lock_at_key(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
+    let changes_ttl = matches!(event, b"expire" | b"persist");
+    let has_arrived = !changes_ttl;
 
     let flags = ctx.flags();
     if flags.is_loading() || !flags.is_primary() {

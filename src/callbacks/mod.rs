@@ -9,15 +9,17 @@ mod connections;
 mod info;
 mod key_events;
 mod persistence;
+mod retirement;
 mod roles;
 mod slots;
 
 use crate::ffi::callbacks::{AuxData, Blocked, Field, Purpose};
 use crate::ffi::filtered::Filtered;
 use crate::ffi::{Callbacks, Ctx, Str};
+use crate::keyspace::memory;
 use crate::server::cluster;
 use crate::shared::{clock, timers, tracker};
-use crate::{drain, removed_keys, state};
+use crate::{closed_connections, drain, removed_keys, state};
 use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock};
 use std::ffi::CStr;
@@ -32,9 +34,12 @@ impl Callbacks for Module {
 
     fn tick(&self, ctx: Ctx<'_>) {
         state::with(|state| state.logger.check_default_user(ctx));
+        state::with(|state| state.engine.log.set_short_of_memory(!memory::has_room()));
         tracker().missing().tick(ctx, clock().now());
         tracker().removals().forget_encoded();
+        retirement::tick();
 
+        closed_connections::check(closed_connections::IN_TICK);
         removed_keys::catch_up();
         if cluster::is_enabled() {
             slots::check_for_moved_slots();
@@ -100,8 +105,18 @@ impl Callbacks for Module {
         persistence::loaded(ctx, is_aof);
     }
 
+    fn forked(&self, ctx: Ctx<'_>) {
+        persistence::forked(ctx);
+        retirement::forked(ctx);
+        roles::forked();
+    }
+
+    fn saving(&self, ctx: Ctx<'_>) {
+        retirement::saving(ctx);
+    }
+
     fn closed(&self, client: u64) {
-        connections::closed(client);
+        closed_connections::report(client);
     }
 
     fn answer(&self, ctx: Ctx<'_>, client: Blocked) {
@@ -116,8 +131,8 @@ impl Callbacks for Module {
         connections::unblocked(ctx, client);
     }
 
-    fn disconnected(&self, client: Blocked) {
-        connections::disconnected(client);
+    fn disconnected(&self, ctx: Ctx<'_>, client: Blocked) {
+        connections::disconnected(ctx, client);
     }
 
     fn role_changed(&self, ctx: Ctx<'_>, is_primary: bool) {

@@ -1,10 +1,12 @@
 //! What the module does when the server writes or loads a dump or the AOF.
 
 use super::key_events::is_loading;
+use super::retirement;
 use crate::ffi::callbacks::AuxData;
 use crate::ffi::{Ctx, detached, events};
 use crate::inbox::submit;
 use crate::message::Message;
+use crate::server::files::Files;
 use crate::server::{cluster, durability};
 use crate::shared::{clock, is_primary, timers, tracker};
 use crate::{drain, logging, state};
@@ -50,6 +52,16 @@ pub(super) fn loaded(ctx: Ctx<'_>, is_aof: bool) {
 
     drop(state);
     submit(Message::Deferred(DeferredEvent::Database(None)));
+}
+
+/// A child may be making a copy of the keys, which the missing locks are not among.
+pub(super) fn forked(ctx: Ctx<'_>) {
+    let mut missing = tracker().missing();
+    missing.forked(ctx);
+
+    if missing.has_work() {
+        timers().drain_before_sleep();
+    }
 }
 
 /// Decodes a lock from a dump, or from the payload of RESTORE.
@@ -106,7 +118,7 @@ pub(super) fn aux_data() -> AuxData {
         tracker().missing().iter().map(|(key, lock)| (key.clone(), encode_lock(lock, timing))).collect();
     let mut aux_data = AuxData { missing, ..AuxData::default() };
 
-    if let Some(state) = state::borrow() {
+    if let Some(state) = state::borrow().filter(|state| !retirement::is_complete(state)) {
         // With a token above 0, only a server with the module can load the dump. So a replica without it never comes
         // online, and confirms nothing.
         aux_data.fence = state.engine.counter.last().get().max(state.quorum.has_replicas().into());
@@ -122,6 +134,7 @@ pub(super) fn load_aux_data(aux_data: AuxData) -> Result<(), DecodeError> {
     state::with(|state| {
         state.engine.counter.raise(fence);
         state.quorum.set_stored_end(aux_data.quarantine);
+        state.files = Files::default();
     });
 
     for (key, bytes) in aux_data.missing {

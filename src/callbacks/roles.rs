@@ -8,6 +8,7 @@ use crate::shared::{self, clock, timers, tracker};
 use crate::state::{self, State};
 use crate::step::Step;
 use redislock_core::Outcome;
+use redislock_core::quorum::Screening;
 
 /// The role has changed, or a replica was pointed to another primary.
 ///
@@ -26,16 +27,15 @@ pub(super) fn role_changed(ctx: Ctx<'_>, is_primary: bool) {
         follows(ctx);
     }
 
-    state::with(|state| {
-        state.update_command_filter();
-        state.schedule_survey();
-    });
+    state::with(State::schedule_survey);
 }
 
 fn promoted(ctx: Ctx<'_>, state: &mut State) {
     let now = clock().now();
     let was_planned = state.planned_failover.was_planned(ctx, now);
 
+    state.majority.screening =
+        if state.quorum.is_complete() { Screening::waived() } else { Screening::default() };
     state.resync.is_awaited = false;
     logging::quarantine_changed(ctx, state.quorum.promoted(now, was_planned));
 }
@@ -44,6 +44,8 @@ fn follows(ctx: Ctx<'_>) {
     let Some(mut step) = Step::begin(ctx, &[]) else { return };
     let now = step.now.at;
     let state = step.state();
+
+    state.majority.screening = Screening::default();
 
     let failed = state.quorum.follow();
     state.fail(failed, &Outcome::Unblocked, now);
@@ -73,6 +75,13 @@ pub(super) fn replica_changed(ctx: Ctx<'_>, is_online: bool) {
     }
 }
 
+/// The server has forked, perhaps for a full sync.
+pub(super) fn forked() {
+    if let Some(mut state) = state::borrow().filter(|state| state.quorum.has_replicas()) {
+        state.schedule_survey();
+    }
+}
+
 /// The server is about to run a command, which may be one of replication.
 pub(super) fn before_command(command: Filtered<'_>) {
     let Some(mut state) = state::borrow() else { return };
@@ -83,7 +92,7 @@ pub(super) fn before_command(command: Filtered<'_>) {
 
     if command.is(0, "REPLCONF") {
         // A replica may have acknowledged something.
-        if state.quorum.has_work() {
+        if state.awaits_acks() {
             timers().drain_promptly();
         }
     } else if command.is(0, "PSYNC") || command.is(0, "SYNC") {

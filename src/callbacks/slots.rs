@@ -13,11 +13,11 @@ const QUEUES_A_TICK: usize = 500;
 pub(super) fn check_for_moved_slots() {
     let Some(mut state) = state::borrow().filter(|state| !state.engine.queues().is_empty()) else { return };
 
-    let keys = state.engine.queues().samples().skip(state.queues_checked).take(QUEUES_A_TICK);
+    let mut cursor = state.queue_cursor;
+    let keys = state.engine.queues().samples(&mut cursor, QUEUES_A_TICK);
     let events: Vec<DeferredEvent> = keys.map(|key| DeferredEvent::Key(key.to_buf())).collect();
 
-    let has_checked_all = events.len() < QUEUES_A_TICK;
-    state.queues_checked = if has_checked_all { 0 } else { state.queues_checked + QUEUES_A_TICK };
+    state.queue_cursor = cursor;
     drop(state);
 
     for event in events {

@@ -9,9 +9,9 @@ use crate::ffi::command::{Handler, name_key};
 use crate::ffi::command_spec::{KeyLookup, KeyPosition};
 use crate::ffi::string::Argv;
 use crate::ffi::{Ctx, Str};
-use crate::reply;
 use crate::server::{cluster, key_lookup};
 use crate::step::{Locks, transact};
+use crate::{closed_connections, reply};
 use redislock_core::{Client, Db, Fault, Key};
 use smallvec::SmallVec;
 
@@ -127,6 +127,8 @@ impl<'a> Call<'a> {
         if self.ctx.flags().is_script() {
             return Err(Error::new("ERR SESSION can't be used in scripts"));
         }
+
+        closed_connections::watch(self.ctx);
 
         let session = self.ctx.connection().and_then(Client::bound);
         session.map(Some).ok_or(Error::new("ERR SESSION needs a connection, and there is none"))

@@ -1,10 +1,10 @@
 //! LOCK.NEXT: creates a mailbox, reads its outcomes, or closes it.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::mailboxes;
 use crate::server::cluster;
 use crate::shared::is_primary;
 use crate::step::Step;
+use crate::{closed_connections, mailboxes};
 use redislock_core::{Delivery, MailboxId, READ_MAX};
 
 pub(super) struct Next;
@@ -41,6 +41,8 @@ impl Command for Next {
         if cluster::is_enabled() && call.ctx.denies_blocking() {
             return Err(Error::new("ERR in a cluster, LOCK.NEXT can't be used in MULTI"));
         }
+
+        closed_connections::watch(call.ctx);
 
         let mut step = Step::begin(call.ctx, &[]).ok_or(Error::BUSY)?;
         let reply = if is_new {

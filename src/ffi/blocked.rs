@@ -77,9 +77,7 @@ unsafe extern "C" fn unblocked(
     raw::REDISMODULE_OK as c_int
 }
 
-unsafe extern "C" fn disconnected(
-    _ctx: *mut raw::RedisModuleCtx,
-    handle: *mut raw::RedisModuleBlockedClient,
-) {
-    shield("disconnect", (), || callbacks().disconnected(Blocked { handle }));
+unsafe extern "C" fn disconnected(ctx: *mut raw::RedisModuleCtx, handle: *mut raw::RedisModuleBlockedClient) {
+    // SAFETY: the server's context for this callback.
+    shield("disconnect", (), || callbacks().disconnected(unsafe { Ctx::from_raw(ctx) }, Blocked { handle }));
 }

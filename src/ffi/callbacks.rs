@@ -60,8 +60,12 @@ pub(crate) trait Callbacks: Sync {
     fn swapped_in(&self);
     /// A dump or the AOF was loaded.
     fn loaded(&self, ctx: Ctx<'_>, is_aof: bool);
+    /// The server has forked a child, which may write a dump, an AOF, a full sync or the snapshot of a slot.
+    fn forked(&self, ctx: Ctx<'_>);
+    /// The server begins to write a dump without a child.
+    fn saving(&self, ctx: Ctx<'_>);
 
-    /// A connection has closed.
+    /// A connection has closed. Only called after [`subscribe_to_clients`](super::events::subscribe_to_clients).
     fn closed(&self, client: u64);
     /// Writes the reply of a client that was unblocked.
     fn answer(&self, ctx: Ctx<'_>, client: Blocked);
@@ -70,7 +74,7 @@ pub(crate) trait Callbacks: Sync {
     /// CLIENT UNBLOCK ends a wait. Writes the reply.
     fn unblocked(&self, ctx: Ctx<'_>, client: Blocked);
     /// A blocked client has closed its connection, or the server has answered it.
-    fn disconnected(&self, client: Blocked);
+    fn disconnected(&self, ctx: Ctx<'_>, client: Blocked);
 
     /// This server has become the primary, or a replica.
     fn role_changed(&self, ctx: Ctx<'_>, is_primary: bool);

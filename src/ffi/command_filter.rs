@@ -13,7 +13,7 @@ use std::ptr::null_mut;
 static FILTER: MainThread<*mut raw::RedisModuleCommandFilter> = MainThread::new(null_mut());
 
 /// Whether the server calls [`before_command`](super::Callbacks::before_command) from now on. That costs every command
-/// a little. Don't call this from that callback.
+/// a little. Don't turn it off from that callback.
 pub(crate) fn set_enabled(is_wanted: bool) {
     let mut filter = FILTER.borrow();
 

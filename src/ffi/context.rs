@@ -101,6 +101,12 @@ impl<'a> Ctx<'a> {
         }
     }
 
+    /// Whether the server has a client with this id, which need not be a connection. This allocates nothing.
+    pub(crate) fn has_client(id: u64) -> bool {
+        // SAFETY: without a struct to fill in, the server only looks the client up.
+        is_ok(unsafe { required!(RedisModule_GetClientInfoById)(std::ptr::null_mut(), id) })
+    }
+
     /// The caller's ACL user: a hash of its name.
     pub(crate) fn user(self) -> User {
         let mut hasher = DefaultHasher::new();

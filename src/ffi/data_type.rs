@@ -7,7 +7,8 @@ use super::context::Ctx;
 use super::names::{REDISLOCK_APPLY, REDISLOCK_ENCODING, REDISLOCK_TYPE};
 use super::shield::shield;
 use super::string::Str;
-use super::{events, lookahead};
+use super::{events, lock_names, lookahead};
+use once_cell::sync::OnceCell;
 use redis_module::raw;
 use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock, Mode};
@@ -20,7 +21,7 @@ static HANDLE: AtomicPtr<raw::RedisModuleType> = AtomicPtr::new(null_mut());
 
 static LOCKS: AtomicUsize = AtomicUsize::new(0);
 
-/// How many locks are in memory. If there is none, keyspace events of other commands can be ignored.
+/// How many locks are in memory.
 pub(crate) fn count() -> usize {
     LOCKS.load(Ordering::Relaxed)
 }
@@ -33,10 +34,23 @@ pub(crate) fn is_last_loaded(lock: &Lock) -> bool {
     std::ptr::from_ref(lock).addr() == LAST_LOADED.load(Ordering::Relaxed)
 }
 
-/// Makes a value of the type. The server will own it, and pass it to `free`.
-pub(super) fn value_of(lock: Lock) -> NonNull<Lock> {
+static CREATED: AtomicUsize = AtomicUsize::new(0);
+
+/// How many locks were created or loaded since the start.
+pub(crate) fn created() -> usize {
+    CREATED.load(Ordering::Relaxed)
+}
+
+/// Makes a value of the type, for a key of this name. The server will own it, and pass it to `free`.
+pub(super) fn value_of(lock: Lock, name: &[u8]) -> NonNull<Lock> {
     events::subscribe_to_keys();
-    LOCKS.fetch_add(1, Ordering::Relaxed);
+    CREATED.fetch_add(1, Ordering::Relaxed);
+
+    if LOCKS.fetch_add(1, Ordering::Relaxed) == 0 {
+        lock_names::get().clear();
+    }
+    lock_names::get().add(name);
+
     NonNull::from(Box::leak(Box::new(lock)))
 }
 
@@ -45,8 +59,43 @@ pub(super) fn handle() -> *mut raw::RedisModuleType {
     HANDLE.load(Ordering::Relaxed)
 }
 
+/// When a dump has a part for the module's [`AuxData`]. Only a server with the module can load such a dump.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AuxMode {
+    /// Only if there is such data. That is possible from Redis 7.2 on; older servers need one of the other modes.
+    IfNeeded,
+    Always,
+    Never,
+}
+
+static AUX_MODE: OnceCell<AuxMode> = OnceCell::new();
+
+/// The first version of a type's methods with `aux_save2`.
+const METHODS_WITH_AUX_SAVE2: c_int = 5;
+
+/// The mode that [`register`] has chosen.
+pub(crate) fn aux_mode() -> AuxMode {
+    AUX_MODE.get().copied().unwrap_or(AuxMode::Always)
+}
+
+fn choose_aux_mode(wants_plain_files: bool) -> AuxMode {
+    // SAFETY: takes nothing.
+    let version = unsafe { required!(RedisModule_GetTypeMethodVersion)() };
+
+    match version {
+        METHODS_WITH_AUX_SAVE2.. => AuxMode::IfNeeded,
+        _ if wants_plain_files => AuxMode::Never,
+        _ => AuxMode::Always,
+    }
+}
+
 /// Registers the type. Returns whether the server accepted it.
-pub(crate) fn register(ctx: Ctx<'_>) -> bool {
+pub(crate) fn register(ctx: Ctx<'_>, wants_plain_files: bool) -> bool {
+    let aux_save_triggers = match AUX_MODE.get_or_init(|| choose_aux_mode(wants_plain_files)) {
+        AuxMode::IfNeeded | AuxMode::Always => raw::REDISMODULE_AUX_BEFORE_RDB as c_int | AFTER_KEYS,
+        AuxMode::Never => 0,
+    };
+
     let mut methods = raw::RedisModuleTypeMethods {
         version: u64::from(raw::REDISMODULE_TYPE_METHOD_VERSION),
         rdb_load: Some(rdb_load),
@@ -57,7 +106,7 @@ pub(crate) fn register(ctx: Ctx<'_>) -> bool {
         free: Some(free),
         aux_load: Some(aux_load),
         aux_save: Some(aux_save),
-        aux_save_triggers: (raw::REDISMODULE_AUX_BEFORE_RDB | raw::REDISMODULE_AUX_AFTER_RDB) as c_int,
+        aux_save_triggers,
         free_effort: Some(free_effort),
         unlink: Some(unlink),
         copy: None, // COPY is refused: a lease can't be at two keys
@@ -122,7 +171,7 @@ unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: c_int) -> *
         let Some(bytes) = load_bytes(io) else { return null_mut() };
         match callbacks().load(key_of(io), &bytes) {
             Ok(lock) => {
-                let value = value_of(lock);
+                let value = value_of(lock, &key_of(io).unwrap_or_default().name);
                 LAST_LOADED.store(value.addr().get(), Ordering::Relaxed);
                 value.as_ptr().cast()
             }
@@ -226,6 +275,7 @@ unsafe extern "C" fn unlink(key: *mut raw::RedisModuleString, value: *const c_vo
     shield("unlink", (), || {
         // SAFETY: the key's name and the value live for the callback.
         let (name, lock) = unsafe { (Str::from_raw(key), lock(value)) };
+        lock_names::get().remove(name.as_bytes());
         callbacks().unlinked(None, name, lock);
     });
 }
@@ -241,6 +291,7 @@ unsafe extern "C" fn unlink2(key: *mut raw::RedisModuleKeyOptCtx, value: *const 
 
         // SAFETY: the server's context for this callback; the key's name and the value live as long.
         let (db, name, lock) = unsafe { (db(key), Str::from_raw(name(key).cast_mut()), lock(value)) };
+        lock_names::get().remove(name.as_bytes());
         callbacks().unlinked(u32::try_from(db).ok().map(Db), name, lock);
     });
 }

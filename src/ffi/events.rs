@@ -12,7 +12,7 @@ use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Subscribes to the events that may end a wait or a lease.
+/// Subscribes to the events that the module needs on every server.
 pub(crate) fn subscribe(ctx: Ctx<'_>) -> bool {
     let events = [
         raw::REDISMODULE_EVENT_REPLICATION_ROLE_CHANGED,
@@ -20,21 +20,32 @@ pub(crate) fn subscribe(ctx: Ctx<'_>) -> bool {
         raw::REDISMODULE_EVENT_MASTER_LINK_CHANGE,
         raw::REDISMODULE_EVENT_FLUSHDB,
         raw::REDISMODULE_EVENT_LOADING,
-        raw::REDISMODULE_EVENT_CLIENT_CHANGE,
+        raw::REDISMODULE_EVENT_FORK_CHILD,
         raw::REDISMODULE_EVENT_CRON_LOOP,
         raw::REDISMODULE_EVENT_SWAPDB,
     ];
-    let subscribe = |id| {
-        let event = raw::RedisModuleEvent { id, dataver: 1 };
-
-        // SAFETY: a living context; the callback is a function.
-        is_ok(unsafe { required!(RedisModule_SubscribeToServerEvent)(ctx.raw(), event, Some(server_event)) })
-    };
 
     // Redis 6.2 lacks this event, and needs none: it loads into the databases in use.
-    subscribe(raw::REDISMODULE_EVENT_REPL_ASYNC_LOAD);
+    subscribe_to(ctx, raw::REDISMODULE_EVENT_REPL_ASYNC_LOAD);
 
-    events.into_iter().all(subscribe)
+    events.into_iter().all(|id| subscribe_to(ctx, id))
+}
+
+/// Subscribes to the events of connections.
+pub(crate) fn subscribe_to_clients(ctx: Ctx<'_>) -> bool {
+    subscribe_to(ctx, raw::REDISMODULE_EVENT_CLIENT_CHANGE)
+}
+
+/// Subscribes to the events of dumps.
+pub(crate) fn subscribe_to_saves(ctx: Ctx<'_>) {
+    subscribe_to(ctx, raw::REDISMODULE_EVENT_PERSISTENCE);
+}
+
+fn subscribe_to(ctx: Ctx<'_>, id: u64) -> bool {
+    let event = raw::RedisModuleEvent { id, dataver: 1 };
+
+    // SAFETY: a living context; the callback is a function.
+    is_ok(unsafe { required!(RedisModule_SubscribeToServerEvent)(ctx.raw(), event, Some(server_event)) })
 }
 
 /// Subscribes to keyspace events of commands for keys of every type, of expiries and of evictions. From then on, each
@@ -136,6 +147,12 @@ unsafe extern "C" fn server_event(
                 // SAFETY: the server passes this struct with this event.
                 callbacks().closed(unsafe { (*data.cast::<raw::RedisModuleClientInfo>()).id });
             })
+        }
+        (raw::REDISMODULE_EVENT_FORK_CHILD, raw::REDISMODULE_SUBEVENT_FORK_CHILD_BORN) => {
+            shield("fork", (), || callbacks().forked(ctx));
+        }
+        (raw::REDISMODULE_EVENT_PERSISTENCE, raw::REDISMODULE_SUBEVENT_PERSISTENCE_SYNC_RDB_START) => {
+            shield("save", (), || callbacks().saving(ctx));
         }
         (raw::REDISMODULE_EVENT_CRON_LOOP, _) => shield("cron", (), || callbacks().tick(ctx)),
         (raw::REDISMODULE_EVENT_SWAPDB, _) => shield("SWAPDB", (), || {

@@ -96,7 +96,11 @@ impl<'a> OpenKey<'a> {
     /// aborts some servers if the key has expired but is still there.
     pub(crate) fn put(&mut self, lock: Lock) {
         debug_assert!(matches!(self.content, Content::Empty), "a lock is put where nothing is");
-        let value = data_type::value_of(lock);
+
+        // SAFETY: a key open for writing, whose name lives as long.
+        let name =
+            unsafe { Str::from_raw(required!(RedisModule_GetKeyNameFromModuleKey)(self.raw).cast_mut()) };
+        let value = data_type::value_of(lock, name.as_bytes());
 
         // SAFETY: a key open for writing. The server owns the value from now on, and passes it to `free`.
         unsafe {

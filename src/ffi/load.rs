@@ -9,6 +9,10 @@ use super::string::Argv;
 use redis_module::raw;
 use std::ffi::c_int;
 
+const LOADED_TWICE: &str = "redislock is not loaded again: the server has a module named 'lock' already. Keep only one \
+    loadmodule line for it. CONFIG REWRITE copies the line of an included file or of the command line into the main \
+    configuration file: delete one of the two";
+
 /// Prepares the module, with the arguments of `loadmodule`.
 pub(crate) type Load = fn(Ctx<'_>, Argv<'_>) -> Result<(), String>;
 
@@ -52,7 +56,9 @@ pub(crate) unsafe fn run(
         )
     };
 
+    // The only cause is that the module's name is taken. The API pointers are filled in even then.
     if status as isize != raw::REDISMODULE_OK {
+        shield("load", (), || log_detached("warning", LOADED_TWICE));
         return raw::REDISMODULE_ERR as c_int;
     }
 

@@ -30,6 +30,7 @@ pub(crate) mod info;
 pub(crate) mod inner_call;
 pub(crate) mod key;
 pub(crate) mod load;
+pub(crate) mod lock_names;
 mod lookahead;
 pub(crate) mod main_thread;
 mod names;

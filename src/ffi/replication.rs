@@ -8,7 +8,7 @@ use super::names::REDISLOCK_APPLY;
 use super::string::decimal;
 use redis_module::raw;
 use redislock_core::Db;
-use std::ffi::{c_char, c_int};
+use std::ffi::{CStr, c_char, c_int};
 use std::ptr::null_mut;
 
 /// What ROLE says on a primary.
@@ -106,6 +106,24 @@ pub(crate) fn send_getack() {
         let replicate = required!(RedisModule_Replicate);
         replicate(ctx.raw(), c"REPLCONF".as_ptr(), c"Acc".as_ptr(), c"GETACK".as_ptr(), c"*".as_ptr());
     });
+}
+
+/// Replicates an empty LOCK.APPLY and `REPLCONF GETACK` as one transaction. The same conditions apply.
+pub(crate) fn send_getack_in_transaction() {
+    // From Redis 7.0 on, the server makes one transaction of all that a callback replicates.
+    let bracket = |command: &CStr| {
+        if !inner_call::can_run_as_caller() {
+            // SAFETY: a living context; the format takes no arguments.
+            in_first_database(|ctx| unsafe {
+                required!(RedisModule_Replicate)(ctx.raw(), command.as_ptr(), c"A".as_ptr());
+            });
+        }
+    };
+
+    bracket(c"MULTI");
+    send_record_without_key("");
+    send_getack();
+    bracket(c"EXEC");
 }
 
 /// The stream selects the context's database first, and a cluster has only this one. With the detached context, Redis 6.2

@@ -109,6 +109,7 @@ impl<'a> Keys<'a> {
                 self.scope.tracker.delete(&mut open.key);
             }
             open.key.close();
+            open.return_evicted(self.scope.tracker);
 
             if open.is_changed {
                 self.scope.ctx.signal_modified(open.name.as_str());
@@ -170,6 +171,7 @@ impl<'a> Keys<'a> {
             name,
             is_foreign: settings::FOREIGN_LOCKS.is_on() && handle.is_foreign_lock(),
             key: handle,
+            evicted: None,
             is_elsewhere,
             is_changed: false,
             is_vacant: false,
@@ -177,17 +179,30 @@ impl<'a> Keys<'a> {
             events: Events::default(),
         };
 
-        let missing = tracker.missing().take(key);
-        if let Some(missing) = missing {
-            match open.key.content() {
-                Content::Empty if !is_elsewhere => {
-                    restore(ctx, &mut open, missing, self.offset, &self.records, tracker);
-                }
-                _ => self.replaced.push(key.to_buf()),
-            }
+        if tracker.missing().count() > 0 {
+            self.recover(&mut open, key);
         }
 
         open
+    }
+
+    /// Gives a key that was just opened its missing lock, if it has one.
+    #[cold]
+    fn recover(&mut self, open: &mut Open<'a>, key: Key<'_>) {
+        let Scope { ctx, tracker, .. } = self.scope;
+        let is_free = matches!(open.key.content(), Content::Empty) && !open.is_elsewhere;
+
+        if is_free {
+            let replicate = |lock: &Lock| self.records.send_holders(open.name.as_str(), lock);
+            open.evicted = tracker.missing().lend(ctx, key, replicate);
+        }
+
+        let Some(missing) = tracker.missing().take(key) else { return };
+        if is_free {
+            restore(ctx, open, missing, self.offset, &self.records, tracker);
+        } else {
+            self.replaced.push(key.to_buf());
+        }
     }
 
     fn replicate_vacancy(&mut self, position: usize) {
@@ -198,10 +213,14 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// The caller stays in its database, even after a panic.
+/// The caller stays in its database, and no evicted lock is lost, even after a panic.
 impl Drop for Keys<'_> {
     fn drop(&mut self) {
         self.select(self.home);
+
+        for open in &mut self.open {
+            open.return_evicted(self.scope.tracker);
+        }
     }
 }
 
@@ -258,7 +277,7 @@ impl Keyspace for Keys<'_> {
         let open = &mut self.open[position];
         open.is_vacant = false;
 
-        match open.key.content() {
+        match open.content() {
             Content::Lock(old) => *old = lock,
             Content::Empty | Content::Other => open.key.put(lock),
         }
@@ -283,16 +302,7 @@ impl Keyspace for Keys<'_> {
         }
 
         if moves_deadline(change, event) {
-            if !open.is_vacant
-                && let Content::Lock(lock) = open.key.content()
-            {
-                let end = self.offset.to_wall(lock.last_millisecond());
-                open.key.expire_at(end);
-            }
-
-            if let Some(end) = open.watched_end.take() {
-                self.scope.tracker.missing().unwatch(open.as_key(), end);
-            }
+            open.update_ttl(self.offset, self.scope.tracker);
         }
 
         open.is_changed |= event != Event::TtlCorrected;

@@ -22,17 +22,18 @@ pub(crate) fn refuses_new_locks() -> bool {
     usage > FAR_OVER_LIMIT || (usage > 1.0 && has_only_locks())
 }
 
-/// Whether the server would evict a restored lock again, because it has nothing else to evict. `was_full` is the previous
-/// answer.
-pub(super) fn is_full_of_locks(was_full: bool) -> bool {
-    let limit = if was_full { ROOM_AGAIN } else { 1.0 };
-
-    Ctx::memory_usage() > limit && has_only_locks()
+/// Whether the server is well below its memory limit, so that a restored lock would stay in its key.
+pub(crate) fn has_room() -> bool {
+    Ctx::memory_usage() < ROOM_AGAIN
 }
 
-/// Whether a rewrite of the AOF keeps the evicted locks. They are in the module's part of the RDB preamble.
-pub(super) fn rewrite_keeps_evicted_locks(ctx: Ctx<'_>) -> bool {
-    !ctx.flags().has_aof() || server_setting(ctx, c"aof-use-rdb-preamble").is_some_and(|value| value == "yes")
+/// Whether the child that was just forked writes an AOF without the evicted locks. They are in the module's part of the RDB
+/// preamble.
+pub(super) fn rewrite_lacks_evicted_locks(ctx: Ctx<'_>) -> bool {
+    let is_rewriting = ctx.server_info(c"persistence", &[c"aof_rewrite_in_progress"]).pop().flatten();
+
+    is_rewriting.is_none_or(|flag| flag != "0")
+        && server_setting(ctx, c"aof-use-rdb-preamble").is_none_or(|value| value != "yes")
 }
 
 fn has_only_locks() -> bool {

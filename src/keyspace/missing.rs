@@ -2,15 +2,18 @@
 //!
 //! The server evicts a lock like any other key. It also expires one too early if its wall clock was stepped, or if a
 //! client has changed the key's TTL. The callback that reports this must not write, so the lock waits here until a
-//! transaction opens its key.
+//! transaction opens its key. While the server would only evict it again, transactions change it without restoring it.
 
 use super::deadlines::Deadlines;
 use super::memory;
-use crate::ffi::Ctx;
+use super::pressure::Pressure;
+use crate::ffi::data_type::{self, AuxMode};
+use crate::ffi::{Ctx, Str};
 use hashbrown::HashTable;
 use redislock_core::{Db, Key, KeyBuf, Lock, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroU32;
 use std::sync::LazyLock;
 
 /// How many locks without a native TTL are expired in one event-loop iteration, and how many delayed locks are restored
@@ -22,15 +25,18 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 pub(crate) struct MissingLocks {
     /// The locks to restore as soon as possible.
     due: BTreeMap<KeyBuf, Missing>,
-    /// The locks to restore at the server's next tick, because they were evicted twice since the last one. A server that is
-    /// over its memory limit would otherwise evict the same locks again and again, and nothing else. Replicas and the AOF
-    /// get them back at once.
+    /// The locks to restore at the server's next tick, because they were evicted twice since the last one, or later if the
+    /// server is full. It would otherwise evict the same locks again and again, and nothing else. Replicas and the AOF get
+    /// them back at once.
     delayed: BTreeMap<KeyBuf, Missing>,
     /// No lease of a delayed lock ends before this time.
     first_delayed_end: Millis,
     /// The keys of the delayed locks that replicas and the AOF still lack. They get each lock once more when it is restored
     /// here, since a replica or a new AOF may have been made from the keys in between.
     unreplicated: BTreeSet<KeyBuf>,
+    /// Rises with each fork. A server that loads the child's dump drops a missing lock at the first record for its key, so
+    /// that must be followed by the whole lock.
+    generation: NonZeroU32,
     pressure: Pressure,
     /// The locks that were restored without a native TTL, so that the module must expire them. An entry that is left over
     /// from a lock that has gone only costs one lookup of its key.
@@ -41,21 +47,23 @@ pub(crate) struct MissingLocks {
     is_policy_volatile: Option<bool>,
 }
 
-/// How short of memory the server is.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Pressure {
-    None,
-    /// It has evicted a lock since its last tick, or evicted locks are still delayed.
-    Evicting,
-    /// It has nothing but locks to evict. They stay delayed until there is room, a request opens them, or they expire.
-    Full,
-}
-
 /// A lock that must be restored.
 pub(crate) struct Missing {
     /// Boxed, because the nodes of a tree are half empty, and the server is short of memory.
     pub(super) lock: Box<Lock>,
     pub(super) is_evicted: bool,
+    /// The generation in which replicas and the AOF last got the whole lock.
+    replicated_at: Option<NonZeroU32>,
+}
+
+impl Missing {
+    /// Calls `replicate`, unless replicas and the AOF have got the lock in this generation.
+    fn replicate_once(&mut self, generation: NonZeroU32, replicate: impl FnOnce(&Lock)) {
+        if self.replicated_at != Some(generation) && !Ctx::must_not_replicate() {
+            self.replicated_at = Some(generation);
+            replicate(&self.lock);
+        }
+    }
 }
 
 /// The missing locks.
@@ -66,7 +74,8 @@ impl MissingLocks {
             delayed: BTreeMap::new(),
             first_delayed_end: Millis(0),
             unreplicated: BTreeSet::new(),
-            pressure: Pressure::None,
+            generation: NonZeroU32::MIN,
+            pressure: Pressure::new(),
             watched: Deadlines::new(),
             restored: HashTable::new(),
             is_policy_volatile: None,
@@ -78,16 +87,45 @@ impl MissingLocks {
         let hash = hash(key.as_key());
         let was_just_restored = self.restored.find(hash, |other| *other == hash).is_some();
 
-        if is_evicted && self.pressure == Pressure::None {
-            self.pressure = Pressure::Evicting;
+        if is_evicted {
+            self.pressure.lock_evicted(lock.len());
         }
 
-        if was_just_restored || (is_evicted && self.pressure == Pressure::Full) {
-            self.first_delayed_end = self.first_delayed_end.min(lock.latest());
+        let missing = Missing { lock: Box::new(lock), is_evicted, replicated_at: None };
+        if was_just_restored || (is_evicted && self.pressure.is_full()) {
             self.unreplicated.insert(key.clone());
-            self.delayed.insert(key, Missing { lock: Box::new(lock), is_evicted });
+            self.delay(key, missing);
         } else {
-            self.due.insert(key, Missing { lock: Box::new(lock), is_evicted });
+            self.due.insert(key, missing);
+        }
+    }
+
+    /// Adds a lock to the delayed ones.
+    pub(super) fn delay(&mut self, key: KeyBuf, missing: Missing) {
+        self.first_delayed_end = self.first_delayed_end.min(missing.lock.latest());
+        self.delayed.insert(key, missing);
+    }
+
+    /// A value that is no lock was evicted, deleted or moved.
+    pub(crate) fn other_value_changed(&mut self, ctx: Ctx<'_>, name: Str<'_>, is_evicted: bool) {
+        if is_evicted {
+            self.pressure.other_key_evicted();
+        }
+
+        // If it was at the key of a delayed lock, it has replaced that lock on replicas and in the AOF.
+        if !self.delayed.is_empty()
+            && let Some(missing) = self.delayed.get_mut(&Key { db: ctx.db(), name: name.as_bytes() }.to_buf())
+        {
+            missing.replicated_at = None;
+        }
+    }
+
+    /// The server has forked a child.
+    pub(crate) fn forked(&mut self, ctx: Ctx<'_>) {
+        self.generation = self.generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
+
+        if !self.delayed.is_empty() && memory::rewrite_lacks_evicted_locks(ctx) {
+            self.unreplicated.extend(self.delayed.keys().cloned());
         }
     }
 
@@ -98,7 +136,7 @@ impl MissingLocks {
 
     /// Whether the server has evicted locks lately.
     pub(crate) fn is_evicting(&self) -> bool {
-        self.pressure != Pressure::None
+        self.pressure.is_evicting() || self.count() > 0
     }
 
     /// Whether a lock must be restored now, here or on replicas and in the AOF.
@@ -121,6 +159,23 @@ impl MissingLocks {
         self.due.remove(&key).or_else(|| self.delayed.remove(&key))
     }
 
+    /// Takes out the delayed lock of a key if it should not be restored now. The caller must [`delay`](Self::delay) it again.
+    /// `replicate` is called if replicas and the AOF may lack it.
+    pub(super) fn lend(
+        &mut self,
+        ctx: Ctx<'_>,
+        key: Key<'_>,
+        replicate: impl FnOnce(&Lock),
+    ) -> Option<Missing> {
+        if self.delayed.is_empty() || !self.may_stay_out(ctx) {
+            return None;
+        }
+
+        let mut missing = self.delayed.remove(&key.to_buf())?;
+        missing.replicate_once(self.generation, replicate);
+        Some(missing)
+    }
+
     /// A copy of the missing lock of a key, for commands that only read.
     pub(crate) fn peek(&self, key: Key<'_>) -> Option<Lock> {
         let key = key.to_buf();
@@ -135,8 +190,8 @@ impl MissingLocks {
     /// Calls `replicate` with each delayed lock that replicas and the AOF still lack.
     pub(super) fn replicate_delayed(&mut self, mut replicate: impl FnMut(Key<'_>, &Lock)) {
         while let Some(key) = self.unreplicated.pop_first() {
-            if let Some(missing) = self.delayed.get(&key) {
-                replicate(key.as_key(), &missing.lock);
+            if let Some(missing) = self.delayed.get_mut(&key) {
+                missing.replicate_once(self.generation, |lock| replicate(key.as_key(), lock));
             }
         }
     }
@@ -153,25 +208,30 @@ impl MissingLocks {
         self.restored = HashTable::new();
         self.is_policy_volatile = None;
 
-        let is_full = self.is_evicting()
-            && ctx.flags().is_primary()
-            && memory::is_full_of_locks(self.pressure == Pressure::Full)
-            && !self.is_policy_volatile(ctx)
-            && memory::rewrite_keeps_evicted_locks(ctx);
+        if memory::has_room() || (self.is_evicting() && !self.may_stay_out(ctx)) {
+            self.pressure = Pressure::new();
+        }
+        self.pressure.tick();
 
-        if is_full {
-            self.pressure = Pressure::Full;
+        if self.pressure.is_full() {
             self.end_delay_of_expired(now);
         } else {
-            self.pressure = if self.delayed.is_empty() { Pressure::None } else { Pressure::Evicting };
             self.due.extend(std::iter::from_fn(|| self.delayed.pop_first()).take(BATCH));
         }
+    }
+
+    /// Whether evicted locks have a reason to stay out of their keys, and dumps keep them meanwhile.
+    fn may_stay_out(&mut self, ctx: Ctx<'_>) -> bool {
+        !memory::has_room()
+            && ctx.flags().is_primary()
+            && data_type::aux_mode() != AuxMode::Never
+            && !self.is_policy_volatile(ctx)
     }
 
     /// Makes all delayed locks due.
     pub(crate) fn end_delay(&mut self) {
         self.restored = HashTable::new();
-        self.pressure = Pressure::None;
+        self.pressure = Pressure::new();
         self.due.append(&mut self.delayed);
     }
 

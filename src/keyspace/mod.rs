@@ -3,7 +3,7 @@
 //! Read `keys.rs` first: it implements the core's [`Keyspace`](redislock_core::Keyspace) with `open.rs` and
 //! `records.rs`. The other files deal with what the server does to a lock without asking the module. `removal.rs` finds
 //! out why a lock has left its key, `missing.rs` keeps those that must come back, and `restore.rs` brings them back.
-//! `loading.rs` corrects the locks of a dump.
+//! `pressure.rs` decides when that is futile. `loading.rs` corrects the locks of a dump.
 
 mod deadlines;
 mod events;
@@ -12,6 +12,7 @@ pub(crate) mod loading;
 pub(crate) mod memory;
 mod missing;
 mod open;
+mod pressure;
 mod records;
 pub(crate) mod removal;
 mod restore;

@@ -1,15 +1,20 @@
 //! One key that a transaction has opened, and what the transaction has done to it.
 
 use super::events::Events;
+use super::memory;
+use super::missing::Missing;
+use super::tracker::Tracker;
 use crate::ffi::OpenKey;
 use crate::ffi::key::Content;
 use crate::ffi::string::OwnedStr;
-use redislock_core::{Db, Found, Key, Millis};
+use redislock_core::{Db, Found, Key, Lock, Millis, Offset};
 
 pub(super) struct Open<'a> {
     pub(super) db: Db,
     pub(super) name: OwnedStr,
     pub(super) key: OpenKey<'a>,
+    /// The evicted lock of this key, if it stays out of the key for lack of memory.
+    pub(super) evicted: Option<Missing>,
     /// Whether another node of the cluster serves the key.
     pub(super) is_elsewhere: bool,
     /// Whether the key has the lock of another library.
@@ -29,13 +34,54 @@ impl Open<'_> {
         Key { db: self.db, name: self.name.as_str().as_bytes() }
     }
 
+    /// The value of the key, or its evicted lock.
+    pub(super) fn content(&mut self) -> Content<&mut Lock> {
+        match &mut self.evicted {
+            Some(missing) => Content::Lock(&mut missing.lock),
+            None => self.key.content(),
+        }
+    }
+
+    /// Makes the key expire with its last lease.
+    pub(super) fn update_ttl(&mut self, offset: Offset, tracker: &Tracker) {
+        let watched_end = self.watched_end.take();
+        if let Some(end) = watched_end {
+            tracker.missing().unwatch(self.as_key(), end);
+        }
+
+        let lock = match self.key.content() {
+            Content::Lock(lock) if !self.is_vacant => lock,
+            _ => return,
+        };
+
+        // With a native TTL, the server would evict the lock again.
+        if watched_end.is_some() && !memory::has_room() {
+            let end = lock.latest();
+            tracker.missing().watch(self.as_key(), end);
+            self.watched_end = Some(end);
+        } else {
+            let end = offset.to_wall(lock.last_millisecond());
+            self.key.expire_at(end);
+        }
+    }
+
+    /// Puts the evicted lock back among the missing ones, unless its last holder is gone.
+    #[inline]
+    pub(super) fn return_evicted(&mut self, tracker: &Tracker) {
+        if let Some(missing) = self.evicted.take_if(|_| !self.is_vacant) {
+            tracker.missing().delay(self.as_key().to_buf(), missing);
+        }
+    }
+
     /// The value, as the core sees it.
     pub(super) fn find(&mut self) -> Found<'_> {
-        match self.key.content() {
-            Content::Lock(lock) if !self.is_vacant => Found::Lock(lock),
-            Content::Other if self.is_foreign => Found::Foreign,
+        let Self { is_vacant, is_foreign, is_elsewhere, .. } = *self;
+
+        match self.content() {
+            Content::Lock(lock) if !is_vacant => Found::Lock(lock),
+            Content::Other if is_foreign => Found::Foreign,
             Content::Other => Found::OtherType,
-            _ if self.is_elsewhere => Found::Elsewhere,
+            _ if is_elsewhere => Found::Elsewhere,
             _ => Found::Nothing,
         }
     }

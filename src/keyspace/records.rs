@@ -41,7 +41,7 @@ impl<'a> Records<'a> {
     /// Sends the removal of a vacant lock's last holder. It was put off, because the record of a new exclusive holder
     /// would have said the same.
     pub(super) fn send_vacancy(&mut self, open: &mut Open<'_>) {
-        let Content::Lock(lock) = open.key.content() else { return };
+        let Content::Lock(lock) = open.content() else { return };
         let Some(owner) = lock.iter().next().map(|(owner, _)| owner.clone()) else { return };
 
         self.send_change(open, owner.as_bytes(), Change::Removed);

@@ -4,7 +4,6 @@
 //! follows, such as `del` or `evicted`, with the same string object as its key. If none follows, another value has
 //! replaced the lock.
 
-use crate::ffi::Ctx;
 use crate::ffi::string::{OwnedStr, Str};
 use redislock_core::{Db, Lock};
 use std::collections::BTreeSet;
@@ -57,14 +56,12 @@ impl Removals {
         self.last.replace(Removal { db, name: OwnedStr::hold(name), lock: lock.clone(), is_alive, is_moved })
     }
 
-    /// Takes out the last removal if a keyspace event for this key explains it.
-    pub(crate) fn take_explained(&mut self, ctx: Ctx<'_>, name: Str<'_>) -> Option<Removal> {
-        let removal = self.last.take_if(|removal| removal.name.is(name))?;
-
-        Some(Removal { db: removal.db.or_else(|| Some(ctx.db())), ..removal })
+    /// Whether a keyspace event for this key explains the last removal.
+    pub(crate) fn is_explained_by(&self, name: Str<'_>) -> bool {
+        self.last.as_ref().is_some_and(|removal| removal.name.is(name))
     }
 
-    /// Takes out the last removal, which no event has explained.
+    /// Takes out the last removal, which no earlier event has explained.
     pub(crate) fn take_unexplained(&mut self) -> Option<Removal> {
         self.last.take()
     }

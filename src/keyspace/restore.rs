@@ -20,7 +20,7 @@ pub(super) fn restore(
     records: &Records<'_>,
     tracker: &Tracker,
 ) {
-    let Missing { lock, is_evicted } = missing;
+    let Missing { lock, is_evicted, .. } = missing;
     let native_end = offset.to_wall(lock.last_millisecond());
     let end = lock.latest();
 

@@ -5,9 +5,11 @@
 //! first; the others can be read in any order.
 
 pub(crate) mod acks;
+pub(crate) mod client_events;
 pub(crate) mod clock;
 pub(crate) mod cluster;
 pub(crate) mod durability;
+pub(crate) mod files;
 pub(crate) mod key_lookup;
 pub(crate) mod links;
 pub(crate) mod planned_failover;

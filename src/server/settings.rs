@@ -4,6 +4,7 @@
 
 use super::cluster;
 use crate::ffi::config::{Kind, Setting};
+use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::string::{Argv, decimal};
 use redislock_core::quorum::{self, REPLICAS_MAX};
 
@@ -77,6 +78,11 @@ pub(crate) fn of_quorum() -> quorum::Settings {
     }
 }
 
+/// Whether the settings let the server's files do without the module. `replicas` and `quarantine` store data of their own.
+pub(crate) fn allow_plain_files() -> bool {
+    RETIRE.is_on() && !REPLICAS.is_on() && !QUARANTINE.is_on()
+}
+
 /// Checks the rules that involve more than one setting.
 pub(crate) fn check_together(arguments: Arguments) -> Result<(), String> {
     let is_max_ttl_chosen = arguments.has_max_ttl || MAX_TTL.get() != DEFAULT_MAX_TTL.unsigned_abs();
@@ -88,6 +94,13 @@ pub(crate) fn check_together(arguments: Arguments) -> Result<(), String> {
     }
     if cluster::is_enabled() && REPLICAS.get() > REPLICAS_MAX_IN_CLUSTER {
         return Err(format!("setting 'replicas' must be at most {REPLICAS_MAX_IN_CLUSTER} in a cluster"));
+    }
+    if data_type::aux_mode() == AuxMode::Never && !allow_plain_files() {
+        return Err(
+            "this server was started with 'retire yes', and can't store the token counter or a quarantine: \
+                    restart it to change 'retire', 'replicas' or 'quarantine'"
+                .to_owned(),
+        );
     }
 
     Ok(())

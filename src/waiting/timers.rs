@@ -6,6 +6,7 @@ use super::iterations::Iterations;
 use crate::ffi::callbacks::Purpose;
 use crate::ffi::timer::Timer;
 use crate::ffi::{Ctx, detached, event_loop};
+use crate::server::client_events;
 use redislock_core::Millis;
 
 /// How long to wait before the server is asked again whether it accepts writes, in milliseconds.
@@ -14,8 +15,8 @@ const ASK_AGAIN: u64 = 5;
 /// The longest time that a timer's callback may still take after it has set another timer, in milliseconds.
 const AFTER_CALLBACK: u64 = 2;
 
-/// How often to check for closed sessions if the event loop can't be woken, in milliseconds. Without that, it would sleep
-/// for up to a tenth of a second after a connection has closed.
+/// How often to check for closed sessions if the server does not report them or its event loop can't be woken, in
+/// milliseconds. Without that, it would sleep for up to a tenth of a second after a connection has closed.
 const SESSION_POLL: u64 = 3;
 
 pub(crate) struct Timers {
@@ -109,7 +110,7 @@ impl Timers {
 
     /// Schedules a drain for the time when something is due.
     pub(crate) fn schedule(&mut self, mut due: Option<Millis>, has_sessions: bool, now: Millis) {
-        if has_sessions && !event_loop::can_wake() {
+        if has_sessions && !(event_loop::can_wake() && client_events::are_safe()) {
             let poll = now.plus(SESSION_POLL);
             due = Some(due.map_or(poll, |due| due.min(poll)));
         }

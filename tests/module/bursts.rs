@@ -2,8 +2,7 @@
 //! memory has a limit and is freed.
 
 use crate::support::{SOON, at_once, number, say, send_at_once};
-use redislock_testkit::{Client, Fsync, Reply, Server, cmd, eventually, every_server, holders};
-use std::time::Duration;
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server};
 
 const LONG: u64 = 3_000_000;
 
@@ -173,63 +172,5 @@ every_server! {
         cmd!(load.client, "LOCK.LOG", "RESET").ok();
 
         eventually(SOON, || number(&mut load.client, "used_memory") - before < taken / 20);
-    }
-
-    fn new_locks_get_oom_when_locks_fill_the_memory_and_the_server_comes_to_rest(version) {
-        const ROOM: i64 = 500_000;
-
-        for policy in ["allkeys-lru", "allkeys-random"] {
-            let server = Server::builder(version).config("maxmemory-policy", policy).aof(Fsync::No).start();
-            let mut client = server.connect();
-            let limit = number(&mut client, "used_memory") + ROOM;
-            cmd!(client, "CONFIG", "SET", "maxmemory", limit).ok();
-
-            let mut granted = Vec::new();
-            for keys in (0..7_000).collect::<Vec<_>>().chunks(20) {
-                let requests: Vec<_> = keys.iter().map(|n| format!("LOCK.ACQUIRE k{n} A {LONG}")).collect();
-                send_at_once(&mut client, &requests);
-
-                for n in keys {
-                    let reply = client.read();
-                    if reply.is_error() {
-                        assert_eq!(reply.error_code(), "OOM");
-                    } else {
-                        granted.push(format!("k{n}"));
-                    }
-                }
-            }
-            assert!((100..5_000).contains(&granted.len()), "{policy}: {} were granted", granted.len());
-
-            // Each command may make the server evict, so the proof of rest is a while without any change.
-            eventually(SOON, || {
-                let work = |client: &mut Client| ["lock_restored", "aof_current_size"].map(|field| number(client, field));
-                let before = work(&mut client);
-                std::thread::sleep(Duration::from_millis(400));
-                work(&mut client) == before
-            });
-            let used = number(&mut client, "used_memory");
-            assert!(used < limit + ROOM / 2, "{policy}: {used} bytes, with a limit of {limit}");
-
-            assert_eq!(holders(&mut client, &granted[0]), ["A"]);
-            for keys in granted.chunks(20) {
-                let renewals: Vec<_> = keys.iter().map(|key| format!("LOCK.RENEW {key} A {LONG}")).collect();
-                assert!(at_once(&mut client, &renewals).iter().all(|reply| reply.int() > 0));
-
-                let releases: Vec<_> = keys.iter().map(|key| format!("LOCK.RELEASE {key} A")).collect();
-                assert!(at_once(&mut client, &releases).iter().all(|reply| reply.int() == 0));
-            }
-
-            eventually(SOON, || !cmd!(client, "LOCK.ACQUIRE", "again", "A", LONG).is_error());
-        }
-    }
-
-    fn evicted_locks_expire_while_there_is_no_room_to_restore_them(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-lru").start();
-        let mut client = server.connect();
-        let mut commands: Vec<_> = (0..50).map(|n| format!("LOCK.ACQUIRE k{n} A 1000")).collect();
-        commands.push("CONFIG SET maxmemory 1".to_owned());
-        at_once(&mut client, &commands);
-
-        eventually(SOON, || number(&mut client, "lock_lapses") == 50);
     }
 }

@@ -20,6 +20,7 @@ mod failovers;
 mod group;
 mod group_changes;
 mod guard;
+mod hosting;
 mod io_threads;
 mod mailboxes;
 mod migrations;

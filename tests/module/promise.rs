@@ -263,10 +263,14 @@ every_server! {
     fn foreign_locks_are_waited_for(version) {
         let server = Server::builder(version).module_args(["foreign-locks", "yes"]).start();
         let [mut old, mut new, mut waiter] = [(); 3].map(|()| server.connect());
-        for kind in ["string", "hash"] {
+        for kind in ["string", "hash", "sorted set"] {
             let take = |old: &mut Client, ttl: u32| {
                 match kind {
                     "string" => cmd!(old, "SET", "k", "token", "NX", "PX", ttl).ok(),
+                    "sorted set" => {
+                        cmd!(old, "ZADD", "k", 1, "token", 1, "__write__").int();
+                        cmd!(old, "PEXPIRE", "k", ttl).int();
+                    }
                     _ => {
                         cmd!(old, "HSET", "k", "client:1", 1).int();
                         cmd!(old, "PEXPIRE", "k", ttl).int();

@@ -221,6 +221,8 @@ pub struct Log {
     /// The entries of restored locks. They come by the thousand when the server is out of memory, so only as many are
     /// kept as can be shown.
     restored: BTreeSet<u64>,
+    /// Whether only the entries that are shown are kept.
+    is_short_of_memory: bool,
     changes: u64,
     ids: u64,
     /// The entries whose connections have not been looked up yet.
@@ -235,6 +237,7 @@ impl Default for Log {
             entries: BTreeMap::new(),
             latest: BTreeMap::new(),
             restored: BTreeSet::new(),
+            is_short_of_memory: false,
             changes: 0,
             ids: 0,
             unresolved: Vec::new(),
@@ -291,7 +294,20 @@ impl Log {
         {
             self.remove(oldest);
         }
-        while self.entries.len() > self.max_len.max(KEPT)
+        self.trim();
+    }
+
+    /// Says whether the server is near its memory limit. The entries that are not shown take more memory than their locks
+    /// did, and would keep it full after all leases have ended.
+    pub fn set_short_of_memory(&mut self, is_short: bool) {
+        self.is_short_of_memory = is_short;
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let most = if self.is_short_of_memory { self.max_len } else { self.max_len.max(KEPT) };
+
+        while self.entries.len() > most
             && let Some((&oldest, _)) = self.entries.first_key_value()
         {
             self.remove(oldest);

@@ -146,10 +146,15 @@ impl Queues {
     /// Keys with waiters: at least one for each slot of a cluster that has waiters.
     ///
     /// All keys of a request are in one slot, so its first key represents the others.
-    pub fn samples(&self) -> impl Iterator<Item = Key<'_>> {
+    ///
+    /// One call looks at `count` queues, and moves the cursor past them. After the last queue, it is 0 again.
+    pub fn samples<'a>(&'a self, cursor: &mut u64, count: usize) -> impl Iterator<Item = Key<'a>> + use<'a> {
         let is_first_key = |queue: &QueueId| self.head(*queue).is_some_and(|head| head.queues[0] == *queue);
 
-        self.all.keys().copied().filter(is_first_key).map(|queue| self.key(queue))
+        let queues = self.all.range(QueueId(*cursor)..).map(|(queue, _)| *queue);
+        *cursor = queues.clone().nth(count).map_or(0, |QueueId(next)| next);
+
+        queues.take(count).filter(is_first_key).map(|queue| self.key(queue))
     }
 
     pub(crate) fn queue_of(&self, key: Key<'_>) -> Option<QueueId> {

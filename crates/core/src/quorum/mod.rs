@@ -27,6 +27,8 @@
 //!    may not know that the replica is unproven. With fewer servers, every majority has a server that knows.
 //! 10. **A quarantine refuses renewals, but not reclaims.** The lease on record may have ended in the lost part of the
 //!     stream. In a reclaim, the client states that it has not.
+//! 11. **Only a replica with the module counts**, as `screening.rs` finds out. While another one is connected, no beacon
+//!     is complete.
 //!
 //! With one replica, a server that is promoted with a complete beacon grants alone until a replica has caught up: the
 //! previous primary can confirm nothing without it.
@@ -35,6 +37,7 @@ mod beacon;
 mod primary;
 mod quarantine;
 mod rule;
+mod screening;
 mod server;
 mod terms;
 #[cfg(test)]
@@ -42,5 +45,6 @@ mod tests;
 
 pub use beacon::Beacon;
 pub use quarantine::{Cause, Loaded, Notice, Running};
+pub use screening::Screening;
 pub use server::Quorum;
 pub use terms::{Ack, Link, LinkState, REPLICAS_MAX, Refusal, Round, Settings};

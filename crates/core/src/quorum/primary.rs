@@ -68,6 +68,9 @@ impl<T> Quorum<T> {
         self.replicas.connected = addresses(links.iter());
         self.is_beacon_due |= had_too_many != self.has_too_many_replicas();
 
+        let unverified = links.iter().filter(|link| link.state == LinkState::Unverified).count();
+        self.is_beacon_due |= core::mem::replace(&mut self.replicas.unverified, unverified) != unverified;
+
         if !self.rules.has(Rule::FullSyncIsNoVote) {
             return;
         }

@@ -52,6 +52,8 @@ pub(super) struct Replicas {
     /// The addresses of the replicas that are online.
     pub(super) online: Vec<Box<[u8]>>,
     pub(super) unproven: Vec<Box<[u8]>>,
+    /// How many have not shown that they run the module.
+    pub(super) unverified: usize,
     /// Since when there is a majority only with unproven replicas.
     pub(super) doubtful_since: Option<Millis>,
     /// Whether replies have timed out, and no majority has acknowledged since.
@@ -270,6 +272,11 @@ impl<T> Quorum<T> {
         true
     }
 
+    /// Stops using the quarantine that the previous primary's setting `replicas` has imposed, if it is over.
+    pub fn forget_imposed_quarantine(&mut self, now: Millis) {
+        self.is_quarantine_imposed &= self.quarantine(now).is_some();
+    }
+
     /// A replica has come online. It may have restarted with other settings, and only a beacon can tell it so.
     pub fn greet_replica(&mut self) {
         self.send_beacon_if_used();
@@ -433,7 +440,10 @@ impl<T> Quorum<T> {
             return self.heard.is_some_and(is_valid);
         }
 
-        self.role == Role::Established && self.replicas.unproven.is_empty() && !self.has_too_many_replicas()
+        self.role == Role::Established
+            && self.replicas.unproven.is_empty()
+            && self.replicas.unverified == 0
+            && !self.has_too_many_replicas()
     }
 
     /// The last beacon that this replica has got from a primary.
@@ -449,6 +459,11 @@ impl<T> Quorum<T> {
     /// How many replicas are unproven.
     pub fn unproven(&self) -> usize {
         self.replicas.unproven.len()
+    }
+
+    /// How many replicas have not shown that they run the module.
+    pub fn unverified(&self) -> usize {
+        self.replicas.unverified
     }
 
     /// The replies that wait, oldest first.

@@ -41,6 +41,8 @@ pub enum LinkState {
     Online,
     /// It gets the stream, but has not acknowledged for seconds.
     Silent,
+    /// It gets the stream, but has not shown that it runs the module.
+    Unverified,
 }
 
 /// How much of the replication stream a replica has acknowledged.

@@ -1,0 +1,197 @@
+//! Finds out which replicas run the module. One without it skips the module's records, but acknowledges them.
+//!
+//! Such a replica can't load the full sync of a primary with the setting `replicas`. But it may have synced before the
+//! setting was made, and resumed since. So a replica that this primary has not seen in a full sync must pass a test,
+//! which needs nothing new of earlier releases.
+//!
+//! A *challenge* is a transaction in the replication stream, with an empty record and a request to acknowledge. A replica
+//! with the module answers with the offset at which the transaction begins. One without it discards the transaction.
+//! Its routine acknowledgement may have that offset by chance, but comes only once a second.
+
+use super::terms::{Ack, Link, LinkState};
+use crate::time::Millis;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+/// A replica must answer so many challenges of the last [`WINDOW`] milliseconds. Chance explains at most five: the
+/// acknowledgement from before that time, one for connecting, and three routine ones.
+const ANSWERS: usize = 8;
+const WINDOW: u64 = 2_000;
+
+/// The server may put a SELECT of so many bytes before the transaction.
+const SELECT_LENGTH: u64 = 23;
+
+/// Unanswered challenges are repeated after the short pause at first, and then after the long one, since a replica
+/// without the module logs each. In milliseconds.
+const SHORT_PAUSE: u64 = 50;
+const LONG_PAUSE: u64 = 5_000;
+
+/// What a primary knows about the modules of its replicas. The default is that it knows nothing.
+#[derive(Debug, Default)]
+pub struct Screening {
+    is_waived: bool,
+    has_surveyed: bool,
+    verified: Vec<Box<[u8]>>,
+    /// The connected replicas that are not verified.
+    candidates: Vec<Candidate>,
+    /// The challenges of the last [`WINDOW`], oldest first.
+    challenges: VecDeque<Challenge>,
+    next_challenge: Millis,
+    short_pauses_end: Millis,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    address: Box<[u8]>,
+    answered: Vec<Challenge>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Challenge {
+    offset: u64,
+    at: Millis,
+}
+
+impl Screening {
+    /// For a server that is promoted with a complete beacon: the previous primary has verified the replicas.
+    pub fn waived() -> Self {
+        Self { is_waived: true, ..Self::default() }
+    }
+
+    /// Whether this replica's acknowledgements count.
+    pub fn is_verified(&self, address: &[u8]) -> bool {
+        self.is_waived || self.verified.iter().any(|verified| **verified == *address)
+    }
+
+    /// Whether a connected replica is not verified.
+    pub fn has_candidates(&self) -> bool {
+        !self.candidates.is_empty()
+    }
+
+    /// Updates the list of the replicas, and marks the links that must not count as [`LinkState::Unverified`].
+    pub fn survey(&mut self, links: &mut [Link<'_>], now: Millis) {
+        self.candidates.retain(|candidate| links.iter().any(|link| *link.address == *candidate.address));
+
+        for link in links {
+            if self.is_verified(link.address) {
+                continue;
+            }
+
+            let is_new = self.candidates.iter().all(|candidate| *candidate.address != *link.address);
+            let is_syncing = link.state == LinkState::Syncing;
+
+            // A sync that the first survey finds may have begun before the setting was made.
+            if is_new && is_syncing && self.has_surveyed {
+                self.verified.push(link.address.into());
+                continue;
+            }
+
+            if is_new {
+                self.candidates.push(Candidate { address: link.address.into(), answered: Vec::new() });
+                self.next_challenge = now;
+            }
+            if is_new || is_syncing {
+                self.short_pauses_end = now.plus(LONG_PAUSE);
+            }
+            if !is_syncing {
+                link.state = LinkState::Unverified;
+            }
+        }
+
+        self.has_surveyed = true;
+    }
+
+    /// Looks for answers among the acknowledgements. Returns whether that has verified a replica.
+    pub fn hear(&mut self, acks: &[Ack<'_>], now: Millis) -> bool {
+        let is_recent = |challenge: &Challenge| now.since(challenge.at) < WINDOW;
+        let old = self.challenges.partition_point(|challenge| !is_recent(challenge));
+        self.challenges.drain(..old);
+
+        for candidate in &mut self.candidates {
+            let offset =
+                acks.iter().filter(|ack| *ack.address == *candidate.address).map(|ack| ack.offset).max();
+            let answered = offset.and_then(|offset| challenge_at(&self.challenges, offset));
+            candidate.answered.retain(is_recent);
+
+            if let Some(challenge) = answered.filter(|challenge| !candidate.answered.contains(challenge)) {
+                candidate.answered.push(challenge);
+                self.next_challenge = now;
+            }
+        }
+
+        let before = self.verified.len();
+        let passed = self.candidates.extract_if(.., |candidate| candidate.answered.len() >= ANSWERS);
+        self.verified.extend(passed.map(|candidate| candidate.address));
+
+        self.verified.len() > before
+    }
+
+    /// Whether a challenge should be sent now, even if nothing else needs an acknowledgement.
+    pub fn is_challenge_due(&self, now: Millis) -> bool {
+        self.has_candidates() && self.next_challenge <= now
+    }
+
+    /// A challenge was sent when the replication stream ended at this offset.
+    pub fn challenged(&mut self, offset: u64, now: Millis) {
+        // Before the first replica has a stream, its offset does not move.
+        if self.challenges.back().is_none_or(|last| last.offset < offset) {
+            self.challenges.push_back(Challenge { offset, at: now });
+        }
+
+        self.next_challenge = now.plus(if now < self.short_pauses_end { SHORT_PAUSE } else { LONG_PAUSE });
+    }
+}
+
+fn challenge_at(challenges: &VecDeque<Challenge>, offset: u64) -> Option<Challenge> {
+    let first = challenges.partition_point(|challenge| challenge.offset + SELECT_LENGTH < offset);
+    challenges.get(first).copied().filter(|challenge| challenge.offset <= offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn survey(screening: &mut Screening, address: &[u8], state: LinkState) -> LinkState {
+        let mut links = [Link { address, state }];
+        screening.survey(&mut links, Millis(0));
+        links[0].state
+    }
+
+    /// Whether a replica passes that acknowledges at this interval, and so many bytes after the start of a challenge.
+    fn passes(interval: u64, distance: u64) -> bool {
+        let mut screening = Screening::default();
+        assert_eq!(survey(&mut screening, b"a", LinkState::Online), LinkState::Unverified);
+
+        for step in 1..100 {
+            let now = Millis(step * interval);
+            screening.challenged(step * 100, now);
+
+            for _ in 0..ANSWERS {
+                screening.hear(&[Ack { address: b"a", offset: step * 100 + distance }], now);
+            }
+        }
+
+        survey(&mut screening, b"a", LinkState::Online) == LinkState::Online
+    }
+
+    #[test]
+    fn only_frequent_and_exact_answers_pass() {
+        assert!(passes(100, 0));
+        assert!(passes(100, SELECT_LENGTH));
+
+        assert!(!passes(1_000, 0), "routine acknowledgements, with all luck");
+        assert!(!passes(1, 90), "answers to the WAIT of other clients");
+    }
+
+    #[test]
+    fn a_full_sync_verifies_only_if_it_began_with_the_setting() {
+        let mut screening = Screening::default();
+
+        for (address, expected) in [(b"a", LinkState::Unverified), (b"b", LinkState::Online)] {
+            survey(&mut screening, address, LinkState::Syncing);
+            survey(&mut screening, address, LinkState::Syncing);
+            assert_eq!(survey(&mut screening, address, LinkState::Online), expected);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The setting `retire`: when the module stops storing data, and what INFO says is still in the way of removing it.
+//!
+//! A file or a replication stream is *plain* if it has nothing of the module, so that a server without it can load it.
+
+use crate::ffi::callbacks::Field;
+use crate::ffi::data_type::{self, AuxMode};
+use crate::ffi::{Ctx, events};
+use crate::server::files::{self, Files};
+use crate::server::settings::{self, RETIRE};
+use crate::shared::{clock, timers, tracker};
+use crate::state::{self, State};
+use std::ffi::CStr;
+
+/// Puts the setting into force.
+pub(super) fn configure(ctx: Ctx<'_>, state: &mut State) {
+    state.engine.set_retired(RETIRE.is_on());
+
+    if RETIRE.is_on() {
+        events::subscribe_to_saves(ctx);
+        timers().drain_before_sleep();
+    }
+    if !settings::allow_plain_files() {
+        state.files = Files::default();
+    }
+}
+
+/// A quarantine that a previous primary has imposed has no setting that could turn its beacons and records off.
+pub(super) fn tick() {
+    if RETIRE.is_on() {
+        state::with(|state| state.quorum.forget_imposed_quarantine(clock().now()));
+    }
+}
+
+/// Whether the module has nothing to store any more, not even the token counter.
+pub(super) fn is_complete(state: &State) -> bool {
+    RETIRE.is_on() && !state.quorum.uses_quarantine() && data_type::count() + tracker().missing().count() == 0
+}
+
+pub(super) fn forked(ctx: Ctx<'_>) {
+    saving(ctx);
+
+    if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
+        let plain_at = saves_plain(&state).then(data_type::created);
+        state.files.aof.begin_next(files::aof(ctx), plain_at);
+    }
+}
+
+pub(super) fn saving(ctx: Ctx<'_>) {
+    if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
+        let plain_at = saves_plain(&state).then(data_type::created);
+        state.files.dump.begin_next(files::dump(ctx), plain_at);
+    }
+}
+
+/// The fields of INFO. A server that is not retired has none.
+pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
+    let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) else { return Vec::new() };
+    let created = data_type::created();
+
+    // The context's flag is off while the first rewrite runs, when a start would still load the old file.
+    let has_aof =
+        ctx.server_info(c"persistence", &[c"aof_enabled"]).pop().flatten().is_none_or(|flag| flag != "0");
+
+    let flags = [
+        (c"retired", true),
+        (c"retire_needs_restart", data_type::aux_mode() == AuxMode::Always),
+        (c"saves_plain", saves_plain(&state)),
+        (c"dump_plain", state.files.dump.is_plain(files::dump(ctx), created)),
+        (c"aof_plain", !has_aof || state.files.aof.is_plain(files::aof(ctx), created)),
+    ];
+
+    flags.into_iter().map(|(name, is_set)| (name, Field::Number(is_set.into()))).collect()
+}
+
+fn saves_plain(state: &State) -> bool {
+    is_complete(state) && data_type::aux_mode() != AuxMode::Always
+}

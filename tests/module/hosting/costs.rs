@@ -1,0 +1,60 @@
+//! Work that the module must not do. `benches/growth` has the figures.
+
+use crate::support::{SOON, ask, at_once, say};
+use redislock_testkit::{Cluster, Fsync, Server, Version, cmd, eventually, every_server, until_blocked};
+use std::time::{Duration, Instant};
+
+every_server! {
+    /// Events are ruled out by the key's name, so the module must know each name that a lock has come to.
+    fn a_changed_ttl_is_corrected_however_the_lock_has_come_to_its_key(version) {
+        let server = Server::builder(version).aof(Fsync::Always).start();
+        let mut client = server.connect();
+        at_once(&mut client, &["LOCK.ACQUIRE first A 600000", "LOCK.ACQUIRE k B 600000"]);
+
+        let ways: [&[&str]; 6] = [
+            &["RENAME first k"],
+            &["MOVE k 1", "SELECT 1"],
+            &["SWAPDB 0 1", "LOCK.ACQUIRE k C 600000", "FLUSHDB", "SELECT 0"],
+            &["SELECT 2", "LOCK.ACQUIRE k C 600000", "LOCK.RELEASE k C", "SELECT 0"],
+            &["DEBUG LOADAOF"],
+            &["DEBUG RELOAD"],
+        ];
+        for way in ways {
+            at_once(&mut client, way);
+
+            assert_eq!(say(&mut client, "PERSIST k").int(), 1, "{way:?}");
+            eventually(SOON, || cmd!(client, "PTTL", "k").int() > 0);
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: run by `make valgrind`"]
+fn valgrind_the_work_of_an_idle_node_does_not_grow_with_its_queues() {
+    let cluster = Cluster::start_with(Version::first(), 1, |node| node.callgrind());
+    let node = cluster.node(0);
+    say(&mut node.connect(), "LOCK.ACQUIRE {k} A 600000").int();
+
+    let wait_for_many_keys = |waiter: usize| {
+        let keys: Vec<_> = (1..1_000).map(|key| format!("{{k}}{waiter}:{key}")).collect();
+        ask(node, &format!("LOCK.MACQUIRE 1000 {{k}} {} W{waiter} 600000 WAIT 0", keys.join(" ")))
+    };
+    let idle_second = || {
+        let before = node.instructions();
+        let start = Instant::now();
+        std::thread::sleep(Duration::from_secs(1));
+
+        (node.instructions() - before) as f64 / start.elapsed().as_secs_f64()
+    };
+
+    let mut waiters: Vec<_> = (0..30).map(wait_for_many_keys).collect();
+    until_blocked(node, 30);
+    node.count_instructions();
+    let many = idle_second().min(idle_second());
+
+    waiters.truncate(1);
+    until_blocked(node, 1);
+    let few = idle_second().max(idle_second());
+
+    assert!(many < 3.0 * few, "{many} instructions with 30,000 queues, and {few} with 1,000");
+}

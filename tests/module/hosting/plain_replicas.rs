@@ -1,0 +1,118 @@
+//! A replica without the module acknowledges records that it skips, so it must not count for the majority.
+
+use crate::group::{MAX_TTL, open, point, settled, until_field, with_replicas};
+use crate::support::{SOON, number, say};
+use redislock_testkit::{
+    Builder, Fsync, Proxy, Server, Version, cmd, eventually, every_server, holders, promote, variant,
+    wait_in_sync,
+};
+
+const TAKE: &str = "LOCK.ACQUIRE k A 600000";
+
+fn replica(builder: Builder, primary: &Server) -> Server {
+    let replica = builder.replica_of(primary).start();
+    wait_in_sync(primary, &replica);
+    replica
+}
+
+/// The replicas that are connected acknowledge, often and at once, but give no majority.
+#[track_caller]
+fn assert_no_majority(primary: &Server) {
+    let mut client = primary.connect();
+
+    for _ in 0..30 {
+        say(&mut client, "INCR data").int();
+        assert_eq!(say(&mut client, "WAIT 1 0").int(), 1);
+        assert_eq!(say(&mut client, TAKE).error_code(), "NOREPLICAS");
+    }
+
+    assert_eq!(number(&mut client, "lock_replicas_unverified"), 1);
+}
+
+#[track_caller]
+fn assert_grants(primary: &Server, replica: &Server) {
+    until_field(primary, "lock_majority", "1");
+    settled(&mut primary.connect(), "LOCK.QUARANTINE END").int();
+
+    settled(&mut primary.connect(), TAKE).int();
+    assert_eq!(holders(&mut replica.connect(), "k"), ["A"]);
+}
+
+/// The module comes to a group by a rolling restart, and the first server that has it is promoted.
+fn promoted_among(version: Version, second: Builder) {
+    let old = Server::builder(version).without_module().config("repl-ping-replica-period", 600).start();
+    let new = replica(with_replicas(Server::builder(version), 2), &old);
+    let link = Proxy::new(old.addr());
+    let second = second.replica_of_port(link.port()).start();
+    wait_in_sync(&old, &second);
+    wait_in_sync(&old, &new);
+
+    link.freeze(true);
+    promote(&new);
+    point(&old, &new);
+    assert_no_majority(&new);
+
+    point(&second, &new);
+    assert_grants(&new, &second);
+    assert_eq!(new.info("sync_full"), "0");
+
+    // The next primary must not take the replicas on trust.
+    assert_eq!(new.info("lock_failover_ready"), "0");
+    old.kill9();
+    until_field(&new, "lock_failover_ready", "1");
+}
+
+every_server! {
+    fn a_replica_that_synced_before_the_setting_counts_only_with_the_module(version) {
+        // Older servers put the module's data into every dump, so no other replica can sync.
+        if version.release() < (7, 2) {
+            return;
+        }
+
+        let primary = Server::start(version);
+        let plain = replica(Server::builder(version).without_module().aof(Fsync::Always), &primary);
+        cmd!(primary.connect(), "CONFIG", "SET", "lock.replicas", 2, "lock.max-ttl", MAX_TTL).ok();
+        assert_no_majority(&primary);
+
+        let other = replica(with_replicas(Server::builder(version), 2), &primary);
+        assert_grants(&primary, &other);
+
+        other.kill9();
+        until_field(&primary, "lock_majority", "0");
+        assert_no_majority(&primary);
+        assert_eq!(say(&mut plain.connect(), "GET data").text(), "60");
+    }
+
+    fn a_promoted_server_counts_only_replicas_with_the_module(version) {
+        promoted_among(version, with_replicas(Server::builder(version), 2));
+    }
+
+    #[ignore = "needs `make variants`"]
+    fn a_replica_with_a_released_module_counts(version) {
+        for release in ["ba12e22", "d0a2a87"] {
+            promoted_among(version, with_replicas(Server::builder(version).module(variant(release)), 2));
+        }
+    }
+
+    /// An idle primary has no command filter. If it missed the sync, it would have to doubt all replicas.
+    fn an_idle_primary_sees_which_replica_has_a_full_sync(version) {
+        for diskless in ["yes", "no"] {
+            let builder = || with_replicas(Server::builder(version), 2).config("repl-diskless-sync", diskless);
+            let primary = builder().config("repl-timeout", 600).start();
+            let [steady, restarted] = [(); 2].map(|()| builder().replica_of(&primary).start());
+            open(&primary, &[&steady, &restarted]);
+
+            let resync = |count: &str| {
+                restarted.restart();
+                until_field(&primary, "sync_full", count);
+                until_field(&restarted, "lock_failover_ready", "1");
+            };
+            resync("3");
+            assert_eq!(primary.info("lock_quarantine"), "0");
+
+            steady.kill9();
+            resync("4");
+            eventually(SOON, || primary.info("lock_quarantine_cause") == "full_sync");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! The setting `retire`, after which the server's data loads without the module.
+
+use crate::group::{Group, until_field};
+use crate::stream::Stream;
+use crate::support::{SOON, at_once, number, say, waiter};
+use redislock_testkit::{
+    Builder, Client, Fsync, Server, eventually, every_server, holders, module_path, wait_in_sync,
+};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+fn retired(builder: Builder) -> Builder {
+    builder.module_args(["retire", "yes"])
+}
+
+/// Retires the module by CONFIG SET, and restarts the server only if it needs that.
+fn retire(server: &mut Server) {
+    server.reconfigure(retired);
+
+    if server.version().has_config() {
+        say(&mut server.connect(), "CONFIG SET lock.retire yes").ok();
+    }
+    if server.version().release() < (7, 2) {
+        assert_ne!(server.connect().info("lock_retire_needs_restart").as_deref(), Some("0"));
+        server.restart();
+    }
+
+    assert_eq!(server.info("lock_retire_needs_restart"), "0");
+}
+
+/// Runs BGSAVE or BGREWRITEAOF to its end.
+fn in_background(server: &Server, command: &str) {
+    let mut client = server.connect();
+    eventually(SOON, || !say(&mut client, command).is_error());
+
+    for field in ["rdb_bgsave_in_progress", "aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+        until_field(server, field, "0");
+    }
+}
+
+/// Whether new files, the dump and the AOF are plain.
+fn plain(server: &Server) -> [bool; 3] {
+    ["lock_saves_plain", "lock_dump_plain", "lock_aof_plain"].map(|field| server.info(field) == "1")
+}
+
+/// Another application counts until the channel closes. Returns its last number.
+fn keep_counting(port: u16, stop: &Receiver<()>) -> i64 {
+    let mut last = 0;
+
+    while stop.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
+        let reply = Client::try_connect(port).and_then(|mut client| client.try_cmd(&["INCR", "orders"]));
+
+        if let Some(reply) = reply.ok().filter(|reply| !reply.is_error() || reply.error_code() != "LOADING") {
+            assert!(reply.int() > last, "a write was lost");
+            last = reply.int();
+        }
+    }
+
+    last
+}
+
+fn remove_from_one_server(builder: Builder) {
+    let mut server = builder.save().start();
+    let has_aof = server.info("aof_enabled") == "1";
+    let port = server.port();
+    let (go_on, stop) = mpsc::channel();
+    let application = thread::spawn(move || keep_counting(port, &stop));
+
+    say(&mut server.connect(), "SET customer 1").ok();
+    let fence = say(&mut server.connect(), "LOCK.ACQUIRE k A 600000").int();
+    retire(&mut server);
+
+    let mut client = server.connect();
+    assert_eq!(say(&mut client, "LOCK.ACQUIRE other B 1000").error_code(), "RETIRED");
+    assert_eq!(say(&mut client, "LOCK.RENEW k A 600000").int(), fence);
+    say(&mut client, "SAVE").ok();
+    in_background(&server, "BGREWRITEAOF");
+    assert_eq!(plain(&server), [false, false, !has_aof]);
+
+    assert_eq!(say(&mut client, "LOCK.RELEASE k A").int(), 0);
+    assert_eq!(plain(&server), [true, false, !has_aof]);
+    in_background(&server, "BGSAVE");
+    assert_eq!(plain(&server), [true, true, !has_aof]);
+    in_background(&server, "BGREWRITEAOF");
+    assert_eq!(plain(&server), [true; 3]);
+
+    server.reconfigure(Builder::without_module);
+    server.restart();
+    drop(go_on);
+
+    let last = application.join().expect("the application has noticed nothing");
+    assert!(last > 0 && say(&mut server.connect(), "INCR orders").int() > last);
+    assert_eq!(say(&mut server.connect(), "GET customer").text(), "1");
+
+    // Tokens follow the clock, so they rise even without the stored counter.
+    let returned = Server::start(server.version());
+    assert!(say(&mut returned.connect(), "LOCK.ACQUIRE k A 1000").int() > fence);
+}
+
+every_server! {
+    fn the_module_is_removed_from_one_server_under_load(version) {
+        let builder = || Server::builder(version);
+
+        remove_from_one_server(builder());
+        remove_from_one_server(builder().aof(Fsync::EverySec));
+        remove_from_one_server(builder().aof(Fsync::EverySec).aof_preamble(false));
+    }
+
+    fn an_old_backup_becomes_a_plain_one(version) {
+        let source = Server::start(version);
+        at_once(&mut source.connect(), &["SET customer 1", "LOCK.ACQUIRE k A 600000", "SAVE"]);
+        source.kill9();
+
+        let on_backup = || Server::builder(version).config("dir", source.dir().display());
+        let log = on_backup().without_module().try_start().expect_err("the backup needs the module");
+        assert!(log.contains("AUX module data"), "{log}");
+
+        let converter = retired(on_backup()).start();
+        let mut client = converter.connect();
+        assert_eq!(say(&mut client, "SCAN 0 COUNT 1000 TYPE redislock").array()[1].texts(), ["k"]);
+        at_once(&mut client, &["DEL k", "SAVE"]);
+        assert_eq!(plain(&converter), [true; 3]);
+
+        let server = on_backup().without_module().start();
+        assert_eq!(say(&mut server.connect(), "KEYS *").texts(), ["customer"]);
+    }
+
+    fn a_full_sync_and_the_stream_have_nothing_of_the_module(version) {
+        let mut primary = Server::builder(version).save().start();
+        at_once(&mut primary.connect(), &["LOCK.ACQUIRE k A 600000", "LOCK.RELEASE k A", "SET customer 1", "SAVE"]);
+        retire(&mut primary);
+
+        let replica = Server::builder(version).without_module().replica_of(&primary).start();
+        wait_in_sync(&primary, &replica);
+        assert_eq!(say(&mut replica.connect(), "GET customer").text(), "1");
+        assert_eq!(primary.info("lock_dump_plain"), "0", "a diskless sync writes no file");
+
+        let mut stream = Stream::of(&primary);
+        for line in ["LOCK.ACQUIRE k A 1000 WAIT 10", "LOCK.RENEW k A 1000 RECLAIM", "LOCK.RELEASE k A", "LOCK.BREAK k",
+            "LOCK.FENCE k A 5", "LOCK.NEXT NEW 0", "LOCK.QUARANTINE END", "SET customer 2"]
+        {
+            say(&mut primary.connect(), line);
+        }
+        assert_eq!(stream.told(), ["SET customer 2"]);
+    }
+
+    fn an_evicted_lock_is_still_in_the_way(version) {
+        let mut server = Server::builder(version).config("maxmemory-policy", "allkeys-lru").save().start();
+        say(&mut server.connect(), "LOCK.ACQUIRE k A 600000").int();
+        retire(&mut server);
+
+        let mut client = server.connect();
+        say(&mut client, "CONFIG SET maxmemory 1").ok();
+        eventually(SOON, || say(&mut client, "EXISTS k").int() == 0);
+        assert_eq!(["lock_held", "lock_saves_plain"].map(|field| number(&mut client, field)), [1, 0]);
+
+        // Such a server's dumps have no place for an evicted lock any more.
+        if version.release() < (7, 2) {
+            say(&mut client, "CONFIG SET maxmemory 0").ok();
+            eventually(SOON, || say(&mut client, "EXISTS k").int() == 1);
+        }
+        server.restart();
+        assert_eq!(holders(&mut server.connect(), "k"), ["A"]);
+    }
+
+    fn waiters_are_told_and_the_setting_can_be_taken_back(version) {
+        if !version.has_config() {
+            return;
+        }
+
+        let server = Server::builder(version).save().start();
+        let mut client = server.connect();
+        let fence = say(&mut client, "LOCK.ACQUIRE k A 600000").int();
+        let mut next = waiter(&server, "k", "B");
+
+        say(&mut client, "CONFIG SET lock.retire yes").ok();
+        assert_eq!(next.read().error_code(), "RETIRED");
+
+        at_once(&mut client, &["LOCK.RELEASE k A", "SAVE", "CONFIG SET lock.retire no"]);
+        server.restart();
+        assert_eq!(server.info("lock_last_fence"), fence.to_string());
+
+        // A server that can't store the counter any more must not grant.
+        let server = retired(Server::builder(version)).start();
+        for line in ["CONFIG SET lock.quarantine yes", "CONFIG SET lock.retire no"] {
+            assert_eq!(say(&mut server.connect(), line).is_error(), version.release() < (7, 2), "{line}");
+        }
+    }
+
+    fn files_are_plain_only_without_replicas_and_quarantine(version) {
+        for setting in [["quarantine", "yes"], ["replicas", "1"]] {
+            let builder = retired(Server::builder(version)).module_args(["max-ttl", "600000"]);
+            assert_eq!(builder.module_args(setting).start().info("lock_saves_plain"), "0");
+        }
+        if version.release() < (7, 2) {
+            return;
+        }
+
+        let group = Group::start(version, 1);
+        for server in [&group.replicas[0], &group.primary] {
+            say(&mut server.connect(), "CONFIG SET lock.retire yes lock.replicas 0").ok();
+            assert_eq!(server.info("lock_saves_plain"), "1");
+        }
+
+        let replica = Server::builder(version).without_module().replica_of(&group.primary).start();
+        wait_in_sync(&group.primary, &replica);
+        say(&mut group.primary.connect(), "SET customer 1").ok();
+        wait_in_sync(&group.primary, &replica);
+        assert!(!replica.log().contains("LOCK.APPLY"), "{}", replica.log());
+    }
+
+    fn a_second_loadmodule_line_is_explained(version) {
+        let builder = Server::builder(version).config("loadmodule", module_path().display());
+        let log = builder.try_start().expect_err("the server takes no module twice");
+
+        assert!(log.contains("Keep only one loadmodule line") && log.contains("CONFIG REWRITE"), "{log}");
+    }
+}
