@@ -77,7 +77,6 @@ fn curve(sizes: &[usize], cost: impl Fn(usize) -> u64, parts: fn(usize) -> u64) 
     let points: Vec<_> = points.into_iter().map(|(size, cost)| (size, cost / parts(size))).collect();
     let cell = |size| match points.iter().find(|(measured, _)| *measured == size) {
         Some((_, cost)) => grouped(cost),
-        None if sizes.contains(&size) => "too much".to_owned(),
         None => String::new(),
     };
     COLUMNS.map(cell).to_vec()

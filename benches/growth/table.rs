@@ -18,9 +18,9 @@ pub(crate) struct Row {
 }
 
 impl Table {
-    /// Measures the rows that have the word in their names, and prints them.
-    pub(crate) fn print(self, word: &str) {
-        let rows: Vec<_> = self.rows.iter().filter(|row| row.name.to_lowercase().contains(word)).collect();
+    /// Measures the rows whose names are wanted, and prints them.
+    pub(crate) fn print(self, is_wanted: impl Fn(&str) -> bool) {
+        let rows: Vec<_> = self.rows.iter().filter(|row| is_wanted(row.name)).collect();
         if rows.is_empty() {
             return;
         }
