@@ -31,6 +31,7 @@ fn event(line: &str) -> Event {
         "acquire" => (Verb::Acquire, Mode::Exclusive),
         "share" => (Verb::Acquire, Mode::Shared(None)),
         "share2" => (Verb::Acquire, Mode::Shared(Some(2))),
+        "2of5" | "3of5" => (Verb::Acquire, Mode::Shared(Some(5))),
         "binding" => (Verb::Acquire, Mode::Exclusive),
         "nest" => (Verb::Reenter(2), Mode::Exclusive),
         "close" => (Verb::Close, Mode::Exclusive),
@@ -49,6 +50,7 @@ fn event(line: &str) -> Event {
         owner,
         ttl: number(4).unwrap_or(0),
         mode,
+        permits: words[3].strip_suffix("of5").map_or(1, |permits| permits.parse().expect("a number")),
         wait: number(5),
         session: words[3] == "binding",
         reclaim: None,
@@ -96,6 +98,15 @@ fn holders_that_cannot_stand_together() {
     check(&[a, "50 51 A release = lost", "60 61 B acquire 100 = 6"], "");
     check(&["0 1 A share 100 = 5", "2 3 B share 100 = 6", "4 5 C share 100 = 7"], "");
     check(&["0 1 A share2 100 = 5", "2 3 B share 100 = 6", "4 5 C share 100 = 7"], "hold it together");
+}
+
+#[test]
+fn more_permits_than_the_limit() {
+    let (a, b) = ("0 1 A 3of5 100 = 5", "2 3 B 2of5 100 = 6");
+    check(&[a, b], "");
+    check(&[a, "2 3 B 3of5 100 = 6"], "hold it together");
+    check(&[a, b, "4 5 C share 100 = 7"], "hold it together");
+    check(&[a, "2 3 B share2 100 = 6"], "hold it together");
 }
 
 #[test]

@@ -51,13 +51,21 @@ impl<'s> Guardian<'s> {
         let key = self.rng.choice(KEYS).expect("there are keys");
         let request = self.locker.lock(key).ttl(Duration::from_millis(self.rng.u64(300..=MAX_TTL)));
         let sent = self.stage.now();
-        let limit = Duration::from_millis(self.rng.u64(1..2_000));
-        let guard = match self.locker.acquire_within(&request, limit) {
-            Ok(guard) => guard,
-            // No fault makes the request itself wrong.
-            Err(error) => return assert!(error.is_retryable(), "{error}"),
-        };
+        let longest = if self.rng.bool() { 2_000 } else { 30_000 };
+        let limit = self.stage.wait(self.rng.u64(1..longest));
+        let outcome = self.locker.acquire_within(&request, Duration::from_millis(limit));
         let granted = self.stage.now();
+
+        let take = self.request(key, limit);
+        let guard = match outcome {
+            Ok(guard) => guard,
+            Err(error) => {
+                // No fault makes the request itself wrong.
+                assert!(error.is_retryable(), "{error}");
+                return self.write_down(take, sent, granted, Reply::Nil);
+            }
+        };
+
         let (end, mut sure) = (granted + Duration::from_millis(self.rng.u64(0..500)), granted);
         // It renews by itself, at times between two looks, so only what it says counts.
         loop {
@@ -71,24 +79,40 @@ impl<'s> Guardian<'s> {
             }
             thread::sleep(Duration::from_millis(10));
         }
-        self.write_down(key, sent, granted, sure.min(self.stage.now()), guard.fence());
+
+        // The judge sees one lease that lasted until then.
+        let until = sure.min(self.stage.now());
+        let ttl = u64::try_from((until - sent).as_millis()).expect("a short run");
+        let fence = i64::try_from(guard.fence()).expect("below 2^53");
+        self.write_down(Request { ttl, ..take.clone() }, sent, granted, Reply::Int(fence));
+
         // Servers that can't be reached have it for the rest of its ttl.
         let _ = guard.release();
+        self.write_down(Request { verb: Verb::Release, ..take }, until, self.stage.now(), Reply::Int(0));
     }
 
-    /// Writes down a lock that was held until then, as one request that was granted for so long.
-    fn write_down(&mut self, key: &str, sent: At, ended: At, until: At, fence: u64) {
-        let request = Request {
+    fn request(&self, key: &str, wait: u64) -> Request {
+        Request {
             verb: Verb::Acquire,
             keys: vec![key.to_owned()],
             owner: format!("g{}.{}", self.index, self.life),
-            ttl: u64::try_from((until - sent).as_millis()).expect("a short run"),
+            ttl: 0,
             mode: Mode::Exclusive,
-            wait: None,
+            permits: 1,
+            wait: Some(wait),
             session: false,
             reclaim: None,
-        };
-        let reply = Some(Reply::Int(i64::try_from(fence).expect("below 2^53")));
-        self.events.push(Event { client: self.index, request, sent, ended, reply, ignored: false });
+        }
+    }
+
+    fn write_down(&mut self, request: Request, sent: At, ended: At, reply: Reply) {
+        self.events.push(Event {
+            client: self.index,
+            request,
+            sent,
+            ended,
+            reply: Some(reply),
+            ignored: false,
+        });
     }
 }

@@ -51,6 +51,8 @@ pub(crate) struct Request {
     pub(crate) owner: String,
     pub(crate) ttl: u64,
     pub(crate) mode: Mode,
+    /// Above 1 only with a limit.
+    pub(crate) permits: u32,
     pub(crate) wait: Option<u64>,
     pub(crate) session: bool,
     /// The token that a renewal names after RECLAIM.
@@ -106,6 +108,9 @@ impl Request {
             if let Mode::Shared(limit) = self.mode {
                 push("SHARED", None);
                 limit.into_iter().for_each(|limit| push("LIMIT", Some(limit.to_string())));
+            }
+            if self.permits > 1 {
+                push("PERMITS", Some(self.permits.to_string()));
             }
             self.wait.into_iter().for_each(|wait| push("WAIT", Some(wait.to_string())));
         }

@@ -21,6 +21,7 @@ pub(crate) struct Hold {
     pub(crate) key: String,
     pub(crate) owner: String,
     pub(crate) mode: Mode,
+    pub(crate) permits: u32,
     pub(crate) fence: i64,
     /// When the request for it was sent.
     pub(crate) asked: At,
@@ -40,11 +41,11 @@ pub(crate) struct Hold {
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Hold { owner, mode, fence, .. } = self;
+        let Hold { owner, mode, permits, fence, .. } = self;
         let [from, until, last] = [self.from, self.until, self.last].map(|at| at.as_secs_f64() * 1e3);
         write!(
             f,
-            "{owner} ({mode:?}, token {fence}, sure from {from:.2} to {until:.2} ms, over by {last:.2} ms)"
+            "{owner} ({mode:?} x{permits}, token {fence}, sure from {from:.2} to {until:.2} ms, over by {last:.2} ms)"
         )
     }
 }
@@ -172,6 +173,7 @@ impl Holds {
             key: key.to_owned(),
             owner: event.request.owner.clone(),
             mode: event.request.mode,
+            permits: event.request.permits,
             fence,
             asked,
             from: event.ended,

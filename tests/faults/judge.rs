@@ -174,9 +174,10 @@ impl OneKey<'_> {
 
             let room = holders.iter().map(|hold| match hold.mode {
                 Mode::Exclusive => 1,
-                Mode::Shared(limit) => limit.map_or(usize::MAX, |limit| limit as usize),
+                Mode::Shared(limit) => limit.unwrap_or(u32::MAX),
             });
-            if room.min().is_some_and(|room| holders.len() > room) {
+            let permits: u32 = holders.iter().map(|hold| hold.permits).sum();
+            if room.min().is_some_and(|room| permits > room) {
                 let all: Vec<_> = holders.iter().map(ToString::to_string).collect();
                 wrong.push((hold.from, format!("these hold it together: {}", all.join(", "))));
             }

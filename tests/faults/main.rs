@@ -48,6 +48,7 @@ worlds! {
     majority_that_forgets 7
     majority_of_five_that_forgets 9
     majority_without_a_common_clock 8
+    majority_with_stale_leases 15
     replicas_promoted_by_hand 10
     replicas_only_one 95
     replicas_four_without_a_common_clock 12

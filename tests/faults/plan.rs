@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     HalfOpen,
     /// Who depends on the links reaches one server only.
     Partition,
+    /// The first node of a majority has leases that no other node has, until the end of the run.
+    StaleLease,
     /// The primary is killed and its replica promoted.
     Promote,
     /// The primary is killed, and a Sentinel promotes its replica.

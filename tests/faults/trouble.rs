@@ -71,6 +71,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
             others().for_each(|(_, link)| link.cut());
             others().for_each(|(_, link)| link.freeze(false));
         }
+        Kind::StaleLease => keep_stale_leases(stage),
         Kind::Promote | Kind::Sentinel => replace_primary(stage, fault),
         Kind::Failover => change_places(stage),
         Kind::MoveSlot | Kind::MoveSlotAtomically => move_slot(stage, fault),
@@ -83,6 +84,21 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         | Kind::RestartFromOldDump
         | Kind::Newcomer
         | Kind::Switch => upheaval::cause(stage, stage.group().expect("a fault of a group"), fault),
+    }
+}
+
+/// Holds all keys at the node where clients queue, as if it had missed their releases.
+fn keep_stale_leases(stage: &Stage) {
+    let mut first = stage.servers().iter().min_by_key(|server| server.port()).expect("a node").connect();
+    for key in KEYS {
+        cmd!(first, "LOCK.ACQUIRE", key, "gone", 600_000, "WAIT", 0).int();
+    }
+
+    while !stage.is_over() {
+        thread::sleep(Duration::from_millis(50));
+    }
+    for key in KEYS {
+        cmd!(first, "LOCK.RELEASE", key, "gone").int();
     }
 }
 

@@ -23,6 +23,9 @@ pub(crate) const QUARANTINE_TIME: u64 = 4_000;
 /// The keys that all users fight for. Those of a pair are in one slot of a cluster.
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "{p}x", "{p}y"];
 
+/// Most requests for this key are for permits, so that their holders meet.
+const SEMAPHORE: &str = KEYS[3];
+
 /// How much longer than its WAIT a request may take. Beyond a link that fails, clients give up sooner.
 const PATIENCE: Duration = Duration::from_secs(12);
 const PATIENCE_FAR: Duration = Duration::from_millis(800);
@@ -92,6 +95,7 @@ impl<'s> User<'s> {
             owner,
             ttl: 0,
             mode: Mode::Exclusive,
+            permits: 1,
             wait: None,
             session: false,
             reclaim: None,
@@ -119,8 +123,12 @@ impl<'s> User<'s> {
             take.mode = match self.rng.u8(..8) {
                 0 => Mode::Shared(None),
                 1 => Mode::Shared(Some(self.rng.u32(1..4))),
+                2..7 if keys == [SEMAPHORE] => Mode::Shared(Some(5)),
                 _ => Mode::Exclusive,
             };
+            if let Mode::Shared(Some(limit)) = take.mode {
+                take.permits = self.rng.u32(1..=limit);
+            }
             if self.rng.u8(..4) == 0 {
                 take.verb = Verb::Reenter(1);
             }

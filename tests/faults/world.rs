@@ -163,6 +163,16 @@ pub(crate) fn majority_without_a_common_clock() -> World {
     }
 }
 
+/// One of three servers refuses every request. Nobody may wait in its queue while the other two are free.
+pub(crate) fn majority_with_stale_leases() -> World {
+    World {
+        name: "majority_with_stale_leases",
+        shape: Shape::Voting(3),
+        kinds: &[StaleLease, Slow],
+        ..majority_without_a_common_clock()
+    }
+}
+
 /// What happens to a group. [`Newcomer`] is the first, so that a world can leave it out.
 const GROUP_FAULTS: &[Kind] = &[
     Newcomer,
@@ -233,9 +243,14 @@ pub(crate) fn replicas_in_a_cluster() -> World {
 }
 
 impl World {
-    /// How long a run of this world takes, where others take `length`. A failover and its quarantine take seconds.
+    /// How long a run of this world takes, where others take `length`. A failover and its quarantine take seconds,
+    /// and so does a wait that the judge finds too long.
     pub(crate) fn stretch(&self, length: Duration) -> Duration {
-        if matches!(self.shape, Shape::Group { .. }) { 3 * length } else { length }
+        if matches!(self.shape, Shape::Group { .. }) || self.kinds.contains(&StaleLease) {
+            3 * length
+        } else {
+            length
+        }
     }
 
     /// The longest lease of a run. Most groups allow leases that are longer than their `quarantine-time`.
