@@ -17,8 +17,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(line) = lines.next_line().await? {
         match line.split(' ').collect::<Vec<_>>()[..] {
             [id, "connect", port, ref options @ ..] => {
-                let builder = Locker::builder().node(url(port, options));
-                let locker = builder.node_timeout(Duration::from_secs(5)).build()?;
+                let mut builder = Locker::builder().node(url(port, options));
+                if !options.contains(&"defaults") {
+                    builder = builder.node_timeout(Duration::from_secs(5));
+                }
+
+                let locker = builder.build()?;
                 tokio::spawn(connect(id.to_owned(), locker.lock(port)));
                 lockers.insert(port.to_owned(), locker);
             }
@@ -49,6 +53,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         ("label", text) => request.label(text),
                         ("shared", _) => request.shared(),
                         ("limit", places) => request.limit(places.parse()?),
+                        ("permits", permits) => request.permits(permits.parse()?),
                         _ => request,
                     };
                 }
@@ -70,10 +75,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn url(port: &str, options: &[&str]) -> String {
-    match options.first().map(|option| option.split_once('=').unwrap_or((option, ""))) {
-        Some(("sentinel", service)) => format!("redis-sentinel://127.0.0.1:{port}/{service}"),
-        Some(("cluster", _)) => format!("redis-cluster://127.0.0.1:{port}"),
-        _ => format!("redis://127.0.0.1:{port}"),
+    let option = |prefix| options.iter().find_map(|option| option.strip_prefix(prefix));
+    let others = option("others=").into_iter().flat_map(|ports| ports.split(','));
+    let hosts: Vec<String> =
+        [port].into_iter().chain(others).map(|port| format!("127.0.0.1:{port}")).collect();
+    let hosts = hosts.join(",");
+
+    match option("sentinel=") {
+        Some(service) => format!("redis-sentinel://{hosts}/{service}"),
+        None if options.contains(&"cluster") => format!("redis-cluster://{hosts}"),
+        None => format!("redis://{hosts}"),
     }
 }
 
@@ -93,7 +104,8 @@ async fn holders(id: String, locker: Locker, key: String) {
     let process = first.process.map_or("-".to_owned(), |process| process.to_string());
     let label = if first.label.is_empty() { "-" } else { &first.label };
     let (age, left) = (first.held.as_millis(), first.ttl.as_millis());
-    println!("{id} held {} {host} {process} {age} {left} {label}", first.fence);
+    let permits = if first.permits > 1 { format!(" permits={}", first.permits) } else { String::new() };
+    println!("{id} held {} {host} {process} {age} {left} {label}{permits}", first.fence);
 }
 
 /// Sends a GET over the connection that the locks use.

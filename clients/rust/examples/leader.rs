@@ -11,7 +11,7 @@ async fn main() -> Result<(), Error> {
     let locker = Locker::connect(url)?;
     println!("waiting to lead");
     // A leader stays for as long as it lives. Without `max_hold` it would lose the lock after 24 hours.
-    let request = locker.lock("leader").ttl(Duration::from_secs(5)).max_hold(Duration::MAX);
+    let request = locker.lock("leader").max_hold(Duration::MAX);
     let guard = request.acquire().await?;
     tokio::select! {
         reason = guard.lost() => println!("no longer leading: {reason}"),

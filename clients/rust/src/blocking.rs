@@ -8,7 +8,7 @@
 //! use redislock_client::blocking::Locker;
 //!
 //! let locker = Locker::connect(&url)?;
-//! let request = locker.lock("orders:42").ttl(Duration::from_secs(10));
+//! let request = locker.lock("orders:42");
 //! let guard = locker.acquire_within(&request, Duration::from_secs(5))?;
 //! println!("held with fence {}", guard.fence());
 //! guard.release()?;

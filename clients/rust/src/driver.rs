@@ -1,6 +1,6 @@
 //! Runs the engine on real connections and a real clock.
 //!
-//! The engine is behind a mutex. A caller, a listener of a connection or the locker's thread gives it an input, and
+//! The engine is behind a mutex. A caller or the locker's thread gives it an input, and
 //! writes what follows to the connections. The locker's thread makes the connections and has the only timer. So locks
 //! are renewed and released while the callers' runtimes are busy, stand still or have ended.
 //!
@@ -8,14 +8,14 @@
 //! alone, and starts one of its own.
 
 use std::future::{pending, poll_fn};
-use std::mem::{replace, take};
+use std::mem::take;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use redis::{Cmd, Value};
-use redislock_redlock::{Id, Moment, Vote};
+use redislock_redlock::{Config, Coordinator, Moment, Vote};
 use rustc_hash::FxHashMap;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
@@ -24,15 +24,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::address::{Address, Place};
 use crate::clock;
-use crate::commands::Errand;
-use crate::engine::Engine;
-use crate::engine::context::{Context, Outcome};
-use crate::engine::links::{Io, Opening};
-use crate::engine::lock::{Input, Lock};
-use crate::engine::report::Report;
-use crate::net::{self, Dial, Opened, Wire, cluster, sentinel::Primary};
+use crate::engine::{Engine, Operation, Outcome};
+use crate::net::{self, ConnectOptions, Connection, Opened, cluster, sentinel::Primary};
 use crate::origin::{origin, random_bytes};
+use crate::report::Report;
 use crate::reporter::{self, Reporter};
+use crate::router::Router;
+use crate::router::connections::{ConnectionId, Io, Opening};
+use crate::router::message::Payload;
 
 /// The bounds of the pauses after a transient error.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -75,27 +74,26 @@ pub(crate) struct Core {
 
 struct State {
     engine: Engine,
-    /// Each connection's task on the thread, and its wire once it is open.
-    tasks: FxHashMap<Id, JoinHandle<()>>,
-    wires: FxHashMap<Id, Box<dyn Wire>>,
-    waiting: FxHashMap<Id, Waker>,
-    outcomes: FxHashMap<Id, Outcome>,
+    /// Each connection's task on the thread, and the connection once it is open.
+    tasks: FxHashMap<ConnectionId, JoinHandle<()>>,
+    connections: FxHashMap<ConnectionId, Box<dyn Connection>>,
+    waiting: FxHashMap<Operation, Waker>,
+    outcomes: FxHashMap<Operation, Outcome>,
     sleeps_until: Moment,
 }
 
-/// A call that is under way. Dropping it withdraws it.
-struct Call<'a> {
+/// An operation that a caller waits for. Dropping it cancels the operation.
+struct Pending<'a> {
     core: &'a Arc<Core>,
-    id: Id,
-    lock: Id,
+    operation: Option<Operation>,
 }
 
 impl Driver {
     pub(crate) fn start(addresses: Vec<Address>, settings: Settings) -> std::io::Result<Self> {
         let engine = new_engine(&addresses, &settings);
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (tasks, wires, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
-        let state = Mutex::new(State { engine, tasks, wires, waiting, outcomes, sleeps_until });
+        let (tasks, connections, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
+        let state = Mutex::new(State { engine, tasks, connections, waiting, outcomes, sleeps_until });
         let thread = runtime.handle().clone();
         let primaries = addresses.iter().map(|_| OnceLock::new()).collect();
         let reporter = Reporter::default();
@@ -116,7 +114,7 @@ impl Driver {
             runtime.spawn(there.clone().keep_time());
             let _ = runtime.block_on(ended);
             runtime.block_on(there.settled());
-            there.state().wires.clear();
+            there.state().connections.clear();
         })?;
         Ok(Self { core, _end: Arc::new(end), successor: Arc::default() })
     }
@@ -133,17 +131,14 @@ impl Driver {
 }
 
 fn new_engine(addresses: &[Address], settings: &Settings) -> Engine {
-    let names = addresses.iter().map(|address| address.name.clone()).collect();
-    let origin = origin(settings.program.as_deref());
-    let mut coordinator =
-        redislock_redlock::Context::new(names, settings.node_timeout, origin, random_bytes());
-    coordinator.retry_for = settings.retry_for;
+    let mut config = Config::new(addresses.iter().map(|address| &address.name), random_bytes());
+    config.node_timeout = settings.node_timeout;
+    config.retry_for = settings.retry_for;
+    config.origin = origin(settings.program.as_deref());
 
-    let mut engine = Engine::new(Context::new(coordinator), settings.max_waits);
-    for node in (0..addresses.len()).filter(|node| addresses[*node].is_cluster()) {
-        engine.links.make_cluster(node);
-    }
-    engine
+    let clusters: Vec<usize> = (0..addresses.len()).filter(|node| addresses[*node].is_cluster()).collect();
+    let router = Router::new(&config, &clusters, settings.max_waits, u64::from_ne_bytes(random_bytes()));
+    Engine::new(config, router)
 }
 
 impl std::ops::Deref for Driver {
@@ -160,38 +155,31 @@ impl Core {
         self.process != std::process::id()
     }
 
-    /// The clock is read under the mutex, so that no later step has an earlier time, and revives a lease.
-    pub(crate) fn look<T>(&self, lock: Id, look: impl FnOnce(&Lock, Moment) -> T) -> T {
-        look(self.state().engine.lock(lock), clock::now())
+    /// Asks the coordinator something that leads to no work.
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&mut Coordinator, Moment) -> T) -> T {
+        look(&mut self.state().engine.coordinator, clock::now())
     }
 
-    /// Gives the engine an input whose outcome nobody waits for.
-    pub(crate) fn act<T>(self: &Arc<Self>, input: impl FnOnce(&mut Engine) -> T) -> T {
-        self.step(false, |state| input(&mut state.engine))
+    /// Gives the coordinator an input whose outcome nobody waits for.
+    pub(crate) fn act<T>(self: &Arc<Self>, input: impl FnOnce(&mut Coordinator, Moment) -> T) -> T {
+        self.step(|state| state.engine.with_coordinator(input))
     }
 
-    /// Gives the engine an input, and waits for the outcome. `start` gets the number of the call, and returns that of
-    /// its lock. The engine goes on whether or not this future is polled again.
-    pub(crate) async fn call(self: &Arc<Self>, start: impl FnOnce(&mut Engine, Id) -> Id) -> Outcome {
-        let (mut start, mut call) = (Some(start), Call { core: self, id: 0, lock: 0 });
+    /// Starts an operation, and waits for its outcome. The engine goes on whether or not this future is polled again.
+    pub(crate) async fn call(self: &Arc<Self>, start: impl FnOnce(&mut Engine) -> Operation) -> Outcome {
+        let mut start = Some(start);
+        let mut pending = Pending { core: self, operation: None };
+
         poll_fn(|context| {
             let waker = context.waker().clone();
-            if let Some(start) = start.take() {
-                self.step(true, |state| {
-                    call.id = state.engine.cx.next_id();
-                    state.waiting.insert(call.id, waker);
-                    call.lock = start(&mut state.engine, call.id);
-                });
-                return Poll::Pending;
-            }
-            let mut state = self.state();
-            let Some(outcome) = state.outcomes.remove(&call.id) else {
-                let _old_waker = state.waiting.insert(call.id, waker);
-                drop(state);
-                return Poll::Pending;
-            };
-            call.id = 0;
-            Poll::Ready(outcome)
+            let Some(start) = start.take() else { return pending.poll(waker) };
+
+            self.step(|state| {
+                let operation = start(&mut state.engine);
+                state.waiting.insert(operation, waker);
+                pending.operation = Some(operation);
+            });
+            Poll::Pending
         })
         .await
     }
@@ -212,8 +200,11 @@ impl Core {
             return Ok(Vec::new());
         }
 
-        let errand = Errand::Commands { commands: commands.into(), slot };
-        match self.call(|engine, call| engine.send(call, node, errand, patient)).await {
+        let commands = Payload::Commands { commands: commands.into(), slot };
+        match self
+            .call(|engine| Operation::Commands(engine.router.submit_commands(node, commands, patient)))
+            .await
+        {
             Outcome::Replies(replies) => replies,
             _ => unreachable!("commands get replies"),
         }
@@ -260,7 +251,7 @@ impl Core {
         let Some(core) = self.explains.swap(false, Ordering::Relaxed).then(|| self.clone()) else { return };
         self.thread.spawn(async move {
             sleep(Duration::from_secs(2)).await;
-            if let Some(votes) = core.act(|engine| engine.outage()) {
+            if let Some(votes) = core.step(|state| state.engine.outage()) {
                 eprintln!("redislock: the lock waits for a server. Does one run? {votes}");
             }
         });
@@ -270,132 +261,132 @@ impl Core {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn step<T>(self: &Arc<Self>, is_awaited: bool, input: impl FnOnce(&mut State) -> T) -> T {
+    /// Gives the engine an input, and carries out all that follows from it.
+    fn step<T>(self: &Arc<Self>, input: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
-        state.engine.cx.now = clock::now();
+        state.engine.set_time(clock::now());
         if self.addresses.len() > 1 {
-            state.engine.cx.wall = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64);
+            state.engine.coordinator.set_wall_clock(SystemTime::now());
         }
+
         let result = input(&mut state);
         state.engine.settle();
-        self.carry_out(&mut state, is_awaited);
-        let mut wakers = Vec::new();
-        let State { engine, waiting, outcomes, sleeps_until, .. } = &mut *state;
-        for (call, outcome) in engine.cx.outcomes.drain(..) {
-            wakers.extend(waiting.remove(&call).inspect(|_| _ = outcomes.insert(call, outcome)));
-        }
-        if replace(sleeps_until, engine.wake_at().min(*sleeps_until)) > *sleeps_until {
+        self.carry_out(&mut state);
+
+        let timeout = state.engine.poll_timeout();
+        if timeout < state.sleeps_until {
+            state.sleeps_until = timeout;
             self.sooner.notify_one();
         }
-        let reports = take(&mut engine.cx.reports);
+
         // Loggers and wakers run a caller's code, which may use the locker.
+        let wakers = state.store_outcomes();
+        let reports = take(&mut state.engine.reports);
         drop(state);
+
         wakers.into_iter().for_each(Waker::wake);
         self.reporter.tell(reports);
         result
     }
 
-    fn carry_out(self: &Arc<Self>, state: &mut State, is_awaited: bool) {
+    fn carry_out(self: &Arc<Self>, state: &mut State) {
         let mut written = Vec::new();
-        for (id, io) in state.engine.links.io.drain(..) {
-            match (io, state.wires.get_mut(&id)) {
+        while let Some((id, io)) = state.engine.router.poll_io() {
+            match (io, state.connections.get_mut(&id)) {
                 (Io::Open(opening), _) => {
                     let connect = self.clone().connect(id, opening);
                     state.tasks.insert(id, self.thread.spawn(connect));
                 }
-                (Io::Write(key, message), Some(wire)) => {
-                    wire.send(key, message.commands());
+                (Io::Write(request, message), Some(connection)) => {
+                    connection.send(request, message.commands());
                     written.push(id);
                 }
                 _ => {
-                    state.wires.remove(&id);
+                    state.connections.remove(&id);
                     state.tasks.remove(&id).inspect(|task| task.abort());
                 }
             }
         }
+
         written.dedup();
         for id in written {
-            // The reply to a request that blocks takes long, so the thread listens for it.
-            let is_awaited = is_awaited && state.engine.links.shared().any(|shared| shared == id);
-            state.wires.get_mut(&id).into_iter().for_each(|wire| wire.flush(is_awaited));
+            if let Some(connection) = state.connections.get_mut(&id) {
+                connection.flush();
+            }
         }
     }
 
-    async fn connect(self: Arc<Self>, id: Id, opening: Opening) {
+    async fn connect(self: Arc<Self>, id: ConnectionId, opening: Opening) {
         if !opening.after.is_zero() {
             sleep(opening.after).await;
         }
 
         let core = self.clone();
-        let dial = Dial {
-            name: self.state().engine.cx.origin.clone(),
+        let options = ConnectOptions {
+            name: origin(self.settings.program.as_deref()),
             identifies: opening.identifies && self.addresses.len() > 1,
-            bell: Arc::new(move || {
+            on_ready: Arc::new(move || {
                 if !core.is_inherited() {
-                    core.step(false, |state| state.receive(id));
+                    core.step(|state| state.receive(id));
                 }
             }),
         };
         let limit = self.settings.connect_timeout;
-        let opened = timeout(limit, Box::pin(self.dial(&opening, &dial))).await;
+        let opened = timeout(limit, Box::pin(self.dial(&opening, &options))).await;
 
         match opened.unwrap_or_else(|_| Err(Vote::Unreachable(format!("no connection within {limit:?}")))) {
-            Ok(Opened { wire, work, identity }) => {
+            Ok(Opened { connection, work, identity }) => {
                 let address = &self.addresses[opening.node];
-                self.step(false, |state| {
-                    if dial.identifies && identity.is_none() && !address.is_cluster() {
-                        state.engine.cx.reports.push(Report::UnknownIdentity(address.name.clone()));
+                self.step(|state| {
+                    if options.identifies && identity.is_none() && !address.is_cluster() {
+                        state.engine.reports.push(Report::UnknownIdentity { server: address.name.clone() });
                     }
                     // The engine may have closed it in the meantime.
                     if state.tasks.contains_key(&id) {
-                        state.wires.insert(id, wire);
-                        state.engine.opened(id, opening.node, identity);
+                        state.connections.insert(id, connection);
+                        state.engine.handle_open(id, opening.node, identity);
                     }
                 });
                 work.await;
             }
-            Err(why) => self.act(|engine| engine.links.close(id, &why, &mut engine.cx)),
+            Err(why) => self.step(|state| state.engine.router.close(id, &why)),
         }
     }
 
     /// Finds the server, and connects to it.
-    async fn dial(self: &Arc<Self>, opening: &Opening, dial: &Dial) -> Result<Opened, Vote> {
+    async fn dial(self: &Arc<Self>, opening: &Opening, options: &ConnectOptions) -> Result<Opened, Vote> {
         let node = opening.node;
         let info = match &self.addresses[node].place {
             Place::Server(info) => (**info).clone(),
             Place::Cluster(seeds) => {
-                return cluster::open(seeds, opening.member.as_ref(), dial).await.map_err(net::failure);
+                return cluster::open(seeds, opening.member.as_ref(), options).await.map_err(net::failure);
             }
             Place::Sentinels(sentinels) => {
-                // The core keeps this bell, so the bell must not keep the core.
+                // The core keeps this callback, so the callback must not keep the core.
                 let core = Arc::downgrade(self);
                 let on_failover = Arc::new(move || {
                     if let Some(core) = core.upgrade() {
-                        core.fail_over(node);
+                        core.step(|state| state.engine.fail_over(node));
                     }
                 });
                 let follow = || Primary::follow(sentinels, self.settings.connect_timeout, on_failover);
                 self.primaries[node].get_or_init(follow).address().await?
             }
         };
-        net::open(info, None, dial).await.map_err(net::failure)
-    }
-
-    fn fail_over(self: &Arc<Self>, node: usize) {
-        self.act(|engine| {
-            engine.cx.reports.push(Report::Failover(self.addresses[node].name.clone()));
-            engine.fail_over(node);
-        });
+        net::open(info, None, options).await.map_err(net::failure)
     }
 
     async fn keep_time(self: Arc<Self>) {
         loop {
-            let pause = self.step(false, |state| {
+            let pause = self.step(|state| {
                 // A reply that has come is not late, even if this process was too busy to read it.
-                state.engine.links.watched().collect::<Vec<_>>().into_iter().for_each(|id| state.receive(id));
-                state.engine.woken();
-                state.sleeps_until = state.engine.wake_at();
-                state.sleeps_until.since(state.engine.cx.now)
+                for id in state.engine.router.watched() {
+                    state.receive(id);
+                }
+
+                state.engine.handle_timeout();
+                state.sleeps_until = state.engine.poll_timeout();
+                state.sleeps_until.since(clock::now())
             });
             let _ = timeout(pause, self.sooner.notified()).await;
         }
@@ -403,25 +394,56 @@ impl Core {
 }
 
 impl State {
-    fn receive(&mut self, id: Id) {
-        let (Some(wire), Engine { links, cx, .. }) = (self.wires.get_mut(&id), &mut self.engine) else {
-            return;
-        };
-        if let Err(error) = wire.receive(&mut |key, replies| links.replied(id, key, replies, cx)) {
-            links.close(id, &net::failure(error), cx);
+    fn receive(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let router = &mut self.engine.router;
+
+        if let Err(error) =
+            connection.receive(&mut |request, replies| router.handle_replies(id, request, replies))
+        {
+            router.close(id, &net::failure(error));
         }
         self.engine.settle();
     }
+
+    /// Keeps the new outcomes that somebody waits for. Returns whom to wake.
+    fn store_outcomes(&mut self) -> Vec<Waker> {
+        let mut wakers = Vec::new();
+        for (operation, outcome) in self.engine.outcomes.drain(..) {
+            if let Some(waker) = self.waiting.remove(&operation) {
+                self.outcomes.insert(operation, outcome);
+                wakers.push(waker);
+            }
+        }
+        wakers
+    }
 }
 
-impl Drop for Call<'_> {
+impl Pending<'_> {
+    fn poll(&mut self, waker: Waker) -> Poll<Outcome> {
+        let operation = self.operation.expect("a finished future is not polled");
+        let mut state = self.core.state();
+
+        let Some(outcome) = state.outcomes.remove(&operation) else {
+            // Dropping a waker may run a caller's code, so the mutex is released first.
+            let _old_waker = state.waiting.insert(operation, waker);
+            drop(state);
+            return Poll::Pending;
+        };
+
+        self.operation = None;
+        Poll::Ready(outcome)
+    }
+}
+
+impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        if self.id != 0 && !self.core.is_inherited() {
-            let _waker = self.core.step(false, |state| {
-                state.outcomes.remove(&self.id);
-                state.engine.step(self.lock, Input::Withdraw(self.id));
-                state.waiting.remove(&self.id)
-            });
-        }
+        let Some(operation) = self.operation.filter(|_| !self.core.is_inherited()) else { return };
+
+        let _waker = self.core.step(|state| {
+            state.outcomes.remove(&operation);
+            state.engine.cancel(operation);
+            state.waiting.remove(&operation)
+        });
     }
 }

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use redis::Value;
-use redislock_redlock::{Error, Id, LossReason, Moment, Terms, Vote, Votes, millis};
+use redis::{Value, cmd};
+use redislock_redlock::{
+    Call, Coordinator, Error, LockId, LossReason, Moment, State, Terms, Vote, Votes, refusal,
+};
 
-use crate::commands::{self, refusal};
 use crate::driver::Driver;
-use crate::engine::context::Outcome;
-use crate::engine::links::cluster::slot_of;
-use crate::engine::lock::{Input, Lock};
+use crate::engine::{Operation, Outcome};
 use crate::owner::Owner;
+use crate::router::slots::slot_of;
 
 /// A held lock, or one hold of it.
 ///
@@ -35,7 +35,7 @@ use crate::owner::Owner;
 #[must_use = "a guard that is dropped releases the lock"]
 pub struct Guard {
     driver: Driver,
-    lock: Id,
+    lock: LockId,
     /// The terms and the fence of the grant. Keys and owner never change.
     terms: Arc<Terms>,
     first_fence: u64,
@@ -45,36 +45,74 @@ pub struct Guard {
 
 impl Guard {
     /// Takes the hold that this call was granted.
-    pub(crate) fn claim(driver: Driver, lock: Id, call: Id) -> Self {
-        let (terms, first_fence) = driver.act(|engine| {
-            engine.step(lock, Input::Claim(call));
-            (engine.lock(lock).terms.clone(), engine.lock(lock).fence)
+    pub(crate) fn accept(driver: Driver, call: Call) -> Self {
+        let lock = call.lock();
+        let grant = driver.act(|coordinator, now| {
+            coordinator.accept(call, now);
+            coordinator.terms(lock).cloned().zip(coordinator.fence(lock))
         });
+
+        let (terms, first_fence) = grant.expect("a lock is kept for as long as it has a hold");
         Self { driver, lock, terms, first_fence, is_spent: false }
     }
 
-    /// Reads the state of the lock; `None` in a forked child.
-    fn look<T>(&self, look: impl FnOnce(&Lock, Moment) -> T) -> Option<T> {
-        (!self.driver.is_inherited()).then(|| self.driver.look(self.lock, look))
+    /// The ttl that the lease had at this grant.
+    pub(crate) fn first_ttl(&self) -> Duration {
+        self.terms.ttl
+    }
+
+    /// Asks the coordinator; `None` in a forked child.
+    fn look<T>(&self, look: impl FnOnce(&mut Coordinator, Moment) -> T) -> Option<T> {
+        (!self.driver.is_inherited()).then(|| self.driver.look(look))
+    }
+
+    /// For how long the lock is valid, or why it is not.
+    fn time_left(&self) -> Result<Duration, LossReason> {
+        let left = self.look(|coordinator, now| match coordinator.state(self.lock, now) {
+            State::Held { valid_until, .. } => Ok(valid_until.since(now)),
+            State::Lost(reason) => Err(reason),
+            State::Acquiring | State::Ended => unreachable!("a guard has a hold"),
+        });
+        left.unwrap_or(Err(LossReason::Forked))
     }
 
     async fn renew_with(&self, ttl: Option<Duration>) -> Result<Duration, Error> {
-        let attempt = || self.call(move |call| Input::Renew(call, ttl));
-        self.driver.retrying(attempt, |result| matches!(result, Err(Error::NoQuorum { .. }))).await?;
+        self.call_with_retries(move |coordinator, lock, now| coordinator.renew(lock, ttl, now)).await?;
         Ok(self.validity())
     }
 
-    async fn call(&self, input: impl FnOnce(Id) -> Input) -> Result<(), Error> {
+    async fn call_with_retries(
+        &self,
+        start: impl Fn(&mut Coordinator, LockId, Moment) -> Call + Copy,
+    ) -> Result<Call, Error> {
+        self.driver
+            .retrying(|| self.call(start), |result| matches!(result, Err(Error::NoQuorum { .. })))
+            .await
+    }
+
+    async fn call(&self, start: impl Fn(&mut Coordinator, LockId, Moment) -> Call) -> Result<Call, Error> {
         if self.driver.is_inherited() {
             return Err(Error::Lost(LossReason::Forked));
         }
 
-        let outcome = self.driver.call(|engine, call| {
-            engine.step(self.lock, input(call));
-            self.lock
-        });
-        let Outcome::Done(result) = outcome.await else { unreachable!("a holder's call has a verdict") };
-        result
+        // A nested request is made again if another hold has come or gone in the meantime.
+        loop {
+            let outcome = self.driver.call(|engine| {
+                Operation::Lock(
+                    engine.with_coordinator(|coordinator, now| start(coordinator, self.lock, now)),
+                )
+            });
+            if let Outcome::Done(call, result) = outcome.await {
+                return result.map(|()| call);
+            }
+        }
+    }
+
+    /// The nodes have said that this owner holds nothing.
+    fn lose(&self, votes: Votes) -> LossReason {
+        let reason = LossReason::Taken { votes };
+        self.driver.act(|coordinator, now| coordinator.lose(self.lock, reason.clone(), now));
+        reason
     }
 
     /// The fencing token of the grant, below 2^53: higher than that of every earlier grant of this lock.
@@ -95,7 +133,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn fence(&self) -> u64 {
-        self.look(|lock, _| lock.fence).unwrap_or(self.first_fence)
+        self.look(|coordinator, _| coordinator.fence(self.lock)).flatten().unwrap_or(self.first_fence)
     }
 
     /// The owner that holds the lock.
@@ -121,13 +159,13 @@ impl Guard {
     /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
-    /// let guard = locker.lock("k").ttl(Duration::from_secs(10)).acquire().await?;
-    /// assert!(guard.validity() <= Duration::from_millis(9898));
+    /// let guard = locker.lock("k").ttl(Duration::from_secs(60)).acquire().await?;
+    /// assert!(guard.validity() <= Duration::from_millis(59_398));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
     pub fn validity(&self) -> Duration {
-        self.look(Lock::validity).unwrap_or_default()
+        self.time_left().unwrap_or_default()
     }
 
     /// Whether the lock must no longer be relied on. Asks the clock, not a server: it is right even where the watchdog
@@ -160,7 +198,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub fn loss(&self) -> Option<LossReason> {
-        self.look(Lock::loss).unwrap_or(Some(LossReason::Forked))
+        self.time_left().err()
     }
 
     /// Ends when the lock is lost, with the reason; while the server's lease still has the drift allowance to run,
@@ -181,7 +219,7 @@ impl Guard {
         loop {
             match self.loss() {
                 Some(reason) => return reason,
-                None => drop(self.call(Input::Watch).await),
+                None => drop(self.call(Coordinator::watch).await),
             }
         }
     }
@@ -242,13 +280,13 @@ impl Guard {
     /// use std::time::Duration;
     ///
     /// let guard = locker.lock("k").ttl(Duration::from_secs(60)).acquire().await?;
-    /// guard.renew_for(Duration::from_secs(5)).await?;
-    /// assert!(guard.validity() < Duration::from_secs(5));
+    /// guard.renew_for(Duration::from_secs(30)).await?;
+    /// assert!(guard.validity() < Duration::from_secs(30));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
     pub async fn renew_for(&self, ttl: Duration) -> Result<Duration, Error> {
-        self.renew_with(Some(Duration::from_millis(millis(ttl)))).await
+        self.renew_with(Some(ttl)).await
     }
 
     /// Takes one more hold of this lock, with the same owner, fence and lease. The lock is free when the last of its
@@ -271,35 +309,15 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn reenter(&self) -> Result<Self, Error> {
-        if self.terms.keys.len() > 1 {
-            return Err(Error::Configuration("several keys at once are not reentrant".into()));
-        }
-        self.check()?;
-
-        loop {
-            let mut call = 0;
-            let outcome = self.driver.call(|engine, id| {
-                call = id;
-                engine.reenter(id, self.lock)
-            });
-
-            match outcome.await {
-                Outcome::Done(Ok(())) => return Ok(Self::claim(self.driver.clone(), self.lock, call)),
-                // A server refuses a nested hold only if it has no outer one.
-                Outcome::Done(Err(Error::Refused { votes })) => {
-                    if !votes.are_blocked_by(|vote| *vote == Vote::Refused) {
-                        // The nodes that did not answer may complete the outer hold's majority.
-                        return Err(Error::NoQuorum { votes });
-                    }
-
-                    let reason = LossReason::Taken { votes };
-                    self.driver.act(|engine| engine.step(self.lock, Input::Lose(reason.clone())));
-                    return Err(Error::Lost(reason));
-                }
-                Outcome::Done(Err(error)) => return Err(error),
-                // Another hold came or went in the meantime.
-                Outcome::Again | Outcome::Replies(_) => {}
+        match self.call(Coordinator::reenter).await {
+            Ok(call) => Ok(Self::accept(self.driver.clone(), call)),
+            // A server refuses a nested hold only if it has no outer one.
+            Err(Error::Refused { votes }) if votes.are_blocked_by(|vote| *vote == Vote::Refused) => {
+                Err(Error::Lost(self.lose(votes)))
             }
+            // The nodes that did not answer may complete the outer hold's majority.
+            Err(Error::Refused { votes }) => Err(Error::NoQuorum { votes }),
+            Err(error) => Err(error),
         }
     }
 
@@ -321,7 +339,7 @@ impl Guard {
     /// # Ok(()) });
     /// ```
     pub async fn downgrade(&self) -> Result<(), Error> {
-        self.call(Input::Downgrade).await
+        self.call_with_retries(Coordinator::downgrade).await.map(drop)
     }
 
     /// Runs a command on the server if, at that instant, this owner still holds the lock, and answers with its reply: a
@@ -390,7 +408,7 @@ impl Guard {
             return Err(Error::Configuration(why.into()));
         };
         let guarded = |command: C| {
-            let guard = commands::command(&self.terms, "LOCK.GUARD", "");
+            let guard = cmd("LOCK.GUARD").arg(key).arg(&*self.terms.owner).take();
             command.into_iter().fold(guard, |mut guard, part| guard.arg(part.as_ref()).take())
         };
         let commands = commands.into_iter().map(guarded).collect();
@@ -404,8 +422,7 @@ impl Guard {
         let replies = replies.map_err(|why| Error::NoQuorum { votes: votes(why) })?;
         // The lock is lost with the first command that was not run for want of it.
         if let Some(ran) = replies.iter().position(was_not_held) {
-            let reason = LossReason::Taken { votes: votes(Vote::Refused) };
-            self.driver.act(|engine| engine.step(self.lock, Input::Lose(reason.clone())));
+            let reason = self.lose(votes(Vote::Refused));
             return Err(if ran == 0 { Error::Lost(reason) } else { Error::LostMidway { ran, reason } });
         }
         let answer = |reply| match reply {
@@ -449,7 +466,7 @@ impl Guard {
     /// ```
     pub async fn release(mut self) -> Result<(), Error> {
         self.is_spent = true;
-        self.call(Input::Release).await
+        self.call(Coordinator::release).await.map(drop)
     }
 
     /// Stops renewing, without giving the lock back: another task, or another process, goes on holding it with
@@ -475,19 +492,10 @@ impl Guard {
     /// ```
     pub fn hand_over(mut self) -> Result<Owner, Error> {
         self.check()?;
-        let owner = self.owner();
-        let handed = self.driver.act(|engine| match engine.lock(self.lock) {
-            lock if lock.terms.session => Err("the lock is bound to a connection, which stays here"),
-            lock if !lock.has_one_hold() => {
-                Err("other holds of this owner stand, and only one can be handed over")
-            }
-            _ => {
-                engine.step(self.lock, Input::HandOver);
-                Ok(owner)
-            }
-        });
-        self.is_spent = handed.is_ok();
-        handed.map_err(|why| Error::Configuration(why.into()))
+        self.driver.act(|coordinator, now| coordinator.hand_over(self.lock, now))?;
+
+        self.is_spent = true;
+        Ok(self.owner())
     }
 }
 
@@ -498,7 +506,7 @@ fn was_not_held(reply: &Value) -> bool {
 impl Drop for Guard {
     fn drop(&mut self) {
         if !self.is_spent && !self.driver.is_inherited() {
-            self.driver.act(|engine| engine.step(self.lock, Input::Release(0)));
+            self.driver.act(|coordinator, now| coordinator.release(self.lock, now));
         }
     }
 }

@@ -51,6 +51,8 @@ pub struct HolderInfo {
     /// The connection's id in CLIENT LIST: the lease's session, or else the connection of the holder's latest request.
     /// `None` if that connection has closed, or is not known.
     pub client: Option<u64>,
+    /// Its [permits](crate::LockRequest::permits) of a semaphore; otherwise 1.
+    pub permits: u64,
 }
 
 /// One request that waits for a lock.
@@ -73,6 +75,8 @@ pub struct WaiterInfo {
     pub timeout: Option<Duration>,
     /// The id of its connection, for CLIENT LIST; `None` when it is not known.
     pub client: Option<u64>,
+    /// Its [permits](crate::LockRequest::permits) of a semaphore; otherwise 1.
+    pub permits: u64,
 }
 
 impl Locker {
@@ -298,6 +302,7 @@ impl FromRedisValue for HolderInfo {
             held: Duration::from_millis(field(&map, "held").unwrap_or(0)),
             session: field(&map, "session").unwrap_or(false),
             client: field(&map, "client").ok().filter(|id| *id != 0),
+            permits: field(&map, "permits").unwrap_or(1),
         })
     }
 }
@@ -316,6 +321,7 @@ impl FromRedisValue for WaiterInfo {
             waited: Duration::from_millis(field(&map, "waited")?),
             timeout: u64::try_from(field::<i64>(&map, "timeout")?).ok().map(Duration::from_millis),
             client: field(&map, "client").ok().filter(|id| *id != 0),
+            permits: field(&map, "permits").unwrap_or(1),
         })
     }
 }

@@ -43,7 +43,7 @@
 //! * `appendonly yes`, `appendfsync always`, `no-appendfsync-on-rewrite no` and, from Redis 8 and Valkey 8 on,
 //!   `io-threads 1`. Every grant then costs a write to disk.
 //! * The module's setting `quarantine yes`. After a restart or a promotion, the server refuses new grants until every
-//!   lease that it may have forgotten has expired. That takes `max-ttl`, a day by default, so lower that setting, too. The
+//!   lease that it may have forgotten has expired. That takes `quarantine-time`, so set that to your longest ttl. The
 //!   locker treats the server as unreachable meanwhile.
 //!
 //! # Waiting
@@ -63,7 +63,7 @@
 //!
 //! # Failures
 //!
-//! * A try, a renewal by hand, a release and a query go on [for 5 s](LockerBuilder::retry_for) after a lost connection or a
+//! * A try, a renewal by hand, a downgrade, a release and a query go on [for 5 s](LockerBuilder::retry_for) after a lost connection or a
 //!   transient error.
 //! * A primary in quarantine refuses plain renewals, so the holder *reclaims* its lease. It does not do that for a
 //!   [session](LockRequest::session), after a [takeover](LockRequest::take_over), or over several nodes.
@@ -80,7 +80,8 @@
 //! algorithm, and explains it.
 //!
 //! Fences rise from grant to grant. If nodes lose their data, fences fall back on the servers' clocks. A holder takes its
-//! lock again at a node that has forgotten it. A node that hangs costs a few node timeouts, once.
+//! lock again at a node that has forgotten it. A node that hangs costs a few node timeouts, once. Waiters queue at
+//! one node, and leave its queue if the lock stays free at a majority for a second.
 //!
 //! The usual objections to Redlock are answered like this:
 //!
@@ -94,11 +95,6 @@
 //! # Runtimes
 //!
 //! The futures run on any executor. A locker has one thread, which renews and releases even while your threads are busy.
-//!
-//! Over plain TCP on Unix, the caller writes its request itself, and its tokio runtime reads the reply, which saves a
-//! thread switch. Otherwise, and with `panic = "abort"`, the locker's thread reads it. tokio reveals a runtime without
-//! `enable_io` only by a panic. So at the first request in a runtime, the locker wraps the panic hook for an instant, to
-//! keep that panic from it.
 //!
 //! # Features
 //!
@@ -117,10 +113,12 @@
 //!
 //! | metric | meaning | label |
 //! |---|---|---|
-//! | `redislock_acquisitions_total`, `redislock_acquire_seconds` | requests, and how long they waited | `outcome`: `granted`, `refused`, `timed_out`, `no_quorum`, `too_slow`, `deadlock`, `error` |
+//! | `redislock_requests_total` | how requests have ended, unless they were cancelled | `outcome`: `granted`, `refused`, `failed` |
+//! | `redislock_grants_total` | how locks have ended. Only a lease without a watchdog expires | `outcome`: `released`, `expired`, `lost` |
+//! | `redislock_acquisitions_total`, `redislock_acquire_seconds` | requests in more detail, and how long they waited | `outcome`: `granted`, `refused`, `timed_out`, `no_quorum`, `too_slow`, `deadlock`, `error` |
 //! | `redislock_held`, `redislock_held_seconds` | the locks that are held, and how long each was held | |
-//! | `redislock_renewals_total` | renewals | `outcome`: `renewed`, `lost`, `failed` |
-//! | `redislock_releases_total` | releases | `outcome`: `released`, `lost`, `failed` |
+//! | `redislock_renewals_total` | renewals | `outcome`: `renewed`, `expired`, `lost`, `failed` |
+//! | `redislock_releases_total` | releases | `outcome`: `released`, `expired`, `lost`, `failed` |
 //! | `redislock_lost_total` | lost locks | `reason`: `lapsed`, `taken`, `max_hold`, `session_ended` |
 //! | `redislock_waits_held_back_total` | requests that met [`max_waits`](LockerBuilder::max_waits) | |
 //!
@@ -134,7 +132,6 @@ mod address;
 pub mod blocking;
 #[allow(unexpected_cfgs, reason = "`--cfg redislock_steady_clock` tests what other systems have")]
 mod clock;
-mod commands;
 mod driver;
 mod endpoint;
 mod engine;
@@ -144,8 +141,10 @@ mod locker;
 mod net;
 mod origin;
 mod owner;
+mod report;
 mod reporter;
 mod request;
+mod router;
 mod server;
 #[cfg(test)]
 mod simulation;

@@ -60,7 +60,7 @@ impl Locker {
     /// use std::time::Duration;
     /// use redislock_client::Locker;
     ///
-    /// let builder = Locker::builder().node("redis://127.0.0.1").default_ttl(Duration::from_secs(10));
+    /// let builder = Locker::builder().node("redis://127.0.0.1").default_ttl(Duration::from_secs(60));
     /// let locker = builder.build()?;
     /// # Ok::<(), redislock_client::Error>(())
     /// ```
@@ -118,7 +118,7 @@ impl Locker {
     pub fn lock_all<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> LockRequest {
         let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
         let terms = Terms { keys, ttl: self.default_ttl, ..Terms::default() };
-        LockRequest { driver: self.driver.clone(), terms }
+        LockRequest { driver: self.driver.clone(), terms, permits: 1 }
     }
 
     /// Ends the waits of this locker and all its clones with [`Error::Closed`]. Then waits until all releases that are
@@ -334,8 +334,8 @@ impl LockerBuilder {
     /// For how long a call that does not wait for a lock goes on after a lost connection or a transient error; 5 s where
     /// not set. With zero it makes one attempt.
     ///
-    /// This counts for a try, a renewal by hand, a release and a query. A guarded write waits as long for its server,
-    /// but is never sent twice.
+    /// This counts for a try, a renewal by hand, a downgrade, a release and a query. A guarded write waits as long for its
+    /// server, but is never sent twice. Renewals and releases in the background go on regardless.
     ///
     /// ```
     /// use std::time::Duration;
@@ -383,7 +383,7 @@ impl LockerBuilder {
     /// ```
     /// use std::time::Duration;
     ///
-    /// let builder = redislock_client::Locker::builder().default_ttl(Duration::from_secs(10));
+    /// let builder = redislock_client::Locker::builder().default_ttl(Duration::from_secs(60));
     /// # let _ = builder;
     /// ```
     pub fn default_ttl(mut self, ttl: Duration) -> Self {

@@ -1,8 +1,6 @@
 //! Connections. They carry commands and replies in order, and decide nothing.
 
 pub(crate) mod cluster;
-#[cfg(unix)]
-mod probe;
 mod relay;
 pub(crate) mod sentinel;
 #[cfg(unix)]
@@ -14,30 +12,29 @@ use futures_util::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, ErrorKind, InfoDict, ProtocolVersion};
 use redis::{RedisError, RedisResult, ServerError, Value, cmd};
-use redislock_redlock::{Identity, Vote};
+use redislock_redlock::{Identity, Vote, refusal};
 
 use crate::address::kept_alive;
-use crate::commands::refusal;
-use crate::engine::links::Key;
+use crate::router::message::RequestId;
 
 /// One connection. No function blocks, and any thread may call them.
-pub(crate) trait Wire: Send {
+pub(crate) trait Connection: Send {
     /// Puts commands at the end of the queue.
-    fn send(&mut self, key: Key, commands: Vec<Cmd>);
+    fn send(&mut self, request: RequestId, commands: Vec<Cmd>);
 
-    /// Writes the queue. `is_awaited`: the code that runs here is about to wait for the replies.
-    fn flush(&mut self, _is_awaited: bool) {}
+    /// Writes the queue.
+    fn flush(&mut self) {}
 
     /// Hands over the replies that have come. An error means that the connection has ended.
-    fn receive(&mut self, each: &mut dyn FnMut(Key, Vec<Value>)) -> RedisResult<()>;
+    fn receive(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()>;
 }
 
-/// Has the driver call [`Wire::receive`].
-pub(crate) type Bell = Arc<dyn Fn() + Send + Sync>;
+/// Tells the driver that something has happened.
+pub(crate) type Callback = Arc<dyn Fn() + Send + Sync>;
 
 /// A new connection.
 pub(crate) struct Opened {
-    pub(crate) wire: Box<dyn Wire>,
+    pub(crate) connection: Box<dyn Connection>,
     /// What the locker's thread has to do for it.
     pub(crate) work: BoxFuture<'static, ()>,
     pub(crate) identity: Option<Identity>,
@@ -45,18 +42,19 @@ pub(crate) struct Opened {
 
 /// How a connection is made.
 #[derive(Clone)]
-pub(crate) struct Dial {
+pub(crate) struct ConnectOptions {
     /// What CLIENT LIST shows.
     pub(crate) name: String,
     pub(crate) identifies: bool,
-    pub(crate) bell: Bell,
+    /// Has the driver call [`Connection::receive`].
+    pub(crate) on_ready: Callback,
 }
 
 /// Connects to a server. A program's own `config` may have a resolver or credentials that only the redis crate can use.
 pub(crate) async fn open(
     info: ConnectionInfo,
     config: Option<AsyncConnectionConfig>,
-    dial: &Dial,
+    options: &ConnectOptions,
 ) -> RedisResult<Opened> {
     let info = prepared(info);
     let needs_relay = config.is_some();
@@ -65,13 +63,15 @@ pub(crate) async fn open(
     let mut opened = match info.addr() {
         #[cfg(unix)]
         redis::ConnectionAddr::Tcp(host, port) if !needs_relay => {
-            socket::open((host, *port), &info, config, dial).await?
+            socket::open((host, *port), &info, config, options).await?
         }
-        _ => relay::open(info, config, dial).await?,
+        _ => relay::open(info, config, options).await?,
     };
 
     // Nobody waits for the answer. A user who may not do this has a connection without a name.
-    opened.wire.send(Key::default(), vec![cmd("CLIENT").arg("SETNAME").arg(&dial.name).take()]);
+    opened
+        .connection
+        .send(RequestId::default(), vec![cmd("CLIENT").arg("SETNAME").arg(&options.name).take()]);
     Ok(opened)
 }
 
@@ -98,8 +98,11 @@ fn without_timeouts(config: AsyncConnectionConfig) -> AsyncConnectionConfig {
     config.set_connection_timeout(None).set_response_timeout(None)
 }
 
-async fn identify(connection: &mut MultiplexedConnection, dial: &Dial) -> RedisResult<Option<Identity>> {
-    if !dial.identifies {
+async fn identify(
+    connection: &mut MultiplexedConnection,
+    options: &ConnectOptions,
+) -> RedisResult<Option<Identity>> {
+    if !options.identifies {
         return Ok(None);
     }
     let reply = connection.send_packed_command(cmd("INFO").arg("server")).await?;

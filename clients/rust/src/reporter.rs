@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::engine::report::Report;
+use crate::report::Report;
 
 /// How many reports are kept for a logger that blocks. Further ones are dropped.
 const BACKLOG: usize = 100_000;

@@ -3,20 +3,16 @@
 use std::fmt;
 use std::time::Duration;
 
-use redislock_redlock::{
-    Error, LossReason, MAX_MILLIS, Mode, Moment, Replicas, Terms, Wait, millis, validity,
-};
+use redislock_redlock::{Error, LossReason, Mode, Moment, Replicas, Terms, Wait};
 use tracing::{Instrument, debug_span};
 
 use crate::clock;
 use crate::driver::Driver;
-use crate::engine::{Engine, context::Outcome};
+use crate::engine::{Operation, Outcome};
 use crate::guard::Guard;
 use crate::owner::Owner;
+use crate::report::record_request;
 use crate::reporter::contained;
-
-/// The longest label, in bytes.
-const MAX_LABEL: usize = 256;
 
 /// A request for a lock: how, for how long, and for whom. It does nothing until [`acquire`](Self::acquire) or one of its
 /// relatives is awaited, and can be used again.
@@ -28,6 +24,7 @@ const MAX_LABEL: usize = 256;
 pub struct LockRequest {
     pub(crate) driver: Driver,
     pub(crate) terms: Terms,
+    pub(crate) permits: u32,
 }
 
 impl LockRequest {
@@ -41,8 +38,8 @@ impl LockRequest {
     /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
-    /// let guard = locker.lock("k").ttl(Duration::from_secs(10)).try_acquire().await?;
-    /// assert!(guard.validity() < Duration::from_secs(10));
+    /// let guard = locker.lock("k").ttl(Duration::from_secs(60)).try_acquire().await?;
+    /// assert!(guard.validity() < Duration::from_secs(60));
     /// # guard.release().await?;
     /// # Ok(()) });
     /// ```
@@ -156,10 +153,35 @@ impl LockRequest {
         self
     }
 
+    /// Takes so many of a semaphore's [`limit`](Self::limit) permits, all or none; 1 where not set. Smaller requests that
+    /// come later don't overtake it. A nested hold keeps the permits of the first.
+    ///
+    /// More than one needs module 0.5.0, and is [`Error::Rejected`] by an older one. **Upgrade all servers first**: an
+    /// older replica stops at the first such lock.
+    ///
+    /// ```
+    /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {
+    /// # let locker = doc::patient(&url).build()?;
+    /// let gigabytes = |count| locker.lock("memory").limit(10).permits(count);
+    ///
+    /// let large = gigabytes(6).try_acquire().await?;
+    /// assert!(gigabytes(5).try_acquire().await.is_err());
+    /// let small = gigabytes(4).try_acquire().await?;
+    /// # large.release().await?;
+    /// # small.release().await?;
+    /// # Ok(()) });
+    /// ```
+    pub fn permits(mut self, permits: u32) -> Self {
+        self.permits = permits;
+        self
+    }
+
     /// Binds the lease to a connection of this locker as well: it ends the moment that connection closes, as when this
     /// process dies. The price is that a broken link loses the lock at once, too. It can't be combined with
     /// [`acknowledged_by`](Self::acknowledged_by), and no node may be a cluster: the end of a connection to one of its
     /// servers would not be noticed.
+    ///
+    /// A forked child keeps its parent's sockets open, so the lease then ends only when both have exited.
     ///
     /// A server with the setting `timeout` closes a connection whose link has gone silent. The locker reads that setting
     /// with `CONFIG GET`, and the guard is lost before that time. Without the right to do so, it assumes 10 s.
@@ -207,7 +229,7 @@ impl LockRequest {
     /// use std::time::Duration;
     /// use redislock_client::LossReason;
     ///
-    /// let request = locker.lock("k").ttl(Duration::from_secs(10));
+    /// let request = locker.lock("k").ttl(Duration::from_secs(60));
     /// let guard = request.max_hold(Duration::from_millis(500)).try_acquire().await?;
     /// assert_eq!(guard.lost().await, LossReason::MaxHold);
     /// # Ok(()) });
@@ -315,7 +337,7 @@ impl LockRequest {
     /// # let locker = doc::patient(&url).build()?;
     /// use std::time::Duration;
     ///
-    /// let request = locker.lock("report").ttl(Duration::from_secs(5));
+    /// let request = locker.lock("report").ttl(Duration::from_secs(60));
     /// let fence = request.with(async |guard| guard.fence()).await?;
     /// assert!(fence > 0);
     /// # Ok(()) });
@@ -348,47 +370,41 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub async fn take_over(&self) -> Result<Guard, Error> {
-        if self.terms.own {
-            return Err(Error::Configuration("a lock is taken over from an owner".into()));
-        }
-        match self.take(Terms { takes_over: true, ..self.checked(Wait::Try)? }, clock::now()).await {
+        match self.take(Terms { takes_over: true, wait: Wait::Try, ..self.terms.clone() }, clock::now()).await
+        {
             Err(Error::Refused { votes }) => Err(Error::Lost(LossReason::Taken { votes })),
             outcome => outcome,
         }
     }
 
     async fn acquire_with(&self, wait: Wait) -> Result<Guard, Error> {
-        let terms = self.checked(wait)?;
-        // A ttl within the drift allowance can never be valid, however fast the nodes are.
-        if validity(terms.ttl, Duration::ZERO).is_none() {
-            return Err(Error::TooSlow { ttl: terms.ttl, spent: Duration::ZERO });
-        }
+        let terms = Terms { wait, ..self.terms.clone() };
         let span = debug_span!("redislock.acquire", key = terms.name(), ttl = ?terms.ttl);
         let began = clock::now();
+
         let outcome = self.take(terms, began).instrument(span).await;
-        let label = outcome_label(&outcome);
-        let spent = clock::now().since(began).as_secs_f64();
-        contained(|| {
-            metrics::counter!("redislock_acquisitions_total", "outcome" => label).increment(1);
-            metrics::histogram!("redislock_acquire_seconds", "outcome" => label).record(spent);
-        });
+        contained(|| record_request(outcome.as_ref().err(), clock::now().since(began)));
         outcome
     }
 
     async fn take(&self, terms: Terms, began: Moment) -> Result<Guard, Error> {
         let driver = self.driver.here();
+        if terms.session && driver.addresses.iter().any(|node| node.is_cluster()) {
+            let why = "a lock in a cluster can't be bound to a session: its end would not be noticed; use a short ttl";
+            return Err(Error::Configuration(why.into()));
+        }
+
         loop {
-            let (mut lock, mut call, mut rest) = (0, 0, terms.clone());
-            if let Wait::UpTo(limit) = &mut rest.wait {
+            let mut attempt = terms.clone();
+            if let Wait::UpTo(limit) = &mut attempt.wait {
                 *limit = limit.saturating_sub(clock::now().since(began));
             }
-            let start = |engine: &mut Engine, id| {
-                (lock, call) = (engine.acquire(id, rest), id);
-                lock
-            };
-            let Outcome::Done(granted) = driver.call(start).await else { continue };
-            let guard = granted.map(|()| Guard::claim(driver.clone(), lock, call))?;
-            match driver.look(lock, |lock, now| (lock.loss(now), lock.terms.ttl)) {
+
+            let outcome = driver.call(|engine| Operation::Lock(engine.acquire(attempt, self.permits))).await;
+            let Outcome::Done(call, result) = outcome else { continue };
+            let guard = result.map(|()| Guard::accept(driver.clone(), call))?;
+
+            match (guard.loss(), guard.first_ttl()) {
                 // This future was not polled for a whole lease.
                 (Some(LossReason::Lapsed), _) if terms.wait != Wait::Try => {}
                 (Some(LossReason::Lapsed), ttl) => {
@@ -400,38 +416,6 @@ impl LockRequest {
             }
         }
     }
-
-    fn checked(&self, wait: Wait) -> Result<Terms, Error> {
-        let (Terms { keys, mode, ttl, session, nth, label, .. }, nodes) =
-            (&self.terms, &self.driver.addresses);
-        let wrong = if *mode == Mode::Limited(0) {
-            "a limit must be at least 1"
-        } else if matches!(mode, Mode::Limited(_)) && nodes.len() > 1 {
-            "a limit needs a locker over one node: over several, each of too many holders finds a majority"
-        } else if keys.is_empty() {
-            "a request names at least one key"
-        } else if keys.len() > 1 && nodes.len() > 1 {
-            "several keys at once need a locker over one node, which takes all or none of them"
-        } else if keys.len() > 1 && (nth.is_some() || *mode != Mode::Exclusive) {
-            "several keys at once are taken exclusively and are not reentrant"
-        } else if ttl.is_zero() || *ttl > Duration::from_millis(MAX_MILLIS) {
-            &format!("ttl must be between 1 and {MAX_MILLIS} milliseconds, not {ttl:?}")
-        } else if label.len() > MAX_LABEL {
-            &format!("a label has at most {MAX_LABEL} bytes, not {}", label.len())
-        } else if !label.is_empty() && !self.terms.own {
-            "a label is a part of a generated owner, so it can't be combined with an owner"
-        } else if nth.is_some() && self.terms.own {
-            "a reentrant request needs an owner"
-        } else if *session && self.terms.replicas.is_some() {
-            // Replicas are waited for over a connection that is used only for that. The lease would end with it.
-            "a lock that is bound to a session can't wait to be acknowledged by replicas"
-        } else if *session && nodes.iter().any(|node| node.is_cluster()) {
-            "a lock in a cluster can't be bound to a session: its end would not be noticed; use a short ttl"
-        } else {
-            return Ok(Terms { ttl: Duration::from_millis(millis(*ttl)), wait, ..self.terms.clone() });
-        };
-        Err(Error::Configuration(wrong.into()))
-    }
 }
 
 impl fmt::Debug for LockRequest {
@@ -441,17 +425,5 @@ impl fmt::Debug for LockRequest {
             .field("keys", &keys)
             .field("ttl", &self.terms.ttl)
             .finish_non_exhaustive()
-    }
-}
-
-fn outcome_label(outcome: &Result<Guard, Error>) -> &'static str {
-    match outcome {
-        Ok(_) => "granted",
-        Err(Error::Refused { .. }) => "refused",
-        Err(Error::TimedOut { .. }) => "timed_out",
-        Err(Error::NoQuorum { .. }) => "no_quorum",
-        Err(Error::TooSlow { .. }) => "too_slow",
-        Err(Error::Deadlock(_)) => "deadlock",
-        Err(_) => "error",
     }
 }

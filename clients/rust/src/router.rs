@@ -1,11 +1,10 @@
-//! Which request goes over which connection, in which order, and for how long its answer is awaited.
+//! Takes each request to a connection, and brings back exactly one answer. It does no input or output itself.
 //!
-//! A node is one server, or the primaries of a [`cluster`]. Each server has one *shared* connection, which carries
-//! every request that does not block, and whose [`health`] is judged for that server alone. Requests that wait for a
-//! lock get their outcomes from the server's [`mailbox`]. The few requests that must block get [`lanes`].
-//! [`bursts`] keeps requests for free locks from piling up, and [`deadlines`] decides when an answer is late.
+//! A node is one server, or the primaries of a cluster ([`topology`]). Each server has one [`shared`] connection, which
+//! carries every request that does not block. Requests that wait for a lock get their outcomes from the server's
+//! [`mailbox`]. The few that must block get a connection from the [`pool`].
 //!
-//! Each connection is a queue. Three rules keep the order between connections:
+//! The coordinator needs a node to run its commands in their order. Three rules keep that order across connections:
 //!
 //! 1. While an owner's release is unanswered at a node, its other requests for that node are held back. A late release
 //!    would end the next grant unnoticed.
@@ -13,626 +12,833 @@
 //! 3. If a connection ends, its releases are sent again over the shared one, for as long as the lease may run.
 
 mod bursts;
-pub(crate) mod cluster;
-mod deadlines;
-mod health;
-mod lanes;
-pub(crate) mod mailbox;
-mod sessions;
+mod cluster;
+pub(crate) mod connections;
+mod context;
+mod errors;
+mod idle_timeout;
+mod mailbox;
+pub(crate) mod message;
+mod pool;
+mod request;
+mod requests;
+mod shared;
+pub(crate) mod slots;
+mod topology;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem::{replace, take};
-use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use redislock_redlock::{Ask, Id, Moment, OwnerId, Question, Vote};
-use rustc_hash::FxHashMap;
+use redislock_redlock::{ASK_AGAIN, Ask, Config, Delivery, Moment, Question, Terms, Transmit, Via, Vote};
 
-use self::bursts::Window;
-use self::cluster::{Cluster, Endpoint};
-use self::deadlines::outlasts;
-use self::health::Health;
-use self::mailbox::Mailbox;
-use self::sessions::Sessions;
-use super::context::Context;
-use crate::commands::{Errand, Message, Via, refusal};
+use self::cluster::SlotTable;
+use self::connections::{Connection, ConnectionId, Io, Role};
+use self::context::Context;
+use self::errors::{has_code, is_from_replica, is_transient};
+use self::mailbox::{CONFIRMATION, Update, Updates};
+use self::message::{Payload, RequestId};
+use self::pool::Pool;
+use self::request::Request;
+use self::requests::Requests;
+use self::shared::{SILENCE, SharedConnection};
+use self::topology::Topology;
+use crate::report::Report;
 
-/// How long a silent connection is kept while a new one is silent, too. A server that resumes answers in order.
-const SILENCE: Duration = Duration::from_secs(10);
+/// The replies to a request, or why there are none.
+pub(crate) type Replies = Result<Vec<Value>, Vote>;
 
-/// Names a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
-    /// The lock or the call that asks; zero for the locker's own requests.
-    asker: Id,
-    /// Rises from request to request.
-    number: Id,
-}
-
-/// What the network has to do for a connection.
-pub(crate) enum Io {
-    Open(Opening),
-    Write(Key, Message),
-    Close,
-}
-
-/// Where and when to connect.
-pub(crate) struct Opening {
-    pub(crate) node: usize,
-    /// The member of a cluster. Without it, any member will do.
-    pub(crate) member: Option<Endpoint>,
-    /// Whether the connection carries votes, so that its server must be known.
-    pub(crate) identifies: bool,
-    pub(crate) after: Duration,
-}
-
-/// What the rest of the engine has to know.
+/// What the router has found out. All but the first are inputs of the coordinator.
 pub(crate) enum Event {
-    Answer(Answered),
-    /// A request that waits is in its queue (`Refused`), or its server has gone out of reach.
-    Waiting {
-        lock: Id,
-        serial: Id,
-        vote: Vote,
+    /// The answer to the application's own commands.
+    Replied(RequestId, Replies),
+    Delivered(Transmit, Delivery),
+    Waiting(Transmit, Vote),
+    Stray(Transmit),
+    Disconnected {
+        node: usize,
     },
-    /// The shared connection to this node has ended.
-    Disconnected(usize),
-    /// This request may leave a lease behind. The network may deliver it after the end of its connection, or it is a
-    /// release that the server could not run.
-    Stray(Id, Question),
+    ConnectedUntil {
+        node: usize,
+        until: Moment,
+    },
+    Pong {
+        node: usize,
+        sent: Moment,
+    },
 }
 
-/// The one answer that each question gets.
-pub(crate) struct Answered {
-    pub(crate) asker: Id,
-    pub(crate) question: Question,
-    pub(crate) replies: Result<Vec<Value>, Vote>,
-    /// How often the question was written.
-    pub(crate) sent: u32,
-    /// For a wait through a mailbox: a moment from which a granted lease lasts at least the ttl that was asked for.
-    pub(crate) lease_start: Option<Moment>,
-}
-
-struct Request {
-    question: Question,
-    errand: Option<Errand>,
-    /// The mailbox that it names.
-    via: Option<Via>,
-    /// Whether a cluster has redirected it with `ASK`.
-    follows_ask: bool,
-    deadline: Moment,
-    /// The server that it was last routed to.
-    server: usize,
-    /// The server that it must go to, whatever its key.
-    target: Option<usize>,
-    /// The connection in whose queue it is, or zero.
-    on: Id,
-    /// Whether the asker has had its answer.
-    is_told: bool,
-    /// Whether it is sent again at its deadline, after a transient error.
-    is_paused: bool,
-    sent: u32,
-    lease_start: Option<Moment>,
-    redirects: u32,
-    /// The replies so far, if a cluster has redirected only some of the commands.
-    earlier_replies: Vec<Value>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
-    Shared,
-    /// Replaces the shared connection if that stays silent.
-    Spare,
-    /// Reads the mailbox.
-    Reader,
-    Lane,
-}
-
-struct Connection {
-    server: usize,
-    role: Role,
-    /// Once it is open, everything in the queue has been written.
-    is_open: bool,
-    queue: VecDeque<Key>,
-}
-
-#[derive(Default)]
-struct Server {
-    node: usize,
-    /// Its address, if it is a member of a cluster.
-    member: Option<Endpoint>,
-    shared: Id,
-    idle_lanes: Vec<Id>,
-    health: Health,
-    mailbox: Mailbox,
-    window: Window,
-}
-
-/// An owner's unanswered releases at one node, and the requests that are held back behind them.
-#[derive(Default)]
-struct Leaving {
-    releases: usize,
-    held_back: Vec<Key>,
-}
-
-#[derive(Default)]
-struct Node {
-    /// Whether any connection was ever made. Otherwise there is nothing to release.
-    was_reached: bool,
-    leaving: FxHashMap<OwnerId, Leaving>,
-    cluster: Option<Cluster>,
-    sessions: Sessions,
-}
-
-#[derive(Default)]
-pub(crate) struct Links {
-    pub(crate) io: Vec<(Id, Io)>,
-    pub(crate) events: VecDeque<Event>,
-    /// No deadline is earlier than this.
-    pub(crate) wake_at: Moment,
+pub(crate) struct Router {
+    cx: Context,
+    servers: Topology,
+    requests: Requests,
+    pool: Pool,
+    events: VecDeque<Event>,
+    /// For each node: whether any connection was ever made. Otherwise there is nothing to release.
+    was_reached: Vec<bool>,
     /// Whether a lease may be bound to a shared connection.
-    pub(crate) has_sessions: bool,
-    nodes: Vec<Node>,
-    /// The server of each node has that node's index. The members of clusters follow.
-    servers: Vec<Server>,
-    connections: FxHashMap<Id, Connection>,
-    requests: BTreeMap<Key, Request>,
-    lanes: usize,
-    max_lanes: usize,
-    /// Requests that wait for a lane.
-    crowd: VecDeque<Key>,
+    has_sessions: bool,
 }
 
-impl Request {
-    fn new(question: Question, now: Moment) -> Self {
+/// Outputs and queries.
+impl Router {
+    /// `clusters` lists the nodes that are clusters.
+    pub(crate) fn new(config: &Config, clusters: &[usize], max_waits: usize, seed: u64) -> Self {
         Self {
-            deadline: now.after(question.limit),
-            server: question.node,
-            question,
-            errand: None,
-            via: None,
-            follows_ask: false,
-            target: None,
-            on: 0,
-            is_told: false,
-            is_paused: false,
-            sent: 0,
-            lease_start: None,
-            redirects: 0,
-            earlier_replies: Vec::new(),
+            cx: Context::new(config, seed),
+            servers: Topology::new(&config.nodes, clusters),
+            requests: Requests::new(config.nodes.len()),
+            pool: Pool::new(max_waits),
+            events: VecDeque::new(),
+            was_reached: vec![false; config.nodes.len()],
+            has_sessions: false,
         }
     }
 
-    fn message(&self) -> Message {
-        let Self { question, errand, via, follows_ask, .. } = self;
-        Message {
-            question: question.clone(),
-            errand: errand.clone(),
-            via: via.clone(),
-            follows_ask: *follows_ask,
-        }
-    }
-}
-
-impl Links {
-    pub(crate) fn new(nodes: usize, max_lanes: usize) -> Self {
-        Self {
-            nodes: (0..nodes).map(|_| Node::default()).collect(),
-            servers: (0..nodes).map(|node| Server { node, ..Server::default() }).collect(),
-            max_lanes,
-            ..Self::default()
-        }
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
     }
 
-    /// Whether no release is under way.
-    pub(crate) fn are_settled(&self) -> bool {
-        self.nodes.iter().all(|node| node.leaving.is_empty())
+    pub(crate) fn poll_io(&mut self) -> Option<(ConnectionId, Io)> {
+        self.cx.connections.poll_io()
     }
 
-    pub(crate) fn shared(&self) -> impl Iterator<Item = Id> {
-        self.servers.iter().map(|server| server.shared)
+    pub(crate) fn poll_timeout(&self) -> Moment {
+        self.cx.wake_at
+    }
+
+    pub(crate) fn take_reports(&mut self) -> Vec<Report> {
+        take(&mut self.cx.reports)
+    }
+
+    pub(crate) fn has_releases(&self) -> bool {
+        self.requests.has_releases()
+    }
+
+    pub(crate) fn is_shared(&self, id: ConnectionId) -> bool {
+        self.cx.connections.get(id).is_some_and(|it| matches!(it.role, Role::Shared | Role::Spare))
     }
 
     /// The connections whose silence is taken for a fault.
-    pub(crate) fn watched(&self) -> impl Iterator<Item = Id> {
-        self.shared().chain(self.servers.iter().map(|server| server.mailbox.reader))
+    pub(crate) fn watched(&self) -> Vec<ConnectionId> {
+        let servers = self.servers.servers().iter();
+        servers.flat_map(|server| [server.shared.id(), server.mailbox.reader()]).flatten().collect()
     }
 
-    pub(crate) fn submit(&mut self, asker: Id, question: Question, cx: &mut Context) {
-        let mut is_needless = false;
-        if question.ask == Ask::Release {
-            is_needless = self.undoes_nothing(asker, &question);
-            self.undo(asker, &question, cx);
-        } else if question.ask == Ask::Ping {
+    /// Why the server that decides on this lock at this node is known to be unreachable.
+    pub(crate) fn failure(&self, node: usize, terms: &Terms) -> Option<Vote> {
+        self.servers.of_lock(node, terms).shared.failure(&self.cx)
+    }
+
+    /// Whether a request for a contended lock should wait at this node without a first round.
+    ///
+    /// A request that blocks costs a connection, even if the lock is free. Over several nodes that is the lesser evil: a
+    /// first round would take the other nodes away from the waiter that the first one has just granted.
+    pub(crate) fn can_queue(&self, node: usize, terms: &Terms) -> bool {
+        let has_mailbox = self.servers.of_lock(node, terms).mailbox.takes(terms, self.cx.now);
+        self.failure(node, terms).is_none() && (has_mailbox || self.servers.nodes() > 1)
+    }
+
+    /// Whether no request is left, and no connection but shared ones.
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requests.iter().next().is_none()
+            && self.cx.connections.select(|it| it.role != Role::Shared).is_empty()
+    }
+}
+
+/// The way to a connection.
+impl Router {
+    pub(crate) fn set_time(&mut self, now: Moment) {
+        self.cx.now = now;
+    }
+
+    pub(crate) fn submit(&mut self, transmit: Transmit) {
+        let Question { node, ask, limit, ref terms, .. } = *transmit.question();
+        let is_needless = match ask {
+            Ask::Release => self.withdraw_before(&transmit),
             // However many locks want a sign of life, one ping is enough.
-            let server = self.server_for(question.node, &question.terms);
-            is_needless = self.servers[server].health.was_heard_within(question.limit, cx.now);
-        }
-
-        let key = self.register(asker, Request::new(question, cx.now), cx);
-        if is_needless {
-            self.finish(key, Ok(vec![Value::Int(0)]), cx);
-        } else {
-            self.route(key, cx);
-        }
-    }
-
-    /// Sends a caller's own commands.
-    pub(crate) fn submit_errand(&mut self, asker: Id, question: Question, errand: Errand, cx: &mut Context) {
-        let request = Request { errand: Some(errand), ..Request::new(question, cx.now) };
-        let key = self.register(asker, request, cx);
-        self.route(key, cx);
-    }
-
-    /// The caller is gone, so its commands that still wait for a connection must not be sent later.
-    pub(crate) fn withdraw_commands(&mut self, asker: Id, cx: &mut Context) {
-        let mut requests = self.requests.range(keys_of(asker));
-        if let Some((key, _)) = requests.find(|(_, request)| request.errand.is_some() && request.sent == 0) {
-            self.finish(*key, Err(Vote::Unreachable("was withdrawn".into())), cx);
-        }
-    }
-
-    /// Sends a request of the locker's own to one server: an errand, or else a ping.
-    fn ask_server(&mut self, server: usize, errand: Option<Errand>, cx: &mut Context) {
-        let ask = if errand.is_some() { Ask::Other } else { Ask::Ping };
-        let question = cx.question(self.servers[server].node, Arc::default(), ask);
-        let request = Request { errand, target: Some(server), ..Request::new(question, cx.now) };
-        let key = self.register(0, request, cx);
-        self.route(key, cx);
-    }
-
-    /// The owner of this lock is used elsewhere, too, so it counts as a given one.
-    pub(crate) fn disown(&mut self, lock: Id) {
-        for (_, request) in self.requests.range_mut(keys_of(lock)) {
-            Arc::make_mut(&mut request.question.terms).own = false;
-        }
-    }
-
-    pub(crate) fn opened(&mut self, id: Id, cx: &mut Context) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.is_open = true;
-        let (server, role) = (connection.server, connection.role);
-        let queue = take(&mut connection.queue);
-        self.nodes[self.servers[server].node].was_reached = true;
-
-        match role {
-            Role::Shared => self.servers[server].health.connected(),
-            Role::Spare => self.spare_opened(server, cx),
-            Role::Reader => self.read_mailbox(server, cx),
-            Role::Lane => {}
-        }
-        for key in queue {
-            self.enqueue(key, id);
-        }
-    }
-
-    pub(crate) fn replied(&mut self, id: Id, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        // Nobody waits for the answer to CLIENT SETNAME.
-        let Some(connection) = self.connections.get(&id).filter(|_| key != Key::default()) else { return };
-        let (server, role) = (connection.server, connection.role);
-        match role {
-            Role::Reader => return self.mailbox_replied(server, &replies, cx),
-            Role::Shared => self.heard(server, cx),
-            Role::Spare | Role::Lane => {}
-        }
-
-        let Some(request) = self.requests.get(&key).filter(|request| request.on == id) else { return };
-        let ask = request.question.ask;
-        let is_demoted =
-            !matches!(request.errand, Some(Errand::Commands { .. })) && replies.iter().any(says_replica);
-        if role == Role::Shared {
-            self.note_progress(key, cx);
-            self.note_answer(server, key, &replies, cx);
-        }
-        if let Some(replies) = self.follow_redirect(key, replies, cx) {
-            self.take_replies(key, replies, cx);
-        }
-
-        if is_demoted {
-            // A new connection asks DNS or the Sentinels again.
-            self.close(id, &Vote::Unreachable("is no longer the primary".into()), cx);
-        } else if role == Role::Lane {
-            self.lane_replied(id, ask, cx);
-        }
-    }
-
-    fn take_replies(&mut self, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        let Request { question, via, server, .. } = &self.requests[&key];
-        if self.servers[*server].mailbox.has(key) {
-            return self.wait_replied(key, replies, cx);
-        } else if via.is_some() {
-            return self.probe_replied(key, replies, cx);
-        }
-
-        let has_not_run = question.ask == Ask::Release && replies.iter().any(is_transient);
-        if has_not_run && cx.now < question.retry_until {
-            self.request(key).sent -= 1;
-            return self.retry_later(key, cx);
-        }
-
-        let stray = has_not_run.then(|| question.clone());
-        let server = self.requests[&key].server;
-        self.finish(key, Ok(replies), cx);
-        if let Some(question) = stray {
-            self.went_astray(key.asker, server, question, false, cx);
-        }
-    }
-
-    /// The connection has ended, could not be made, or is of no use any more.
-    pub(crate) fn close(&mut self, id: Id, why: &Vote, cx: &mut Context) {
-        let Some(Connection { server, role, is_open, queue }) = self.connections.remove(&id) else { return };
-        self.io.push((id, Io::Close));
-        match role {
-            Role::Shared => self.shared_ended(server, id, is_open, why, cx),
-            Role::Spare => self.servers[server].health.spare = None,
-            Role::Reader => self.reader_ended(server, id, why, cx),
-            Role::Lane => self.lane_ended(server, id),
-        }
-
-        let mut strays = Vec::new();
-        for key in queue {
-            let Some(request) = self.requests.get_mut(&key) else { continue };
-            request.on = 0;
-            request.target = None;
-            request.follows_ask = false;
-            let used_mailbox = self.servers[server].mailbox.has(key);
-            let question = request.question.clone();
-
-            if question.ask.gives_back() && cx.now.since(question.asked) < question.terms.ttl {
-                if request.is_told {
-                    self.set_deadline(key, cx.now.after(SILENCE));
-                }
-                self.route(key, cx);
-            } else if request.sent == 0 && outlasts(&question, why, cx) {
-                self.retry_later(key, cx);
-            } else {
-                self.finish(key, Err(why.clone()), cx);
-            }
-            if is_open {
-                strays.push((key.asker, question, used_mailbox));
-            }
-        }
-
-        for (asker, question, used_mailbox) in strays {
-            self.went_astray(asker, server, question, used_mailbox, cx);
-        }
-        self.serve_crowd(cx);
-    }
-
-    /// The request may still take effect, or a release has not.
-    fn went_astray(
-        &mut self,
-        asker: Id,
-        server: usize,
-        question: Question,
-        used_mailbox: bool,
-        cx: &mut Context,
-    ) {
-        self.note_late_binding(&question, cx);
-        // A generated owner is released again later. A given one can't be, so its wait has to end with the mailbox.
-        if !question.terms.own && (used_mailbox || question.ends_wait) {
-            self.replace_mailbox(server, cx);
-        }
-        self.events.push_back(Event::Stray(asker, question));
-    }
-
-    fn register(&mut self, asker: Id, request: Request, cx: &mut Context) -> Key {
-        let key = Key { asker, number: cx.next_id() };
-        let question = &request.question;
-        if question.ask.gives_back() {
-            self.nodes[question.node].leaving.entry(question.terms.owner.clone()).or_default().releases += 1;
-        }
-
-        self.wake_by(request.deadline);
-        self.requests.insert(key, request);
-        key
-    }
-
-    /// The unanswered requests of one lock at one node.
-    fn of(&self, asker: Id, node: usize) -> impl Iterator<Item = (&Key, &Request)> {
-        self.requests.range(keys_of(asker)).filter(move |(_, other)| other.question.node == node)
-    }
-
-    fn request(&mut self, key: Key) -> &mut Request {
-        self.requests.get_mut(&key).expect("it is unanswered")
-    }
-
-    fn wake_by(&mut self, deadline: Moment) {
-        self.wake_at = self.wake_at.min(deadline);
-    }
-
-    fn set_deadline(&mut self, key: Key, deadline: Moment) {
-        self.wake_by(deadline);
-        self.request(key).deadline = deadline;
-    }
-
-    /// Whether the release is only for a request that was never written.
-    fn undoes_nothing(&self, asker: Id, release: &Question) -> bool {
-        let is_unsent = |other: &Request| Some(other.question.serial) == release.undoes && other.sent == 0;
-        release.undoes.is_some() && self.of(asker, release.node).any(|(_, other)| is_unsent(other))
-    }
-
-    /// Withdraws the lock's requests that this release ends or could overtake (rule 2).
-    fn undo(&mut self, asker: Id, release: &Question, cx: &mut Context) {
-        let shared = self.servers[self.server_for(release.node, &release.terms)].shared;
-        let is_affected = |other: &Request| match other.question.ask {
-            Ask::Release | Ask::Downgrade => false,
-            Ask::Renew { .. } if release.terms.is_nested() => false,
-            Ask::Queue { .. } => true,
-            // A request that names a mailbox may be sent again, or be answered over the reader.
-            _ => other.sent == 0 || other.on != shared || other.via.is_some(),
+            Ask::Ping => self.servers.of_lock(node, terms).shared.was_heard_within(limit, self.cx.now),
+            _ => false,
         };
-        let affected = self.of(asker, release.node).filter(|(_, other)| is_affected(other));
 
-        for key in affected.map(|(key, _)| *key).collect::<Vec<_>>() {
-            let Request { on, sent, .. } = self.requests[&key];
-            self.finish(key, Err(Vote::Unreachable("was withdrawn".into())), cx);
-
-            if on == 0 || on == shared {
-                continue;
-            } else if sent > 0 {
-                let copy = self.register(asker, Request::new(release.clone(), cx.now), cx);
-                self.enqueue(copy, on);
-            } else {
-                self.recycle_lane(on, cx);
-            }
+        let id = self.register(node, Payload::Lock(transmit));
+        if is_needless {
+            self.finish(id, Ok(vec![Value::Int(0)]));
+        } else {
+            self.route(id);
         }
     }
 
-    /// Sends a request on its way, holds it back, or fails it at once.
-    fn route(&mut self, key: Key, cx: &mut Context) {
-        let Some(server) = self.choose_server(key, cx) else { return };
-        let question = &self.requests[&key].question;
-        let (node, ask) = (question.node, question.ask);
-        let waits = matches!(ask, Ask::Queue { .. });
-        let waits_for_replicas = question.terms.replicas_for(ask).is_some();
-
-        if let Some(why) = self.binding_hazard(question, cx) {
-            return self.finish(key, Err(why), cx);
+    /// Sends the application's own commands, at most once. If they are `patient`, they wait for the node in an outage.
+    pub(crate) fn submit_commands(&mut self, node: usize, commands: Payload, patient: bool) -> RequestId {
+        let id = self.register(node, commands);
+        if patient {
+            self.requests[id].question.retry_until = self.cx.now.after(self.cx.retry_for);
         }
 
-        let trouble = self.servers[server].health.trouble(cx);
-        if let Some(why) = trouble.filter(|_| !waits && !waits_for_replicas) {
-            let question = question.clone();
-            let is_down = self.servers[server].health.is_down();
-            let holds_nothing = is_down && !self.nodes[node].was_reached && !question.terms.takes_over;
-            self.found_in_trouble(server, &question, cx);
-
-            let has_time = outlasts(&question, &why, cx);
-            if !ask.gives_back() && has_time {
-                return self.retry_later(key, cx);
-            } else if !ask.gives_back() || holds_nothing {
-                return self.finish(key, Err(why), cx);
-            } else if is_down && !has_time {
-                self.tell(key, Err(why));
-                self.set_deadline(key, cx.now.after(SILENCE));
-            }
-        } else if !ask.gives_back()
-            && ask != Ask::Ping
-            && let Some(leaving) = self.nodes[node].leaving.get_mut(&question.terms.owner)
-        {
-            return leaving.held_back.push(key);
-        } else if waits && self.servers[server].mailbox.takes(&question.terms, cx.now) {
-            return self.wait_by_mailbox(key, server, cx);
-        } else if waits || waits_for_replicas {
-            return self.find_lane(key, server, cx);
-        } else if matches!(ask, Ask::Take { .. }) {
-            return self.send_take(key, server, cx);
-        }
-
-        self.send_shared(key, server, cx);
-    }
-
-    fn send_shared(&mut self, key: Key, server: usize, cx: &mut Context) {
-        if self.servers[server].shared == 0 {
-            self.servers[server].shared = self.open(server, Role::Shared, true, Duration::ZERO, cx);
-        }
-        self.enqueue(key, self.servers[server].shared);
-    }
-
-    fn open(&mut self, server: usize, role: Role, identifies: bool, after: Duration, cx: &mut Context) -> Id {
-        let id = cx.next_id();
-        self.connections.insert(id, Connection { server, role, is_open: false, queue: VecDeque::new() });
-
-        let Server { node, member, .. } = &self.servers[server];
-        self.io.push((id, Io::Open(Opening { node: *node, member: member.clone(), identifies, after })));
+        self.route(id);
         id
     }
 
-    fn enqueue(&mut self, key: Key, id: Id) {
-        let connection = self.connections.get_mut(&id).expect("the caller has just chosen it");
-        let request = self.requests.get_mut(&key).expect("it is unanswered");
-        request.on = id;
-        request.server = connection.server;
-        connection.queue.push_back(key);
-
-        if connection.is_open {
-            request.sent += 1;
-            self.io.push((id, Io::Write(key, request.message())));
+    /// The caller is gone, so commands that still wait for a connection must not be sent later.
+    pub(crate) fn withdraw_commands(&mut self, id: RequestId) {
+        if self.requests.get(id).is_some_and(|request| request.sent() == 0) {
+            self.finish(id, Err(unreachable("was withdrawn")));
         }
     }
 
-    /// Takes a request out of the queue of its connection.
-    fn dequeue(&mut self, key: Key, on: Id) {
-        if let Some(Connection { queue, .. }) = self.connections.get_mut(&on)
-            && let Some(index) = queue.iter().position(|other| *other == key)
-        {
-            queue.remove(index);
+    /// While there are sessions, the router reports until when their connections last.
+    pub(crate) fn set_has_sessions(&mut self, has_sessions: bool) {
+        self.has_sessions = has_sessions;
+        for node in 0..self.servers.nodes() {
+            if has_sessions && self.servers[node].idle_timeout.begin_read(self.cx.now) {
+                self.ask_server(node, Payload::ReadIdleTimeout);
+            }
         }
     }
 
-    fn tell(&mut self, key: Key, replies: Result<Vec<Value>, Vote>) {
-        let request = self.request(key);
-        if replace(&mut request.is_told, true) {
+    /// Uses the shared connections, so that the servers don't close them for being idle.
+    pub(crate) fn keep_alive(&mut self) {
+        for node in 0..self.servers.nodes() {
+            self.ask_server(node, Payload::Ping);
+        }
+    }
+
+    fn ask_server(&mut self, server: usize, payload: Payload) {
+        let id = self.register(self.servers[server].peer.node, payload);
+        self.requests[id].target = Some(server);
+        self.route(id);
+    }
+
+    fn register(&mut self, node: usize, payload: Payload) -> RequestId {
+        self.requests.insert(Request::new(node, payload, &mut self.cx))
+    }
+
+    /// Withdraws the lock's requests that this release ends or could overtake (rule 2). Returns whether the release is
+    /// only for a request that was never written.
+    fn withdraw_before(&mut self, release: &Transmit) -> bool {
+        let Question { node, undoes, ref terms, .. } = *release.question();
+        let shared = self.servers.of_lock(node, terms).shared.id();
+        let others = || self.requests.of_lock(release.group(), node);
+
+        let is_needless = others().any(|other| Some(other.question.serial) == undoes && other.sent() == 0);
+        let is_affected = |other: &&Request| match other.question.ask {
+            Ask::Release | Ask::Downgrade => false,
+            Ask::Renew { .. } if terms.is_nested() => false,
+            Ask::Queue { .. } => true,
+            // A request that names a mailbox may be sent again, or be answered over the reader.
+            _ => other.sent() == 0 || other.connection() != shared || other.message.via.is_some(),
+        };
+
+        for id in others().filter(is_affected).map(|other| other.id).collect::<Vec<_>>() {
+            let Some(other) = self.requests.get(id) else { continue };
+            let own_connection = other.connection().filter(|connection| Some(*connection) != shared);
+            let was_sent = other.sent() > 0;
+            self.finish(id, Err(unreachable("was withdrawn")));
+
+            match own_connection {
+                Some(connection) if was_sent => {
+                    let copy = self.register(node, Payload::Lock(release.clone()));
+                    self.requests[copy].attach(connection, &mut self.cx);
+                }
+                Some(connection) => self.return_to_pool(connection),
+                None => {}
+            }
+        }
+        is_needless
+    }
+
+    /// Sends a request on its way, holds it back, or fails it at once.
+    fn route(&mut self, id: RequestId) {
+        let Some(server) = self.choose_server(id) else { return };
+        let Question { ask, ref terms, .. } = self.requests[id].question;
+        let waits = matches!(ask, Ask::Queue { .. });
+        let blocks = waits || terms.replicas_for(ask).is_some();
+        let has_mailbox = self.servers[server].mailbox.takes(terms, self.cx.now);
+
+        if let Some(why) = self.servers[server].shared.failure(&self.cx).filter(|_| !blocks) {
+            return self.route_in_outage(id, server, why);
+        }
+        if !ask.gives_back() && ask != Ask::Ping && self.requests.hold_back(id) {
             return;
         }
-        let Request { sent, lease_start, .. } = *request;
-        let question = request.question.clone();
 
-        // A release is through only when all its copies are.
-        let is_copy = |other: &Request| other.question.serial == question.serial && !other.is_told;
-        let awaits_copy = question.ask == Ask::Release
-            && replies.is_ok()
-            && sent <= 1
-            && self.of(key.asker, question.node).any(|(_, other)| is_copy(other));
-        if !awaits_copy {
-            let answered = Answered { asker: key.asker, question, replies, sent, lease_start };
-            self.events.push_back(Event::Answer(answered));
+        match ask {
+            _ if waits && has_mailbox => self.send_via_mailbox(id, server),
+            _ if blocks => self.send_blocking(id, server),
+            // The command that proposes a fence follows the request at once, and would block in its place.
+            Ask::Take { propose } => self.send_take(id, server, has_mailbox && propose.is_none()),
+            _ => self.send_shared(id, server),
         }
     }
 
-    /// Answers and forgets a request, and sends what was held back behind it.
-    fn finish(&mut self, key: Key, replies: Result<Vec<Value>, Vote>, cx: &mut Context) {
-        let has_failed = replies.is_err();
-        self.tell(key, replies);
-        let Some(Request { question, errand, on, server, .. }) = self.requests.remove(&key) else { return };
-        self.dequeue(key, on);
+    /// The server for a request; `None` if it is over, or has to wait for the first table of slots.
+    fn choose_server(&mut self, id: RequestId) -> Option<usize> {
+        let request = self.requests.get_mut(id)?;
+        let node = request.question.node;
 
-        match (question.ask, errand) {
-            (Ask::Take { .. }, _) if question.terms.session => self.leave_window(key, server, cx),
-            (Ask::Take { .. } | Ask::Queue { .. }, _) => self.servers[server].mailbox.forget(key, cx.now),
-            (Ask::Release | Ask::Downgrade, _) => self.release_ended(&question, cx),
-            (_, Some(Errand::IdleLimit)) if has_failed => {
-                self.nodes[question.node].sessions.doubt_idle_limit()
+        let table = self.servers.table(node).filter(|_| request.target.is_none());
+        if let Some(waiting) = table.and_then(|table| table.hold_back(id)) {
+            if waiting == 1 {
+                self.ask_server(node, Payload::ReadSlots);
             }
-            (_, Some(Errand::Slots)) => self.send_what_awaited_slots(question.node, cx),
+            return None;
+        }
+
+        request.server = self.servers.server_for(request);
+        Some(request.server)
+    }
+
+    /// The server is known to be unreachable. Only a release is queued for it.
+    fn route_in_outage(&mut self, id: RequestId, server: usize, why: Vote) {
+        let request = &self.requests[id];
+        let question = &request.question;
+        self.servers.suspect_failover(server, &mut self.cx);
+        self.servers[server].shared.open_spare(question, self.has_sessions, question.limit / 4, &mut self.cx);
+
+        let is_down = self.servers[server].shared.connect_error().is_some();
+        let holds_nothing = is_down && !self.was_reached[question.node] && !question.terms.takes_over;
+        let has_time = request.outlasts(&why, self.cx.now);
+
+        if !question.ask.gives_back() && has_time {
+            return self.retry_later(id);
+        }
+        if !question.ask.gives_back() || holds_nothing {
+            return self.finish(id, Err(why));
+        }
+        if is_down && !has_time {
+            self.continue_in_background(id, why);
+        }
+        self.send_shared(id, server);
+    }
+
+    fn send_shared(&mut self, id: RequestId, server: usize) {
+        let connection = self.servers[server].shared.get_or_open(&mut self.cx);
+        self.requests[id].attach(connection, &mut self.cx);
+    }
+
+    fn send_via_mailbox(&mut self, id: RequestId, server: usize) {
+        if let Some(via) = self.servers[server].mailbox.add(id, &mut self.cx) {
+            self.requests[id].message.via = Some(via);
+            self.send_shared(id, server);
+        }
+    }
+
+    /// Sends a request for a lock that does not wait in a queue. [`bursts`] explains how.
+    fn send_take(&mut self, id: RequestId, server: usize, can_use_mailbox: bool) {
+        let request = &mut self.requests[id];
+
+        if request.question.terms.session {
+            if !self.servers[server].window.enter(id) {
+                // The requests before it have deadlines.
+                return request.set_deadline(Moment::NEVER, &mut self.cx);
+            }
+        } else if can_use_mailbox && self.servers[server].mailbox.has_confirmations() {
+            request.allow(request.question.limit + CONFIRMATION, &mut self.cx);
+            return self.send_via_mailbox(id, server);
+        } else if can_use_mailbox && self.servers[server].shared.unanswered(&self.cx) >= bursts::FEW {
+            request.message.via = Some(Via { mailbox: bursts::UNKNOWN_MAILBOX.into(), number: id.number });
+        }
+
+        self.send_shared(id, server);
+    }
+
+    fn send_blocking(&mut self, id: RequestId, server: usize) {
+        let request = &mut self.requests[id];
+        // A wait for replicas has a timeout, and its reply is a vote. A wait for the lock has neither.
+        let timeout = request.transmit().and_then(Transmit::timeout);
+
+        let Some(connection) =
+            self.pool.check_out(&self.servers[server].peer, timeout.is_some(), &mut self.cx)
+        else {
+            self.cx.reports.push(Report::HeldBack);
+            // Not for ever: the others may all wait for a lock that this caller holds.
+            request.allow(self.cx.node_timeout, &mut self.cx);
+            return self.pool.add_to_backlog(id, |other| self.requests.get(other).is_none());
+        };
+
+        request.question.limit = timeout.unwrap_or(Duration::MAX);
+        request.allow(request.question.limit, &mut self.cx);
+        request.attach(connection, &mut self.cx);
+        if timeout.is_none() {
+            self.servers.suspect_failover(server, &mut self.cx);
+        }
+    }
+
+    /// Routes a request that is on no connection, and gives it its full time.
+    fn send_again(&mut self, id: RequestId) {
+        let Some(request) = self.requests.get_mut(id) else { return };
+        request.message.via = None;
+        request.allow(request.question.limit, &mut self.cx);
+        self.route(id);
+    }
+
+    fn retry_later(&mut self, id: RequestId) {
+        self.requests[id].pause(&mut self.cx);
+        self.servers.suspect_failover(self.requests[id].server, &mut self.cx);
+    }
+
+    fn return_to_pool(&mut self, connection: ConnectionId) {
+        self.pool.check_in(connection, &mut self.cx);
+        self.route_backlog();
+    }
+
+    fn route_backlog(&mut self) {
+        while let Some(id) = self.pool.pop_backlog() {
+            self.route(id);
+        }
+    }
+}
+
+/// The way back.
+impl Router {
+    pub(crate) fn handle_replies(&mut self, connection: ConnectionId, id: RequestId, replies: Vec<Value>) {
+        let Some(&Connection { server, role, .. }) = self.cx.connections.get(connection) else { return };
+        let Some(first) = replies.first().filter(|_| id != RequestId::default()) else { return };
+        if role == Role::Reader {
+            let updates = self.servers[server].mailbox.replied(first, &mut self.cx);
+            return self.apply(server, updates);
+        }
+
+        let request = self.requests.get(id).filter(|request| request.connection() == Some(connection));
+        if role == Role::Shared {
+            self.servers[server].shared.replied(request.map(|request| &request.question), &mut self.cx);
+        }
+        let Some(request) = request else { return };
+
+        let has_waited = matches!(request.question.ask, Ask::Queue { .. } | Ask::Release);
+        let is_own = !matches!(request.message.payload, Payload::Commands { .. });
+        let is_demoted = is_own && replies.iter().any(is_from_replica);
+
+        if role == Role::Shared {
+            self.learn_from(id, server, first);
+        }
+        if let Some(replies) = self.follow_redirect(id, server, replies) {
+            self.take_replies(id, server, replies);
+        }
+
+        match role {
+            // A new connection asks DNS or the Sentinels again.
+            _ if is_demoted => self.close(connection, &unreachable("is no longer the primary")),
+            Role::Pooled { .. } if has_waited => self.close(connection, &Vote::Refused),
+            Role::Pooled { .. } => self.return_to_pool(connection),
             _ => {}
         }
     }
 
-    fn release_ended(&mut self, release: &Question, cx: &mut Context) {
-        let all = &mut self.nodes[release.node].leaving;
-        let Some(mut leaving) = all.remove(&release.terms.owner) else { return };
+    /// Learns what a reply on the shared connection tells about the server.
+    fn learn_from(&mut self, id: RequestId, server: usize, reply: &Value) {
+        let request = &self.requests[id];
+        let Question { node, ask, asked, .. } = request.question;
 
-        leaving.releases -= 1;
-        if leaving.releases > 0 {
-            all.insert(release.terms.owner.clone(), leaving);
+        match request.message.payload {
+            Payload::ReadIdleTimeout => {
+                let server = &mut self.servers[server];
+                server.idle_timeout.learn(reply, &server.peer.name, &mut self.cx);
+            }
+            Payload::ReadSlots => {
+                for failed in self.servers.learn_slots(server, reply, &self.cx) {
+                    self.abandon(failed);
+                }
+            }
+            _ => {}
+        }
+
+        if self.has_sessions {
+            let until = self.servers[server].idle_timeout.answered(asked);
+            self.events.push_back(Event::ConnectedUntil { node, until });
+        }
+        if ask == Ask::Ping {
+            self.events.push_back(Event::Pong { node, sent: asked });
+        }
+    }
+
+    /// Sends a redirected request to its new server. Otherwise returns its replies.
+    fn follow_redirect(&mut self, id: RequestId, server: usize, replies: Vec<Value>) -> Option<Vec<Value>> {
+        let request = self.requests.get_mut(id)?;
+        if self.servers.table(request.question.node).is_none() {
+            return Some(replies);
+        }
+
+        let redirect = match request.check_redirect(replies, &mut self.cx) {
+            Ok(replies) => return Some(replies),
+            Err(redirect) => redirect,
+        };
+        request.target = Some(self.servers.learn_redirect(server, &redirect, &mut self.cx));
+        self.servers[server].mailbox.remove(id, self.cx.now);
+        self.route(id);
+        None
+    }
+
+    fn take_replies(&mut self, id: RequestId, server: usize, replies: Vec<Value>) {
+        let request = &mut self.requests[id];
+        if self.servers[server].mailbox.has(id) {
+            return self.take_reply_with_mailbox(id, server, replies);
+        }
+        if request.message.via.is_some() {
+            return self.take_reply_in_burst(id, server, replies);
+        }
+
+        let has_not_run = request.question.ask == Ask::Release && replies.iter().any(is_transient);
+        if has_not_run && self.cx.now < request.question.retry_until {
+            request.was_not_run(&mut self.cx);
+            return self.retry_later(id);
+        }
+
+        let leaves_wait = has_not_run && self.may_leave_wait(&self.requests[id]);
+        self.finish(id, Ok(replies));
+        if leaves_wait {
+            self.replace_mailbox(server);
+        }
+    }
+
+    fn take_reply_with_mailbox(&mut self, id: RequestId, server: usize, replies: Vec<Value>) {
+        let request = &mut self.requests[id];
+        let mailbox = &mut self.servers[server].mailbox;
+
+        match &replies[0] {
+            Value::SimpleString(reply) if reply == "PENDING" => {
+                request.detach(&mut self.cx);
+                mailbox.note_pending();
+
+                if matches!(request.question.ask, Ask::Queue { .. }) {
+                    request.set_deadline(Moment::NEVER, &mut self.cx);
+                    self.report_waiting(id, Vote::Refused);
+                } else {
+                    request.allow(request.question.limit + CONFIRMATION, &mut self.cx);
+                }
+            }
+            reply if has_code(reply, "NOMAILBOX") => {
+                let updates = mailbox.note_miss(&mut self.cx);
+                self.apply(server, updates);
+            }
+            _ => {
+                request.lease_start = Some(request.question.asked);
+                self.finish(id, Ok(replies));
+            }
+        }
+    }
+
+    /// Takes the reply to a request that has named the unknown mailbox.
+    fn take_reply_in_burst(&mut self, id: RequestId, server: usize, replies: Vec<Value>) {
+        let mailbox = &mut self.servers[server].mailbox;
+        // Every module that lacks VIA lacks PERMITS, too, so such a request can't succeed without VIA either.
+        let has_permits = self.requests[id].transmit().is_some_and(Transmit::has_permits);
+        let lacks_via = |details: &str| details.starts_with("unknown option") && !has_permits;
+
+        match &replies[0] {
+            reply if has_code(reply, "NOMAILBOX") => mailbox.note_confirmations(),
+            Value::ServerError(error) if error.details().is_some_and(lacks_via) => {
+                mailbox.note_unavailable(error.to_string(), &mut self.cx);
+            }
+            _ => return self.finish(id, Ok(replies)),
+        }
+
+        self.requests[id].was_not_run(&mut self.cx);
+        self.send_again(id);
+    }
+
+    /// Does what the mailbox of this server says.
+    fn apply(&mut self, server: usize, updates: Updates) {
+        if !self.servers[server].mailbox.is_healthy() {
+            self.servers.suspect_failover(server, &mut self.cx);
+        }
+
+        for (id, update) in updates {
+            let Some(request) = self.requests.get_mut(id) else { continue };
+            let is_unsent = request.connection().is_none() && request.sent() == 0;
+
+            match update {
+                Update::Send => self.send_via_mailbox(id, server),
+                Update::Granted { token, lease, read_sent } => {
+                    request.lease_start = request.transmit().and_then(|it| it.lease_start(read_sent, lease));
+                    self.finish(id, Ok(vec![Value::Int(token)]));
+                }
+                Update::Ended(reply) => self.finish(id, reply.map(|reply| vec![reply])),
+                Update::Waiting(vote) => self.report_waiting(id, vote),
+                Update::AskAgain if is_unsent && matches!(request.question.ask, Ask::Take { .. }) => {
+                    self.send_again(id);
+                }
+                Update::AskAgain => {
+                    self.finish(id, Err(Vote::Unreachable(format!("{ASK_AGAIN} the mailbox has ended"))));
+                }
+            }
+        }
+    }
+
+    fn report_waiting(&mut self, id: RequestId, vote: Vote) {
+        self.events
+            .extend(self.requests[id].transmit().map(|transmit| Event::Waiting(transmit.clone(), vote)));
+    }
+
+    /// Gives the sender of a request its answer, unless it has had one.
+    fn answer(&mut self, id: RequestId, replies: Replies) {
+        if replace(&mut self.requests[id].is_answered, true) {
             return;
         }
-        for key in leaving.held_back {
-            self.route(key, cx);
+        let request = &self.requests[id];
+        let Question { node, serial, ask, .. } = request.question;
+
+        // A release is through only when all its copies are.
+        let is_open_copy = |other: &Request| other.question.serial == serial && !other.is_answered;
+        let is_clean_release = ask == Ask::Release && replies.is_ok() && request.sent() <= 1;
+        if is_clean_release && self.requests.of_lock(id.group, node).any(is_open_copy) {
+            return;
+        }
+
+        match &request.message.payload {
+            Payload::Lock(transmit) => {
+                let delivery = Delivery { replies, sent: request.sent(), lease_start: request.lease_start };
+                self.events.push_back(Event::Delivered(transmit.clone(), delivery));
+            }
+            Payload::Commands { .. } => self.events.push_back(Event::Replied(id, replies)),
+            Payload::ReadIdleTimeout if replies.is_err() => self.servers[node].idle_timeout.invalidate(),
+            _ => {}
+        }
+    }
+
+    /// Reports a failure, but keeps the request. If it stays unanswered, its connection is closed.
+    fn continue_in_background(&mut self, id: RequestId, why: Vote) {
+        self.answer(id, Err(why));
+        self.requests[id].allow(SILENCE, &mut self.cx);
+    }
+
+    /// Answers and forgets a request, and sends what has waited behind it.
+    fn finish(&mut self, id: RequestId, replies: Replies) {
+        self.answer(id, replies);
+        let (mut request, mut freed) = self.requests.remove(id);
+        request.detach(&mut self.cx);
+        self.servers[request.server].mailbox.remove(id, self.cx.now);
+
+        if matches!(request.message.payload, Payload::ReadSlots) {
+            freed = self.servers.table(request.question.node).map(SlotTable::read_ended).unwrap_or_default();
+        }
+        for next in freed {
+            self.route(next);
+        }
+
+        if self.servers[request.server].window.leave(id) {
+            while let Some(next) = self.servers[request.server].window.pop_backlog() {
+                self.send_again(next);
+            }
         }
     }
 }
 
-fn keys_of(asker: Id) -> std::ops::Range<Key> {
-    Key { asker, number: 0 }..Key { asker: asker + 1, number: 0 }
-}
+/// Connections that open, end or go silent.
+impl Router {
+    pub(crate) fn handle_open(&mut self, connection: ConnectionId) {
+        let Some(&Connection { server, role, .. }) = self.cx.connections.get(connection) else { return };
+        let server = &mut self.servers[server];
+        self.was_reached[server.peer.node] = true;
 
-fn says_replica(reply: &Value) -> bool {
-    matches!(reply, Value::ServerError(error) if matches!(error.code(), "READONLY" | "UNBLOCKED" | "MASTERDOWN"))
-}
-
-fn is_transient(reply: &Value) -> bool {
-    matches!(reply, Value::ServerError(error) if matches!(refusal(error), Vote::Unreachable(_)))
-}
-
-#[cfg(test)]
-impl Links {
-    /// Whether no request is left, and no connection but shared ones and idle lanes.
-    pub(crate) fn are_empty(&self) -> bool {
-        let is_idle = |id: &Id| self.servers.iter().any(|it| it.shared == *id || it.idle_lanes.contains(id));
-        self.requests.is_empty() && self.are_settled() && self.connections.keys().all(is_idle)
+        match role {
+            Role::Shared => server.shared.opened(),
+            Role::Spare => server.shared.spare_opened(&mut self.cx),
+            Role::Reader => server.mailbox.read(&mut self.cx),
+            Role::Pooled { .. } => {}
+        }
+        for id in self.cx.connections.mark_open(connection) {
+            self.requests[id].attach(connection, &mut self.cx);
+        }
     }
+
+    /// The connection has ended, could not be made, or is of no use any more.
+    pub(crate) fn close(&mut self, connection: ConnectionId, why: &Vote) {
+        let Some(Connection { server, role, is_open, queue }) = self.cx.connections.close(connection) else {
+            return;
+        };
+
+        // The coordinator must know what may still arrive before it reacts to anything else.
+        let written = || queue.iter().filter(|_| is_open).map(|id| &self.requests[*id]);
+        let leaves_wait = written().any(|request| self.may_leave_wait(request));
+        self.events.extend(written().filter_map(Request::transmit).cloned().map(Event::Stray));
+
+        match role {
+            Role::Shared => self.shared_closed(server, connection, is_open, why),
+            Role::Spare => self.servers[server].shared.close_spare(&mut self.cx),
+            Role::Reader => {
+                let updates = self.servers[server].mailbox.reader_failed(why, &mut self.cx);
+                self.apply(server, updates);
+            }
+            Role::Pooled { .. } => self.pool.closed(server, connection),
+        }
+
+        for id in queue {
+            self.resend_or_fail(id, why);
+        }
+        if leaves_wait {
+            self.replace_mailbox(server);
+        }
+        self.route_backlog();
+    }
+
+    /// Another server has taken this one's place. Whatever is under way here has to go there.
+    pub(crate) fn abandon(&mut self, server: usize) {
+        let connections = self.cx.connections.select(|connection| connection.server == server);
+        self.servers[server].shared = SharedConnection::new(self.servers[server].peer.clone());
+        self.replace_mailbox(server);
+
+        for connection in connections {
+            self.close(connection, &unreachable("is no longer the primary"));
+        }
+    }
+
+    pub(crate) fn close_idle_mailboxes(&mut self) {
+        for server in 0..self.servers.servers().len() {
+            self.servers[server].mailbox.close_if_idle(&mut self.cx);
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self) {
+        if self.cx.now < self.cx.wake_at {
+            return;
+        }
+
+        let late = self.requests.iter().filter(|request| request.deadline() <= self.cx.now);
+        for id in late.map(|request| request.id).collect::<Vec<_>>() {
+            self.timed_out(id);
+        }
+        for server in 0..self.servers.servers().len() {
+            self.replace_silent_connections(server);
+        }
+        for node in 0..self.servers.nodes() {
+            if let Some(server) = self.servers.begin_refresh(node, &mut self.cx) {
+                self.ask_server(server, Payload::ReadSlots);
+            }
+        }
+
+        self.cx.wake_at =
+            self.requests.iter().map(Request::deadline).fold(self.servers.wake_at(), Moment::min);
+    }
+
+    fn shared_closed(&mut self, server: usize, connection: ConnectionId, was_open: bool, why: &Vote) {
+        if was_open {
+            self.events.push_back(Event::Disconnected { node: self.servers[server].peer.node });
+            self.servers[server].idle_timeout.invalidate();
+        }
+
+        // They may lead to the same dead or demoted server.
+        self.pool.close_idle(server, &mut self.cx);
+        self.servers[server].shared.closed(connection, was_open, why, &mut self.cx);
+        self.servers.suspect_failover(server, &mut self.cx);
+    }
+
+    /// The connection of this request has ended.
+    fn resend_or_fail(&mut self, id: RequestId, why: &Vote) {
+        let Some(request) = self.requests.get_mut(id) else { return };
+        request.forget_route(&mut self.cx);
+
+        let question = &request.question;
+        if question.ask.gives_back() && self.cx.now.since(question.asked) < question.terms.ttl {
+            if request.is_answered {
+                request.allow(SILENCE, &mut self.cx);
+            }
+            self.route(id);
+        } else if request.sent() == 0 && request.outlasts(why, self.cx.now) {
+            self.retry_later(id);
+        } else {
+            self.finish(id, Err(why.clone()));
+        }
+    }
+
+    /// Whether a failure of this request may leave a wait that only the end of the mailbox can remove. A private owner
+    /// needs no such help, since the coordinator releases it again.
+    fn may_leave_wait(&self, request: &Request) -> bool {
+        let concerns_wait =
+            request.question.ends_wait || self.servers[request.server].mailbox.has(request.id);
+        concerns_wait && request.transmit().is_some_and(|transmit| !transmit.has_private_owner())
+    }
+
+    fn replace_mailbox(&mut self, server: usize) {
+        let updates = self.servers[server].mailbox.replace(&mut self.cx);
+        self.apply(server, updates);
+    }
+
+    fn replace_silent_connections(&mut self, server: usize) {
+        if let Some(silent) = self.servers[server].shared.replace_if_silent(&mut self.cx) {
+            let why = unreachable("its connection went silent");
+            self.close(silent, &why);
+
+            // A blocked request may be at the same hung server, and nothing else would end it.
+            for blocked in self.cx.connections.blocked_at(server) {
+                self.close(blocked, &why);
+            }
+        }
+
+        let updates = self.servers[server].mailbox.check_deadline(&mut self.cx);
+        self.apply(server, updates);
+    }
+
+    fn timed_out(&mut self, id: RequestId) {
+        let now = self.cx.now;
+        let Some(request) = self.requests.get_mut(id).filter(|request| request.deadline() <= now) else {
+            return;
+        };
+        if request.resume() {
+            return self.send_again(id);
+        }
+
+        let question = request.question.clone();
+        let silent = Vote::silent(question.limit.max(question.retry_until.since(question.asked)));
+        let Some(connection) = request.connection() else { return self.timed_out_unattached(id, silent) };
+
+        let server = request.server;
+        let was_sent = request.sent() > 0;
+        let is_shared = Some(connection) == self.servers[server].shared.id();
+        if request.is_answered || !is_shared && (question.ask == Ask::Release || !was_sent) {
+            self.answer(id, Err(silent.clone()));
+            return self.close(connection, &silent);
+        }
+
+        if is_shared {
+            let due = self.servers[server].shared.due(&question);
+            if now < due {
+                return request.set_deadline(due, &mut self.cx);
+            }
+            self.went_quiet(server, &question);
+        }
+
+        if now < question.retry_until {
+            self.requests[id].set_deadline(question.retry_until, &mut self.cx);
+        } else if question.ask.gives_back() || was_sent && (question.ask == Ask::Ping || !is_shared) {
+            self.continue_in_background(id, self.servers[server].shared.connect_error().unwrap_or(silent));
+        } else {
+            self.finish(id, Err(silent));
+        }
+    }
+
+    fn timed_out_unattached(&mut self, id: RequestId, silent: Vote) {
+        let retry_until = self.requests[id].question.retry_until;
+        if self.cx.now < retry_until {
+            return self.requests[id].set_deadline(retry_until, &mut self.cx);
+        }
+
+        let why = if self.requests.has_release_of(&self.requests[id].question) {
+            unreachable("has not answered a release")
+        } else if self.pool.is_in_backlog(id) {
+            unreachable("the locker's limit of waits is reached")
+        } else {
+            silent
+        };
+        self.finish(id, Err(why));
+    }
+
+    /// This question has had no answer in time on the shared connection.
+    fn went_quiet(&mut self, server: usize, question: &Question) {
+        if !self.servers[server].shared.is_quiet() {
+            // The ping stays in the queue, and ends the connection if the silence lasts.
+            self.ask_server(server, Payload::Ping);
+        }
+
+        self.servers[server].shared.timed_out(question);
+        self.servers[server].shared.open_spare(question, self.has_sessions, Duration::ZERO, &mut self.cx);
+        self.servers.suspect_failover(server, &mut self.cx);
+    }
+}
+
+fn unreachable(why: &str) -> Vote {
+    Vote::Unreachable(why.into())
 }

@@ -4,13 +4,12 @@ use std::fmt;
 
 use futures_util::future::join_all;
 use redis::{Cmd, FromRedisValue, Value, cmd};
-use redislock_redlock::Vote;
+use redislock_redlock::{Vote, refusal};
 
 use crate::address::host_and_port;
-use crate::commands::refusal;
 use crate::driver::Driver;
-use crate::engine::links::cluster::{slot_of, slot_ranges};
 use crate::locker::Locker;
+use crate::router::slots::{slot_of, slot_ranges};
 
 /// One server: a node of its own, or the primary of one shard of a cluster.
 #[derive(Clone)]

@@ -20,19 +20,7 @@ mod world;
 use std::time::Duration;
 
 use client::Habit;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
-use redislock_redlock::Context;
 use world::{Faults, History, World};
-
-/// The context of a client with so many nodes.
-fn context(nodes: usize, node_timeout: Duration, client: usize, seed: u64) -> Context {
-    let names = (0..nodes).map(|node| format!("node{node}")).collect();
-    let mut cx =
-        Context::new(names, node_timeout, client.to_string(), SmallRng::seed_from_u64(seed).random());
-    cx.retry_for = node_timeout * 10;
-    cx
-}
 
 fn seeds(default: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());

@@ -8,7 +8,7 @@
 //! * **pause**: too few nodes are in reach. It releases everything, and begins a new round a little later.
 //!
 //! All clients take the nodes in one order. A client without a majority keeps its grants below the lowest node that
-//! refused, releases the rest, and waits at that node. So clients never wait in a cycle, and nobody polls.
+//! refused, releases the rest, and waits at that node. So clients never wait in a cycle.
 
 mod fence;
 mod queue;
@@ -83,7 +83,24 @@ struct Raising {
 enum State {
     Round,
     Queued(Queued),
-    Paused { until: Moment },
+    Paused {
+        until: Moment,
+    },
+    /// It has won, failed or been cancelled. No answer counts any more.
+    Over,
+}
+
+/// Nodes that refuse a lock which is free at a majority. A request waits in their queues only if it has no other.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StaleNodes {
+    pub(crate) nodes: Vec<usize>,
+    pub(crate) until: Moment,
+}
+
+impl StaleNodes {
+    fn has(&self, node: usize, now: Moment) -> bool {
+        now < self.until && self.nodes.contains(&node)
+    }
 }
 
 /// A wait in the queue of one node.
@@ -163,6 +180,7 @@ pub struct Acquisition {
     slow_rounds: u32,
     last_slow_round: Moment,
     tries: Tries,
+    stale: StaleNodes,
 }
 
 impl Acquisition {
@@ -190,6 +208,7 @@ impl Acquisition {
             slow_rounds: 0,
             last_slow_round: cx.now,
             tries: Tries::default(),
+            stale: StaleNodes::default(),
         };
 
         if let Some(home) = queues.first() {
@@ -208,8 +227,26 @@ impl Acquisition {
         this
     }
 
-    /// Goes on with the answer to one of its questions.
+    /// Goes on with the answer to one of its questions. Any other answer is ignored.
     pub fn answer(&mut self, answer: Answer, cx: &mut Context) -> Step {
+        self.step(|this| this.take_answer(answer, cx))
+    }
+
+    /// Makes sure that there is only one result, and no grant on terms that a majority can't keep.
+    fn step(&mut self, step: impl FnOnce(&mut Self) -> Step) -> Step {
+        if matches!(self.state, State::Over) {
+            return None;
+        }
+
+        let result = match self.terms.check_limit(self.nodes.len()) {
+            Ok(()) => step(self)?,
+            Err(error) => Err(error),
+        };
+        self.state = State::Over;
+        Some(result)
+    }
+
+    fn take_answer(&mut self, answer: Answer, cx: &mut Context) -> Step {
         let node = answer.node;
         self.note_ping(&answer, cx);
         self.nodes[node].awaited.take_if(|awaited| *awaited == answer.serial)?;
@@ -238,12 +275,17 @@ impl Acquisition {
             State::Round => self.tries.decide_at.unwrap_or(Moment::NEVER),
             State::Queued(queued) => queued.wake_at(),
             State::Paused { until } => *until,
+            State::Over => return Moment::NEVER,
         };
         next.min(self.deadline())
     }
 
     /// Goes on at the time that [`Self::wake_at`] has named.
     pub fn woken(&mut self, cx: &mut Context) -> Step {
+        self.step(|this| this.do_what_is_due(cx))
+    }
+
+    fn do_what_is_due(&mut self, cx: &mut Context) -> Step {
         if cx.now >= self.deadline() {
             return Some(Err(self.out_of_time(cx)));
         }
@@ -259,6 +301,7 @@ impl Acquisition {
 
     /// Releases at every node that may hold something, whatever it answered: a reply may have been lost.
     pub fn cancel(&mut self, cx: &mut Context) {
+        self.state = State::Over;
         if !self.terms.takes_over {
             self.release_where(|_, _| true, cx);
         }

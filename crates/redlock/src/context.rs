@@ -1,4 +1,4 @@
-//! What passes between the coordinator and its driver: the time and answers come in, and questions go out.
+//! What all rounds share: the time and answers come in, and questions go out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::proposals::Proposals;
 use crate::terms::{Ask, OwnerId, Terms, generated_owner};
 use crate::time::Moment;
 use crate::votes::{Vote, Votes};
@@ -92,6 +93,7 @@ pub struct Context {
     pub round_trips: Vec<RoundTrip>,
     /// The driver takes these after each call, and sends them in this order.
     pub questions: Vec<Question>,
+    pub(crate) proposals: Proposals,
     order: Vec<usize>,
     identities: Vec<Option<Identity>>,
     rng: SmallRng,
@@ -112,6 +114,7 @@ impl Context {
             origin,
             round_trips: vec![RoundTrip::default(); names.len()],
             questions: Vec::new(),
+            proposals: Proposals::new(names.len()),
             order: (0..names.len()).collect(),
             identities: vec![None; names.len()],
             names,

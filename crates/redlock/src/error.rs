@@ -77,6 +77,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn not_held() -> Self {
+        Self::Configuration("the lock has not been granted, or has been released".into())
+    }
+
     /// Whether the same request may succeed later: true when the lock was held, the time too short, the nodes out
     /// of reach or a deadlock broken; false when the request itself is wrong.
     ///

@@ -31,8 +31,13 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A majority has granted `ttl`, in a round that began at `started`.
+    /// A majority has granted `ttl`, in a round that began at `started`. A lease that had expired by then stays expired.
     pub fn prolong(&mut self, ttl: Duration, started: Moment) {
+        let has_begun = self.valid_until != Moment::default();
+        if has_begun && self.valid_until <= started {
+            return;
+        }
+
         let end = started.after(ttl.saturating_sub(drift(ttl)));
         self.valid_until = self.valid_until.max(end).min(self.at_most);
         self.began = self.began.max(started);

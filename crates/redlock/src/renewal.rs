@@ -15,9 +15,16 @@ pub struct HolderRound {
     /// A renewed lease counts from this moment.
     pub started: Moment,
     terms: Arc<Terms>,
-    awaited: Vec<Id>,
+    awaited: Vec<Awaited>,
     votes: Votes,
     is_decided: bool,
+}
+
+/// A question of this round that has no answer yet.
+#[derive(Debug, PartialEq)]
+struct Awaited {
+    node: usize,
+    serial: Id,
 }
 
 impl HolderRound {
@@ -32,7 +39,7 @@ impl HolderRound {
             if ask == Ask::Release {
                 question.retry_until = cx.now.after(cx.retry_for.min(terms.ttl));
             }
-            awaited.push(question.serial);
+            awaited.push(Awaited { node, serial: question.serial });
             cx.questions.push(question);
         }
 
@@ -41,7 +48,11 @@ impl HolderRound {
 
     /// Whether the answer with this serial belongs to this round.
     pub fn awaits(&self, serial: Id) -> bool {
-        self.awaited.contains(&serial)
+        self.awaited.iter().any(|awaited| awaited.serial == serial)
+    }
+
+    pub(crate) fn is_decided(&self) -> bool {
+        self.is_decided
     }
 
     /// Whether all nodes have answered.
@@ -50,6 +61,7 @@ impl HolderRound {
     }
 
     /// Counts the answer to the question `ask`. Returns the result of the round, once, as soon as it is certain.
+    /// A repeated answer is ignored, and so is the answer to a question of another round.
     ///
     /// A node in quarantine refuses a plain renewal. If the holder is sure that its lease has not ended, it passes its
     /// `token`, and the round reclaims the lease with it. That is not done over several nodes.
@@ -61,7 +73,8 @@ impl HolderRound {
         cx: &mut Context,
     ) -> Option<Result<(), Error>> {
         let Answer { node, serial, vote, sent, .. } = answer;
-        self.awaited.retain(|other| *other != serial);
+        let index = self.awaited.iter().position(|awaited| *awaited == Awaited { node, serial })?;
+        self.awaited.swap_remove(index);
 
         let vote = match (ask, vote) {
             // The first copy of the release has probably arrived.
@@ -74,11 +87,8 @@ impl HolderRound {
                 if vote.says("QUARANTINE") && token.is_some() && cx.names.len() == 1 =>
             {
                 self.votes.set(node, vote);
-                self.awaited.push(cx.ask(
-                    node,
-                    &self.terms,
-                    Ask::Renew { ttl, binds: false, reclaim: token },
-                ));
+                let serial = cx.ask(node, &self.terms, Ask::Renew { ttl, binds: false, reclaim: token });
+                self.awaited.push(Awaited { node, serial });
                 return None;
             }
             // The module is older than RECLAIM, so its answer to the plain renewal stands.

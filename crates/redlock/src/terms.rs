@@ -3,6 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::error::Error;
+use crate::lease::validity;
+use crate::time::{MAX_MILLIS, millis};
+
+/// The longest label, in bytes.
+const MAX_LABEL: usize = 256;
+
 /// The bytes that name a holder.
 pub type OwnerId = Arc<[u8]>;
 
@@ -40,19 +47,19 @@ pub enum Mode {
     Exclusive,
     /// Any number of shared holders.
     Shared,
-    /// At most so many shared holders: a semaphore.
+    /// At most so many shared holders: a semaphore. It needs a single node.
     Limited(u32),
 }
 
 /// What a node is asked about one lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Take the lock, without waiting.
+    /// Take the lock, without waiting: `LOCK.ACQUIRE`, or `LOCK.REENTER` for a numbered hold.
     Take {
         /// A fence to raise the granted token to, in the same round trip.
         propose: Option<u64>,
     },
-    /// Wait in the queue.
+    /// Wait in the queue: as `Take`, with `WAIT`.
     Queue {
         /// The lease to ask for.
         ttl: Duration,
@@ -61,12 +68,12 @@ pub enum Ask {
         /// The longest wait in milliseconds, or 0 for no limit.
         timeout: u64,
     },
-    /// As `Take`, where the owner holds the lock already.
+    /// As `Take`, where the owner holds the lock already: `LOCK.RENEW`.
     Confirm {
         /// As for `Take`.
         propose: Option<u64>,
     },
-    /// Restart the lease.
+    /// Restart the lease: `LOCK.RENEW`.
     Renew {
         /// Its new length.
         ttl: Duration,
@@ -75,18 +82,18 @@ pub enum Ask {
         /// The token of the lease, for a node in quarantine.
         reclaim: Option<u64>,
     },
-    /// Raise the token of this owner's lease.
+    /// Raise the token of this owner's lease: `LOCK.FENCE`.
     Raise {
         /// The lowest token that it may have afterwards.
         to: u64,
     },
-    /// Make an exclusive hold a shared one.
+    /// Make an exclusive hold a shared one: `LOCK.DOWNGRADE`.
     Downgrade,
-    /// Release what this owner holds, and end its wait.
+    /// Release what this owner holds, and end its wait: `LOCK.RELEASE`.
     Release,
-    /// Give a sign of life.
+    /// Give a sign of life: `PING`.
     Ping,
-    /// Something that only the driver knows. The coordinator never asks this.
+    /// Something that is no vote for a lock.
     Other,
 }
 
@@ -108,32 +115,40 @@ pub struct Terms {
     /// The keys. Over several nodes there is only one.
     pub keys: Arc<[Vec<u8>]>,
     /// Who asks.
+    #[doc(hidden)]
     pub owner: OwnerId,
     /// Whether the owner is generated for this acquisition. Then all that it holds comes from here.
+    #[doc(hidden)]
     pub own: bool,
     /// The text at the end of a generated owner.
     pub label: String,
     /// Whether the owner holds the lock already, in another task or process.
+    #[doc(hidden)]
     pub takes_over: bool,
     /// How long the request may wait.
     pub wait: Wait,
-    /// Whether the watchdog renews the lease.
+    /// Whether the lease is renewed in the background.
     pub renews: bool,
     /// After this time the lock is lost, however often it was renewed.
     pub max_hold: Duration,
     /// The replicas that must have a grant before it counts.
+    #[doc(hidden)]
     pub replicas: Option<Replicas>,
     /// Who may hold the lock beside this owner.
     pub mode: Mode,
     /// The length of the lease.
     pub ttl: Duration,
     /// Whether the lease ends with the connection that it was taken over.
+    #[doc(hidden)]
     pub session: bool,
     /// Which hold this is, where holds can be nested.
+    #[doc(hidden)]
     pub nth: Option<u32>,
     /// Whether this hold makes a shared lock an exclusive one.
+    #[doc(hidden)]
     pub upgrades: bool,
     /// The fence of the hold that this one is nested in.
+    #[doc(hidden)]
     pub fence: Option<u64>,
 }
 
@@ -160,6 +175,80 @@ impl Default for Terms {
     }
 }
 
+impl Terms {
+    /// An exclusive lock under a new owner, which is waited for without limit and renewed in the background.
+    pub fn new(key: impl Into<Vec<u8>>, ttl: Duration) -> Self {
+        Self { keys: [key.into()].into(), ttl, wait: Wait::Unlimited, ..Self::default() }
+    }
+
+    /// The terms of a new request over so many nodes, without the fields that only the coordinator may set.
+    pub(crate) fn checked(self, nodes: usize, permits: u32) -> Result<Self, Error> {
+        self.check_limit(nodes)?;
+        self.check_permits(permits)?;
+        self.check_options(nodes)?;
+
+        // A ttl within the drift allowance can never be valid, however fast the nodes are.
+        let ttl = Duration::from_millis(millis(self.ttl));
+        if validity(ttl, Duration::ZERO).is_none() {
+            return Err(Error::TooSlow { ttl, spent: Duration::ZERO });
+        }
+
+        Ok(Self { ttl, nth: self.nth.and(Some(1)), upgrades: false, fence: None, ..self })
+    }
+
+    pub(crate) fn check_limit(&self, nodes: usize) -> Result<(), Error> {
+        let wrong = match self.mode {
+            Mode::Limited(0) => "a limit must be at least 1",
+            Mode::Limited(_) if nodes > 1 => {
+                "a limit needs a locker over one node: over several, each of too many holders finds a majority"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::Configuration(wrong.into()))
+    }
+
+    fn check_permits(&self, permits: u32) -> Result<(), Error> {
+        let wrong = match self.mode {
+            Mode::Limited(limit) if !(1..=limit).contains(&permits) => {
+                format!("permits must be between 1 and the limit of {limit}, not {permits}")
+            }
+            Mode::Exclusive | Mode::Shared if permits != 1 => "permits need a limit".into(),
+            _ => return Ok(()),
+        };
+        Err(Error::Configuration(wrong))
+    }
+
+    fn check_options(&self, nodes: usize) -> Result<(), Error> {
+        let Self { keys, ttl, label, .. } = self;
+        let wrong = if nodes == 0 {
+            "a lock needs at least one node"
+        } else if keys.is_empty() {
+            "a request names at least one key"
+        } else if keys.len() > 1 && nodes > 1 {
+            "several keys at once need a locker over one node, which takes all or none of them"
+        } else if keys.len() > 1 && (self.nth.is_some() || self.mode != Mode::Exclusive) {
+            "several keys at once are taken exclusively and are not reentrant"
+        } else if ttl.is_zero() || *ttl > Duration::from_millis(MAX_MILLIS) {
+            &format!("ttl must be between 1 and {MAX_MILLIS} milliseconds, not {ttl:?}")
+        } else if label.len() > MAX_LABEL {
+            &format!("a label has at most {MAX_LABEL} bytes, not {}", label.len())
+        } else if !label.is_empty() && !self.own {
+            "a label is a part of a generated owner, so it can't be combined with an owner"
+        } else if self.takes_over && self.own {
+            "a lock is taken over from an owner"
+        } else if self.nth.is_some() && self.own {
+            "a reentrant request needs an owner"
+        } else if self.session && self.replicas.is_some() {
+            // Replicas are waited for over a connection that is used only for that. The lease would end with it.
+            "a lock that is bound to a session can't wait to be acknowledged by replicas"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Configuration(wrong.into()))
+    }
+}
+
+#[doc(hidden)]
 impl Terms {
     /// For logs and errors: the keys as text.
     pub fn name(&self) -> String {

@@ -32,6 +32,7 @@ pub enum Vote {
 
 impl Vote {
     /// Nothing came within this time.
+    #[doc(hidden)]
     pub fn silent(limit: Duration) -> Self {
         Self::Unreachable(format!("no answer within {limit:?}"))
     }
@@ -45,6 +46,7 @@ impl Vote {
     }
 
     /// Whether the node has answered with an error that begins with these words.
+    #[doc(hidden)]
     pub fn says(&self, beginning: &str) -> bool {
         matches!(self, Self::Unreachable(text) | Self::Rejected(text) if text.starts_with(beginning))
     }
@@ -77,6 +79,7 @@ pub struct Votes {
 
 impl Votes {
     /// No votes yet, of nodes with these names.
+    #[doc(hidden)]
     pub fn new(names: Arc<[String]>) -> Self {
         Self { votes: vec![None; names.len()], names }
     }
@@ -87,6 +90,7 @@ impl Votes {
     }
 
     /// Records a node's vote.
+    #[doc(hidden)]
     pub fn set(&mut self, node: usize, vote: Vote) {
         self.votes[node] = Some(vote);
     }

@@ -12,9 +12,9 @@ use redis::{Arg, AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, Int
 use redis::{Pipeline, RedisFuture, RedisResult, Value, cmd};
 use tokio::sync::Mutex;
 
-use super::{Dial, Opened, ended};
+use super::{ConnectOptions, Opened, ended};
 use crate::address::{Seeds, moved_to};
-use crate::engine::links::cluster::Endpoint;
+use crate::router::slots::Endpoint;
 
 /// How to connect to one server.
 #[derive(Clone)]
@@ -24,80 +24,85 @@ struct Target {
 }
 
 /// Connects to this member, or to the seed that answers first.
-pub(crate) async fn open(seeds: &Seeds, member: Option<&Endpoint>, dial: &Dial) -> RedisResult<Opened> {
+pub(crate) async fn open(
+    seeds: &Seeds,
+    member: Option<&Endpoint>,
+    options: &ConnectOptions,
+) -> RedisResult<Opened> {
     let listed = |info| Target { info, config: None };
     let targets = match (seeds, member) {
         (Seeds::Listed(seeds), None) => seeds.iter().cloned().map(listed).collect(),
         (Seeds::Listed(seeds), Some(member)) => vec![listed(moved_to(&seeds[0], &member.host, member.port))],
-        (Seeds::Client(client), member) => rehearse(client, member).await?,
+        (Seeds::Client(client), member) => dry_run(client, member).await?,
     };
 
     // The cluster as a whole is the voter, so the identity of a member says nothing.
-    let dial = Dial { identifies: false, ..dial.clone() };
-    let attempts = targets.into_iter().map(|target| super::open(target.info, target.config, &dial).boxed());
+    let options = ConnectOptions { identifies: false, ..options.clone() };
+    let attempts =
+        targets.into_iter().map(|target| super::open(target.info, target.config, &options).boxed());
     Ok(select_ok(attempts).await?.0)
 }
 
 // A `ClusterClient` does not show its logins, certificates or map of addresses. It only uses them when it connects. So
-// it gets to connect to stand-ins, which note how it does that, and touch no network.
+// it gets to connect to stubs, which note how it does that, and touch no network.
 
 #[derive(Default)]
-struct Rehearsal {
-    /// The server that the stand-ins name for all slots.
+struct DryRun {
+    /// The server that the stubs name for all slots.
     member: Option<Endpoint>,
     targets: Vec<Target>,
 }
 
 thread_local! {
     /// [`Connect`] can't be given anything, and each locker has its own thread.
-    static REHEARSAL: RefCell<Rehearsal> = RefCell::default();
+    static DRY_RUN: RefCell<DryRun> = RefCell::default();
 }
 
 /// How the client would connect to this member, or to its seeds.
-async fn rehearse(client: &ClusterClient, member: Option<&Endpoint>) -> RedisResult<Vec<Target>> {
+async fn dry_run(client: &ClusterClient, member: Option<&Endpoint>) -> RedisResult<Vec<Target>> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
     let _turn = ONE_AT_A_TIME.lock().await;
 
-    REHEARSAL.set(Rehearsal { member: member.cloned(), targets: Vec::new() });
-    let connected = client.get_async_generic_connection::<StandIn>().await;
+    DRY_RUN.set(DryRun { member: member.cloned(), targets: Vec::new() });
+    let connected = client.get_async_generic_connection::<StubConnection>().await;
     if member.is_none() {
-        let seeds = REHEARSAL.take().targets;
+        let seeds = DRY_RUN.take().targets;
         return if seeds.is_empty() { Err(connected.err().unwrap_or_else(ended)) } else { Ok(seeds) };
     }
 
-    let mut cluster: ClusterConnection<StandIn> = connected?;
+    let mut cluster: ClusterConnection<StubConnection> = connected?;
     let primary = SingleNodeRoutingInfo::SpecificNode(Route::with_key("", SlotAddr::Master));
     let reply = cluster.route_command(cmd("ECHO"), RoutingInfo::SingleNode(primary)).await?;
 
     let number: usize = redis::from_redis_value(reply)?;
-    Ok(vec![REHEARSAL.take().targets.get(number).cloned().ok_or_else(ended)?])
+    Ok(vec![DRY_RUN.take().targets.get(number).cloned().ok_or_else(ended)?])
 }
 
 /// Answers every command but `CLUSTER SLOTS` with the number of its target.
 #[derive(Clone)]
-struct StandIn {
+struct StubConnection {
     number: usize,
 }
 
-impl Connect for StandIn {
+impl Connect for StubConnection {
     fn connect_with_config<'a, T>(info: T, config: AsyncConnectionConfig) -> RedisFuture<'a, Self>
     where
         T: IntoConnectionInfo + Send + 'a,
     {
-        let stand_in = REHEARSAL.with_borrow_mut(|rehearsal| {
-            rehearsal.targets.push(Target { info: info.into_connection_info()?, config: Some(config) });
+        let stub = DRY_RUN.with_borrow_mut(|run| {
+            run.targets.push(Target { info: info.into_connection_info()?, config: Some(config) });
             // The seeds are all that is wanted without a member.
-            rehearsal.member.as_ref().ok_or_else(ended)?;
-            Ok(Self { number: rehearsal.targets.len() - 1 })
+            run.member.as_ref().ok_or_else(ended)?;
+            Ok(Self { number: run.targets.len() - 1 })
         });
-        ready(stand_in).boxed()
+        ready(stub).boxed()
     }
 }
 
-impl ConnectionLike for StandIn {
+impl ConnectionLike for StubConnection {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         let reply = match command.args_iter().next() {
-            Some(Arg::Simple(b"CLUSTER")) => REHEARSAL.with_borrow(Rehearsal::slots).ok_or_else(ended),
+            Some(Arg::Simple(b"CLUSTER")) => DRY_RUN.with_borrow(DryRun::slots).ok_or_else(ended),
             _ => Ok(Value::Int(self.number as i64)),
         };
         ready(reply).boxed()
@@ -117,7 +122,7 @@ impl ConnectionLike for StandIn {
     }
 }
 
-impl Rehearsal {
+impl DryRun {
     /// A reply to `CLUSTER SLOTS` in which the member serves all of them.
     fn slots(&self) -> Option<Value> {
         let member = self.member.as_ref()?;

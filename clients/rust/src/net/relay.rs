@@ -1,4 +1,4 @@
-//! A wire over a connection of the redis crate, for TLS and Unix sockets. The locker's thread carries its commands and
+//! A connection of the redis crate, for TLS and Unix sockets. The locker's thread carries its commands and
 //! replies.
 
 use std::future::ready;
@@ -12,11 +12,11 @@ use redis::{
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::{sync::Semaphore, task::coop::unconstrained};
 
-use super::{Bell, Dial, Opened, Wire, ended, identify};
-use crate::engine::links::Key;
+use super::{Callback, ConnectOptions, Connection, Opened, ended, identify};
+use crate::router::message::RequestId;
 
-type Request = (Key, Vec<Cmd>);
-type Replies = RedisResult<(Key, Vec<Value>)>;
+type Request = (RequestId, Vec<Cmd>);
+type Replies = RedisResult<(RequestId, Vec<Value>)>;
 
 struct Relay {
     requests: UnboundedSender<Request>,
@@ -24,23 +24,23 @@ struct Relay {
 }
 
 /// The other ends of a relay's channels.
-struct Carrier {
+struct RelayTask {
     connection: MultiplexedConnection,
     pushes: UnboundedReceiver<PushInfo>,
     requests: UnboundedReceiver<Request>,
     replies: UnboundedSender<Replies>,
-    bell: Bell,
+    on_ready: Callback,
 }
 
-impl Wire for Relay {
-    fn send(&mut self, key: Key, commands: Vec<Cmd>) {
-        let _ = self.requests.send((key, commands));
+impl Connection for Relay {
+    fn send(&mut self, request: RequestId, commands: Vec<Cmd>) {
+        let _ = self.requests.send((request, commands));
     }
 
-    fn receive(&mut self, each: &mut dyn FnMut(Key, Vec<Value>)) -> RedisResult<()> {
+    fn receive(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()> {
         while let Ok(replies) = self.replies.try_recv() {
-            let (key, replies) = replies?;
-            each(key, replies);
+            let (request, replies) = replies?;
+            each(request, replies);
         }
         Ok(())
     }
@@ -49,25 +49,26 @@ impl Wire for Relay {
 pub(super) async fn open(
     info: ConnectionInfo,
     config: AsyncConnectionConfig,
-    dial: &Dial,
+    options: &ConnectOptions,
 ) -> RedisResult<Opened> {
     let (push_sender, pushes) = unbounded_channel();
     // With a limit, a request that found the queue full could be overtaken by the release that comes after it.
     let config = config.set_pipeline_buffer_size(Semaphore::MAX_PERMITS).set_push_sender(push_sender);
     let mut connection = Client::open(info)?.get_multiplexed_async_connection_with_config(&config).await?;
-    let identity = identify(&mut connection, dial).await?;
+    let identity = identify(&mut connection, options).await?;
 
     let (request_sender, requests) = unbounded_channel();
     let (reply_sender, replies) = unbounded_channel();
-    let carrier = Carrier { connection, pushes, requests, replies: reply_sender, bell: dial.bell.clone() };
+    let task =
+        RelayTask { connection, pushes, requests, replies: reply_sender, on_ready: options.on_ready.clone() };
     Ok(Opened {
-        wire: Box::new(Relay { requests: request_sender, replies }),
-        work: carrier.run().boxed(),
+        connection: Box::new(Relay { requests: request_sender, replies }),
+        work: task.run().boxed(),
         identity,
     })
 }
 
-impl Carrier {
+impl RelayTask {
     async fn run(mut self) {
         let mut open = FuturesUnordered::new();
         loop {
@@ -92,16 +93,16 @@ impl Carrier {
 
     fn hand_over(&self, replies: Replies) {
         let _ = self.replies.send(replies);
-        (self.bell)();
+        (self.on_ready)();
     }
 }
 
-async fn exchange(mut connection: MultiplexedConnection, (key, commands): Request) -> Replies {
+async fn exchange(mut connection: MultiplexedConnection, (request, commands): Request) -> Replies {
     let mut pipeline = Pipeline::with_capacity(commands.len());
     for command in commands {
         pipeline.add_command(command);
     }
 
     let replies = connection.send_packed_commands(&pipeline, 0, pipeline.len()).await?;
-    Ok((key, replies))
+    Ok((request, replies))
 }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Bell, choose_cryptography, failure, prepared};
+use super::{Callback, choose_cryptography, failure, prepared};
 use crate::address::{Sentinels, moved_to};
 
 /// The Sentinel that leads a failover announces `+switch-master` only at its end, long after the promotion.
@@ -52,7 +52,7 @@ pub(crate) struct Primary {
     /// The address that connections were made to.
     in_use: Mutex<Option<String>>,
     /// Has the driver leave that address.
-    on_failover: Bell,
+    on_failover: Callback,
 }
 
 #[derive(Default)]
@@ -78,7 +78,7 @@ struct Subscription {
 
 impl Primary {
     /// Starts to listen, in tasks of the current runtime.
-    pub(crate) fn follow(sentinels: &Sentinels, limit: Duration, on_failover: Bell) -> Arc<Self> {
+    pub(crate) fn follow(sentinels: &Sentinels, limit: Duration, on_failover: Callback) -> Arc<Self> {
         let (client, count) = match sentinels {
             Sentinels::Listed { sentinels, .. } => (None, sentinels.len()),
             Sentinels::Client(client) => (Some(client.clone()), 1),

@@ -1,165 +1,107 @@
-//! A plain TCP connection that the caller writes and reads itself, so that a request passes no other thread.
+//! A plain TCP connection that any thread can write and read without blocking.
 //!
-//! Any thread may use the socket. The only question is who is woken when a reply comes. The locker's thread listens by
-//! default. A caller's tokio runtime gets a task that listens, too: the *guest*. While the guest runs, the thread
-//! stops listening, and only looks at the socket now and then. So nothing depends on the caller's runtime: if that is
-//! busy or ends, a reply is late by one such pause.
+//! A caller writes its request itself, and the locker's thread reads the reply. With the redis crate's connection
+//! (`relay.rs`), each request passes through two more tasks and a thread switch, so a free lock takes about 40 % more
+//! processor time. That is why this file finds the ends of replies by itself. The redis crate logs in, and parses them.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_ok};
-use futures_util::task::AtomicWaker;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult, Value};
 use redis::{aio::MultiplexedConnection, io::tcp::socket2::SockRef};
 use tokio::io::{Interest, unix::AsyncFd};
-use tokio::runtime::{self, Handle};
-use tokio::{net, task::JoinHandle};
+use tokio::net;
+use tokio::sync::Notify;
 
-use super::{Bell, Dial, Opened, Wire, ended, identify, probe};
-use crate::engine::links::Key;
+use super::{Callback, ConnectOptions, Connection, Opened, ended, identify};
+use crate::router::message::RequestId;
 
-/// How often the thread looks at a socket that it does not listen to.
-const LOOK: Duration = Duration::from_millis(5);
-
-/// A guest is not replaced sooner: tasks would pile up in runtimes that stand still.
-const STAY: Duration = Duration::from_secs(1);
-
-/// What the listeners of a socket share.
-struct Door {
-    stream: Arc<TcpStream>,
-    bell: Bell,
-    /// Whether the thread has stopped listening.
-    is_aside: AtomicBool,
-    /// Whether it is to stay so for another pause.
-    stays_aside: AtomicBool,
-    thread: AtomicWaker,
-    guest: AtomicWaker,
-}
+/// The pause before another attempt to write to a socket whose buffer is full.
+const WRITE_RETRY: Duration = Duration::from_millis(5);
 
 struct Socket {
-    door: Arc<Door>,
-    guest: Option<(runtime::Id, Instant, JoinHandle<io::Result<()>>)>,
+    stream: Arc<TcpStream>,
+    /// Tells the locker's thread that there is output which could not be written.
+    write_failed: Arc<Notify>,
     output: Vec<u8>,
     input: Vec<u8>,
-    /// The requests that are unanswered: how many replies each gets, and those that have come.
-    awaited: VecDeque<(Key, usize, Vec<Value>)>,
+    unanswered: VecDeque<Unanswered>,
+}
+
+struct Unanswered {
+    request: RequestId,
+    commands: usize,
+    /// Those that have come.
+    replies: Vec<Value>,
 }
 
 pub(super) async fn open(
     place: (&str, u16),
     info: &ConnectionInfo,
     config: AsyncConnectionConfig,
-    dial: &Dial,
+    options: &ConnectOptions,
 ) -> RedisResult<Opened> {
     let attempts: Vec<_> =
         net::lookup_host(place).await?.map(|to| net::TcpStream::connect(to).boxed()).collect();
     let attempts = (!attempts.is_empty()).then(|| select_ok(attempts));
     let stream = attempts.ok_or_else(|| io::Error::other("the host has no address"))?.await?.0.into_std()?;
+
     stream.set_nodelay(true)?;
     info.tcp_settings().keepalive().map(|how| SockRef::from(&stream).set_tcp_keepalive(how)).transpose()?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
     SockRef::from(&stream).set_tcp_user_timeout(info.tcp_settings().user_timeout())?;
+
     // The redis crate logs in, over a second handle to the socket.
     let handle = net::TcpStream::from_std(stream.try_clone()?)?;
     let (mut login, work) =
         MultiplexedConnection::new_with_config(info.redis_settings(), handle, config).await?;
     let identity = tokio::select! {
-        identity = identify(&mut login, dial) => identity?,
+        identity = identify(&mut login, options) => identity?,
         () = work => return Err(ended()),
     };
-    let (stream, bell) = (Arc::new(stream), dial.bell.clone());
-    let (is_aside, stays_aside, thread, guest, output, input, awaited) = Default::default();
-    let door = Arc::new(Door { stream, bell, is_aside, stays_aside, thread, guest });
-    let socket = Socket { door: door.clone(), guest: None, output, input, awaited };
-    Ok(Opened { wire: Box::new(socket), work: door.listen_on_thread().boxed(), identity })
+
+    let socket = Socket {
+        stream: Arc::new(stream),
+        write_failed: Arc::default(),
+        output: Vec::new(),
+        input: Vec::new(),
+        unanswered: VecDeque::new(),
+    };
+
+    // SAFETY: The `Arc` keeps this one descriptor open for as long as the `AsyncFd` lives.
+    let registration = unsafe { AsyncFd::register_with_interest(socket.stream.clone(), Interest::READABLE) };
+    let reading = watch_input(registration.map_err(io::Error::from)?, options.on_ready.clone());
+    let writing = retry_output(socket.write_failed.clone(), options.on_ready.clone());
+
+    let work = futures_util::future::join(reading, writing).map(drop).boxed();
+    Ok(Opened { connection: Box::new(socket), work, identity })
 }
 
-impl Door {
-    async fn listen_on_thread(self: Arc<Self>) {
-        loop {
-            if let Ok(socket) = self.register() {
-                poll_fn(|context| match self.listen(&socket, &self.thread, context) {
-                    Ok(()) if !self.stays_aside.load(SeqCst) => Poll::Pending,
-                    _ => Poll::Ready(()),
-                })
-                .await;
-            }
-            self.is_aside.store(true, SeqCst);
-            while self.is_aside.load(SeqCst) {
-                self.stays_aside.store(false, SeqCst);
-                tokio::time::sleep(LOOK).await;
-                self.is_aside.store(self.stays_aside.load(SeqCst), SeqCst);
-                (self.bell)();
-            }
-        }
+/// Runs until the driver aborts it. A socket that the peer has closed stays readable, so the driver is called until it
+/// has read the last replies and the end of the stream.
+async fn watch_input(socket: AsyncFd<Arc<TcpStream>>, on_ready: Callback) {
+    // Unlike `readable`, this yields to the runtime now and then, even if the socket stays readable.
+    while let Ok(mut readiness) = poll_fn(|context| socket.poll_read_ready(context)).await {
+        readiness.clear_ready();
+        on_ready();
     }
+}
 
-    async fn listen_as_guest(self: Arc<Self>) -> io::Result<()> {
-        let Some(socket) = probe::if_runtime_has_io(|| self.register()) else { return Ok(()) };
-        let socket = socket?;
-        poll_fn(|context| {
-            self.listen(&socket, &self.guest, context)?;
-            self.send_thread_aside();
-            Poll::Pending
-        })
-        .await
-    }
-
-    /// Has the runtime that runs here watch the socket.
-    fn register(&self) -> io::Result<AsyncFd<Arc<TcpStream>>> {
-        // SAFETY: The `Arc` keeps this one descriptor open for as long as the `AsyncFd` lives.
-        Ok(unsafe { AsyncFd::register_with_interest(self.stream.clone(), Interest::READABLE) }?)
-    }
-
-    /// Rings the bell, and has this task woken by the next reply or nudge.
-    fn listen(
-        &self,
-        socket: &AsyncFd<Arc<TcpStream>>,
-        nudge: &AtomicWaker,
-        context: &mut Context,
-    ) -> io::Result<()> {
-        nudge.register(context.waker());
-        while let Poll::Ready(mut ready) = socket.poll_read_ready(context)? {
-            // This state is never cleared. The bell may find replies first, and the end only the next time.
-            if ready.ready().is_read_closed() {
-                context.waker().wake_by_ref();
-                break;
-            }
-            ready.clear_ready();
-        }
-        (self.bell)();
-        Ok(())
-    }
-
-    fn send_thread_aside(&self) {
-        if !self.stays_aside.swap(true, SeqCst) && !self.is_aside.load(SeqCst) {
-            self.thread.wake();
-        }
+async fn retry_output(write_failed: Arc<Notify>, on_ready: Callback) {
+    loop {
+        write_failed.notified().await;
+        tokio::time::sleep(WRITE_RETRY).await;
+        on_ready();
     }
 }
 
 impl Socket {
-    /// Gives the caller's runtime a guest, unless another one is at work. Returns whether the guest is in this runtime.
-    fn invite(&mut self) -> bool {
-        let Some(here) = Handle::try_current().ok().filter(|_| probe::is_possible()) else { return false };
-        match &self.guest {
-            Some((runtime, _, task)) if *runtime == here.id() => return !task.is_finished(),
-            Some((_, since, _)) if since.elapsed() < STAY || self.door.is_aside.load(SeqCst) => return false,
-            Some((_, _, task)) => task.abort(),
-            None => {}
-        }
-        self.guest = Some((here.id(), Instant::now(), here.spawn(self.door.clone().listen_as_guest())));
-        true
-    }
-
-    fn parse(&mut self, each: &mut dyn FnMut(Key, Vec<Value>)) -> RedisResult<()> {
+    fn parse(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()> {
         let mut rest = &self.input[..];
         while let Some(reply) = reply_length(rest).and_then(|length| rest.split_off(..length)) {
             let reply = match (reply[0], number(reply)) {
@@ -168,47 +110,42 @@ impl Socket {
                 (b'>', _) => continue,
                 _ => redis::parse_redis_value(reply)?,
             };
-            let (key, count, replies) = self.awaited.front_mut().ok_or_else(ended)?;
-            replies.push(reply);
-            if replies.len() == *count {
-                each(*key, std::mem::take(replies));
-                self.awaited.pop_front();
+
+            let oldest = self.unanswered.front_mut().ok_or_else(ended)?;
+            oldest.replies.push(reply);
+            if oldest.replies.len() == oldest.commands {
+                each(oldest.request, std::mem::take(&mut oldest.replies));
+                self.unanswered.pop_front();
             }
         }
+
         self.input.drain(..self.input.len() - rest.len());
         Ok(())
     }
 }
 
-impl Wire for Socket {
-    fn send(&mut self, key: Key, commands: Vec<Cmd>) {
+impl Connection for Socket {
+    fn send(&mut self, request: RequestId, commands: Vec<Cmd>) {
         commands.iter().for_each(|command| command.write_packed_command(&mut self.output));
-        self.awaited.push_back((key, commands.len(), Vec::new()));
+        self.unanswered.push_back(Unanswered { request, commands: commands.len(), replies: Vec::new() });
     }
 
-    fn flush(&mut self, is_awaited: bool) {
-        if is_awaited && self.invite() {
-            if !self.door.is_aside.load(SeqCst) {
-                self.door.guest.wake();
-            } else if self.awaited.len() > 1 {
-                // Other tasks ask, too. The guest writes for all of them at once.
-                return self.door.guest.wake();
-            }
-        }
+    fn flush(&mut self) {
         while !self.output.is_empty() {
-            match (&*self.door.stream).write(&self.output) {
+            match (&*self.stream).write(&self.output) {
                 Ok(length) => drop(self.output.drain(..length)),
-                // The thread writes the rest when it looks, or finds that the connection has ended.
-                Err(_) => return self.door.send_thread_aside(),
+                // The thread writes the rest, or finds that the connection has ended.
+                Err(_) => return self.write_failed.notify_one(),
             }
         }
     }
 
-    fn receive(&mut self, each: &mut dyn FnMut(Key, Vec<Value>)) -> RedisResult<()> {
-        self.flush(false);
+    fn receive(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()> {
+        self.flush();
+
         let mut buffer = [0; 1024];
         let outcome = loop {
-            let length = match (&*self.door.stream).read(&mut buffer) {
+            let length = match (&*self.stream).read(&mut buffer) {
                 Ok(0) => break Err(ended()),
                 Ok(length) => length,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(()),
@@ -225,13 +162,13 @@ impl Wire for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        if !self.awaited.is_empty() {
+        if !self.unanswered.is_empty() {
             // The system must not go on sending: a late release would end the next lock of its owner.
-            let _ = SockRef::from(&*self.door.stream).set_linger(Some(Duration::ZERO));
+            let _ = SockRef::from(&*self.stream).set_linger(Some(Duration::ZERO));
         }
-        // A guest in a runtime that stands still keeps the descriptor open.
-        let _ = self.door.stream.shutdown(Shutdown::Both);
-        self.guest.iter().for_each(|(_, _, task)| task.abort());
+
+        // The locker's thread may keep the descriptor open for a moment.
+        let _ = self.stream.shutdown(Shutdown::Both);
     }
 }
 

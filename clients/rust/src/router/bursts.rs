@@ -9,20 +9,14 @@
 //! `NOMAILBOX` and changes nothing. From then on all requests use the real mailbox, for as long as that is open.
 
 use std::collections::VecDeque;
-use std::mem::take;
 
-use redis::Value;
-use redislock_redlock::{Ask, Moment};
-
-use super::{Key, Links};
-use crate::commands::Via;
-use crate::engine::context::Context;
+use super::message::RequestId;
 
 /// Behind so many unanswered requests, a request names a mailbox.
-const FEW: usize = 2;
+pub(super) const FEW: usize = 2;
 
 /// No server gives a mailbox this name.
-const UNKNOWN_MAILBOX: &[u8] = b"0";
+pub(super) const UNKNOWN_MAILBOX: &[u8] = b"0";
 
 /// How many requests with `SESSION` are under way at most.
 const WINDOW: usize = 32;
@@ -30,78 +24,28 @@ const WINDOW: usize = 32;
 /// Requests with `SESSION` can't name a mailbox. Most of them wait here, so that renewals and releases go ahead.
 #[derive(Default)]
 pub(super) struct Window {
-    sent: Vec<Key>,
-    waiting: VecDeque<Key>,
+    sent: Vec<RequestId>,
+    backlog: VecDeque<RequestId>,
 }
 
-impl Links {
-    /// Sends a request for a lock that does not wait in a queue.
-    pub(super) fn send_take(&mut self, key: Key, server: usize, cx: &mut Context) {
-        let question = &self.requests[&key].question;
-        if question.terms.session {
-            return self.enter_window(key, server, cx);
-        }
-
-        // The command that proposes a fence follows the request at once, and would block in its place.
-        let mailbox = &self.servers[server].mailbox;
-        let can_use_mailbox =
-            question.ask == Ask::Take { propose: None } && mailbox.takes(&question.terms, cx.now);
-        if can_use_mailbox && mailbox.has_confirmations {
-            self.await_confirmation(key, cx);
-            return self.wait_by_mailbox(key, server, cx);
-        }
-
-        let ahead = self.connections.get(&self.servers[server].shared).map_or(0, |shared| shared.queue.len());
-        if can_use_mailbox && ahead >= FEW {
-            self.request(key).via = Some(Via { mailbox: UNKNOWN_MAILBOX.into(), number: key.number });
-        }
-        self.send_shared(key, server, cx);
-    }
-
-    /// The reply to a request that has named the unknown mailbox.
-    pub(super) fn probe_replied(&mut self, key: Key, replies: Vec<Value>, cx: &mut Context) {
-        let server = self.requests[&key].server;
-        match replies.first() {
-            Some(Value::ServerError(error)) if error.code() == "NOMAILBOX" => {
-                self.servers[server].mailbox.has_confirmations = true;
-            }
-            Some(Value::ServerError(error))
-                if error.details().is_some_and(|text| text.starts_with("unknown option")) =>
-            {
-                self.note_unavailable(server, error.to_string(), cx);
-            }
-            _ => return self.finish(key, Ok(replies), cx),
-        }
-
-        let request = self.request(key);
-        request.sent -= 1;
-        let on = take(&mut request.on);
-        self.dequeue(key, on);
-        self.send_again(key, cx);
-    }
-
-    fn enter_window(&mut self, key: Key, server: usize, cx: &mut Context) {
-        let window = &mut self.servers[server].window;
-        if window.sent.len() < WINDOW {
-            window.sent.push(key);
-            self.send_shared(key, server, cx);
+impl Window {
+    /// Returns whether the request may be sent now. Otherwise it joins the backlog.
+    pub(super) fn enter(&mut self, request: RequestId) -> bool {
+        let has_room = self.sent.len() < WINDOW;
+        if has_room {
+            self.sent.push(request);
         } else {
-            window.waiting.push_back(key);
-            // The requests before it have deadlines.
-            self.request(key).deadline = Moment::NEVER;
+            self.backlog.push_back(request);
         }
+        has_room
     }
 
-    /// A request with `SESSION` is over, and the next one takes its place.
-    pub(super) fn leave_window(&mut self, key: Key, server: usize, cx: &mut Context) {
-        let sent = &mut self.servers[server].window.sent;
-        let Some(index) = sent.iter().position(|other| *other == key) else { return };
-        sent.swap_remove(index);
+    /// Returns whether that has made room.
+    pub(super) fn leave(&mut self, request: RequestId) -> bool {
+        self.sent.extract_if(.., |other| *other == request).count() > 0
+    }
 
-        while self.servers[server].window.sent.len() < WINDOW
-            && let Some(next) = self.servers[server].window.waiting.pop_front()
-        {
-            self.send_again(next, cx);
-        }
+    pub(super) fn pop_backlog(&mut self) -> Option<RequestId> {
+        if self.sent.len() < WINDOW { self.backlog.pop_front() } else { None }
     }
 }

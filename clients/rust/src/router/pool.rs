@@ -1,105 +1,94 @@
-//! A connection of its own for each request that blocks: one that waits for replicas, or one that waits for a lock
-//! and can't use a mailbox.
+//! A connection for each request that blocks: one that waits for replicas, or waits for a lock and can't use a mailbox.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use redislock_redlock::{Ask, Id, Vote};
+use rustc_hash::FxHashMap;
 
-use super::{Key, Links, Role};
-use crate::engine::context::Context;
-use crate::engine::report::Report;
+use super::connections::{ConnectionId, Peer, Role};
+use super::context::Context;
+use super::message::RequestId;
 
-/// How many idle lanes to a server are kept for later waits for replicas.
-const IDLE: usize = 16;
+/// How many idle connections to a server are kept for later waits for replicas.
+const MOST_IDLE: usize = 16;
 
-impl Links {
-    pub(super) fn find_lane(&mut self, key: Key, server: usize, cx: &mut Context) {
+#[derive(Default)]
+pub(super) struct Pool {
+    size: usize,
+    most_busy: usize,
+    /// By server.
+    idle: FxHashMap<usize, Vec<ConnectionId>>,
+    /// The requests that wait for a connection. Some may be over.
+    backlog: VecDeque<RequestId>,
+}
+
+impl Pool {
+    pub(super) fn new(most_busy: usize) -> Self {
+        Self { most_busy, ..Self::default() }
+    }
+
+    /// An idle connection or a new one; `None` if too many are busy.
+    pub(super) fn check_out(
+        &mut self,
+        peer: &Peer,
+        carries_votes: bool,
+        cx: &mut Context,
+    ) -> Option<ConnectionId> {
         if !self.has_room() {
-            return self.join_crowd(key, cx);
+            return None;
+        }
+        if let Some(idle) = self.idle.get_mut(&peer.server).and_then(Vec::pop) {
+            return Some(idle);
         }
 
-        let question = &mut self.request(key).question;
-        let replicas = question.terms.replicas_for(question.ask);
-        let limit = replicas.map_or(Duration::MAX, |replicas| question.limit.saturating_add(replicas.within));
-        question.limit = limit;
-        self.set_deadline(key, cx.now.after(limit));
-
-        let lane = self.servers[server].idle_lanes.pop().unwrap_or_else(|| {
-            self.lanes += 1;
-            // Only a wait for replicas brings a vote over a lane.
-            self.open(server, Role::Lane, replicas.is_some(), Duration::ZERO, cx)
-        });
-        self.enqueue(key, lane);
-
-        if replicas.is_none() {
-            // A blocked request gives no sign of life, so only the cluster can tell that its server has failed.
-            self.suspect_failover(server, cx);
-        }
+        self.size += 1;
+        Some(cx.connections.open(peer, Role::Pooled { carries_votes }, Duration::ZERO))
     }
 
-    pub(super) fn lane_replied(&mut self, lane: Id, ask: Ask, cx: &mut Context) {
-        if matches!(ask, Ask::Queue { .. } | Ask::Release) {
-            self.close(lane, &Vote::Refused, cx);
+    /// Takes back a connection that has no request.
+    pub(super) fn check_in(&mut self, id: ConnectionId, cx: &mut Context) {
+        let Some(connection) = cx.connections.get(id) else { return };
+        let Role::Pooled { carries_votes } = connection.role else { return };
+
+        let idle = self.idle.entry(connection.server).or_default();
+        if carries_votes && idle.len() < MOST_IDLE {
+            idle.push(id);
         } else {
-            self.recycle_lane(lane, cx);
+            self.size -= 1;
+            cx.connections.close(id);
         }
     }
 
-    pub(super) fn lane_ended(&mut self, server: usize, lane: Id) {
-        self.lanes -= 1;
-        self.servers[server].idle_lanes.retain(|other| *other != lane);
+    pub(super) fn closed(&mut self, server: usize, id: ConnectionId) {
+        self.size -= 1;
+        self.idle.entry(server).or_default().retain(|other| *other != id);
     }
 
-    pub(super) fn recycle_lane(&mut self, lane: Id, cx: &mut Context) {
-        let Some(connection) = self.connections.get(&lane).filter(|it| it.role == Role::Lane) else { return };
-        let idle = &mut self.servers[connection.server].idle_lanes;
-        if idle.len() >= IDLE {
-            return self.close(lane, &Vote::Refused, cx);
-        }
-
-        idle.push(lane);
-        self.serve_crowd(cx);
-    }
-
-    pub(super) fn serve_crowd(&mut self, cx: &mut Context) {
-        while self.has_room()
-            && let Some(key) = self.crowd.pop_front()
-        {
-            self.route(key, cx);
+    pub(super) fn close_idle(&mut self, server: usize, cx: &mut Context) {
+        for id in self.idle.remove(&server).unwrap_or_default() {
+            self.size -= 1;
+            cx.connections.close(id);
         }
     }
 
-    /// Whether a request blocks at this server.
-    pub(super) fn blocks_at(&self, server: usize) -> bool {
-        !self.busy_lanes(server).is_empty()
-    }
-
-    /// The connections on which requests block at this server, oldest first.
-    pub(super) fn busy_lanes(&self, server: usize) -> Vec<Id> {
-        let mut lanes: Vec<Id> = self
-            .connections
-            .iter()
-            .filter(|(_, it)| it.server == server && it.role == Role::Lane && !it.queue.is_empty())
-            .map(|(id, _)| *id)
-            .collect();
-
-        lanes.sort_unstable();
-        lanes
-    }
-
-    fn join_crowd(&mut self, key: Key, cx: &mut Context) {
-        cx.reports.push(Report::HeldBack);
-        // Not for ever: the others may all wait for a lock that this caller holds.
-        self.set_deadline(key, cx.now.after(cx.node_timeout));
-
-        while self.crowd.front().is_some_and(|first| !self.requests.contains_key(first)) {
-            self.crowd.pop_front();
+    pub(super) fn add_to_backlog(&mut self, request: RequestId, is_over: impl Fn(RequestId) -> bool) {
+        while self.backlog.front().is_some_and(|first| is_over(*first)) {
+            self.backlog.pop_front();
         }
-        self.crowd.push_back(key);
+        self.backlog.push_back(request);
+    }
+
+    pub(super) fn is_in_backlog(&self, request: RequestId) -> bool {
+        self.backlog.contains(&request)
+    }
+
+    /// The next request for which there is room.
+    pub(super) fn pop_backlog(&mut self) -> Option<RequestId> {
+        if self.has_room() { self.backlog.pop_front() } else { None }
     }
 
     fn has_room(&self) -> bool {
-        let idle: usize = self.servers.iter().map(|server| server.idle_lanes.len()).sum();
-        self.lanes - idle < self.max_lanes
+        let idle: usize = self.idle.values().map(Vec::len).sum();
+        self.size - idle < self.most_busy
     }
 }

@@ -1,15 +1,14 @@
 //! A simulated program: the real engine on a clock of its own, and somebody who uses one lock through it.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use redislock_redlock::{Id, Mode, Moment, Terms, Wait, millis};
+use redislock_redlock::{Call, Config, Id, LockId, Mode, Moment, State, Terms, Wait, millis};
 
 use super::node::{Nanos, nanos};
-use crate::engine::Engine;
-use crate::engine::context::{Context, Outcome};
-use crate::engine::lock::Input;
+use crate::engine::{Engine, Operation, Outcome};
+use crate::router::Router;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -30,6 +29,8 @@ pub(super) struct Client {
     /// The server behind each of its nodes.
     pub(super) servers: Vec<usize>,
     pub(super) habit: Habit,
+    /// Clients of version 0.4 never find out that a lock is free while they wait.
+    pub(super) probes: bool,
     pub(super) paused_until: Nanos,
     /// When the present wait began.
     pub(super) waits_since: Nanos,
@@ -42,24 +43,30 @@ pub(super) struct Client {
     rate: f64,
     wall: u64,
     rng: SmallRng,
-    /// The call that is under way, and its lock.
-    call: Option<(Id, Id)>,
+    /// The call that is under way.
+    call: Option<Call>,
     /// The lock of each guard, and what the guard was asked for.
-    guards: Vec<(Id, Mode)>,
+    guards: Vec<(LockId, Mode)>,
     fence: u64,
     acts_at: Nanos,
 }
 
 impl Client {
     pub(super) fn new(id: usize, nodes: usize, (rate, wall): (f64, u64), seed: u64, habit: Habit) -> Self {
-        let cx = Context::new(super::context(nodes, NODE_TIMEOUT, id, !seed));
+        let names = (0..nodes).map(|node| format!("node{node}"));
+        let mut config = Config::new(names, SmallRng::seed_from_u64(!seed).random());
+        config.node_timeout = NODE_TIMEOUT;
+        config.retry_for = NODE_TIMEOUT * 10;
+        let router = Router::new(&config, &[], 2, !seed);
+
         let mut terms = Terms { keys: [b"k".to_vec()].into(), ..Terms::default() };
         if matches!(habit, Habit::Any) && id % 2 == 1 {
             terms = Terms { owner: id.to_string().as_bytes().into(), own: false, ..terms };
         }
         terms.session = matches!(habit, Habit::Any) && seed.is_multiple_of(3);
         Self {
-            engine: Engine::new(cx, 2),
+            engine: Engine::new(config, router),
+            probes: true,
             servers: (0..nodes).collect(),
             habit,
             paused_until: 0,
@@ -84,21 +91,27 @@ impl Client {
     }
 
     /// Whether code of this client would find a guard valid at this moment.
-    pub(super) fn believes(&self, now: Nanos) -> bool {
-        self.valid_guards(now).next().is_some()
+    pub(super) fn believes(&mut self, now: Nanos) -> bool {
+        self.valid_modes(now).next().is_some()
     }
 
-    pub(super) fn writes(&self, now: Nanos) -> bool {
-        self.valid_guards(now).any(|(_, mode)| *mode == Mode::Exclusive)
+    pub(super) fn writes(&mut self, now: Nanos) -> bool {
+        self.valid_modes(now).any(|mode| mode == Mode::Exclusive)
     }
 
-    fn valid_guards(&self, now: Nanos) -> impl Iterator<Item = &(Id, Mode)> {
-        self.guards.iter().filter(move |(lock, _)| self.engine.lock(*lock).loss(self.clock(now)).is_none())
+    fn valid_modes(&mut self, now: Nanos) -> impl Iterator<Item = Mode> {
+        let now = self.clock(now);
+        let coordinator = &mut self.engine.coordinator;
+        let valid = self
+            .guards
+            .iter()
+            .filter(move |(lock, _)| matches!(coordinator.state(*lock, now), State::Held { .. }));
+        valid.map(|(_, mode)| *mode)
     }
 
     /// The server ends a session before its client can know.
     pub(super) fn is_excused(&self) -> bool {
-        self.terms.session && self.engine.links.shared().any(|id| self.broken.contains(&id))
+        self.terms.session && self.broken.iter().any(|id| self.engine.router.is_shared(*id))
     }
 
     pub(super) fn wants(&self) -> bool {
@@ -107,32 +120,33 @@ impl Client {
 
     /// When this client wants to be woken, in true time.
     pub(super) fn wake_at(&self, now: Nanos) -> Nanos {
-        let wait = self.engine.wake_at().since(self.clock(now)).min(Duration::from_secs(1));
+        let wait = self.engine.poll_timeout().since(self.clock(now)).min(Duration::from_secs(1));
         self.acts_at.min(now + (nanos(wait) as f64 / self.rate) as Nanos).max(now) + 1000
     }
 
     /// Gives the engine an input. Returns the fence if the client has won the lock or an upgrade by it.
     pub(super) fn step(&mut self, now: Nanos, input: impl FnOnce(&mut Engine)) -> Option<u64> {
-        (self.engine.cx.now, self.engine.cx.wall) = (self.clock(now), self.wall + now / 1000);
+        self.engine.set_time(self.clock(now));
+        self.engine.coordinator.set_wall_clock(UNIX_EPOCH + Duration::from_micros(self.wall + now / 1000));
         input(&mut self.engine);
         self.engine.settle();
         if self.acts_at <= now {
             self.act(now);
             self.engine.settle();
         }
-        self.engine.cx.reports.clear();
-        let outcomes = std::mem::take(&mut self.engine.cx.outcomes);
-        let (call, lock) = self.call?;
-        let (_, outcome) = outcomes.into_iter().find(|(other, _)| *other == call)?;
+        let outcomes = std::mem::take(&mut self.engine.outcomes);
+        let call = self.call?;
+        let lock = call.lock();
+        let (_, outcome) = outcomes.into_iter().find(|(other, _)| *other == Operation::Lock(call))?;
         self.call = None;
-        if !matches!(outcome, Outcome::Done(Ok(()))) {
+        if !matches!(outcome, Outcome::Done(_, Ok(()))) {
             self.acts_at = now + nanos(self.some(1..100));
             return None;
         }
-        self.engine.step(lock, Input::Claim(call));
+        self.engine.coordinator.accept(call, self.clock(now));
         self.engine.settle();
         let is_nested = self.guards.iter().any(|(other, _)| *other == lock);
-        let fence = self.engine.lock(lock).fence;
+        let fence = self.engine.coordinator.fence(lock)?;
         let is_new = std::mem::replace(&mut self.fence, fence) != fence;
         self.upgrades += u64::from(is_nested && is_new);
         self.nested += u64::from(is_nested);
@@ -153,8 +167,8 @@ impl Client {
         let longest = if whim == 0 { 1 } else { [4, 500][self.rng.random_range(0..2)] };
         self.acts_at = now + nanos(self.some(0..longest));
         match (self.call, self.guards.last().map(|(lock, _)| *lock), whim) {
-            (Some((call, lock)), _, 1) => {
-                self.engine.step(lock, Input::Withdraw(call));
+            (Some(call), _, 1) => {
+                self.engine.cancel(Operation::Lock(call));
                 self.call = None;
             }
             (None, Some(_), 1 | 2 | 4 | 6 | 7) if !self.terms.own && self.guards.len() < 3 => {
@@ -163,16 +177,16 @@ impl Client {
             (Some(_), Some(_), 6 | 7) => {}
             (_, Some(lock), 3 | 4) => {
                 let ttl = self.some(300..3000);
-                self.engine.step(lock, Input::Renew(0, Some(ttl)));
+                self.engine.coordinator.renew(lock, Some(ttl), self.clock(now));
             }
             (_, Some(lock), 5) => {
                 self.guards.iter_mut().for_each(|(_, mode)| *mode = Mode::Shared);
-                self.engine.step(lock, Input::Downgrade(0));
+                self.engine.coordinator.downgrade(lock, self.clock(now));
             }
             (_, Some(lock), _) => {
                 self.lost += u64::from(!self.believes(now));
                 self.guards.pop();
-                self.engine.step(lock, Input::Release(0));
+                self.engine.coordinator.release(lock, self.clock(now));
             }
             (None, None, _) if !matches!(self.habit, Habit::Retired) => {
                 self.terms.renews = whim == 0 || self.rng.random();
@@ -196,7 +210,6 @@ impl Client {
             1 | 3 => Wait::Try,
             _ => Wait::UpTo(self.some(1..5000)),
         };
-        let call = self.engine.cx.next_id();
-        self.call = Some((call, self.engine.acquire(call, self.terms.clone())));
+        self.call = Some(self.engine.acquire(self.terms.clone(), 1));
     }
 }

@@ -6,7 +6,7 @@ use redis::{Arg, Cmd, Value};
 use redislock_redlock::{Ask, Id, Mode, Terms};
 
 use super::mailbox::{Letter, Mailbox, Via};
-use crate::commands::{Errand, Message, commands};
+use crate::router::message::{Message, Payload};
 
 /// Nanoseconds.
 pub(super) type Nanos = u64;
@@ -25,6 +25,8 @@ pub(super) struct Command {
     nth: Option<u32>,
     is_shared: bool,
     binds: bool,
+    has_gt: bool,
+    pub(super) is_probe: bool,
     downgrades: bool,
     reads_mailbox: bool,
     pub(super) via: Option<Via>,
@@ -36,22 +38,42 @@ impl Command {
             Ask::Queue { blocking_ttl: ttl, .. } | Ask::Renew { ttl, .. } => ttl,
             _ => terms.ttl,
         };
-        let sends = |word: &[u8]| {
-            commands(terms, ask, None).iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word))
-        };
-        let (binds, is_shared) = (terms.session && sends(b"SESSION"), terms.mode != Mode::Exclusive);
-        let downgrades = ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades;
-        Self { ask, ttl, nth: terms.nth, is_shared, binds, downgrades, reads_mailbox: false, via: None }
+
+        Self {
+            ask,
+            ttl,
+            nth: terms.nth,
+            is_shared: terms.mode != Mode::Exclusive,
+            binds: false,
+            has_gt: false,
+            downgrades: ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades,
+            is_probe: false,
+            reads_mailbox: false,
+            via: None,
+        }
     }
 
-    pub(super) fn of(Message { question, errand, via, .. }: &Message) -> Self {
-        let mut command = Self::new(&question.terms, question.ask);
-        command.reads_mailbox = matches!(errand, Some(Errand::Read));
+    pub(super) fn of(message: &Message) -> Self {
+        let Message { payload, via, .. } = message;
+        let mut command = match payload {
+            Payload::Lock(transmit) => Self::new(&transmit.question().terms, transmit.question().ask),
+            Payload::Ping => Self::new(&Terms::default(), Ask::Ping),
+            _ => Self::new(&Terms::default(), Ask::Other),
+        };
+
+        let commands = message.commands();
+        let sends =
+            |word: &[u8]| commands.iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word));
+        command.binds = sends(b"SESSION");
+        command.has_gt = sends(b"GT");
+        command.is_probe = command.ask == Ask::Other && sends(b"LOCK.ACQUIRE");
+        command.reads_mailbox = matches!(payload, Payload::ReadMailbox);
+
         if let Some(via) = via {
             let mailbox =
                 String::from_utf8_lossy(&via.mailbox).parse().expect("a simulated server has named it");
             command.via = Some(Via { mailbox, number: via.number });
-            if let Ask::Queue { ttl, .. } = question.ask {
+            if let Ask::Queue { ttl, .. } = command.ask {
                 command.ttl = ttl;
             }
         }
@@ -142,11 +164,13 @@ pub(super) struct Node {
     pub(super) replies: Vec<(Sender, Reply)>,
     pub(super) mailboxes: Vec<Mailbox>,
     pub(super) mailboxes_made: u64,
-    /// Whether its module is one without mailboxes.
+    /// Whether its module is one without mailboxes and `GT`.
     pub(super) is_old: bool,
     counter: u64,
     quarantine_until: Nanos,
     pub(super) up: bool,
+    /// What its distance adds to each message.
+    pub(super) latency: Nanos,
     pub(super) frozen_until: Nanos,
     /// Until then it answers every command with an error.
     pub(super) busy_until: Nanos,
@@ -166,6 +190,7 @@ impl Node {
             counter: 0,
             quarantine_until: 0,
             up: true,
+            latency: 0,
             frozen_until: 0,
             busy_until: 0,
         }
@@ -233,6 +258,13 @@ impl Node {
         Reply::Fence(fence)
     }
 
+    /// Adds the lease of an owner that is gone.
+    pub(super) fn add_stale_lease(&mut self, now: Nanos, ttl: Duration) {
+        let command = Command::new(&Terms::new("k", ttl), Ask::Take { propose: None });
+        let sender = Sender { client: usize::MAX, connection: 0, serial: 0 };
+        self.grant(now, Waiter { owner: u64::MAX, command, ends: None, sender });
+    }
+
     /// Whether a request of this client waits here.
     pub(super) fn is_waiting(&self, client: usize) -> bool {
         self.queue.iter().any(|waiter| waiter.sender.client == client)
@@ -290,6 +322,14 @@ impl Node {
                 return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'"));
             }
             Ask::Other if command.reads_mailbox => return self.read(now, sender, command.via),
+            Ask::Other if command.is_probe => {
+                let reply = self.take(now, Waiter { owner, command, ends: None, sender });
+                self.release_all(owner);
+                return reply;
+            }
+            Ask::Renew { .. } if command.has_gt && self.is_old => {
+                return Some(Reply::Error("ERR unknown option 'GT'"));
+            }
             Ask::Other => return Some(Reply::NoIdleLimit),
             Ask::Ping => {}
             // Whatever the reply is, it may show the grant.
@@ -305,6 +345,7 @@ impl Node {
             (Ask::Release, _) if nth == 1 => return Some(self.release_all(owner)),
             (Ask::Take { .. } | Ask::Queue { .. }, None) if nth == 1 => return self.take(now, request),
             (Ask::Raise { .. } | Ask::Downgrade, _) | (_, None) => {}
+            (Ask::Renew { .. }, Some(mine)) if command.has_gt => mine.deadline = deadline.max(mine.deadline),
             (Ask::Renew { .. } | Ask::Confirm { .. }, Some(mine)) => mine.deadline = deadline,
             (_, Some(mine)) if command.nth.is_none() => return Some(Reply::Held(mine.fence)),
             (_, Some(mine)) if !(nth - 1..=nth).contains(&mine.holds) => return misfit,

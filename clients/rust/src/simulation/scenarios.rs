@@ -178,3 +178,56 @@ fn releases_that_overtake_their_requests_are_caught() {
     assert!((0..3).all(|seed| gap(false, seed) <= ms(400)));
     assert!((0..3).any(|seed| gap(true, seed) > ms(400)));
 }
+
+/// Six clients, and a lease that is left at one node from the first second on.
+fn with_stale_lease(nodes: usize, node: usize, older_clients: usize, length: Duration, seed: u64) -> History {
+    let world = World::new(nodes, 6, Habit::Steady { hold: ms(100) }, Faults::NONE, seed);
+    let world = world.with_older_clients(older_clients).with(ms(1000), Trouble::StaleLease { node, length });
+
+    let history = world.run(ms(15_000));
+    println!("{nodes} nodes, stale at {node}, {older_clients} older clients: {history:?}");
+    assert_eq!(history.violations, Vec::<String>::new());
+    history
+}
+
+#[test]
+fn a_stale_lease_leaves_the_lock_free_for_about_two_seconds() {
+    for seed in seeds(1) {
+        for (nodes, node) in [(3, 0), (3, 1), (5, 0)] {
+            let history = with_stale_lease(nodes, node, 0, ms(600_000), seed);
+            assert!(history.longest_gap < ms(2100) && history.wins > 180, "seed {seed}: {history:?}");
+        }
+    }
+}
+
+#[test]
+fn older_clients_wait_for_a_stale_lease_and_then_get_their_turn() {
+    for seed in seeds(1) {
+        let only_older = with_stale_lease(3, 0, 6, ms(10_000), seed);
+        assert!(only_older.longest_gap > ms(9000), "seed {seed}: {only_older:?}");
+
+        let mixed = with_stale_lease(3, 0, 3, ms(10_000), seed);
+        assert!(mixed.longest_gap < ms(2100) && mixed.starved.is_empty(), "seed {seed}: {mixed:?}");
+    }
+}
+
+#[test]
+fn nobody_leaves_a_long_queue_that_moves() {
+    for seed in seeds(1) {
+        let history = World::new(3, 40, Habit::Steady { hold: ms(60) }, Faults::NONE, seed).run(ms(5000));
+        assert!(history.longest_wait > ms(2000) && history.stale_queues == 0, "seed {seed}: {history:?}");
+    }
+}
+
+#[test]
+fn a_distant_node_slows_hand_offs_only_if_it_is_the_first() {
+    let grants = |node| {
+        let trouble = Trouble::Distance { node, round_trip: ms(40) };
+        let history = World::new(5, 10, HABIT, Faults::NONE, 0).with(ms(0), trouble).run(ms(2000));
+        println!("node {node} is distant: {history:?}");
+
+        assert!(history.violations.is_empty() && history.starved.is_empty(), "{history:?}");
+        history.wins
+    };
+    assert!(grants(4) > 3 * grants(0));
+}

@@ -8,10 +8,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redislock_redlock::{Acquisition, Answer, Ask, At, Context, Moment, Step, Terms, Vote, Wait, validity};
+use redislock_redlock::{
+    Acquisition, Answer, Ask, At, Context, Moment, Step, Terms, Vote, Wait, validity, vote,
+};
 
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
-use crate::commands::vote;
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_millis(100);
@@ -76,8 +77,8 @@ impl World {
         };
         for client in 0..2 {
             let terms = Arc::new(Terms { ttl: TTL, wait: Wait::Unlimited, ..Terms::default() });
-            let mut cx = super::context(NODES, TIMEOUT, client, client as u64);
-            cx.wall = 1_000_000;
+            let names = vec![String::new(); NODES].into();
+            let mut cx = Context::new(names, TIMEOUT, client.to_string(), [client as u8 + 1; 32]);
             let machine = Acquisition::start(terms, if contended { &[0, 1, 2] } else { &[] }, &mut cx);
             this.clients[client].phase = Phase::Acquiring(Box::new((machine, cx)));
             this.carry_out(client);
@@ -134,12 +135,12 @@ impl World {
         let now = self.time();
         let Phase::Acquiring(both) = &mut self.clients[client].phase else { return };
         let (machine, cx) = &mut **both;
-        (cx.now, cx.wall) = (now, self.now / 1000 + 1_000_000);
+        cx.now = now;
         let outcome = step(machine, cx);
         machine.outage_to_report = None;
         // What is random, or has no effect here, would make equal worlds look different.
         let owner = std::mem::take(&mut Arc::make_mut(&mut machine.terms).owner);
-        (machine.met_others, cx.now, cx.wall) = Default::default();
+        (machine.met_others, cx.now) = Default::default();
         let at = machine.nodes.iter().map(|node| node.at).collect();
         self.carry_out(client);
         self.clients[client].owner += if owner.is_empty() { 0 } else { 10 };

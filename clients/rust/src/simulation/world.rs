@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use redislock_redlock::{Ask, Id, Mode, OwnerId, Vote};
+use redislock_redlock::{Ask, Id, Mode, OwnerId, Report as LockReport, Vote};
 
 use super::client::{Client, Habit};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
 use crate::engine::Engine;
-use crate::engine::links::{Io, Key, Opening};
+use crate::report::Report;
+use crate::router::connections::{Io, Opening};
+use crate::router::message::{Payload, RequestId};
 
 /// Longer than any lease that a simulated client asks for, whatever the clocks do.
 const QUARANTINE: Duration = Duration::from_millis(3100);
@@ -44,6 +47,10 @@ impl Faults {
 pub(super) enum Trouble {
     /// The node says nothing for so long, and then answers what has piled up.
     Hang { node: usize, length: Duration },
+    /// The node has a lease of this length that no other node has.
+    StaleLease { node: usize, length: Duration },
+    /// From now on, a round trip to the node takes so much longer.
+    Distance { node: usize, round_trip: Duration },
     /// The node is gone for good.
     Die { node: usize },
     /// Nothing comes through between the two, for good.
@@ -77,6 +84,8 @@ pub(super) struct History {
     pub(super) mailbox_waits: u64,
     pub(super) blocking_waits: u64,
     pub(super) renewals: u64,
+    /// How often a client has decided to avoid a node.
+    pub(super) stale_queues: u64,
     pub(super) violations: Vec<String>,
     /// Clients that never won after all faults were over.
     pub(super) starved: Vec<usize>,
@@ -88,25 +97,25 @@ type End = (usize, Id);
 /// What travels to a server.
 enum Up {
     Hello,
-    Request(Key, u64, Command),
+    Request(RequestId, u64, Command),
     Bye,
 }
 
 /// What travels to a client.
 enum Down {
     Hello,
-    Reply(Key, Reply),
+    Reply(RequestId, Reply),
     Bye,
 }
 
-/// One connection, shared or a lane. It keeps its own order, and none with others.
+/// One connection. It keeps its own order, and none with others.
 #[derive(Default)]
 struct Pipe {
     server: usize,
     up: VecDeque<Up>,
     down: VecDeque<Down>,
     /// The request that blocks. The server reads nothing else from this connection meanwhile.
-    blocked: Option<Key>,
+    blocked: Option<RequestId>,
     stalled_until: Nanos,
     is_broken: bool,
     /// Whether the client has heard that it is open.
@@ -201,6 +210,12 @@ impl World {
         Self { tells_identities: false, ..self }
     }
 
+    /// Has the first clients stay in their queues, as those of version 0.4 do.
+    pub(super) fn with_older_clients(mut self, count: usize) -> Self {
+        self.clients.iter_mut().take(count).for_each(|client| client.probes = false);
+        self
+    }
+
     pub(super) fn with_three_spellings(mut self) -> Self {
         self.clients.iter_mut().enumerate().for_each(|(id, client)| client.servers.rotate_left(id % 3));
         self
@@ -226,7 +241,9 @@ impl World {
         if has_whims {
             self.clients.iter_mut().for_each(|client| client.habit = Habit::Retired);
             self.run_for(length);
-            let leaks = self.clients.iter().enumerate().filter(|(_, client)| !client.engine.is_empty());
+            let leaks = self.clients.iter().enumerate().filter(|(_, client)| {
+                !client.engine.coordinator.is_idle() || !client.engine.router.is_idle()
+            });
             self.history.violations.extend(leaks.map(|(id, _)| format!("client {id} has leftovers")));
         }
         self.history
@@ -249,7 +266,11 @@ impl World {
     }
 
     fn soon(&mut self, event: Event) {
-        let time = self.now + self.delay();
+        let latency = match &event {
+            Event::Up(end) | Event::Down(end) => self.nodes[self.pipes[end].server].latency,
+            _ => 0,
+        };
+        let time = self.now + latency + self.delay();
         self.at(time, event);
     }
 
@@ -276,11 +297,17 @@ impl World {
             _ if until > self.now => _ = self.at(until, event),
             Event::Up(end) => self.reaches_server(end),
             Event::Down(end) => self.reaches_client(end),
-            Event::Wake(client) => self.step(client, Engine::woken),
+            Event::Wake(client) => self.step(client, Engine::handle_timeout),
             Event::Settle(node) => self.settle(node),
             Event::Fault => self.fault(),
             Event::Trouble(Trouble::Hang { node, length }) => {
                 self.nodes[node].frozen_until = self.now + nanos(length)
+            }
+            Event::Trouble(Trouble::StaleLease { node, length }) => {
+                self.nodes[node].add_stale_lease(self.now, length)
+            }
+            Event::Trouble(Trouble::Distance { node, round_trip }) => {
+                self.nodes[node].latency = nanos(round_trip) / 2
             }
             Event::Trouble(Trouble::Die { node }) => self.nodes[node].frozen_until = Nanos::MAX,
             Event::Trouble(Trouble::Cut { client, node }) => _ = self.cut.insert((client, node)),
@@ -333,6 +360,11 @@ impl World {
         }
     }
 
+    fn crash(&mut self, node: usize) {
+        self.nodes[node].crash();
+        self.ends_at(node).into_iter().for_each(|end| self.sever(end, false));
+    }
+
     fn expire_mailboxes(&mut self, node: usize) {
         self.nodes[node].spoil_mailboxes();
         self.settle(node);
@@ -375,6 +407,9 @@ impl World {
         }
         match pipe.up.pop_front() {
             Some(Up::Hello) => self.send_down(end, Down::Hello),
+            Some(Up::Request(key, _, command)) if command.is_probe && !self.clients[end.0].probes => {
+                self.send_down(end, Down::Reply(key, Reply::Null));
+            }
             Some(Up::Request(key, owner, command)) => {
                 match self.nodes[server].run(self.now, owner, sender, command) {
                     Some(reply) => self.send_down(end, Down::Reply(key, reply)),
@@ -408,9 +443,9 @@ impl World {
             self.clients[client].servers.iter().position(|other| *other == server).expect("it is listed");
         let identity = self.tells_identities.then(|| (6379, server.to_string()));
         self.step(client, |engine| match message {
-            Some(Down::Hello) => engine.opened(id, node, identity),
-            Some(Down::Reply(key, reply)) => engine.links.replied(id, key, reply.values(), &mut engine.cx),
-            Some(Down::Bye) => engine.links.close(id, &Vote::Unreachable("cut".into()), &mut engine.cx),
+            Some(Down::Hello) => engine.handle_open(id, node, identity),
+            Some(Down::Reply(key, reply)) => engine.router.handle_replies(id, key, reply.values()),
+            Some(Down::Bye) => engine.router.close(id, &Vote::Unreachable("cut".into())),
             None => {}
         });
     }
@@ -420,7 +455,11 @@ impl World {
         if let Some(fence) = self.clients[client].step(self.now, input) {
             self.won(client, fence);
         }
-        for (id, io) in std::mem::take(&mut self.clients[client].engine.links.io) {
+        for report in self.clients[client].engine.reports.drain(..) {
+            self.history.stale_queues +=
+                u64::from(matches!(report, Report::Lock(LockReport::StaleQueue { .. })));
+        }
+        while let Some((id, io)) = self.clients[client].engine.router.poll_io() {
             let end = (client, id);
             match io {
                 Io::Open(Opening { node, after, .. }) => {
@@ -429,16 +468,15 @@ impl World {
                     self.send_up(end, Up::Hello);
                 }
                 Io::Write(key, message) => {
-                    let question = &message.question;
-                    let next = self.owners.len() as u64;
-                    let owner = *self.owners.entry(question.terms.owner.clone()).or_insert(next);
-                    match question.ask {
+                    let command = Command::of(&message);
+                    let owner = self.owner_of(&message.payload);
+                    match command.ask {
                         Ask::Queue { .. } if message.via.is_some() => self.history.mailbox_waits += 1,
                         Ask::Queue { .. } => self.history.blocking_waits += 1,
                         Ask::Renew { .. } | Ask::Confirm { .. } => self.history.renewals += 1,
                         _ => {}
                     }
-                    self.send_up(end, Up::Request(key, owner, Command::of(&message)));
+                    self.send_up(end, Up::Request(key, owner, command));
                 }
                 Io::Close => self.sever(end, self.faults.network && !self.healed),
             }
@@ -455,6 +493,13 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Numbers the owners.
+    fn owner_of(&mut self, payload: &Payload) -> u64 {
+        let Payload::Lock(transmit) = payload else { return 0 };
+        let next = self.owners.len() as u64 + 1;
+        *self.owners.entry(transmit.question().terms.owner.clone()).or_insert(next)
     }
 
     fn ends_at(&self, node: usize) -> Vec<End> {
@@ -482,8 +527,7 @@ impl World {
             }
             1 if self.faults.network => self.cut.clear(),
             2 if self.faults.crashes && self.nodes[node].up => {
-                self.nodes[node].crash();
-                self.ends_at(node).into_iter().for_each(|end| self.sever(end, false));
+                self.crash(node);
                 self.at(self.now + length, Event::Restart(node));
             }
             3 if self.faults.pauses => self.clients[client].paused_until = self.now + length,
@@ -491,8 +535,8 @@ impl World {
             5 | 6 if self.faults.pauses => self.nodes[node].busy_until = self.now + length / 4,
             7 if self.faults.network => {
                 // A blocked request leaves it to the system's keepalive to find such a connection.
-                let watched = self.clients[client].engine.links.watched().collect::<Vec<_>>();
-                let end = (client, watched[self.rng.random_range(0..watched.len())]);
+                let watched = self.clients[client].engine.router.watched();
+                let end = (client, watched.choose(&mut self.rng).copied().unwrap_or_default());
                 if self.pipes.get(&end).is_some_and(|pipe| pipe.is_established) {
                     self.silence(end);
                 }
@@ -536,10 +580,13 @@ impl World {
     }
 
     fn check_holders(&mut self) {
-        let (clients, now) = (&self.clients, self.now);
+        let (clients, now) = (&mut self.clients, self.now);
         self.holders.retain(|id| clients[*id].believes(now));
-        let sure = || self.holders.iter().map(|id| &clients[*id]).filter(|client| !client.is_excused());
-        if sure().count() > 1 && sure().any(|client| client.writes(now)) && self.history.violations.len() < 3
+
+        let sure: Vec<usize> = self.holders.iter().copied().filter(|id| !clients[*id].is_excused()).collect();
+        if sure.len() > 1
+            && sure.iter().any(|id| clients[*id].writes(now))
+            && self.history.violations.len() < 3
         {
             let violation = format!("at {now}: {:?} hold together", self.holders);
             self.history.violations.push(violation);

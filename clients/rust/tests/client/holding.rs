@@ -611,7 +611,7 @@ async fn b58_memory_does_not_grow_with_the_names_ever_used() {
 #[test]
 fn the_blocking_front_waits_renews_and_releases_at_the_end() {
     let server = server();
-    let locker = redislock_client::blocking::Locker::new(support::builder([&server])).unwrap();
+    let locker = redislock_client::blocking::Locker::new(crate::support::builder([&server])).unwrap();
     let guard = locker.acquire(&locker.lock("k").ttl(ms(2000))).unwrap();
     block_until("it is renewed", || calls(&server, "lock.renew") >= 2);
     assert!(!guard.is_lost(), "the watchdog runs on a thread of its own");

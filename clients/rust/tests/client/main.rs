@@ -2,7 +2,9 @@
 
 mod contenders;
 mod holding;
+mod matrix;
 mod metrics;
+mod minority;
 mod nodes;
 mod promises;
 mod quorum;

@@ -144,4 +144,27 @@ async fn every_figure_of_the_front_page_is_told() {
     ] {
         eventually(&format!("{figure} {told}"), || figures.of(figure) == told).await;
     }
+
+    let fixed = locker.lock("fixed").without_watchdog().acquire().await.unwrap();
+    let _ = fixed.renew_for(ms(100)).await;
+    fixed.lost().await;
+    drop(fixed);
+
+    let broken = locker.lock("broken").acquire().await.unwrap();
+    cmd!(server.connect(), "SET", "broken", "text").ok();
+    assert!(broken.release().await.is_err());
+    assert!(locker.lock("broken").try_acquire().await.is_err());
+
+    for (figure, told) in [
+        ("redislock_requests_total outcome=granted", 6.0),
+        ("redislock_requests_total outcome=refused", 2.0),
+        ("redislock_requests_total outcome=failed", 1.0),
+        ("redislock_grants_total outcome=released", 3.0),
+        ("redislock_grants_total outcome=expired", 1.0),
+        ("redislock_grants_total outcome=lost", 2.0),
+        ("redislock_releases_total outcome=expired", 1.0),
+        ("redislock_lost_total reason=lapsed", 0.0),
+    ] {
+        eventually(&format!("{figure} {told}"), || figures.of(figure) == told).await;
+    }
 }

@@ -3,7 +3,7 @@
 mod access;
 mod bursts;
 mod failover;
-mod replicas;
+pub(crate) mod replicas;
 
 use std::collections::HashMap;
 use std::process::{Child, Command, Stdio};

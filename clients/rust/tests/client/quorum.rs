@@ -402,6 +402,8 @@ async fn a_node_with_an_earlier_shared_lease_of_the_owner_prolongs_no_writer() {
         cmd!(servers[2].connect(), "LOCK.ACQUIRE", "k", owner, 600_000, "SHARED").int();
     }
     let request = locker(&servers).lock("k").owner(&Owner::new("task").unwrap()).reentrant();
+    // A renewal would find the loss, and the shared request would then be a new lock.
+    let request = request.without_watchdog();
     let writer = request.acquire().await.unwrap();
     give_the_first_node_to_a_reader(&servers);
     assert!(request.shared().try_acquire().await.is_err(), "a nested hold has prolonged the lease");

@@ -44,7 +44,6 @@ async fn a_release_goes_on_while_its_runtime_stands_still() {
     let locker = locker([&server]);
     drop(locker.lock("k").ttl(LONG).acquire().await.unwrap());
     until_empty(&server);
-    // Requests that come together are written by a task of the runtime.
     let requests = ["a", "b", "c"].map(|key| locker.lock(key).ttl(LONG));
     let guards = futures_util::future::join_all(requests.iter().map(|request| request.acquire())).await;
     guards.into_iter().for_each(|guard| _ = guard.unwrap().release().now_or_never());
@@ -73,7 +72,6 @@ async fn another_executor_may_poll_inside_a_runtime() {
     }
 }
 
-/// Such a runtime changes how all lockers of the process read their replies.
 #[test]
 fn a_runtime_needs_neither_timers_nor_io() {
     let Ok(url) = std::env::var("REDISLOCK_TEST_URL") else {

@@ -8,11 +8,6 @@ use crate::context::Context;
 use crate::terms::Ask;
 use crate::votes::Vote;
 
-/// How far ahead of this machine's clock a fence is proposed, in microseconds. It has to be above what each node makes
-/// from its own clock when the request arrives; otherwise the highest is written back in a second round trip. It
-/// should not be much more: a node that forgets its counter falls back on its clock.
-const AHEAD: u64 = 50_000;
-
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
     fence: u64,
@@ -21,9 +16,11 @@ struct Grant {
 
 impl Acquisition {
     /// The fence to send along with a request. If all nodes accept it, none has to be written back.
-    pub(super) fn proposal(&self, cx: &Context) -> Option<u64> {
-        let proposes = self.nodes.len() > 1 && !self.terms.takes_over;
-        proposes.then(|| self.terms.fence.unwrap_or(cx.wall + AHEAD))
+    pub(super) fn proposal(&self, cx: &mut Context) -> Option<u64> {
+        if self.nodes.len() == 1 || self.terms.takes_over {
+            return None;
+        }
+        self.terms.fence.or_else(|| cx.proposals.propose(cx.wall, cx.now))
     }
 
     /// The fence of the lock, once a majority granted and a majority has it on record. Raises fences where that is

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Acquisition, At, Obstacle, Ping, Queued, State, Step, Won};
+use super::{Acquisition, At, Obstacle, Ping, Queued, StaleNodes, State, Step, Won};
 use crate::context::{Answer, Context, Id};
 use crate::error::Error;
 use crate::lease::validity;
@@ -109,6 +109,10 @@ impl Acquisition {
                 return Some(Err(self.out_of_time(cx)));
             }
             Vote::Rejected(why) if why.starts_with("DEADLOCK") => return Some(Err(Error::Deadlock(why))),
+            vote if vote.says("RETIRED") && self.nodes.len() == 1 => {
+                self.votes.set(home, vote);
+                return Some(Err(Error::Rejected { votes: self.votes.clone() }));
+            }
             // Nobody else has a generated owner: an earlier request of ours, held up in a broken connection, came late.
             Vote::Rejected(why) if why.starts_with("REPLACED") && !self.terms.own => {
                 return Some(Err(Error::Replaced(why)));
@@ -161,7 +165,10 @@ impl Acquisition {
         if cx.now.since(since) < cx.limit(self.terms.ttl) {
             return self.pause(cx);
         }
+        self.leave_for_round(home, cx);
+    }
 
+    fn leave_for_round(&mut self, home: usize, cx: &mut Context) {
         self.lost_rounds = 0;
         self.release_where(|node, _| node == home, cx);
         self.begin_round(cx);
@@ -170,6 +177,21 @@ impl Acquisition {
 
 /// What a wait needs only with several nodes, or without a mailbox.
 impl Acquisition {
+    pub(crate) fn is_queued(&self) -> bool {
+        matches!(self.state, State::Queued(_))
+    }
+
+    /// Leaves the queue if its node is stale, and avoids those nodes after the next lost round.
+    pub(crate) fn avoid(&mut self, stale: StaleNodes, cx: &mut Context) {
+        self.stale = stale;
+
+        if let State::Queued(Queued { home, .. }) = self.state
+            && self.stale.has(home, cx.now)
+        {
+            self.leave_for_round(home, cx);
+        }
+    }
+
     /// Until when the grants of the `below` lowest nodes are kept.
     fn let_go_at(&self, below: usize, cx: &mut Context) -> Moment {
         if self.nodes.iter().all(|standing| standing.at != At::Held) {

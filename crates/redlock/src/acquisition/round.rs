@@ -183,9 +183,13 @@ impl Acquisition {
         }
 
         let is_complete = self.have_voted(cx.order());
-        let lowest_refusal =
-            cx.order().iter().copied().find(|node| self.votes.get(*node) == Some(&Vote::Refused));
-        match lowest_refusal {
+        let is_stale = |node: &usize| self.stale.has(*node, cx.now);
+        let refusals =
+            cx.order().iter().copied().filter(|node| self.votes.get(*node) == Some(&Vote::Refused));
+
+        // The lowest node that has refused, and is not stale if there is such a one.
+        match refusals.min_by_key(is_stale) {
+            Some(home) if is_stale(&home) && !is_complete => {}
             // A lower node may still refuse.
             Some(home) if !self.have_voted(cx.below(home)) => {}
             // In one order of the nodes every wait brings us further. Where others take them in another order, all

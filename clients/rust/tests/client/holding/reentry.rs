@@ -61,3 +61,23 @@ async fn several_keys_are_not_reentrant() {
     assert!(matches!(guard.reenter().await, Err(Error::Configuration(_))));
     guard.release().await.unwrap();
 }
+
+#[tokio::test]
+async fn nested_holds_keep_their_permits() {
+    let server = server();
+    let locker = locker([&server]);
+    let semaphore = locker.lock("k").limit(10);
+    let outer = semaphore.clone().permits(6).acquire().await.unwrap();
+
+    let nested = semaphore.clone().owner(&outer.owner()).reentrant();
+    assert!(matches!(nested.clone().permits(7).try_acquire().await, Err(Error::Configuration(_))));
+    let _inner = [outer.reenter().await.unwrap(), nested.permits(6).try_acquire().await.unwrap()];
+
+    let holder = locker.holders("k").await.unwrap().remove(0);
+    assert_eq!((holder.holds, holder.permits), (3, 6));
+
+    tokio::spawn(async move { semaphore.permits(5).acquire().await });
+    eventually("it waits", || server.info("lock_waiters") == "1").await;
+    let (_, waiters) = locker.waiters("k").await.remove(0);
+    assert_eq!(waiters.unwrap()[0].permits, 5);
+}

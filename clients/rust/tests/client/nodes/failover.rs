@@ -158,6 +158,50 @@ async fn a_sentinel_client_subscribes_to_another_sentinel_when_its_own_has_died(
     locker.with("k", async |_| ()).await.unwrap();
 }
 
+/// The suite of all clients plays this with a URL. The redis crate's client hides the addresses of the Sentinels.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sentinel_client_keeps_a_default_lease_when_the_primary_and_its_sentinel_go_silent() {
+    let old = server();
+    let new = settings(Version::first()).replica_of(&old).start();
+    wait_in_sync(&old, &new);
+    let (first, second) = (sentinel_of(&old).start(), sentinel_of(&old).start());
+
+    let locker = with_sentinel_client(first.port(), second.port()).build().unwrap();
+    let holder = locker.lock("k").acquire_within(SOON).await.unwrap();
+    wait_in_sync(&old, &new);
+    block_until("the replica is known", || second.log().contains("+slave"));
+
+    old.stop_signal();
+    first.stop_signal();
+    begin_failover(&second);
+
+    // Until the end of the failover, Sentinel may close the connections of the new primary.
+    block_until("the failover ends", || second.log().contains("+switch-master"));
+    block_until("it renews at the new primary", || calls(&new, "lock.renew") > 0);
+    holder.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_found_again_after_all_its_members_have_moved() {
+    for leave in [Server::kill9, Server::stop_signal] {
+        let [old, new] = [(); 2].map(|()| Cluster::start_with(Version::first(), 1, patient_member));
+        let address = Proxy::new(old.node(0).addr());
+        let by_url = Locker::builder().node(format!("redis-cluster://{}", address.addr()));
+        let by_client = Locker::builder().cluster("main", ClusterClientBuilder::new([address.url()]));
+
+        let lockers = [by_url, by_client].map(|settings| settings.build().unwrap());
+        for locker in &lockers {
+            locker.with("k", async |_| ()).await.unwrap();
+        }
+
+        leave(old.node(0));
+        address.retarget(new.node(0).addr());
+        for locker in &lockers {
+            locker.lock("k").acquire_within(SOON).await.unwrap().release().await.unwrap();
+        }
+    }
+}
+
 fn cluster() -> Cluster {
     Cluster::start_with(Version::first(), 3, patient_member)
 }

@@ -28,7 +28,7 @@ impl Group {
     }
 
     /// A restart of the only replica costs a quarantine. The primary keeps its leases and connections.
-    fn begin_quarantine(&self) {
+    pub(crate) fn begin_quarantine(&self) {
         self.replica.kill9();
         self.replica.restart();
         self.await_quarantine();
@@ -43,7 +43,7 @@ impl Group {
         });
     }
 
-    fn end_quarantine(&self) {
+    pub(crate) fn end_quarantine(&self) {
         assert_eq!(cmd!(self.primary.connect(), "LOCK.QUARANTINE", "END").int(), 1);
     }
 }

@@ -1,0 +1,111 @@
+//! All requests that are under way, and those that have to wait behind a release.
+
+use std::collections::BTreeMap;
+use std::ops::{Index, IndexMut};
+
+use redislock_redlock::{Id, OwnerId, Question};
+use rustc_hash::FxHashMap;
+
+use super::message::RequestId;
+use super::request::Request;
+
+pub(super) struct Requests {
+    all: BTreeMap<RequestId, Box<Request>>,
+    /// For each node: the owners that have an unanswered release there.
+    barriers: Vec<FxHashMap<OwnerId, Barrier>>,
+}
+
+/// An owner's unanswered releases at one node, and the requests that must not overtake them.
+#[derive(Default)]
+struct Barrier {
+    releases: usize,
+    held_back: Vec<RequestId>,
+}
+
+impl Requests {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self { all: BTreeMap::new(), barriers: (0..nodes).map(|_| FxHashMap::default()).collect() }
+    }
+
+    pub(super) fn get(&self, id: RequestId) -> Option<&Request> {
+        self.all.get(&id).map(Box::as_ref)
+    }
+
+    pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut Request> {
+        self.all.get_mut(&id).map(Box::as_mut)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Request> {
+        self.all.values().map(Box::as_ref)
+    }
+
+    /// The requests of one lock at one node.
+    pub(super) fn of_lock(&self, group: Id, node: usize) -> impl Iterator<Item = &Request> {
+        let ids = RequestId { group, number: 0 }..RequestId { group, number: Id::MAX };
+        self.all
+            .range(ids)
+            .map(|(_, request)| &**request)
+            .filter(move |request| request.question.node == node)
+    }
+
+    pub(super) fn insert(&mut self, request: Request) -> RequestId {
+        let Request { id, ref question, .. } = request;
+        if question.ask.gives_back() {
+            self.barriers[question.node].entry(question.terms.owner.clone()).or_default().releases += 1;
+        }
+
+        self.all.insert(id, Box::new(request));
+        id
+    }
+
+    /// Returns the request, and those that were held back only by it.
+    pub(super) fn remove(&mut self, id: RequestId) -> (Box<Request>, Vec<RequestId>) {
+        let request = self.all.remove(&id).expect("it is under way");
+        let Question { node, ask, terms, .. } = &request.question;
+        let barriers = &mut self.barriers[*node];
+
+        let mut freed = Vec::new();
+        if ask.gives_back()
+            && let Some(mut barrier) = barriers.remove(&terms.owner)
+        {
+            barrier.releases -= 1;
+            if barrier.releases == 0 {
+                freed = barrier.held_back;
+            } else {
+                barriers.insert(terms.owner.clone(), barrier);
+            }
+        }
+        (request, freed)
+    }
+
+    /// Holds a request back if its owner has an unanswered release at its node. Returns whether it has.
+    pub(super) fn hold_back(&mut self, id: RequestId) -> bool {
+        let question = &self.all[&id].question;
+        let Some(barrier) = self.barriers[question.node].get_mut(&question.terms.owner) else { return false };
+
+        barrier.held_back.push(id);
+        true
+    }
+
+    pub(super) fn has_release_of(&self, question: &Question) -> bool {
+        self.barriers[question.node].contains_key(&question.terms.owner)
+    }
+
+    pub(super) fn has_releases(&self) -> bool {
+        self.barriers.iter().any(|barriers| !barriers.is_empty())
+    }
+}
+
+impl Index<RequestId> for Requests {
+    type Output = Request;
+
+    fn index(&self, id: RequestId) -> &Request {
+        self.get(id).expect("it is under way")
+    }
+}
+
+impl IndexMut<RequestId> for Requests {
+    fn index_mut(&mut self, id: RequestId) -> &mut Request {
+        self.get_mut(id).expect("it is under way")
+    }
+}

@@ -1,0 +1,93 @@
+//! Hash slots, and the replies of a cluster that say where they are.
+
+use redis::{Value, from_redis_value_ref};
+
+pub(super) const SLOTS: u16 = 16_384;
+
+/// The address of a member. An empty host means that of the first address that the program gave.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+/// Slots that one primary serves.
+pub(crate) struct SlotRange {
+    pub(crate) first: u16,
+    pub(super) last: u16,
+    pub(crate) primary: Endpoint,
+}
+
+pub(super) struct Redirect {
+    pub(super) slot: u16,
+    pub(super) to: Endpoint,
+    /// `MOVED`, as opposed to `ASK`, which counts for one request.
+    pub(super) is_permanent: bool,
+}
+
+impl Redirect {
+    /// Reads `MOVED 3999 10.0.0.1:7000`, or the same with `ASK`.
+    pub(super) fn parse(reply: &Value) -> Option<Self> {
+        let Value::ServerError(error) = reply else { return None };
+        let is_permanent = match error.code() {
+            "MOVED" => true,
+            "ASK" => false,
+            _ => return None,
+        };
+
+        let (slot, address) = error.details()?.split_once(' ')?;
+        let (host, port) = address.rsplit_once(':')?;
+        let to = Endpoint { host: host.trim_matches(['[', ']', '?']).into(), port: port.parse().ok()? };
+        Some(Self { slot: slot.parse().ok().filter(|slot| *slot < SLOTS)?, to, is_permanent })
+    }
+}
+
+/// Reads the reply of `CLUSTER SLOTS`. Each range has its first slot, its last slot, and its servers, the primary first.
+pub(crate) fn slot_ranges(reply: &Value) -> Vec<SlotRange> {
+    let parse = |range: &Value| {
+        let [first, last, Value::Array(primary), ..] = range.as_sequence()? else { return None };
+        let host: Option<String> = from_redis_value_ref(primary.first()?).ok()?;
+        let host = host.filter(|host| host != "?").unwrap_or_default();
+        let primary = Endpoint { host, port: from_redis_value_ref(primary.get(1)?).ok()? };
+
+        let range = SlotRange {
+            first: from_redis_value_ref(first).ok()?,
+            last: from_redis_value_ref(last).ok()?,
+            primary,
+        };
+        (range.first <= range.last && range.last < SLOTS).then_some(range)
+    };
+    reply.as_sequence().unwrap_or_default().iter().filter_map(parse).collect()
+}
+
+/// The slot of a key: the CRC-16 of its hash tag, or of all of it if it has none.
+pub(crate) fn slot_of(key: &[u8]) -> u16 {
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &key[open + 1..];
+        rest.iter().position(|byte| *byte == b'}').filter(|length| *length > 0).map(|length| &rest[..length])
+    });
+
+    let mut crc: u16 = 0;
+    for byte in tag.unwrap_or(key) {
+        crc ^= u16::from(*byte) << 8;
+        for _ in 0..8 {
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+        }
+    }
+    crc % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::cluster_routing::{Route, Slot, SlotAddr};
+
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_key_has_the_slot_that_the_redis_crate_gives_it(key in "[ab{}ä]{0,8}") {
+            let slot = Slot::new(slot_of(key.as_bytes())).unwrap();
+            assert_eq!(Route::with_slot(slot, SlotAddr::Master), Route::with_key(&key, SlotAddr::Master));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Redlock in routine operation: a minority of the nodes holds up nobody.
+
+use redislock_client::Locker;
+use redislock_testkit::{Builder, Clock, Fsync, LockInfo, Server, Version, cmd, until_waiting};
+
+use crate::support::*;
+
+/// No test lasts so long, or until the first regular renewal.
+const LONG: u64 = 600_000;
+
+/// In the order in which clients take them.
+fn three(settings: impl Fn() -> Builder) -> [Server; 3] {
+    let mut servers = [(); 3].map(|()| settings().start());
+    servers.sort_by_key(Server::port);
+    servers
+}
+
+/// A node with the configuration of docs/redlock.md, but a shorter quarantine.
+fn node_of_the_manual() -> Builder {
+    let manual =
+        include_str!("../../../../docs/redlock.md").replace("quarantine-time 30000", "quarantine-time 1500");
+    let lines =
+        manual.lines().skip_while(|line| *line != "```conf").skip(1).take_while(|line| *line != "```");
+
+    lines.fold(settings(Version::first()), |node, line| match line.split_once(' ').unwrap() {
+        ("loadmodule", arguments) => node.module_args(arguments.split(' ').skip(1)),
+        (name, value) => node.config(name, value),
+    })
+}
+
+async fn restart(server: &Server) {
+    server.kill9();
+    server.restart();
+    assert!(server.log().contains("quarantine"));
+    eventually("the quarantine ends", || server.info("lock_quarantine") == "0").await;
+}
+
+fn is_held_by(server: &Server, owner: &[u8]) -> bool {
+    LockInfo::of(&mut server.connect(), "k")
+        .is_some_and(|lock| lock.holders.iter().any(|it| it.owner == owner))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_passes_a_node_that_has_missed_a_release() {
+    let servers = three(|| settings(Version::first()).aof(Fsync::Always));
+    for server in &servers {
+        cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", LONG).int();
+    }
+
+    servers[0].kill9();
+    for server in &servers[1..] {
+        cmd!(server.connect(), "LOCK.RELEASE", "k", "A").int();
+    }
+    servers[0].restart();
+
+    // The fewest rights with which Redlock works.
+    let user =
+        "ACL SETUSER app on >secret ~* +ping +info +lock.acquire +lock.renew +lock.release +lock.fence";
+    for server in &servers {
+        server.connect().cmd(&user.split(' ').collect::<Vec<_>>()).ok();
+    }
+    let urls = servers.iter().map(|server| format!("redis://app:secret@{}", server.addr()));
+    let restricted = Locker::builder().nodes(urls).node_timeout(PATIENT).build().unwrap();
+
+    for waiter in [locker(&servers), restricted] {
+        let holder = locker(&servers).lock("k").acquire_within(SOON).await.unwrap();
+        let fence = holder.fence();
+        until_waiting(&servers[0], "k", 0);
+
+        let waiter = tokio::spawn(async move { waiter.lock("k").acquire_within(SOON).await });
+        until_waiting(&servers[0], "k", 1);
+        holder.release().await.unwrap();
+
+        let guard = waiter.await.unwrap().unwrap();
+        assert!(guard.fence() > fence && is_held_by(&servers[0], b"A"));
+        guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_passes_a_node_that_refuses_writes() {
+    let servers = servers(3);
+    let holder = locker(&servers).lock("k").ttl(ms(LONG)).acquire().await.unwrap();
+    eventually("the first node has granted", || is_locked(&servers[0], "k")).await;
+
+    let request = locker(&servers).lock("k");
+    let waiter = tokio::spawn(async move { request.acquire_within(SOON).await });
+    until_waiting(&servers[0], "k", 1);
+    eventually("all nodes have granted", || {
+        servers.iter().all(|it| is_held_by(it, holder.owner().as_bytes()))
+    })
+    .await;
+
+    cmd!(servers[0].connect(), "CONFIG", "SET", "min-replicas-to-write", 1).ok();
+    holder.release().await.unwrap();
+    waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_keeps_its_lock_through_the_rolling_restart_of_the_manual() {
+    let servers = three(node_of_the_manual);
+    let holder = locker(&servers).lock("k").ttl(ms(LONG)).acquire_within(SOON).await.unwrap();
+    let is_everywhere = || servers.iter().all(|server| is_held_by(server, holder.owner().as_bytes()));
+    eventually("the first quarantines end", is_everywhere).await;
+
+    let other = locker(&servers);
+    let request = other.lock("k");
+    let waiter = tokio::spawn(async move { request.acquire().await });
+
+    for server in &servers {
+        let new_lock = async { other.lock("other").acquire_within(SOON).await?.release().await };
+        let ((), granted) = tokio::join!(biased; restart(server), new_lock);
+        granted.unwrap();
+        eventually("the holder has the node again", is_everywhere).await;
+    }
+
+    assert!(!waiter.is_finished());
+    let fence = holder.fence();
+    holder.release().await.unwrap();
+    assert!(waiter.await.unwrap().unwrap().fence() > fence);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_whose_clock_is_an_hour_ahead_lets_no_token_fall() {
+    let behind = Clock::new();
+    behind.set(-3_600_000);
+    let servers = three(|| node_of_the_manual().clock(&behind));
+    let locker = locker(&servers);
+
+    let mut fence = 0;
+    for _ in 0..200 {
+        fence = locker.with("k", async |guard| guard.fence()).await.unwrap();
+    }
+
+    restart(&servers[0]).await;
+    let token = cmd!(servers[0].connect(), "LOCK.ACQUIRE", "other", "another client", 1000).int();
+    assert!(token.unsigned_abs() > fence, "{token} follows {fence}");
+}

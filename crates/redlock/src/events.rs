@@ -1,0 +1,115 @@
+//! What the coordinator tells the application.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::context::Id;
+use crate::error::{Error, LossReason};
+use crate::terms::{Ask, Terms};
+use crate::time::Moment;
+use crate::votes::Votes;
+
+/// Names one owner's lock, from its request to its release. Nested holds share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct LockId(pub(crate) Id);
+
+/// Names an operation that has begun. It ends with one [`Event`], unless it is cancelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Call {
+    pub(crate) lock: LockId,
+    pub(crate) id: Id,
+}
+
+impl Call {
+    /// The lock that it is about.
+    pub fn lock(self) -> LockId {
+        self.lock
+    }
+}
+
+/// The state of a lock at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State {
+    /// It is requested, and has no majority yet.
+    Acquiring,
+    /// The application may rely on it.
+    Held {
+        /// The fencing token.
+        fence: u64,
+        /// The end of the lease, less the allowance for clock drift.
+        valid_until: Moment,
+    },
+    /// It was held, and will never be held again. Release it all the same, so that the coordinator forgets it.
+    Lost(LossReason),
+    /// It was released, or its request has failed.
+    Ended,
+}
+
+/// Something that the application should know.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// A call has ended.
+    Done(Call, Result<(), Error>),
+    /// A reentrant request has ended without a result, because its owner's holds have changed. Make it again.
+    Retry(Call),
+    #[doc(hidden)]
+    Report(Report),
+}
+
+/// A fact for logs and metrics.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Report {
+    /// The application has accepted the first hold of a lock.
+    Granted,
+    /// An accepted lock is not held any more. A release may still show that it was lost.
+    NotHeld {
+        terms: Arc<Terms>,
+        held_for: Duration,
+    },
+    /// Each accepted lock has exactly one of these.
+    Ended(Ending),
+    Lost {
+        terms: Arc<Terms>,
+        fence: u64,
+        reason: LossReason,
+    },
+    /// A renewal, a downgrade or a release has its result.
+    Decided {
+        terms: Arc<Terms>,
+        ask: Ask,
+        result: Result<(), Error>,
+    },
+    /// The first of a series of renewals has failed.
+    NotRenewed {
+        terms: Arc<Terms>,
+        error: Error,
+    },
+    /// A request waits, since too few nodes are reachable.
+    Outage {
+        terms: Arc<Terms>,
+        votes: Votes,
+    },
+    /// This node refuses a lock that has stayed free at a majority.
+    StaleQueue {
+        terms: Arc<Terms>,
+        node: String,
+    },
+}
+
+/// How a grant has ended.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Released,
+    /// A lease without renewal has reached its end.
+    Expired,
+    Lost,
+}
+
+impl Ending {
+    pub fn of_loss(reason: &LossReason, terms: &Terms) -> Self {
+        if *reason == LossReason::Lapsed && !terms.renews { Self::Expired } else { Self::Lost }
+    }
+}

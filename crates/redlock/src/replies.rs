@@ -1,0 +1,193 @@
+//! The votes that the replies of a node stand for.
+
+use std::time::Duration;
+
+use redis::{ServerError, Value, from_redis_value_ref};
+
+use crate::commands::checks_mode;
+use crate::terms::{Ask, Replicas, Terms};
+use crate::votes::{UNACKNOWLEDGED, Vote};
+
+/// How an older module rejects an option.
+pub(crate) const UNKNOWN_OPTION: &str = "ERR unknown option";
+
+/// The vote of a node, from the replies to the commands of a question.
+pub fn vote(terms: &Terms, ask: Ask, replies: &[Value]) -> Vote {
+    if replies.is_empty() {
+        return Vote::Unreachable("gave no reply".into());
+    }
+
+    let proposes = matches!(ask, Ask::Take { propose: Some(_) } | Ask::Confirm { propose: Some(_) });
+    let (grant, rest) = replies.split_at(replies.len().min(if proposes { 2 } else { 1 }));
+    let vote = match (read(terms, ask, &grant[0]), grant.get(1)) {
+        // What the fence was raised to. A reply of another kind leaves it as it was granted.
+        (Vote::Granted(fence), Some(Value::Int(raised))) => {
+            Vote::Granted(u64::try_from(*raised).unwrap_or(0).max(fence))
+        }
+        (vote, _) => vote,
+    };
+    if vote.fence().is_none() {
+        return vote;
+    }
+
+    if checks_mode(terms, ask) && rest.iter().any(is_shared) {
+        return Vote::Rejected("the owner holds the lock shared: take it over with a shared request".into());
+    }
+    if let Some(Replicas { count: wanted, within }) = terms.replicas_for(ask) {
+        let count = rest.last().and_then(|count| from_redis_value_ref(count).ok()).unwrap_or(0);
+        if count < wanted {
+            return Vote::Unreachable(format!(
+                "{UNACKNOWLEDGED} {count} of {wanted} replicas within {within:?}"
+            ));
+        }
+    }
+    vote
+}
+
+/// Whether a reply of `LOCK.INFO` shows a shared lock.
+fn is_shared(info: &Value) -> bool {
+    let is =
+        |value: &Value, text: &str| from_redis_value_ref::<String>(value).is_ok_and(|value| value == text);
+    info.as_map_iter()
+        .is_some_and(|mut fields| fields.any(|(name, value)| is(name, "mode") && is(value, "shared")))
+}
+
+/// Reads the reply to the first command of a question. A reply that this command never gives is an error.
+fn read(terms: &Terms, ask: Ask, reply: &Value) -> Vote {
+    let has_several_keys = terms.keys.len() > 1;
+    let renews = matches!(ask, Ask::Renew { .. } | Ask::Confirm { .. });
+    let reenters = terms.nth.is_some() && matches!(ask, Ask::Take { .. } | Ask::Queue { .. });
+
+    let vote = match reply {
+        Value::SimpleString(text) if ask == Ask::Ping && text == "PONG" => Some(Vote::Granted(0)),
+        Value::Array(each) if has_several_keys && (renews || ask == Ask::Release) => {
+            read_each(ask, each).filter(|_| each.len() == terms.keys.len())
+        }
+        Value::Array(pair) if reenters => match &pair[..] {
+            [Value::Int(1..), token @ Value::Int(_)] => read_one(ask, token),
+            _ => None,
+        },
+        Value::Int(_) if has_several_keys && renews => None,
+        _ => read_one(ask, reply),
+    };
+    vote.unwrap_or_else(|| Vote::Rejected(format!("an answer of unknown shape: {reply:?}")))
+}
+
+/// Reads a token, the number of holds that a release has left, Null, or an error.
+fn read_one(ask: Ask, reply: &Value) -> Option<Vote> {
+    match reply {
+        Value::Int(number @ 1..) => Some(Vote::Granted(number.unsigned_abs())),
+        Value::Int(0) if matches!(ask, Ask::Release | Ask::Ping | Ask::Other) => Some(Vote::Granted(0)),
+        Value::Nil => Some(Vote::Refused),
+        Value::ServerError(error) => Some(refusal(error)),
+        _ => None,
+    }
+}
+
+/// The worst of the replies for several keys: Null, or else an error, or else the lowest token.
+fn read_each(ask: Ask, replies: &[Value]) -> Option<Vote> {
+    let votes: Vec<Vote> = replies.iter().map(|reply| read_one(ask, reply)).collect::<Option<_>>()?;
+    votes.into_iter().min_by_key(|vote| (*vote != Vote::Refused, vote.fence()))
+}
+
+/// A server's error, in its own words where they say what to do.
+fn words(error: &ServerError) -> String {
+    match (error.code(), error.details()) {
+        ("ERR", Some(details)) if details.starts_with("unknown command") && details.contains("LOCK.") => {
+            "ERR the module redislock is not loaded".to_owned()
+        }
+        ("NOAUTH", _) => "NOAUTH the server wants a password, as in redis://:PASSWORD@HOST:PORT".to_owned(),
+        (code, Some(details)) => format!("{code} {details}"),
+        (code, None) => code.to_owned(),
+    }
+}
+
+/// An error says either that the server can't serve the request at present, or that the request is wrong.
+pub fn refusal(error: &ServerError) -> Vote {
+    match error.code() {
+        "HELD" => {
+            let fence = error.details().and_then(|details| details.split(' ').next()?.parse().ok());
+            fence.map_or_else(|| Vote::Rejected(words(error)), Vote::Held)
+        }
+        "QUEUEFULL" | "QUARANTINE" | "UNBLOCKED" | "LOADING" | "READONLY" | "MASTERDOWN" | "NOREPLICAS"
+        | "MISCONF" | "OOM" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" | "BUSY" | "NOMAILBOX" => {
+            Vote::Unreachable(words(error))
+        }
+        "ERR" if error.details().is_some_and(|text| text.starts_with("max number of clients")) => {
+            Vote::Unreachable(words(error))
+        }
+        _ => Vote::Rejected(words(error)),
+    }
+}
+
+/// For how long the node stays in quarantine, if that is what its vote says.
+pub(crate) fn quarantine_left(vote: &Vote) -> Option<Duration> {
+    let Vote::Unreachable(text) = vote else { return None };
+    let millis = text.strip_prefix("QUARANTINE ")?.split(' ').next()?;
+    millis.parse().ok().map(Duration::from_millis)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn terms(keys: &[&str], nth: Option<u32>) -> Terms {
+        Terms { keys: keys.iter().map(|key| key.as_bytes().to_vec()).collect(), nth, ..Terms::default() }
+    }
+
+    fn parsed(wire: &str) -> Value {
+        redis::parse_redis_value(wire.as_bytes()).unwrap()
+    }
+
+    /// The vote that these replies to a request for one key stand for.
+    fn taken(replies: &[Value]) -> Vote {
+        let terms = terms(&["k"], Some(1));
+        vote(&terms, Ask::Take { propose: (replies.len() > 1).then_some(9) }, replies)
+    }
+
+    #[test]
+    fn b102_nulls_and_integers_read_alike_in_both_protocols() {
+        for null in ["$-1\r\n", "*-1\r\n", "_\r\n"] {
+            assert_eq!(taken(&[parsed(null)]), Vote::Refused, "{null:?}");
+        }
+        assert_eq!(taken(&[parsed(":9007199254740991\r\n")]), Vote::Granted((1 << 53) - 1));
+        assert_eq!(taken(&[parsed("*2\r\n:1\r\n:7\r\n")]), Vote::Granted(7));
+        assert_eq!(taken(&[parsed(":5\r\n"), parsed(":9\r\n")]), Vote::Granted(9));
+        assert_eq!(taken(&[parsed(":5\r\n"), parsed("-ERR token is too far ahead\r\n")]), Vote::Granted(5));
+    }
+
+    #[test]
+    fn b104_a_reply_that_the_contract_does_not_name_is_an_error() {
+        let one = terms(&["k"], None);
+        let two = terms(&["x", "y"], None);
+        let (take, renew) = (Ask::Take { propose: None }, Ask::renew(one.ttl));
+        let is_error = |terms, ask, wire| matches!(vote(terms, ask, &[parsed(wire)]), Vote::Rejected(_));
+
+        for wire in
+            ["+QUEUED\r\n", "+OK\r\n", "+PONG\r\n", ":-1\r\n", "$1\r\n7\r\n", "*0\r\n", "*1\r\n:7\r\n"]
+        {
+            for ask in [take, renew, Ask::Release, Ask::Downgrade] {
+                assert!(is_error(&one, ask, wire) && is_error(&two, ask, wire), "{ask:?} {wire:?}");
+            }
+        }
+        assert!(is_error(&one, take, ":0\r\n") && is_error(&one, renew, ":0\r\n"));
+        assert!(is_error(&two, renew, ":7\r\n") && is_error(&two, renew, "*2\r\n+OK\r\n:7\r\n"));
+
+        assert_eq!(vote(&one, Ask::Release, &[parsed(":0\r\n")]), Vote::Granted(0));
+        assert_eq!(vote(&two, renew, &[parsed("*2\r\n:5\r\n:7\r\n")]), Vote::Granted(5));
+        assert_eq!(vote(&two, renew, &[parsed("*2\r\n_\r\n:7\r\n")]), Vote::Refused);
+    }
+
+    #[test]
+    fn b11_b83_what_is_wrong_is_told_from_what_may_pass() {
+        for error in ["ERR ttl must be between 1 and 5 milliseconds", "WRONGTYPE Operation", "NOPERM no"] {
+            assert_eq!(taken(&[parsed(&format!("-{error}\r\n"))]), Vote::Rejected(error.into()));
+        }
+        for error in
+            ["UNBLOCKED the role changed", "READONLY You can't", "LOADING Redis is", "QUARANTINE 5000"]
+        {
+            assert_eq!(taken(&[parsed(&format!("-{error}\r\n"))]), Vote::Unreachable(error.into()));
+        }
+        assert_eq!(taken(&[parsed("-HELD 42 by this owner\r\n")]), Vote::Held(42));
+    }
+}

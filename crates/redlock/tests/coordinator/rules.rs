@@ -1,0 +1,183 @@
+//! Single rules of the coordinator, with nodes whose replies the test chooses.
+
+use std::time::UNIX_EPOCH;
+
+use redis::Value;
+use redislock_redlock::{
+    Config, Coordinator, Error, Event, LockId, LossReason, Mode, State, Terms, Transmit,
+};
+
+use crate::{at, error, ms, words};
+
+fn coordinator(nodes: usize) -> Coordinator {
+    Coordinator::new(Config::new(vec!["node"; nodes], [7; 32]))
+}
+
+fn terms() -> Terms {
+    Terms::new("k", ms(30_000))
+}
+
+/// The commands of a transmit, without key and owner.
+fn text(transmit: &Transmit) -> String {
+    let shorten = |words: Vec<String>| [&words[..1], words.get(3..).unwrap_or_default()].concat().join(" ");
+    transmit.commands().iter().map(words).map(shorten).collect::<Vec<_>>().join("; ")
+}
+
+/// Lets the time come, and answers all that is sent. Returns what the first node got.
+fn exchange(coordinator: &mut Coordinator, now: u64, reply: impl Fn(usize, &str) -> Value) -> Vec<String> {
+    coordinator.handle_timeout(at(now));
+
+    let mut sent = Vec::new();
+    while let Some(transmit) = coordinator.poll_transmit() {
+        let text = text(&transmit);
+        let replies = text.split("; ").map(|command| reply(transmit.node(), command)).collect();
+        coordinator.handle_replies(&transmit, replies, at(now));
+        sent.extend((transmit.node() == 0).then_some(text));
+    }
+    sent
+}
+
+fn grant(_: usize, _: &str) -> Value {
+    Value::Int(7)
+}
+
+fn holder(nodes: usize, terms: Terms) -> (Coordinator, LockId) {
+    let mut coordinator = coordinator(nodes);
+    let call = coordinator.acquire(terms, at(0));
+    exchange(&mut coordinator, 0, grant);
+    coordinator.accept(call, at(0));
+
+    assert_eq!(coordinator.state(call.lock(), at(0)), State::Held { fence: 7, valid_until: at(29_698) });
+    (coordinator, call.lock())
+}
+
+#[test]
+fn a_limit_over_several_nodes_asks_no_node() {
+    let limited = Terms { mode: Mode::Limited(2), ..terms() };
+    holder(1, limited.clone());
+
+    let mut coordinator = coordinator(3);
+    coordinator.acquire(limited, at(0));
+    assert!(coordinator.poll_transmit().is_none());
+    assert!(matches!(coordinator.poll_event(), Some(Event::Done(_, Err(Error::Configuration(_))))));
+}
+
+#[test]
+fn an_answer_with_an_old_timestamp_revives_no_lease() {
+    let (mut coordinator, lock) = holder(3, terms());
+    coordinator.handle_timeout(at(10_000));
+    assert_eq!(coordinator.state(lock, at(29_698)), State::Lost(LossReason::Lapsed));
+
+    assert_eq!(exchange(&mut coordinator, 10_001, grant).len(), 1);
+    assert_eq!(coordinator.state(lock, at(10_001)), State::Lost(LossReason::Lapsed));
+}
+
+#[test]
+fn a_server_that_is_listed_twice_votes_once_even_if_the_driver_goes_on() {
+    for (second_server, is_held) in [("a", false), ("b", true)] {
+        let mut coordinator = coordinator(2);
+        for (node, server) in ["a", second_server].into_iter().enumerate() {
+            let _ = coordinator.handle_connect(node, Some((6379, server.into())), at(0));
+        }
+
+        let lock = coordinator.acquire(terms(), at(0)).lock();
+        exchange(&mut coordinator, 0, grant);
+        assert_eq!(matches!(coordinator.state(lock, at(0)), State::Held { .. }), is_held);
+    }
+}
+
+#[test]
+fn only_background_renewals_have_gt() {
+    let (mut coordinator, lock) = holder(3, terms());
+    assert_eq!(exchange(&mut coordinator, 10_000, grant), ["LOCK.RENEW 30000 GT"]);
+
+    coordinator.renew(lock, None, at(10_001));
+    assert_eq!(exchange(&mut coordinator, 10_001, grant), ["LOCK.RENEW 30000"]);
+}
+
+#[test]
+fn an_older_module_gets_reclaim_without_gt_until_it_is_upgraded() {
+    let older_in_quarantine = |_, command: &str| match command {
+        "LOCK.RENEW 30000" => error("QUARANTINE 5000 milliseconds"),
+        "LOCK.RENEW 30000 RECLAIM 7" => Value::Int(7),
+        _ => error("ERR unknown option 'GT'"),
+    };
+    let (mut coordinator, _) = holder(1, terms());
+
+    let sent = exchange(&mut coordinator, 10_000, older_in_quarantine);
+    assert_eq!(sent, ["LOCK.RENEW 30000 GT", "LOCK.RENEW 30000", "LOCK.RENEW 30000 RECLAIM 7"]);
+
+    for now in [30_000, 50_000] {
+        assert_eq!(exchange(&mut coordinator, now, grant), ["LOCK.RENEW 30000"]);
+    }
+    assert_eq!(exchange(&mut coordinator, 70_000, grant), ["LOCK.RENEW 30000 GT"]);
+}
+
+#[test]
+fn a_renewal_is_not_repeated_without_gt_after_a_longer_one() {
+    let (mut coordinator, lock) = holder(3, terms());
+    coordinator.handle_timeout(at(10_000));
+    let late = coordinator.poll_transmit().unwrap();
+
+    coordinator.renew(lock, Some(ms(600_000)), at(10_000));
+    assert_eq!(exchange(&mut coordinator, 10_000, grant), ["LOCK.RENEW 30000 GT", "LOCK.RENEW 600000"]);
+
+    coordinator.handle_replies(&late, vec![error("ERR unknown option 'GT'")], at(10_001));
+    assert!(coordinator.poll_transmit().is_none());
+}
+
+#[test]
+fn a_clock_that_is_ahead_of_the_nodes_proposes_no_token() {
+    for (ahead, proposes) in [(ms(0), true), (ms(3_600_000), false)] {
+        let mut coordinator = coordinator(3);
+        coordinator.set_wall_clock(UNIX_EPOCH + ms(1_000_000) + ahead);
+        let mut request_has_proposal = || {
+            coordinator.acquire(terms(), at(0));
+            exchange(&mut coordinator, 0, |_, _| Value::Int(1_000_000_000))[0].contains("LOCK.FENCE")
+        };
+
+        assert!(!request_has_proposal(), "no node has said anything yet");
+        assert_eq!(request_has_proposal(), proposes);
+    }
+}
+
+#[test]
+fn a_holder_returns_to_a_node_at_the_end_of_its_quarantine() {
+    let (mut coordinator, _) = holder(3, terms());
+    coordinator.handle_connect(0, None, at(1000)).unwrap();
+
+    exchange(&mut coordinator, 1250, |node, command| match node {
+        0 if command.starts_with("LOCK.ACQUIRE") => error("QUARANTINE 3000 milliseconds"),
+        0 => Value::Nil,
+        _ => Value::Int(7),
+    });
+    assert_eq!(coordinator.poll_timeout(), at(4260));
+
+    let sent = exchange(&mut coordinator, 4260, |node, command| match node {
+        0 if command.starts_with("LOCK.RENEW") => Value::Nil,
+        _ => Value::Int(7),
+    });
+    assert_eq!(sent, ["LOCK.RENEW 30000 GT", "LOCK.ACQUIRE 30000; LOCK.FENCE 7"]);
+    assert_eq!(coordinator.poll_timeout(), at(14_260));
+}
+
+#[test]
+fn a_given_owners_failed_release_is_repeated_unless_it_has_asked_again() {
+    for asks_again in [false, true] {
+        let given = Terms { owner: b"task"[..].into(), own: false, ..terms() };
+        let (mut coordinator, lock) = holder(1, given.clone());
+
+        coordinator.release(lock, at(0));
+        for now in [0, 1000] {
+            assert_eq!(exchange(&mut coordinator, now, |_, _| error("LOADING")), ["LOCK.RELEASE ALL"]);
+        }
+
+        if asks_again {
+            let lock = coordinator.acquire(Terms { takes_over: true, ..given }, at(1500)).lock();
+            exchange(&mut coordinator, 1500, grant);
+            coordinator.hand_over(lock, at(1500)).unwrap();
+        }
+        assert_eq!(exchange(&mut coordinator, 2000, grant).is_empty(), asks_again);
+        assert!(coordinator.is_idle());
+    }
+}
