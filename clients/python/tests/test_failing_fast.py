@@ -89,6 +89,26 @@ def test_retry_for_ends_each_call_of_a_client_that_would_wait_for_ever(front, pr
     assert [proxy.count(word) for word in (b"LOCK.REENTER", b"LOCK.RENEW", b"LOCK.GUARD", b"EVALSHA")] == [0] * 4
 
 
+@one_of_each
+def test_a_retry_that_hangs_ends_with_the_default_time(front, proxy):
+    def lock():
+        client = front.client(proxy.port, socket_timeout=None, retry=None)
+        front.do(client.ping())
+        return redislock.Lock(client, "orders:42")
+
+    calls = [lock().locked, lock().acquire]
+    proxy.silent = True
+    proxy.silence()
+    outcomes = [front.start(call) for call in calls]
+    front.until(lambda: proxy.count(b"orders:42") == 2)
+
+    for link in [*proxy.links]:
+        link.cut()
+    for outcome in outcomes:
+        with pytest.raises(front.errors.ConnectionError, match="last attempt"):
+            front.result(outcome)
+
+
 def test_calls_that_have_given_up_tie_up_few_connections(proxy):
     proxy.silent = True
     client = redis.Redis(port=proxy.port, socket_timeout=None, retry=None)

@@ -9,6 +9,7 @@ import pytest
 import redis
 from conftest import one_of_each
 from kit.paths import VERSIONS
+from kit.proxy import Proxy
 from kit.waiting import until
 from servers import Server
 
@@ -231,3 +232,46 @@ def test_locks_follow_sentinel_while_the_old_primary_still_takes_writes(front):
         assert new.holders("fresh")
         new.admin.execute_command("LOCK.RELEASE", "orders:42", "rival")
         assert front.result(waiter)
+
+
+@one_of_each
+def test_an_overdue_renewal_goes_where_another_sentinel_points(front, proxy, one_server, caplog):
+    """The suite in tests/clients plays the real failover. Here the same server gets a new address."""
+    config = f"requirepass secret\nsentinel monitor orders 127.0.0.1 {proxy.port} 1"
+
+    with (
+        Server(VERSIONS[0], is_sentinel=True, config=config) as sentinel,
+        Proxy(sentinel.port) as first_sentinel,
+        Proxy(one_server.port) as new_address,
+        redis.Redis(port=sentinel.port, password="secret") as operator,
+    ):
+        addresses = [("127.0.0.1", first_sentinel.port), ("127.0.0.1", sentinel.port)]
+        manager = front.library.Sentinel(addresses, sentinel_kwargs={"password": "secret", "socket_timeout": None})
+        for it in manager.sentinels:
+            front.adopt(it)
+        client = front.adopt(manager.master_for("orders", socket_timeout=None))
+
+        locks = {name: redislock.Lock(client, name, ttl=9) for name in ("kept", "absent", "another", "chosen")}
+        for name, lock in locks.items():
+            assert front.do(lock.acquire(token="job-7" if name == "chosen" else None))
+
+        for machine in (proxy, first_sentinel):
+            machine.silent = True
+            machine.silence()
+
+        # This is how the keys would look on a connection that lacks the client's prefix.
+        one_server.admin.delete("absent", "another")
+        one_server.admin.execute_command("LOCK.ACQUIRE", "another", locks["another"].local.token, 600_000)
+        operator.execute_command("SENTINEL", "REMOVE", "orders")
+        operator.execute_command("SENTINEL", "MONITOR", "orders", "127.0.0.1", new_address.port, 1)
+
+        for name in ("absent", "another", "chosen"):
+            front.until(lambda name=name: f"'{name}' is lost: no renewal got through" in caplog.text)
+        assert not locks["kept"].lost
+        assert new_address.count(b"job-7") == 0
+
+        # The commands that hang must end before the client closes.
+        first_sentinel.silent = False
+        for machine in (proxy, first_sentinel):
+            machine.cut()
+        front.leave(locks["kept"])

@@ -2,7 +2,9 @@
 
 import inspect
 import os
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any, NamedTuple
@@ -272,3 +274,36 @@ def test_a_script_that_has_written_is_not_repeated(group):
     with group.no_majority(), pytest.raises(redis.ResponseError, match=r"^NOREPLICAS.*has begun"):
         lock.extend(600)
     assert group.primary.call("GET", "runs") == "2"
+
+
+def test_redbeat_ticks_without_a_majority_and_in_a_quarantine(group):
+    from celery import Celery
+    from celery.beat import Service
+    from celery.signals import beat_init
+    from redbeat import RedBeatScheduler
+
+    app = Celery(broker="memory://")
+    app.conf.update(redbeat_redis_url=group.primary.url, redbeat_redis_options={}, result_expires=None)
+    app.redbeat_redis = redislock.Redis.from_url(group.primary.url, decode_responses=True)
+    service = Service(app, scheduler_cls=RedBeatScheduler)
+    scheduler = service.scheduler
+    beat_init.send(sender=service)
+    # On a busy machine the replica may need more than five seconds to return.
+    scheduler.lock.retry_for = 60
+
+    def lose_majority() -> None:
+        with group.no_majority():
+            is_away.set()
+            until(lambda: group.primary.calls("evalsha") >= 3)
+
+    is_away = threading.Event()
+    with ThreadPoolExecutor() as threads:
+        outage = threads.submit(lose_majority)
+        until(is_away.is_set)
+        scheduler.tick()
+        outage.result()
+
+    with group.quarantine():
+        scheduler.tick()
+        scheduler.close()
+    assert not group.primary.holders(scheduler.lock_key)

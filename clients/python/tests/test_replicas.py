@@ -1,5 +1,6 @@
 """What the setting `replicas` asks of a client: reclaims in a quarantine, and bursts that share confirmations."""
 
+import asyncio
 import threading
 import uuid
 from functools import partial
@@ -98,3 +99,23 @@ def test_a_burst_of_tries_needs_no_mailbox(front, proxy, one_server):
 
     locks = [redislock.Lock(client, f"key:{n % 30}", timeout=600, blocking=False) for n in range(60)]
     assert sum(acquire_together(front, locks)) == 30
+
+
+def test_a_renewal_does_not_wait_behind_the_commands_of_other_holders(proxy):
+    """With distant replicas they take seconds. A private connection is no help for a client with a key prefix."""
+
+    async def main():
+        async with redislock.asyncio.Redis(port=proxy.port, max_connections=2) as client:
+            busy = client.lock("busy", timeout=600)
+            async with busy, client.lock("renewed", ttl=9):
+                proxy.delay = 0.05
+                crowd = asyncio.gather(*(busy.reacquire() for _ in range(300)))
+                while b"\nGT\r" not in proxy.links[0].requests and not crowd.done():
+                    await asyncio.sleep(0.01)
+
+                ahead = proxy.count(b"busy")
+                proxy.delay = 0
+                await crowd
+                return ahead
+
+    assert asyncio.run(main()) < 300

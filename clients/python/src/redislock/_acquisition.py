@@ -117,9 +117,6 @@ class Acquisition:
                 keep(self._lease)
                 is_kept = True
             return is_kept
-        except self._link.errors.TimeoutError:
-            self._has_timed_out = True
-            raise
         finally:
             try:
                 self._admit_next()
@@ -130,6 +127,8 @@ class Acquisition:
 
     async def _acquire(self, pause: float) -> bool:
         """False only if the server's last word was that somebody else has the lock."""
+        cause = ""
+
         while True:
             try:
                 grant = await self._get_grant()
@@ -143,7 +142,11 @@ class Acquisition:
                 if isinstance(error, AskAgain):
                     self._restarts += 1
                 if self._is_stopped or not self._should_ask_again(error):
+                    self._has_timed_out = isinstance(error, self._link.errors.TimeoutError)
+                    self._link.raise_earlier_cause(error, cause if self._outages > 1 else "")
                     raise
+
+                cause = self._link.cause_of(error)
                 self._link.server().warn("The wait for %r was interrupted, and goes on: %s", self._link.name, error)
 
             await self._pause(jitter(min(pause, PAUSE if self._link.has_connections else PAUSE_IN_MEMORY)))
@@ -175,7 +178,8 @@ class Acquisition:
 
     def _attempt_limit(self) -> float | None:
         """For how many seconds the next request may stay without a reply. None leaves that to the client."""
-        limit = self._link.attempt_limit
+        # In an outage the client's own resends may take seconds, and must not double the caller's time.
+        limit = self._link.attempt_limit or (STALL if self._outages else None)
 
         if limit is None:
             # After trouble the client may hang, and a wait with a limit must end all the same.

@@ -149,6 +149,15 @@ class Link(abc.ABC):
         tolerated = 1 if is_broken_connection(error, self.errors) else 0
         return outages > tolerated and self.retry_for is None and self.fails_fast()
 
+    def cause_of(self, error: Exception) -> str:
+        """The text of a ConnectionError, for `raise_earlier_cause`."""
+        return str(error) if isinstance(error, self.errors.ConnectionError) else ""
+
+    def raise_earlier_cause(self, error: Exception, cause: str) -> None:
+        """A server that is down gives a ConnectionError, also if the time ran out in the middle of the last retry."""
+        if cause and isinstance(error, self.errors.TimeoutError):
+            raise self.errors.ConnectionError(f"The last attempt got no reply. The one before: {cause}") from error
+
     async def repeat(
         self,
         attempt: Callable[[float | None], Awaitable[T]],
@@ -164,24 +173,31 @@ class Link(abc.ABC):
         began = now()
         pause = FIRST_PAUSE
         outages = 0
+        cause = ""
         limit = left = self.attempt_limit or default_limit
 
         while True:
             try:
                 return await attempt(left)
             except Exception as error:
-                if not self.is_transient(error) or (may_repeat and not may_repeat(error)):
+                if not self.is_transient(error):
                     raise
 
                 patience = default_limit if default_limit and self.retry_for is None else self.patience()
                 outages = self.count_outages(error, outages)
-                if now() + pause >= min(began + patience, deadline) or self.gives_up(error, outages):
+                is_over = now() + pause >= min(began + patience, deadline) or self.gives_up(error, outages)
+
+                if is_over or (may_repeat and not may_repeat(error)):
+                    self.raise_earlier_cause(error, cause)
                     raise
+                cause = self.cause_of(error)
 
             await self.follow_sentinel(self.server())
             await self.runtime.sleep(jitter(pause))
             pause = min(2 * pause, LONGEST_PAUSE)
-            left = limit and time_left(limit, began)
+
+            # The client's own resends may take seconds, and must not double the caller's time.
+            left = time_left(limit or patience, began) if limit or outages else None
 
     async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
         """Waits for `work`, and raises the library's TimeoutError after `seconds`."""

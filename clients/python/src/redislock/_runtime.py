@@ -23,8 +23,10 @@ Command = Sequence[object]
 
 # A write of fewer bytes to an open connection never waits, so it needs no timeout.
 SHORT = 4096
-# All threads together wake up about so often in a second at most, or thousands of them would use up a processor.
-_WAKE_UPS = 500
+# So many waiting threads wake up each second, beside the main thread. Thousands would crowd the interpreter's lock.
+_MOST_POLLING = 100
+# The longest sleep of the others, in seconds.
+_LONGEST_SLEEP = 600.0
 # Finds within half a minute that the other machine is gone.
 _KEEPALIVE = {
     getattr(socket, name): value
@@ -54,6 +56,10 @@ def private_options(source: Any) -> dict[str, Any]:
     return options
 
 
+# The waits that wake up each second.
+_polling: set[object] = set()
+
+
 def block_in_slices(block: Callable[[float], bool], seconds: float) -> bool:
     """Calls `block` with short timeouts until it returns True. False if `seconds` are over first.
 
@@ -61,16 +67,21 @@ def block_in_slices(block: Callable[[float], bool], seconds: float) -> bool:
     goes for a Ctrl-C that comes just before it blocks.
     """
     end = now() + seconds
-    longest = 1.0
+    this_wait = object()
 
-    while not block(min(max(seconds, 0.0), longest)):
-        seconds = end - now()
-        if seconds <= 0:
-            return False
+    try:
+        while True:
+            if len(_polling) < _MOST_POLLING or threading.current_thread() is threading.main_thread():
+                _polling.add(this_wait)
 
-        if threading.current_thread() is not threading.main_thread():
-            longest = max(1.0, threading.active_count() / _WAKE_UPS)
-    return True
+            if block(min(max(seconds, 0.0), 1.0 if this_wait in _polling else _LONGEST_SLEEP)):
+                return True
+
+            seconds = end - now()
+            if seconds <= 0:
+                return False
+    finally:
+        _polling.discard(this_wait)
 
 
 class Signal(abc.ABC):
@@ -293,3 +304,4 @@ def after_fork(begin_anew: Callable[[], None]) -> None:
 
 
 after_fork(_drop_inherited_sockets)
+after_fork(_polling.clear)
