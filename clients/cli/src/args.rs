@@ -24,6 +24,8 @@ pub(crate) const EXEC_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Args {
     /// A server, as HOST, HOST:PORT, or as redis://, rediss://, unix://, redis[s]-sentinel:// or redis[s]-cluster:// URL;
     /// several for a lock on a majority of them
+    ///
+    /// In a list with commas, a node that follows a cluster, a socket or a password parameter needs the prefix redis://.
     #[arg(
         short = 'u',
         long = "node",
@@ -177,12 +179,11 @@ pub(crate) enum Command {
         owner: Name,
     },
     /// Show who holds a lock, and how many wait for it
-    Info {
-        /// The key of the lock, also as `list` shows it
-        #[arg(value_parser = name())]
-        key: Name,
-    },
+    Info(OneKey),
     /// List the keys of the locks that are held or waited for
+    ///
+    /// Bytes that are not plain text are shown as escapes. `info`, `waiters`, `break` and `release` accept a key in that
+    /// form, unless a lock has exactly the name that you typed. `exec` and `acquire` do not interpret escapes.
     List {
         /// A glob-style pattern, as for the command KEYS of Redis
         #[arg(default_value = "*")]
@@ -192,11 +193,7 @@ pub(crate) enum Command {
         owner: Option<Name>,
     },
     /// Show who waits for a lock, first come first
-    Waiters {
-        /// The key of the lock, also as `list` shows it
-        #[arg(value_parser = name())]
-        key: Name,
-    },
+    Waiters(OneKey),
     /// Take a lock away from its holders
     ///
     /// The next one who waits gets the lock. `redislock exec` ends a command whose lock was taken away.
@@ -205,13 +202,16 @@ pub(crate) enum Command {
     /// positions in queues. redislock shows them and asks first.
     Break {
         /// The key of the lock, also as `list` shows it
-        #[arg(required_unless_present = "owner", value_parser = name())]
+        #[arg(group = "lock", required_unless_present_any = ["owner", "named_key"], value_parser = name())]
         key: Option<Name>,
+        /// The same as KEY
+        #[arg(short = 'k', long = "key", value_name = "KEY", group = "lock", value_parser = name())]
+        named_key: Option<Name>,
         /// Only from this owner
         #[arg(long, value_parser = name())]
         owner: Option<Name>,
         /// Only this grant of the owner, so that nobody is hit who got the lock in the meantime
-        #[arg(long, requires_all = ["owner", "key"])]
+        #[arg(long, requires_all = ["owner", "lock"])]
         fence: Option<u64>,
         /// Do not ask before everything is taken away from an owner
         #[arg(short, long)]
@@ -230,8 +230,10 @@ pub(crate) enum Command {
     /// COMMAND INFO, and in a cluster for CLUSTER INFO, NODES and SLOTS; what the server does not answer is said on
     /// standard error. The exit status is 1 if something is wrong or could not be checked, and 69 if a primary is out of
     /// reach.
+    ///
+    /// Where a server has `retire yes`, it writes what is still in the way of removing the module.
     Doctor {
-        /// The ttl that your programs use, against which max-ttl and the time for an answer are judged
+        /// The ttl that your programs use, against which max-ttl and the times for an answer and a failover are judged
         #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = duration)]
         ttl: Duration,
         /// Fail only if locks do not work now, for health checks
@@ -250,6 +252,24 @@ pub(crate) enum Command {
     ///
     /// Read it with `redislock man | man -l -`.
     Man,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct OneKey {
+    /// The key of the lock, also as `list` shows it
+    #[arg(value_parser = name())]
+    key: Option<Name>,
+
+    /// The same as KEY
+    #[arg(short = 'k', long = "key", value_name = "KEY", value_parser = name())]
+    named_key: Option<Name>,
+}
+
+impl OneKey {
+    pub(crate) fn name(&self) -> &Name {
+        self.key.as_ref().or(self.named_key.as_ref()).expect("clap requires one of the two")
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -282,6 +302,13 @@ pub(crate) struct Request {
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
     pub(crate) limit: Option<u32>,
 
+    /// Count as so many of the holders that `--limit` allows [default: 1]
+    ///
+    /// The request gets all these permits or none. Upgrade all servers to the module 0.5.0 first: an older replica stops
+    /// at the first such lock.
+    #[arg(long, value_name = "K", requires = "limit", conflicts_with = "shared", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) permits: Option<u32>,
+
     /// The name under which the lock is held, at most 512 bytes [default: host, process, command and a random part]
     ///
     /// An owner that holds the lock already is refused at once, so each run needs a name of its own. Give the same
@@ -302,6 +329,10 @@ pub(crate) struct Exec {
     pub(crate) request: Request,
 
     /// Free the lock as soon as the connection to the server closes
+    ///
+    /// When the connection goes silent, the command is ended before the server's `timeout` could close it; without the
+    /// right for CONFIG GET, that is taken as 10 s. CLIENT KILL, `maxmemory-clients` or a proxy can close it unnoticed. The
+    /// command then overlaps with the next holder for up to one ttl.
     #[arg(long)]
     pub(crate) session: bool,
 

@@ -54,8 +54,11 @@ impl Client {
         if asked.shared {
             request = request.shared();
         }
-        if let Some(permits) = asked.limit {
-            request = request.limit(permits);
+        if let Some(limit) = asked.limit {
+            request = request.limit(limit);
+        }
+        if let Some(permits) = asked.permits {
+            request = request.permits(permits);
         }
         if exec.is_some_and(|exec| exec.session) {
             request = request.session();

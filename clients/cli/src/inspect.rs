@@ -18,8 +18,8 @@ pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
     let client = Client::new(args)?;
     let as_json = args.json;
     match &args.command {
-        Command::Info { key } => {
-            let locks = lock::look(&client, &lock::key(&client, key).await, None, 1).await;
+        Command::Info(key) => {
+            let locks = lock::look(&client, &lock::key(&client, key.name()).await, None, 1).await;
             let locks = answered(locks, |lock| Ok((lock.info?, lock.peers)));
             show(as_json, locks, info_json, info_text)
         }
@@ -34,12 +34,13 @@ pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
             };
             show(as_json, answers, |keys| json!(names(keys)), |keys| names(keys).join("\n"))
         }
-        Command::Waiters { key } => {
-            let locks = lock::look(&client, &lock::key(&client, key).await, None, ALL).await;
+        Command::Waiters(key) => {
+            let locks = lock::look(&client, &lock::key(&client, key.name()).await, None, ALL).await;
             let locks = answered(locks, |lock| Ok((lock.waiters?, lock.peers)));
             show(as_json, locks, waiters_json, waiters_text)
         }
-        Command::Break { key: Some(key), owner, fence, .. } => {
+        Command::Break { key: Some(key), owner, fence, .. }
+        | Command::Break { named_key: Some(key), owner, fence, .. } => {
             let key = &lock::key(&client, key).await;
             let owner = match owner {
                 Some(owner) => Some(lock::holder(&client, key, owner).await),
@@ -132,10 +133,11 @@ fn holder_text(holder: &HolderInfo, peers: &Answer<Peers>) -> String {
     };
 
     format!(
-        "  held by {} with fence {} ({} holds) for {}, {} left{session}, client {}{label}",
+        "  held by {} with fence {} ({} holds{}) for {}, {} left{session}, client {}{label}",
         text(&holder.owner),
         holder.fence,
         holder.holds,
+        permits_text(holder.permits),
         time(holder.held),
         time(holder.ttl),
         whose(holder.client, peers),
@@ -152,7 +154,24 @@ fn waiters_text((waiters, peers): &(Vec<WaiterInfo>, Answer<Peers>)) -> String {
 fn waiter_text(waiter: &WaiterInfo, peers: &Answer<Peers>) -> String {
     let left = waiter.timeout.map_or("without limit".to_owned(), |left| format!("{} left", time(left)));
     let (owner, client) = (text(&waiter.owner), whose(waiter.client, peers));
-    format!("{owner} ({}) for {}, {left}, client {client}", waiter.mode, time(waiter.waited))
+    format!(
+        "{owner} ({}{}) for {}, {left}, client {client}",
+        waiter.mode,
+        permits_text(waiter.permits),
+        time(waiter.waited)
+    )
+}
+
+/// As in the server's replies, only a weight above 1 is shown.
+fn permits_text(permits: u64) -> String {
+    if permits > 1 { format!(", {permits} permits") } else { String::new() }
+}
+
+fn with_permits(mut entry: Value, permits: u64) -> Value {
+    if permits > 1 {
+        entry["permits"] = permits.into();
+    }
+    entry
 }
 
 fn info_json((info, peers): &(Option<LockInfo>, Answer<Peers>)) -> Value {
@@ -162,7 +181,7 @@ fn info_json((info, peers): &(Option<LockInfo>, Answer<Peers>)) -> Value {
 }
 
 pub(crate) fn holder_json(holder: &HolderInfo, peers: &Answer<Peers>) -> Value {
-    json!({
+    let entry = json!({
         "owner": text(&holder.owner),
         "label": label(&holder.label),
         "host": holder.host.as_deref().map(label),
@@ -173,19 +192,23 @@ pub(crate) fn holder_json(holder: &HolderInfo, peers: &Answer<Peers>) -> Value {
         "held_ms": millis(holder.held),
         "session": holder.session,
         "client": client_json(holder.client, peers),
-    })
+    });
+
+    with_permits(entry, holder.permits)
 }
 
 fn waiters_json((waiters, peers): &(Vec<WaiterInfo>, Answer<Peers>)) -> Value {
     let waiter = |waiter: &WaiterInfo| {
-        json!({
+        let entry = json!({
             "owner": text(&waiter.owner),
             "label": label(&waiter.label),
             "mode": waiter.mode,
             "waited_ms": millis(waiter.waited),
             "timeout_ms": waiter.timeout.map(millis),
             "client": client_json(waiter.client, peers),
-        })
+        });
+
+        with_permits(entry, waiter.permits)
     };
     waiters.iter().map(waiter).collect()
 }

@@ -329,6 +329,14 @@ fn all_members_of_a_cluster_are_looked_at() {
     found.fix("");
     is_well(&[&url]);
     assert_eq!(doctor(&[&cluster.node(0).url()], &[]).rules(), ["member"]);
+
+    let members: Vec<String> = (0..3).map(|index| cluster.node(index).url()).collect();
+    let members: Vec<&str> = members.iter().map(String::as_str).collect();
+    let probed = doctor(&members, &["--probe"]);
+    assert_eq!((probed.status, probed.rules()), (1, vec!["member"; 3]));
+
+    passes_the_probe(&[&url]);
+    passes_the_probe(&members[..1]);
 }
 
 #[test]

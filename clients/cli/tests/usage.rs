@@ -196,3 +196,48 @@ fn the_calls_in_the_readme_do_the_same_as_those_of_flock() {
         assert_eq!(answer, shell(&theirs, &server), "{theirs}");
     }
 }
+
+#[test]
+fn every_subcommand_takes_its_key_as_an_option_too() {
+    let server = server();
+    succeeds("redislock acquire --key k --ttl 10m --owner anna", &server);
+    let fence = server.info("lock_last_fence");
+
+    assert!(succeeds("redislock info --key k", &server).contains("held by anna"));
+    assert_eq!(succeeds("redislock waiters -k k", &server), "nobody waits\n");
+
+    for wrong in ["info", "info k --key other", "break k --key other", "break --owner anna --fence 1"] {
+        let (status, ..) = shell(&format!("redislock {wrong}"), &server);
+        assert_eq!(status, 64, "{wrong}");
+    }
+
+    succeeds("redislock break --key other --owner anna --yes", &server);
+    assert!(is_locked(&server, "k"));
+
+    succeeds(&format!("redislock break --key k --owner anna --fence {fence}"), &server);
+    assert!(!is_locked(&server, "k"));
+}
+
+#[test]
+fn permits_count_against_the_limit_and_are_shown() {
+    let server = server();
+    let status = |options: &[&str]| code(&exec(&[&server], options, "true").output().unwrap());
+    succeeds("redislock acquire --key k --ttl 10m --limit 10 --permits 6 --owner anna", &server);
+
+    assert_eq!(status(&["-n", "--limit", "10", "--permits", "4"]), 0);
+    assert_eq!(status(&["-n", "--limit", "10", "--permits", "5"]), 75);
+    assert_eq!(status(&["--limit", "10", "--permits", "11"]), 64);
+    assert_eq!(status(&["--limit", "10", "--permits", "0"]), 64);
+    assert_eq!(status(&["--permits", "1"]), 64);
+
+    let mut waiter =
+        exec(&[&server], &["-w", "10m", "--limit", "10", "--permits", "5"], "true").spawn().unwrap();
+    wait_until("it waits", || server.info("lock_waiters") == "1");
+
+    assert!(succeeds("redislock info k", &server).contains("(1 holds, 6 permits)"));
+    assert!(succeeds("redislock --json info k", &server).contains(r#""permits":6"#));
+    assert!(succeeds("redislock waiters k", &server).contains("(shared, 5 permits)"));
+
+    succeeds("redislock release k --owner anna", &server);
+    assert_eq!(end(&mut waiter), 0);
+}

@@ -8,6 +8,10 @@ use super::finding::Finding;
 
 /// Clocks that a time service keeps differ by much less, in milliseconds.
 const APART: i64 = 500;
+/// The first version of the module that reads weighted locks.
+const WITH_PERMITS: u32 = 500;
+/// By how much a node must be slower than twice the usual round trip to be worth a warning.
+const SLOWER: Duration = Duration::from_millis(20);
 
 /// `nodes` is how many were named, also those that do not answer.
 pub(super) fn examine(servers: &[Facts], nodes: usize) -> Vec<Finding> {
@@ -16,6 +20,7 @@ pub(super) fn examine(servers: &[Facts], nodes: usize) -> Vec<Finding> {
     twice
         .into_iter()
         .chain(even)
+        .chain(slow_queues(servers))
         .chain(versions(servers))
         .chain(clocks(servers))
         .chain(foreign(servers))
@@ -46,6 +51,30 @@ fn even(servers: &[Facts], nodes: usize) -> Option<Finding> {
     Some(first.finding("even", format!("the number of nodes is even: {nodes}"), why, Vec::new()))
 }
 
+/// Redlock clients wait at the node with the lowest port. Among equal ports the run id decides, which changes with each
+/// restart, so each of those nodes can come first.
+fn slow_queues(servers: &[Facts]) -> Vec<Finding> {
+    let mut nodes: Vec<&Facts> = servers.iter().filter(|server| server.is_node).collect();
+    nodes.sort_by_key(|node| node.round_trip);
+
+    let Some(usual) = nodes.get(nodes.len() / 2).map(|node| node.round_trip) else { return Vec::new() };
+    let lowest_port = nodes.iter().map(|node| node.count("tcp_port")).min();
+    nodes.retain(|node| Some(node.count("tcp_port")) == lowest_port && node.round_trip > 2 * usual + SLOWER);
+
+    let finding = |node: &Facts| {
+        let problem = format!(
+            "this node is slow: it answers in {} ms, and most in {} ms",
+            node.round_trip.as_millis(),
+            usual.as_millis()
+        );
+        let why = "Waiters queue at the node with the lowest port, so each hand-off can take a round trip to this one. Give \
+                   it a higher port than the others.";
+        node.finding("slow-node", problem, why, Vec::new())
+    };
+
+    nodes.into_iter().map(finding).collect()
+}
+
 /// The version of this program, as servers write those of modules.
 fn own_version() -> u32 {
     let parts = env!("CARGO_PKG_VERSION").split(['.', '-']).take(3);
@@ -55,11 +84,18 @@ fn own_version() -> u32 {
 fn versions(servers: &[Facts]) -> Vec<Finding> {
     let show = |version: u32| format!("{}.{}.{}", version / 10_000, version / 100 % 100, version % 100);
     let newest = servers.iter().filter_map(Facts::module).max().unwrap_or(0).max(own_version());
+    let has_permits = servers.iter().any(|server| server.module() >= Some(WITH_PERMITS));
+
     let old = servers.iter().filter_map(|server| {
         let version = server.module().filter(|version| *version < newest)?;
+        let weights = match version < WITH_PERMITS && has_permits {
+            true => " The group is mixed, so use no PERMITS yet: as a replica, this server stops at the first weighted lock.",
+            false => "",
+        };
+
         let why = format!(
-            "It lacks newer commands, and it may not read the locks that a newer module sends.{} Upgrade the replicas \
-             first, as docs/operating.md describes. Don't copy over the file of the module: that crashes a running server.",
+            "It lacks newer commands, and it may not read the locks that a newer module sends.{}{weights} Upgrade \
+             it as docs/maintenance.md describes. Don't copy over the file of the module: that crashes a running server.",
             server.danger_to_slots()
         );
         let problem = format!("the module is old: it is {}, and there is {}", show(version), show(newest));

@@ -24,6 +24,8 @@ pub(super) struct Facts {
     pub(super) info: HashMap<String, String>,
     /// What CONFIG GET knows.
     pub(super) settings: HashMap<String, String>,
+    /// The text of its configuration file, if it is retired and runs on this machine.
+    pub(super) configuration: Option<String>,
     /// Its users, as ACL LIST shows them.
     pub(super) users: Vec<String>,
     /// The members of its cluster, as CLUSTER NODES shows them.
@@ -122,6 +124,10 @@ impl Facts {
     /// How long a quarantine lasts, in milliseconds.
     pub(super) fn quarantine_length(&self) -> Option<u64> {
         self.quarantine_time().or_else(|| self.number("lock.max-ttl"))
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        self.setting("lock.retire") == Some("yes")
     }
 
     pub(super) fn is_sentinel(&self) -> bool {

@@ -66,7 +66,7 @@ fn recommendation(server: &Facts) -> Option<Finding> {
     let quarantine = if has_quarantine_time(server) { "quarantine-time 30000" } else { "max-ttl 60000" };
     let why = format!(
         "A failover can lose the last grants, and the new primary grants these locks again. Give the module `replicas \
-         {} {quarantine}` on the primary and its replicas: see docs/failover.md.{first_step}{meanwhile}",
+         {} {quarantine}` on the primary and its replicas: see docs/setups.md.{first_step}{meanwhile}",
         connected.min(most)
     );
 

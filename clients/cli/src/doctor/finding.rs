@@ -18,8 +18,9 @@ pub(super) struct Finding {
 impl Finding {
     /// Whether a primary with this finding grants no lock now. The other findings are dangers.
     pub(super) fn stops_locks(&self) -> bool {
-        const OUTAGES: [&str; 14] = [
+        const OUTAGES: [&str; 15] = [
             "module",
+            "retired",
             "sentinel",
             "twice",
             "role",
@@ -39,6 +40,15 @@ impl Finding {
     }
 }
 
+/// A line for a shell that sends a command to the server or Sentinel that these options name.
+pub(super) fn redis_cli(options: &[String], words: &[&str]) -> String {
+    let options = options.iter().map(String::as_str);
+    let line = ["redis-cli"].into_iter().chain(options).chain(words.iter().copied());
+
+    // Only a NUL can't be written, which no address, setting or user has.
+    shlex::try_join(line).unwrap_or_default()
+}
+
 impl Facts {
     pub(super) fn finding(
         &self,
@@ -53,10 +63,7 @@ impl Facts {
 
     /// A line for a shell that sends a command to this server.
     pub(super) fn send(&self, words: &[&str]) -> String {
-        let options = self.options.iter().map(String::as_str);
-        let line = ["redis-cli"].into_iter().chain(options).chain(words.iter().copied());
-        // Only a NUL can't be written, which no address, setting or user has.
-        shlex::try_join(line).unwrap_or_default()
+        redis_cli(&self.options, words)
     }
 
     /// The lines that change settings, now and for the next start.

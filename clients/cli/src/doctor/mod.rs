@@ -1,15 +1,17 @@
 //! `redislock doctor`: what endangers the locks of a deployment, and what fixes it.
 //!
 //! `survey` asks the servers, and the rules of `outage`, `server`, `failover`, `access`, `replay` and `deployment` judge
-//! what they said. A new rule is a function there. Read `survey` first.
+//! what they said. For a retired group, those of `removal` do. A new rule is a function there. Read `survey` first.
 
 mod access;
 mod deployment;
+mod detection;
 mod facts;
 mod failover;
 mod finding;
 mod outage;
 mod places;
+mod removal;
 mod replay;
 mod report;
 mod sentinels;
@@ -51,7 +53,8 @@ pub(crate) async fn run(args: &Args, ttl: Duration, is_probe: bool) -> Result<En
     findings.append(&mut survey.of_sentinels);
 
     if is_probe {
-        findings.retain(Finding::stops_locks);
+        // One member alone may be the health check of that member. Among several nodes, it refuses most keys.
+        findings.retain(|finding| finding.stops_locks() || (finding.rule == "member" && node_count > 1));
 
         if working_nodes(&survey, &findings, node_count) > node_count / 2 {
             return Ok(End::Code(0));
@@ -84,6 +87,25 @@ fn working_nodes(survey: &Survey, outages: &[Finding], node_count: usize) -> usi
 }
 
 fn examine(servers: &[Facts], nodes: usize, usage: &Use) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut in_use = Vec::new();
+
+    for node in 0..nodes {
+        let group: Vec<&Facts> = servers.iter().filter(|server| server.node == node).collect();
+
+        // The usual advice would undo the steps of a removal.
+        if group.iter().any(|server| server.is_retired()) {
+            findings.extend(removal::examine(&group));
+        } else {
+            in_use.extend(group.into_iter().cloned());
+        }
+    }
+
+    findings.extend(dangers(&in_use, nodes, usage));
+    findings
+}
+
+fn dangers(servers: &[Facts], nodes: usize, usage: &Use) -> Vec<Finding> {
     // A server without the module may be there for something else, and be set up well for that.
     let mut findings: Vec<Finding> = servers.iter().filter_map(server::module).collect();
     findings.extend(deployment::examine(servers, nodes));

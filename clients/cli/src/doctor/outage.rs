@@ -96,8 +96,8 @@ fn quarantine(server: &Facts) -> Option<Finding> {
         let time = humantime::format_duration(Duration::from_secs(left.div_ceil(1000)));
         let problem = format!("a quarantine ({}) runs for another {time}", server.info("lock_quarantine_cause"));
 
-        let why = "The server may have lost grants, and grants nothing until they are over. If nobody can hold such a lock, \
-                   as on a new installation, send LOCK.QUARANTINE END.";
+        let why = "The server may have lost grants, and makes no new holder until their leases have expired. Wait \
+                   for that. A new installation has one quarantine, too.";
         server.finding("in-quarantine", problem, why, Vec::new())
     })
 }

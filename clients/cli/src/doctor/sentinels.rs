@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::finding::Finding;
+use super::detection::{ADVISED, too_slow};
+use super::finding::{Finding, redis_cli};
 use super::places::Place;
 use crate::ask::Fields;
 use crate::client::redis::{RedisResult, cmd, from_redis_value};
@@ -14,12 +15,20 @@ pub(super) async fn examine(
     sentinels: &[Place],
     service: &str,
     limit: Duration,
+    ttl: Duration,
 ) -> Vec<(String, RedisResult<Option<Finding>>)> {
-    join_all(sentinels.iter().map(async |sentinel| (sentinel.name(), ask(sentinel, service, limit).await)))
-        .await
+    join_all(
+        sentinels.iter().map(async |sentinel| (sentinel.name(), ask(sentinel, service, limit, ttl).await)),
+    )
+    .await
 }
 
-async fn ask(sentinel: &Place, service: &str, limit: Duration) -> RedisResult<Option<Finding>> {
+async fn ask(
+    sentinel: &Place,
+    service: &str,
+    limit: Duration,
+    ttl: Duration,
+) -> RedisResult<Option<Finding>> {
     let mut connection = sentinel.connect(limit).await?;
     let mut send = async |subcommand: &str| {
         connection.send_packed_command(cmd("SENTINEL").arg(subcommand).arg(service)).await?.extract_error()
@@ -57,5 +66,26 @@ async fn ask(sentinel: &Place, service: &str, limit: Duration) -> RedisResult<Op
         ));
     }
 
-    Ok(None)
+    Ok(down_after(sentinel, service, &primary, ttl))
+}
+
+/// A primary without replicas has no failover to wait for.
+fn down_after(sentinel: &Place, service: &str, primary: &Fields, ttl: Duration) -> Option<Finding> {
+    const SETTING: &str = "down-after-milliseconds";
+
+    if primary.get::<u64>("num-slaves")? == 0 {
+        return None;
+    }
+
+    let timeout = Duration::from_millis(primary.get(SETTING)?);
+    let why = too_slow(timeout, ttl)?;
+
+    let mut commands = Vec::new();
+    if timeout > ADVISED {
+        let advised = ADVISED.as_millis().to_string();
+        commands.push(redis_cli(&sentinel.options(), &["SENTINEL", "SET", service, SETTING, &advised]));
+    }
+
+    let problem = format!("{SETTING} is {}", timeout.as_millis());
+    Some(Finding { rule: "failover-time", server: sentinel.name(), problem, why, commands })
 }

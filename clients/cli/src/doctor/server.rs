@@ -1,8 +1,9 @@
-//! What may be wrong with one server. `docs/operating.md` and `docs/guarantees.md` say what is right.
+//! What may be wrong with one server. `docs/settings.md` and `docs/guarantees.md` say what is right.
 
 use std::time::Duration;
 
 use super::Use;
+use super::detection;
 use super::facts::Facts;
 use super::failover;
 use super::finding::Finding;
@@ -30,6 +31,7 @@ pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
         keepalive(server),
         clients(server),
         round_trip(server, usage),
+        detection::node_timeout(server, usage.ttl),
     ];
     let of_module = [quarantine(server, usage), waiters(server), panics(server)];
     let others = of_server.into_iter().chain(of_module).flatten();
@@ -53,8 +55,8 @@ pub(super) fn module(server: &Facts) -> Option<Finding> {
         };
 
         let why = format!(
-            "It has no LOCK commands. A replica without the module keeps no lock, and its primary may still count it \
-             for a majority.{} Add `loadmodule /path/to/libredislock.so` to {file}, and restart the server.",
+            "It has no LOCK commands. A replica without the module keeps no lock, so it must never be \
+             promoted.{} Add `loadmodule /path/to/libredislock.so` to {file}, and restart the server.",
             server.danger_to_slots()
         );
         server.finding("module", "the redislock module is not loaded", why, Vec::new())
@@ -85,7 +87,11 @@ fn role(server: &Facts) -> Option<Finding> {
 
 /// A client that knows one member of a cluster gets MOVED for the keys of all others. A cluster may have one shard only.
 fn member(server: &Facts) -> Option<Finding> {
-    (server.is_node && server.count("cluster_size") > 1).then(|| {
+    // Without the right for CLUSTER INFO, the size is unknown.
+    let has_other_shards =
+        server.info("cluster_enabled") == "1" && !matches!(server.info("cluster_size"), "0" | "1");
+
+    (server.is_node && has_other_shards).then(|| {
         let address = server.name.split_once("://").map_or("", |(_, address)| address);
         let why = format!(
             "It serves only its own part of the keys. Name the cluster instead: --node redis-cluster://{address}. Then all \
@@ -281,7 +287,7 @@ fn quarantine(server: &Facts, usage: &Use) -> Option<Finding> {
 
         let why = format!(
             "For so long after a start or a promotion nobody gets a new lock. Set {setting} to the longest ttl that your \
-             programs ask for; an hour is still long. docs/failover.md says how quarantine-time allows longer leases."
+             programs ask for; an hour is still long. docs/guarantees.md says how quarantine-time allows longer leases."
         );
         let commands = server.set_module(setting, &advised.to_string());
         server.finding("quarantine", format!("the quarantine lasts {time}"), why, commands)

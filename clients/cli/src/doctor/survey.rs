@@ -1,6 +1,8 @@
 //! Asks all servers of a deployment what they say of themselves.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::access::{ADMINISTERS, FOR_OPERATORS, MOVES, TAKES};
@@ -21,7 +23,8 @@ use crate::client::redis::{
 /// usual one.
 const LOOKS: usize = 7;
 
-const SETTINGS: [&str; 16] = [
+const SETTINGS: [&str; 17] = [
+    "cluster-node-timeout",
     "cluster-migration-barrier",
     "cluster-allow-replica-migration",
     "appendfsync",
@@ -65,7 +68,7 @@ pub(super) async fn look(nodes: Vec<(String, Endpoint)>, limit: Duration, usage:
 
     for (node, (name, endpoint)) in nodes.into_iter().enumerate() {
         if !usage.is_probe {
-            survey.ask_sentinels(&endpoint, limit).await;
+            survey.ask_sentinels(&endpoint, limit, usage.ttl).await;
         }
 
         match servers(endpoint, limit).await {
@@ -104,11 +107,11 @@ pub(super) async fn look(nodes: Vec<(String, Endpoint)>, limit: Duration, usage:
 }
 
 impl Survey {
-    async fn ask_sentinels(&mut self, endpoint: &Endpoint, limit: Duration) {
+    async fn ask_sentinels(&mut self, endpoint: &Endpoint, limit: Duration, ttl: Duration) {
         let Endpoint::Sentinels { sentinels, service, .. } = endpoint else { return };
         let places: Vec<Place> = sentinels.iter().cloned().map(Place::new).collect();
 
-        for (name, answer) in sentinels::examine(&places, service, limit).await {
+        for (name, answer) in sentinels::examine(&places, service, limit, ttl).await {
             match answer {
                 Ok(finding) => self.of_sentinels.extend(finding),
                 Err(error) => self.not_checked(name, "Sentinel", &error),
@@ -184,6 +187,7 @@ async fn ask(place: &Place, limit: Duration, usage: &Use) -> RedisResult<(Facts,
         node: 0,
         settings,
         info,
+        configuration: None,
         users,
         members,
         categories,
@@ -191,6 +195,10 @@ async fn ask(place: &Place, limit: Duration, usage: &Use) -> RedisResult<(Facts,
         round_trip,
         trial: Trial::Unknown,
     };
+
+    if facts.is_retired() {
+        facts.configuration = local_configuration(&facts);
+    }
 
     if facts.is_sentinel() {
         // It has none of the commands that were asked for, and needs none.
@@ -200,6 +208,19 @@ async fn ask(place: &Place, limit: Duration, usage: &Use) -> RedisResult<(Facts,
     }
 
     Ok((facts, untold))
+}
+
+/// No command shows a server's configuration file, so it can be read only on the server's machine. A file with that path
+/// may also belong to another server, so the process that INFO names must be here, with its port in its title.
+fn local_configuration(server: &Facts) -> Option<String> {
+    let title = fs::read_to_string(format!("/proc/{}/cmdline", server.count("process_id"))).ok()?;
+    let file = Path::new(server.info("config_file"));
+
+    if !title.contains(&format!(":{}", server.info("tcp_port"))) || !file.is_file() {
+        return None;
+    }
+
+    Some(String::from_utf8_lossy(&fs::read(file).ok()?).into_owned())
 }
 
 /// Sends commands in one piece. Errors of the server are among the answers, unless it wants a password first.

@@ -308,3 +308,69 @@ fn a_refusal_is_shown_where_no_rule_explains_it() {
     assert_eq!(rules(&[refusing("timeout 300")]), ["timeout", "refused"]);
     assert_eq!(rules(&[refusing("used_memory:1001")]), ["memory"]);
 }
+
+#[test]
+fn a_slow_node_is_named_if_waiters_can_queue_there() {
+    let nodes = |slow_port: u16| {
+        let mut nodes = ["a", "b", "c"].map(good);
+        for (node, port) in nodes.iter_mut().zip([6379, slow_port, 6379]) {
+            node.info.insert("tcp_port".into(), port.to_string());
+        }
+
+        nodes[1].round_trip = Duration::from_millis(100);
+        nodes
+    };
+
+    assert_eq!(examine(&nodes(6378), 3, &USE)[0].server, "redis://b:6379");
+    assert_eq!(rules(&nodes(6379)), ["slow-node"]);
+    assert!(rules(&nodes(6380)).is_empty());
+}
+
+#[test]
+fn a_cluster_must_fail_over_within_two_thirds_of_the_ttl() {
+    let member = |timeout: u32| {
+        [with(&format!(
+            "cluster_enabled:1, cluster_size:1, connected_slaves:1, cluster-node-timeout {timeout}"
+        ))]
+    };
+
+    let found = examine(&member(15_000), 1, &USE);
+    assert_eq!(found[0].commands[0], "redis-cli -h a CONFIG SET cluster-node-timeout 5000");
+
+    assert_eq!(examine(&member(5000), 1, &USE), []);
+    assert_eq!(examine(&member(15_000), 1, &Use { ttl: Duration::from_secs(60), ..USE }), []);
+    assert_eq!(
+        examine(&member(5000), 1, &Use { ttl: Duration::from_secs(10), ..USE })[0].rule,
+        "failover-time"
+    );
+}
+
+#[test]
+fn a_mixed_group_is_warned_of_weights() {
+    let old = Facts { is_node: false, ..good("b") };
+    let warns = |version: u32| {
+        let mut old = old.clone();
+        old.info.insert("module:lock".into(), format!("name=lock,ver={version}"));
+
+        examine(&[good("a"), old], 1, &USE).iter().any(|finding| finding.why.contains("PERMITS"))
+    };
+
+    assert!(warns(400));
+    assert!(!warns(500));
+}
+
+#[test]
+fn a_removal_gets_the_commands_of_one_phase_at_a_time() {
+    let due = |primary: &str, replica: &str| {
+        let retired = "lock.retire yes, lock.replicas 2, lock_aof_plain:0";
+        let servers = [primary, replica].map(|changes| with(&format!("{retired}, {changes}")));
+
+        let found = examine(&servers, 1, &USE).into_iter();
+        found.filter(|finding| !finding.commands.is_empty()).map(|finding| finding.rule).collect::<Vec<_>>()
+    };
+
+    assert_eq!(due("lock_held:1", "lock.retire no"), ["retire-everywhere"]);
+    assert!(due("lock_held:1", "lock_held:0").is_empty());
+    assert_eq!(due("lock.replicas 0", "lock_held:0"), ["retire-settings"]);
+    assert_eq!(due("lock.replicas 0", "-module:lock"), ["retire-aof"]);
+}

@@ -314,13 +314,13 @@ fn bar(count: u64, all: u64) -> String {
     }
 }
 
-/// How the open lock stands at each node, in a at_node.
+/// How the open lock stands at each node.
 pub(crate) fn state(lock: &OpenLock) -> String {
     let state = |seen: &Lock| match &seen.info {
         Err(_) => "unknown".to_owned(),
         Ok(None) => "free".to_owned(),
         Ok(Some(info)) => {
-            let limit = info.limit.map(|limit| format!(", at most {limit} holders")).unwrap_or_default();
+            let limit = info.limit.map(|limit| format!(", at most {limit} permits")).unwrap_or_default();
             format!("{}{limit}, held by {}, {} waiting", info.mode, info.holders.len(), info.waiters)
         }
     };
@@ -337,7 +337,8 @@ pub(crate) fn state(lock: &OpenLock) -> String {
 
 /// The holders of the open lock.
 pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
-    let mut table = titled(&[">HELD", ">LEFT", "OWNER", "LABEL", "=CLIENT"], None, lock.nodes.len());
+    let mut table =
+        titled(&[">HELD", ">LEFT", "OWNER", "LABEL", ">PERMITS", "=CLIENT"], None, lock.nodes.len());
     for (node, seen) in looked_at(lock) {
         for holder in grants(seen) {
             let fences = looked_at(lock).filter_map(|(node, seen)| {
@@ -352,6 +353,7 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
                 short_time(holder.ttl),
                 owner,
                 label,
+                weight(holder.permits),
                 whose(holder.client, &seen.peers),
             ];
             let is_foreign = holder.owner.is_empty();
@@ -360,6 +362,7 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
         }
     }
     table.remove_if_empty("LABEL");
+    table.remove_if_empty("PERMITS");
     table.notes = refused(lock, |seen| seen.info.as_ref().err());
     table.notes.extend(refused(lock, |seen| seen.peers.as_ref().err()));
     let silent = lock
@@ -374,7 +377,7 @@ pub(crate) fn holders(lock: &OpenLock) -> Table<Subject> {
 
 /// Who waits for the open lock.
 pub(crate) fn waiters(lock: &OpenLock) -> Table<Subject> {
-    let titles = [">WAITED", ">TIMEOUT", "OWNER", "LABEL", "MODE", "=CLIENT"];
+    let titles = [">WAITED", ">TIMEOUT", "OWNER", "LABEL", "MODE", ">PERMITS", "=CLIENT"];
     let mut table = titled(&titles, None, lock.nodes.len());
     for (node, seen) in looked_at(lock) {
         for waiter in seen.waiters.iter().flatten() {
@@ -385,15 +388,22 @@ pub(crate) fn waiters(lock: &OpenLock) -> Table<Subject> {
                 owner,
                 label,
                 waiter.mode.clone(),
+                weight(waiter.permits),
                 whose(waiter.client, &seen.peers),
             ];
             table.push(Subject::Nothing, numbered(lock.nodes.len(), &[node], cells));
         }
     }
     table.remove_if_empty("LABEL");
+    table.remove_if_empty("PERMITS");
     table.notes = refused(lock, |seen| seen.waiters.as_ref().err());
     table.empty = "nobody waits";
     table
+}
+
+/// Empty for a single permit, so that the column appears only for weighted locks.
+fn weight(permits: u64) -> String {
+    if permits > 1 { permits.to_string() } else { String::new() }
 }
 
 fn grants(seen: &Lock) -> impl Iterator<Item = &HolderInfo> {

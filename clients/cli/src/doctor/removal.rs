@@ -1,0 +1,201 @@
+//! What is still in the way of removing the module from a group in which a server has `retire yes`.
+//!
+//! Each phase of `docs/maintenance.md` must be finished on all servers before the next one begins. So every obstacle is
+//! named, but only those of the first unfinished phase come with commands: a later command could cost a holder its lock.
+
+use super::facts::Facts;
+use super::failover;
+use super::finding::Finding;
+
+/// Finds what one server still lacks for one phase.
+type Phase = fn(&Facts) -> Vec<Finding>;
+
+const PHASES: [Phase; 6] = [retirement, locks, settings, files, users, directives];
+
+/// Examines the servers behind one `--node`.
+pub(super) fn examine(group: &[&Facts]) -> Vec<Finding> {
+    let loaded = || group.iter().copied().filter(|server| server.module().is_some());
+    let mut obstacles: Vec<Finding> = Vec::new();
+
+    for phase in PHASES {
+        let is_due = obstacles.is_empty();
+
+        for mut finding in loaded().flat_map(phase) {
+            if !is_due {
+                finding.commands.clear();
+            }
+            obstacles.push(finding);
+        }
+    }
+
+    let retired = loaded().filter(|server| server.is_retired());
+    let mut findings: Vec<Finding> = retired.map(|server| summary(server, obstacles.is_empty())).collect();
+    findings.append(&mut obstacles);
+    findings
+}
+
+/// A retired server grants no lock, so it is never silent, not even when the removal is ready.
+fn summary(server: &Facts, is_ready: bool) -> Finding {
+    if !is_ready {
+        let why = "It makes no new holder. To remove the module, resolve the following points in their order, and ask \
+                   again after each one. docs/maintenance.md has the procedure.";
+        return server.finding("retired", "the module is retired", why, Vec::new());
+    }
+
+    let mut why = "Replace the stop hook and the readiness probe, if you use them. Then delete the loadmodule line and \
+                   restart, one server at a time and the replicas first."
+        .to_owned();
+
+    if server.configuration.is_none() && !server.info("config_file").is_empty() {
+        why += " The configuration file can't be read from here. Also delete its lines that begin with `lock.`, which \
+                CONFIG REWRITE writes: without the module, they stop the server from starting.";
+    }
+
+    server.finding("retired", "the module is retired, and can be removed", why, Vec::new())
+}
+
+fn retirement(server: &Facts) -> Vec<Finding> {
+    let (why, commands) = match server.setting("lock.retire") {
+        Some("yes") => return Vec::new(),
+        Some(_) => (
+            "Settings are not replicated. As a primary, this server makes new holders.",
+            server.set_module("retire", "yes"),
+        ),
+        None => ("Its module lacks the setting. Upgrade it to 0.5.0 or later.", Vec::new()),
+    };
+
+    vec![server.finding("retire-everywhere", "this server is not retired, and others are", why, commands)]
+}
+
+fn locks(server: &Facts) -> Vec<Finding> {
+    let held = server.count("lock_held");
+    if held == 0 {
+        return Vec::new();
+    }
+
+    let why = "Their holders can renew for as long as they like, so wait for them or stop them. `redislock list` shows the \
+               keys of one database, and makes the primary delete those that have expired.";
+    vec![server.finding("retire-locks", format!("locks are left: {held}"), why, Vec::new())]
+}
+
+fn settings(server: &Facts) -> Vec<Finding> {
+    if server.info("lock_retire_needs_restart") == "1" {
+        let why = "Before Redis 7.2, a module decides at its start whether it writes into dumps. Make `retire yes` the \
+                   only argument of loadmodule, delete the lines that begin with `lock.`, and restart the server.";
+        return vec![server.finding("retire-restart", "the server needs one more start", why, Vec::new())];
+    }
+
+    let turn_off = |name: &str, value: &str| {
+        let why = "With this setting, dumps and the replication stream have data of the module.";
+        server.finding("retire-settings", format!("{name} is still on"), why, server.set_module(name, value))
+    };
+
+    let mut findings = Vec::new();
+    if server.setting("lock.quarantine") == Some("yes") {
+        findings.push(turn_off("quarantine", "no"));
+    }
+    if failover::configured(server).is_some() {
+        findings.push(turn_off("replicas", "0"));
+    }
+    findings
+}
+
+fn files(server: &Facts) -> Vec<Finding> {
+    let why = "It may have data of the module, and a server without the module would not load it.";
+    let mut findings = Vec::new();
+
+    if server.info("lock_aof_plain") == "0" {
+        let commands = vec![server.send(&["BGREWRITEAOF"])];
+        findings.push(server.finding("retire-aof", "the append-only file needs a rewrite", why, commands));
+    }
+
+    if server.info("lock_dump_plain") == "0" {
+        // A server has one child process at a time.
+        let commands = vec![server.send(&["BGSAVE", "SCHEDULE"])];
+        findings.push(server.finding("retire-dump", "the dump must be saved again", why, commands));
+    }
+
+    findings
+}
+
+fn users(server: &Facts) -> Vec<Finding> {
+    let finding = |line: &String| {
+        let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
+        if !rules.split(' ').any(names_the_module) {
+            return None;
+        }
+
+        let replacement = without_the_module(rules);
+        let mut words = vec!["ACL", "SETUSER", name];
+        words.extend(replacement.iter().map(String::as_str));
+
+        let problem = format!("the ACL rules of the user {name} name the module's commands");
+        let why = "A server without the module does not start with such rules.";
+        let commands = [server.send(&words)].into_iter().chain(server.keep_users()).collect();
+        Some(server.finding("retire-acl", problem, why, commands))
+    };
+
+    server.users.iter().filter_map(finding).collect()
+}
+
+fn names_the_module(rule: &str) -> bool {
+    let rule = rule.trim_matches(['(', ')']).to_ascii_lowercase();
+
+    rule.strip_prefix(['+', '-']).is_some_and(|name| name == "@lock" || name.starts_with("lock."))
+}
+
+/// The arguments of ACL SETUSER that give a user the same rights, without naming the module.
+///
+/// A rule can't be deleted. But ACL LIST begins the rules for commands with `+@all` or `-@all`, and these replace all
+/// earlier ones.
+fn without_the_module(rules: &str) -> Vec<String> {
+    let kept = |list: &str| -> Vec<String> {
+        list.split(' ').filter(|rule| !names_the_module(rule)).map(str::to_owned).collect()
+    };
+
+    let mut lists = rules.split(" (");
+    let mut arguments = kept(lists.next().unwrap_or_default());
+    arguments.retain(|rule| rule.starts_with(['+', '-']));
+
+    for (index, selector) in lists.enumerate() {
+        if index == 0 {
+            arguments.push("clearselectors".to_owned());
+        }
+
+        let selector = selector.strip_suffix(')').unwrap_or(selector);
+        arguments.push(format!("({})", kept(selector).join(" ")));
+    }
+
+    arguments
+}
+
+fn directives(server: &Facts) -> Vec<Finding> {
+    let lines = server.configuration.iter().flat_map(|text| text.lines());
+    let names = lines.filter_map(|line| line.split_whitespace().next());
+    let names: Vec<&str> = names.filter(|name| name.to_ascii_lowercase().starts_with("lock.")).collect();
+
+    if names.is_empty() {
+        return Vec::new();
+    }
+
+    let problem = format!("{} has lines for the module: {}", server.info("config_file"), names.join(", "));
+    let why = "Without the module, they stop the server from starting. CONFIG REWRITE writes them again, and Sentinel sends \
+               that command. So delete them together with the loadmodule line, while the server is stopped.";
+    vec![server.finding("retire-config", problem, why, Vec::new())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_keeps_all_other_rights() {
+        let rules =
+            "on #1f ~lock.* -@all +get +LOCK.acquire -lock.log|reset (~a(b) -@all +set +@lock) (~c +@all)";
+
+        assert_eq!(
+            without_the_module(rules),
+            ["-@all", "+get", "clearselectors", "(~a(b) -@all +set)", "(~c +@all)"]
+        );
+    }
+}
