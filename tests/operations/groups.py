@@ -1,11 +1,13 @@
-"""The two deployments of docs/failover.md, built from the page's own configuration blocks."""
+"""The deployments of the manual, built from its own configuration blocks."""
 
 import asyncio
 import binascii
 import itertools
+import json
 import re
 from abc import ABC, abstractmethod
 from contextlib import suppress
+from typing import Any
 
 from nodes import (
     NO_ANSWER,
@@ -23,25 +25,27 @@ from nodes import (
 
 from kit.paths import MODULE, ROOT, TOOL, released_module
 
-PAGE = (ROOT / "docs/failover.md").read_text()
+MANUAL = "".join((ROOT / f"docs/{page}.md").read_text() for page in ("setups", "cluster", "access"))
 NEW_MODULE = f"{MODULE} replicas 2 quarantine-time 30000"
 OLD_MODULE = f"{released_module('ba12e22')} replicas 2 max-ttl 60000"
 """Version 0.3.0 with the settings that its manual gave. `make variants` builds it."""
 UPGRADED_MODULE = f"{MODULE} replicas 2 max-ttl 60000"
 SLOTS = 16_384
+LONG_TTL = "1m"
+"""A busy test machine must not look like a failed server, so failovers here are too slow for the default ttl."""
 
 
 def block(title: str) -> str:
-    """The configuration block of the page that begins with this comment."""
-    found = re.search(f"```text\n# {title}\n(.*?)```", PAGE, re.DOTALL)
-    assert found, f"docs/failover.md has no block '{title}'"
+    """The configuration block of the manual that begins with this comment."""
+    found = re.search(f"```text\n# {title}\n(.*?)```", MANUAL, re.DOTALL)
+    assert found, f"the manual has no block '{title}'"
     return found[1]
 
 
 def operator(where: str) -> str:
-    """The line for a user with the rights that the page names for the scripts."""
-    found = re.search(f"^\\| {where} \\| `(.*)` \\|$", PAGE, re.MULTILINE)
-    assert found, f"docs/failover.md names no rights for {where}"
+    """The line for a user with the rights that the manual names for the scripts."""
+    found = re.search(f"^\\| {where} \\| `(.*)` \\|$", MANUAL, re.MULTILINE)
+    assert found, f"the manual names no rights for {where}"
     return f"user {OPERATOR} on >{OPERATOR_PASSWORD} {found[1]}\n"
 
 
@@ -57,7 +61,7 @@ def key_in(slot: int, name: str) -> str:
 
 
 class Deployment(ABC):
-    """Servers with the setting `replicas`."""
+    """Servers with the module."""
 
     slots: tuple[int, ...]
     """One slot of each shard, in which the load takes its locks."""
@@ -109,7 +113,7 @@ class Deployment(ABC):
         return [server for server in self.servers if not await server.is_primary()]
 
     async def end_first_quarantine(self, servers: list[Node]) -> None:
-        """The last step of the setup, for these new servers."""
+        """Spares a test the wait for the first quarantine of these new servers."""
         for server in servers:
             await server.becomes_ready()
 
@@ -120,13 +124,20 @@ class Deployment(ABC):
         for server in servers:
             await server.shows(lock_quarantine=0)
 
+    async def findings(self, ttl: str = LONG_TTL) -> list[dict[str, Any]]:
+        """What the doctor says now."""
+        question = ("--node-timeout", "30s", "--json", "doctor", "--ttl", ttl)
+        outcome = await run(*self.tool(), *question, REDISCLI_AUTH=PASSWORD)
+
+        return [line for line in map(json.loads, outcome.output.splitlines()) if "rule" in line]
+
     async def satisfies_the_doctor(self) -> None:
         """Sentinels and members of a cluster take a moment to learn of each other, so this asks more than once."""
         said = ""
 
         async def is_silent() -> bool:
             nonlocal said
-            outcome = await run(*self.tool(), "--node-timeout", "30s", "doctor", REDISCLI_AUTH=PASSWORD)
+            outcome = await run(*self.tool(), "--node-timeout", "30s", "doctor", "-t", LONG_TTL, REDISCLI_AUTH=PASSWORD)
             said = outcome.output
             return outcome.status == 0 and not said
 
@@ -134,6 +145,21 @@ class Deployment(ABC):
             await until("the doctor is silent", is_silent, pause=1)
         except AssertionError as failure:
             raise AssertionError(said) from failure
+
+
+class SingleServer(Deployment):
+    """A server without replicas."""
+
+    slots = (0,)
+
+    async def configure(self, server: Node) -> None:
+        server.configure(self.common_configuration() + operator("servers under Sentinel"))
+
+    async def primary_of(self, key: str) -> Node:
+        return self.servers[0]
+
+    def url(self) -> str:
+        return self.servers[0].server.url
 
 
 class SentinelGroup(Deployment):
@@ -150,7 +176,6 @@ class SentinelGroup(Deployment):
             await self.add_server()
         await self.end_first_quarantine(self.servers)
 
-        # A busy test machine must not look like a failed server.
         text = block("sentinel.conf").replace("10.0.0.1 6379", f"127.0.0.1 {self.servers[0].port}")
         text = text.replace("locks 5000", "locks 30000") + operator("Sentinels")
 
@@ -224,6 +249,7 @@ class Cluster(Deployment):
 
     async def configure(self, server: Node) -> None:
         text = self.common_configuration() + block("redis.conf of every member")
+        text = text.replace("cluster-node-timeout 5000", "cluster-node-timeout 15000")
         server.configure(text + operator("members of a cluster"))
 
     async def primary_of(self, key: str) -> Node:

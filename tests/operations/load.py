@@ -74,18 +74,15 @@ class LongHolder:
         assert self._process.returncode == 0, f"{self._key}: {errors.decode()}"
 
 
-class ShortLocks:
-    """Takes, renews and releases one key again and again, with plain commands."""
+class Sender:
+    """Sends commands for one key to the server that has it."""
 
     def __init__(self, deployment: Deployment, key: str) -> None:
         self._deployment = deployment
         self._key = key
         self._server: Node | None = None
-        self.completed = 0
-        self.quarantine_errors = 0
-        self.faults: list[str] = []
 
-    async def _send(self, command: str, *arguments: object) -> Any:
+    async def send(self, command: str, *arguments: object) -> Any:
         """Repeats a command until it gets a reply that is no transient error."""
         is_asking = False
 
@@ -105,6 +102,17 @@ class ShortLocks:
 
             await asyncio.sleep(0.1)
 
+
+class ShortLocks:
+    """Takes, renews and releases one key again and again, with plain commands."""
+
+    def __init__(self, deployment: Deployment, key: str) -> None:
+        self._key = key
+        self._sender = Sender(deployment, key)
+        self.completed = 0
+        self.quarantine_errors = 0
+        self.faults: list[str] = []
+
     async def run(self) -> None:
         last_token = 0
 
@@ -113,9 +121,9 @@ class ShortLocks:
 
             try:
                 # LOCK.REENTER with HOLD can be repeated after a lost reply.
-                grant = await self._send("LOCK.REENTER", "short", TTL, "HOLD", 1)
-                renewed = await self._send("LOCK.RENEW", "short", TTL)
-                await self._send("LOCK.RELEASE", "short", "ALL")
+                grant = await self._sender.send("LOCK.REENTER", "short", TTL, "HOLD", 1)
+                renewed = await self._sender.send("LOCK.RENEW", "short", TTL)
+                await self._sender.send("LOCK.RELEASE", "short", "ALL")
             except ServerError as error:
                 if str(error).startswith("QUARANTINE"):
                     self.quarantine_errors += 1

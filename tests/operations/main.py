@@ -7,12 +7,17 @@ import tempfile
 import time
 import traceback
 from contextlib import AsyncExitStack
+from importlib import import_module
 from pathlib import Path
 
 from nodes import BOUND, Site
-from procedures import ON_EVERY_SERVER, PROCEDURES, Procedure
+from registry import ON_EVERY_SERVER, PROCEDURES, Procedure
 
 from kit.paths import VERSIONS
+
+# Importing these files adds their procedures. The longest ones start first.
+import_module("removal")
+import_module("procedures")
 
 # Each procedure has six to nine servers, which mostly wait.
 RUNNING = asyncio.Semaphore(11)
@@ -42,11 +47,11 @@ async def passes(procedure: Procedure, server: str) -> bool:
 async def main(word: str = "") -> bool:
     procedures = [procedure for procedure in PROCEDURES if word in procedure.__name__]
     assert procedures, f"no procedure has '{word}' in its name"
-    first, *further = VERSIONS
 
-    runs = [passes(procedure, first) for procedure in procedures]
-    runs += [
-        passes(procedure, server) for procedure in procedures if procedure in ON_EVERY_SERVER for server in further
+    runs = [
+        passes(procedure, server)
+        for procedure in procedures
+        for server in (VERSIONS if procedure in ON_EVERY_SERVER else VERSIONS[:1])
     ]
     return all(await asyncio.gather(*runs))
 

@@ -208,7 +208,7 @@ class Node:
         role: str = (await self.ask("ROLE"))[0]
         return role == "master"
 
-    async def script(self, name: str, **environment: str) -> Outcome:
+    async def script(self, name: str, *options: str, **environment: str) -> Outcome:
         """Runs a script of packaging/ for this server."""
         sentinels = [node.address for node in self.site.nodes if node.is_sentinel]
         usual = {
@@ -223,10 +223,10 @@ class Node:
             "REDISLOCK_WAIT": str(BOUND),
         }
 
-        return await run(ROOT / "packaging" / name, **usual | environment)
+        return await run(ROOT / "packaging" / name, *options, **usual | environment)
 
-    async def becomes_ready(self) -> None:
+    async def becomes_ready(self, *options: str) -> None:
         async def is_ready() -> bool:
-            return (await self.script("ready-probe.sh")).status == 0
+            return (await self.script("ready-probe.sh", *options)).status == 0
 
         await until(f"{self.address} is ready", is_ready)

@@ -1,32 +1,17 @@
-"""The procedures of docs/failover.md, and what the two scripts do where a switch is not possible."""
+"""The procedures of docs/maintenance.md, and what the two scripts do where a switch is not possible."""
 
 import asyncio
 import shutil
-from collections.abc import Awaitable, Callable
 from contextlib import closing
 
 from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
 from load import under_load
-from nodes import PASSWORD, Node, Site, fields, run, succeeds, until
+from nodes import PASSWORD, Node, Site, fields, succeeds, until
+from registry import on_every_server, procedure
 
 from kit.aio import read
 from kit.paths import MODULE
 from kit.resp import encode
-
-Procedure = Callable[[Site], Awaitable[None]]
-PROCEDURES: list[Procedure] = []
-ON_EVERY_SERVER: list[Procedure] = []
-
-
-def procedure(test: Procedure) -> Procedure:
-    PROCEDURES.append(test)
-    return test
-
-
-def on_every_server(test: Procedure) -> Procedure:
-    """For a procedure in which servers behave differently. The others run on the first server."""
-    ON_EVERY_SERVER.append(test)
-    return test
 
 
 async def restart_in_order(deployment: Deployment, order: list[Node], *, rewrites_files: bool) -> None:
@@ -51,6 +36,7 @@ async def has_the_usual_ping_period(server: Node) -> None:
 
 async def restart_replicas_first(deployment: Deployment) -> None:
     await deployment.satisfies_the_doctor()
+    assert {finding["rule"] for finding in await deployment.findings(ttl="30s")} == {"failover-time"}
 
     async with under_load(deployment):
         order = await deployment.replicas() + await deployment.primaries()
@@ -106,8 +92,7 @@ async def max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
 
     await restart_in_order(group, [first], rewrites_files=True)
     await allow_long_leases(first)
-    doctor = await run(*group.tool(), "--node-timeout", "30s", "--json", "doctor", REDISCLI_AUTH=PASSWORD)
-    assert '"mixed-versions"' in doctor.output, doctor
+    assert "mixed-versions" in [finding["rule"] for finding in await group.findings()]
 
     await first.ask("CONFIG", "SET", "lock.quarantine-time", 0, "lock.max-ttl", 60_000)
     await restart_in_order(group, [second, primary], rewrites_files=True)

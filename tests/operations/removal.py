@@ -1,0 +1,159 @@
+"""The removal of the module as docs/maintenance.md describes it, while another application uses the servers."""
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from groups import Cluster, Deployment, SentinelGroup, SingleServer, key_in
+from load import LongHolder, Sender
+from nodes import PASSWORD, Node, Site, run, succeeds, until
+from registry import on_every_server, procedure
+
+from kit.paths import MODULE
+
+MODULE_LINES = re.compile(r"^(loadmodule |lock\.).*\n", re.MULTILINE)
+
+
+class OtherApplication:
+    """Adds one number after the other to a set. It knows nothing of locks, and follows a switch as any client does."""
+
+    def __init__(self, deployment: Deployment, slot: int) -> None:
+        self._sender = Sender(deployment, key_in(slot, "customers"))
+        self.written = 0
+
+    async def run(self) -> None:
+        while True:
+            await self._sender.send("SADD", self.written)
+            self.written += 1
+            await asyncio.sleep(0.1)
+
+    async def has_lost_nothing(self) -> None:
+        before = self.written
+
+        async def writes_on() -> bool:
+            return self.written > before
+
+        await until("the other application writes", writes_on)
+        stored = {int(number) for number in await self._sender.send("SMEMBERS")}
+        assert stored >= set(range(before + 1)), f"lost: {set(range(before + 1)) - stored}"
+
+
+@asynccontextmanager
+async def beside_other_applications(deployment: Deployment) -> AsyncIterator[None]:
+    """Fails if one of them loses an acknowledged write within the block, or gets a lasting error."""
+    applications = [OtherApplication(deployment, slot) for slot in deployment.slots]
+    tasks = [asyncio.create_task(application.run()) for application in applications]
+
+    try:
+        yield
+        for application in applications:
+            await application.has_lost_nothing()
+    finally:
+        for task in tasks:
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
+
+
+async def obstacles(deployment: Deployment) -> set[str]:
+    return {finding["rule"] for finding in await deployment.findings()}
+
+
+async def resolve(deployment: Deployment, *rules: str) -> None:
+    """Runs the commands that the doctor gives for these rules, and waits until it does not name them any more."""
+    for finding in await deployment.findings():
+        if finding["rule"] in rules:
+            for command in finding["commands"]:
+                await succeeds("sh", "-c", command, REDISCLI_AUTH=PASSWORD)
+
+    async def are_resolved() -> bool:
+        found = await obstacles(deployment)
+        return "retired" in found and found.isdisjoint(rules)
+
+    await until(f"{rules} are resolved", are_resolved, pause=1)
+
+
+async def restart_all(deployment: Deployment, module_line: str, *probe_options: str) -> None:
+    """A rolling restart, replicas first. The line takes the place of all that the files say of the module."""
+
+    async def restart(server: Node) -> None:
+        hook = await server.script("stop-hook.sh")
+        assert hook.status == 0, hook
+
+        await server.stop()
+        server.file.write_text(f"{module_line}\n{MODULE_LINES.sub('', server.file.read_text())}")
+        await server.start()
+        await server.becomes_ready(*probe_options)
+
+    for server in await deployment.replicas() + await deployment.primaries():
+        await restart(server)
+
+
+async def retire(deployment: Deployment) -> None:
+    if deployment.site.server == "redis-6.2":
+        await restart_all(deployment, f"loadmodule {deployment.module} retire yes")
+        return
+
+    for server in deployment.servers:
+        await server.ask("CONFIG", "SET", "lock.retire", "yes")
+        await server.ask("CONFIG", "REWRITE")
+
+    assert "retire-config" in await obstacles(deployment)
+
+
+async def remove_the_module(deployment: Deployment) -> None:
+    for server in deployment.servers:
+        await server.ask("ACL", "SETUSER", "shop", "on", ">secret", "~*", "+get", "+lock.acquire")
+        await server.ask("CONFIG", "REWRITE")
+        await server.ask("BGSAVE", "SCHEDULE")
+
+    holders = [await LongHolder.start(deployment, key_in(slot, "long")) for slot in deployment.slots]
+
+    async with beside_other_applications(deployment):
+        await retire(deployment)
+        request = ("--node-timeout", "30s", "acquire", "--key", "new")
+        refused = await run(*deployment.tool(), *request, REDISCLI_AUTH=PASSWORD)
+        assert "RETIRED" in refused.output, refused
+        assert await obstacles(deployment) >= {"retire-locks", "retire-aof", "retire-acl"}
+
+        await asyncio.gather(*(holder.renews() for holder in holders))
+        await asyncio.gather(*(holder.finishes() for holder in holders))
+        await resolve(deployment, "retire-locks")
+
+        if "retire-restart" in await obstacles(deployment):
+            await restart_all(deployment, f"loadmodule {MODULE} retire yes", "--without-module")
+        await resolve(deployment, "retire-settings")
+        await resolve(deployment, "retire-aof", "retire-dump")
+        await resolve(deployment, "retire-acl")
+        assert await obstacles(deployment) <= {"retired", "retire-config"}
+
+        await restart_all(deployment, "", "--without-module")
+
+    for server in deployment.servers:
+        assert "lock_held" not in await server.info()
+        assert "-@all +get" in await server.ask("ACL", "GETUSER", "shop")
+
+
+@procedure
+@on_every_server
+async def removal_from_one_server(site: Site) -> None:
+    server = SingleServer(site, f"{MODULE} quarantine yes quarantine-time 1000")
+    await server.add_server()
+    await remove_the_module(server)
+
+
+@procedure
+@on_every_server
+async def removal_from_a_sentinel_group(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    await remove_the_module(group)
+
+
+@procedure
+@on_every_server
+async def removal_from_a_cluster(site: Site) -> None:
+    cluster = Cluster(site)
+    await cluster.start()
+    await remove_the_module(cluster)
