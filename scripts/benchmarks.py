@@ -42,27 +42,6 @@ DETAILED = "commands"
 Column = dict[str, dict[str, float]]
 
 
-class SpreadRow(NamedTuple):
-    """Figures that the page shows together, and whose spread it states."""
-
-    title: str
-    tables: list[str]
-    field: str = "typical"
-
-
-LINKS = [f"{language}-link" for language in LANGUAGES]
-SPREAD = [
-    SpreadRow("a key that everybody wants: grants a second", LINKS, "grants a second"),
-    SpreadRow("the same: longest wait", LINKS, "longest wait"),
-    SpreadRow("a free lock", [*LANGUAGES, "distant"]),
-    SpreadRow("hand-offs between processes", LINKS),
-    SpreadRow("without a library", ["commands", "pipelined"]),
-    SpreadRow("Redlock", ["redlock"]),
-    SpreadRow("other servers", ["postgres", "etcd"]),
-    SpreadRow("the holder is killed", ["killed"]),
-]
-
-
 def duration(micros: float) -> str:
     size, unit = (1e6, "s") if micros >= 1e6 else (1e3, "ms") if micros >= 1e3 else (1, "µs")
     return f"{micros / size:.{0 if micros >= 100 * size else 1}f} {unit}"
@@ -161,34 +140,6 @@ def hand_off_table(results: dict[str, Any]) -> str:
     return markdown(head, rows)
 
 
-def differences(result: dict[str, Any], field: str) -> Iterator[float]:
-    """By how much this figure of each cell differs between the last two runs, as a part of the smaller one."""
-    for head, column in result["figures"].items():
-        for name, figures in column.items():
-            before = result.get("earlier", {}).get(head, {}).get(name, {})
-
-            if field in figures and field in before:
-                low, high = sorted([figures[field], before[field]])
-                yield high / low - 1
-
-
-def spread_table(results: dict[str, Any]) -> str:
-    head = ["table", "figures", "those within 15 %", "median difference", "largest difference"]
-
-    rows = []
-    for row in SPREAD:
-        found = [each for name in row.tables if name in results for each in differences(results[name], row.field)]
-
-        if found:
-            close = sum(difference <= 0.15 for difference in found)
-            rows.append([row.title, str(len(found)), str(close), f"{median(found):.0%}", f"{max(found):.0%}"])
-
-    if not rows:
-        return "Each table is from one run. After a second run on the same machine, this page shows their difference."
-
-    return "Two runs on the same machine differed by this much:\n\n" + markdown(head, rows)
-
-
 def markdown(head: list[str], rows: list[list[str]]) -> str:
     first, *body = ("| " + " | ".join(row) + " |" for row in [head, *rows])
     return "\n".join([first, "|---|" + "---:|" * (len(head) - 1), *body])
@@ -221,7 +172,6 @@ def page(results: dict[str, Any]) -> str:
         hot_key=hot_key_table(results),
         free_lock=free_lock_table(results),
         hand_off=hand_off_table(results),
-        spread=spread_table(results),
     )
 
     for name, result in results.items():

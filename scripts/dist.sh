@@ -44,7 +44,7 @@ make_archive() { # PLATFORM
 
     build_module "$1" "$folder"
     build_tool "$1" "$folder"
-    cp redis.conf.example packaging/{stop-hook,ready-probe}.sh CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
+    cp redis.conf.example packaging/{stop-hook.sh,ready-probe.sh,start-wait.sh,systemd.conf} CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
     python3 packaging/licenses.py "$target"/cross/zig/lib/python*/site-packages/ziglang/lib/{libc/musl/COPYRIGHT,libunwind/LICENSE.TXT} \
         >"$folder/LICENSE-LIBRARIES"
 

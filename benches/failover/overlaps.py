@@ -360,7 +360,7 @@ def print_table() -> None:
             print("| " + " | ".join(map(str, cells)) + " |", flush=True)
 
     pauses = [pause_after_promotion(WITH_REPLICAS) for _ in range(5)]
-    span = f"{min(pauses):.1f} to {max(pauses):.1f} s"
+    span = f"at most {max(pauses):.1f} s"
     print(f"\nIn five more crashes with `replicas 2`, grants went on {span} after the promotion.")
 
 

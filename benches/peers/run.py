@@ -29,11 +29,6 @@ def save(name: str, figures: object) -> None:
     path = folder / "benchmarks.json"
     results = json.loads(path.read_text()) if path.exists() else {}
 
-    # The page states how far two runs differ.
-    earlier = results.get(name, {})
-    if all(earlier.get(part) == measured[part] for part in ("machine", "versions")):
-        measured["earlier"] = earlier["figures"]
-
     path.write_text(json.dumps(results | {name: measured}, indent=1, ensure_ascii=False) + "\n")
     subprocess.run([sys.executable, ROOT / "scripts/benchmarks.py", folder], check=True)
 

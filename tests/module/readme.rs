@@ -1,6 +1,7 @@
 //! What the README and the manual show of `redis-cli` is what happens.
 //!
-//! Every block that is fenced as `redis-cli` is run by the real `redis-cli` on empty servers. A line
+//! Every block that is fenced as `redis-cli` is run by the real `redis-cli` on empty servers. The blocks of a
+//! tutorial share their servers, as for a reader. A line
 //! `127.0.0.1:6379> COMMAND` is typed in, and the lines below it, up to the next one, are what must be printed. Another
 //! port in the prompt is another server. These lines direct the play, in English or in Chinese:
 //!
@@ -315,14 +316,19 @@ impl Stage {
         Stage { version, servers: BTreeMap::new(), sessions: BTreeMap::new(), waiting: BTreeMap::new() }
     }
 
-    fn play(&mut self, block: &Block) {
+    /// Closes all terminals, and empties the servers.
+    fn reset(&mut self) {
         self.sessions.clear();
         self.waiting.clear();
+
         for server in self.servers.values() {
             // Until then, those who waited in the block before could be granted what FLUSHALL frees.
             until_blocked(server, 0);
             cmd!(server.connect(), "FLUSHALL").ok();
         }
+    }
+
+    fn play(&mut self, block: &Block) {
         let mut tokens = Tokens::default();
         let mut here = 1;
         for act in acts(&block.lines) {
@@ -387,10 +393,18 @@ fn root() -> PathBuf {
 fn run_document(path: &Path, at_least: usize) {
     let blocks = blocks(path);
     assert!(blocks.len() >= at_least, "{} has {} blocks", path.display(), blocks.len());
+    let is_tutorial = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("tutorial"));
+
     // The documents show LOCK.GUARD, which 6.2 lacks.
     for version in Version::selected().into_iter().filter(|version| version.has_guard()) {
         let mut stage = Stage::new(version);
-        blocks.iter().for_each(|block| stage.play(block));
+
+        for block in &blocks {
+            stage.play(block);
+            if !is_tutorial {
+                stage.reset();
+            }
+        }
     }
 }
 
