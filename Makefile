@@ -34,7 +34,8 @@ ON_SERVERS = servers=$$(scripts/servers.sh $(SERVER)); \
 	export REDISLOCK_SERVERS=$$servers REDISLOCK_MODULE=$(MODULE) RUST_TEST_THREADS=$(THREADS);
 CARGO_TEST = $(CARGO) test $(WORKSPACE) --no-fail-fast
 # All test programs but the module's. Choosing them by package would make cargo build the libraries once more.
-OTHER_TESTS := faults $(sort $(basename $(notdir $(wildcard clients/*/tests/*.rs crates/*/tests/*.rs))))
+TEST_SOURCES := $(wildcard $(foreach folder,clients/*/tests crates/*/tests,$(folder)/*.rs $(folder)/*/main.rs))
+OTHER_TESTS := faults $(sort $(basename $(notdir $(TEST_SOURCES:/main.rs=))))
 # How long `make fuzz` runs in all. What it keeps lies in target/fuzz.
 SECONDS := 600
 FUZZERS := decode_lock decode_record arguments requests
@@ -171,6 +172,7 @@ lint-languages:
 	@scripts/setup.sh all
 	scripts/lint-python.sh
 	for package in python node java go php/redislock php; do clients/$$package/lint.sh; done
+	tests/containers/lint.sh
 	benches/lint.sh
 
 .PHONY: lint-all
@@ -316,7 +318,7 @@ soak: build
 	$(ON_SERVERS) SOAK_SECONDS=$(SOAK_SECONDS) $(CARGO_TEST) --test '*' -- --ignored soak
 	$(CARGO) test --profile bench --package redislock-client --lib -- --ignored soak
 	$(ON_SERVERS) REDISLOCK_CONTEND_SECONDS=$(SOAK_SECONDS) \
-		$(CARGO) test --profile bench --package redislock-client --test contenders
+		$(CARGO) test --profile bench --package redislock-client --test client contenders::
 
 # Kill, cut, step and fill real servers under 50 users, and judge what they were told (SEED, MINUTES, WORLD).
 .PHONY: faults

@@ -79,10 +79,10 @@ make_npm_package() {
 make_jars() {
     local module
 
-    mvn --batch-mode --quiet --file clients/java package
+    mvn --batch-mode --quiet --file clients/java -Prelease package
     cp clients/java/pom.xml "$dist/redislock-parent-$version.pom"
     for module in client spring; do
-        cp "target/clients-java/redislock-$module/redislock-$module-$version"{,-sources}.jar "$dist/"
+        cp "target/clients-java/redislock-$module/redislock-$module-$version"{,-sources,-javadoc}.jar "$dist/"
         cp "clients/java/$module/pom.xml" "$dist/redislock-$module-$version.pom"
     done
 }
@@ -100,6 +100,7 @@ if [[ $# == 0 ]]; then
     make_wheel
     make_npm_package
     make_jars
+    clients/php/archive.sh "$dist"
 fi
 
 cd "$dist"

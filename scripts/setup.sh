@@ -70,7 +70,11 @@ for_java() {
 for_go() { :; }
 
 for_php() {
-    has php && php -r 'exit((int) !extension_loaded("redis"));' || echo php-cli php-redis
+    local package
+    for package in php-cli php-redis php-predis php-laravel-framework php-symfony-lock phpunit php-xml php-zip php-fpm \
+        libfcgi-bin composer php-codesniffer; do
+        [[ $(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] || echo "$package"
+    done
 }
 
 for_packages() {
@@ -111,7 +115,6 @@ for_all() {
     for_platforms
     for_php
     has ip || echo iproute2
-    has nft || echo nftables
     has iptables || echo iptables
 }
 

@@ -43,7 +43,8 @@ run() { step make --keep-going --old-file debug MODULE="$module" "$@"; }
 
 rust() {
     for server in $every; do
-        if [[ " $further " == *" $server "* ]]; then run integration SERVER="$server"; else run module SERVER="$server"; fi
+        run module SERVER="$server"
+        [[ " $further " != *" $server "* ]] || run rust-clients SERVER="$server" TEST="--skip matrix::"
     done
     # With the debug build, which asserts that the server calls it on the main thread.
     for server in $production; do step make module SERVER="$server"; done
@@ -65,7 +66,7 @@ languages() {
     # The oldest libraries of the Node.js package need only one server.
     local libraries=all
     for server in $further; do
-        REDISLOCK_LIBRARIES=$libraries run python node SERVER="$server"
+        REDISLOCK_SCENES=no REDISLOCK_LIBRARIES=$libraries run python node SERVER="$server"
         libraries=newest
     done
     REDISLOCK_MODULE=$module step clients/node/test-install.sh

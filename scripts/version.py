@@ -47,6 +47,7 @@ PLACES = [
     Place("src/ffi/redislock.h", r"^#define REDISLOCK_VERSION (\d+)", is_number=True),
     Place("clients/python/pyproject.toml", rf'^version = "{VERSION}"'),
     Place("clients/node/package*.json", rf'"name": "redislock-client",\s*"version": "{VERSION}"'),
+    Place("clients/php/composer.json", rf'"version": "{VERSION}"'),
     Place("clients/java/**/pom.xml", MAVEN_ARTIFACT),
     Place("clients/java/README.md", MAVEN_ARTIFACT),
     Place("clients/java/README.md", rf"redislock:redislock-\w+:{VERSION}"),

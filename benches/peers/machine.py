@@ -10,7 +10,9 @@ from datetime import date
 from importlib.metadata import version
 from pathlib import Path
 
-from servers import DEBIAN, NODE, PACKAGES, REDIS, ROOT, SERVERS
+from servers import DEBIAN, NODE, PACKAGES, REDIS
+
+from kit.paths import ROOT, SERVERS
 
 
 def machine():

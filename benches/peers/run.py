@@ -16,9 +16,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from machine import machine, versions
-from servers import CLIENT_CORES, PACKAGES, ROOT, cores_kept_awake
+from servers import CLIENT_CORES, PACKAGES, cores_kept_awake
 from tables import TABLES, SampledTable, WholeTable
 from timing import PASSES, SMOKE, Column, measure_more
+
+from kit.paths import ROOT
 
 
 def save(name: str, figures: object) -> None:

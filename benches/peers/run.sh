@@ -9,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$target/release/libredislock.so}")
-export PACKAGES=$target/peers REDISLOCK_MODULE PYTHONDONTWRITEBYTECODE=1
+export PACKAGES=$target/peers REDISLOCK_MODULE PYTHONPATH=$PWD/tests PYTHONDONTWRITEBYTECODE=1
 
 bring_python() {
     [[ -x $PACKAGES/python/bin/pip ]] || python3 -m venv "$PACKAGES/python"

@@ -13,11 +13,10 @@ from tempfile import TemporaryDirectory
 import redis
 
 from kit import server as kit_server
-from kit.paths import ROOT, SERVERS, VERSIONS, server_program
+from kit.paths import VERSIONS, server_program
 from kit.ports import free_port
 from kit.waiting import until
 
-__all__ = ["ROOT", "SERVERS"]
 REDIS = server_program(VERSIONS[0])
 # What run.sh has brought.
 PACKAGES = Path(os.environ["PACKAGES"])

@@ -13,7 +13,6 @@ from contestants import Contestant
 from servers import (
     CORES,
     PACKAGES,
-    ROOT,
     Redis,
     Server,
     StartServer,
@@ -36,6 +35,8 @@ from timing import (
     side_by_side,
     until_precise,
 )
+
+from kit.paths import ROOT
 
 # Keep redislock first in each list. The page divides the time of each library by the time of the first one.
 LIBRARIES = {

@@ -177,7 +177,7 @@ class SentinelGroup(Deployment):
         await self.end_first_quarantine(self.servers)
 
         text = block("sentinel.conf").replace("10.0.0.1 6379", f"127.0.0.1 {self.servers[0].port}")
-        text = text.replace("locks 5000", "locks 30000") + operator("Sentinels")
+        text = text.replace("locks 5000", "locks 30000").replace("locks 4000", "locks 180000") + operator("Sentinels")
 
         for _ in range(3):
             sentinel = Node(self.site, is_sentinel=True)

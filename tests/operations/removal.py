@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -10,7 +11,7 @@ from load import LongHolder, Sender
 from nodes import PASSWORD, Node, Site, run, succeeds, until
 from registry import on_every_server, procedure
 
-from kit.paths import MODULE
+from kit.paths import MODULE, ROOT, server_program
 
 MODULE_LINES = re.compile(r"^(loadmodule |lock\.).*\n", re.MULTILINE)
 
@@ -122,7 +123,7 @@ async def remove_the_module(deployment: Deployment) -> None:
         await resolve(deployment, "retire-locks")
 
         if "retire-restart" in await obstacles(deployment):
-            await restart_all(deployment, f"loadmodule {MODULE} retire yes", "--without-module")
+            await restart_all(deployment, f"loadmodule {MODULE} retire yes")
         await resolve(deployment, "retire-settings")
         await resolve(deployment, "retire-aof", "retire-dump")
         await resolve(deployment, "retire-acl")
@@ -157,3 +158,29 @@ async def removal_from_a_cluster(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
     await remove_the_module(cluster)
+
+
+@procedure
+@on_every_server
+async def removal_from_an_old_backup(site: Site) -> None:
+    node = Node(site)
+    node.configure(f"requirepass {PASSWORD}\nloadmodule {MODULE}")
+    await node.start()
+
+    await node.ask("SET", "customer", 1)
+    await node.ask("LOCK.MACQUIRE", 2, "here", "moved", "anna", 3_600_000)
+    await node.ask("MOVE", "moved", 3)
+    await node.stop()
+
+    node.configure(f"requirepass {PASSWORD}")
+    with suppress(ChildProcessError):
+        await node.start()
+    assert "AUX module data I can't load" in node.server.log()
+
+    *_, script = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/maintenance.md").read_text(), re.DOTALL)
+    script = script.replace("/usr/lib/redis/modules/libredislock.so", shlex.quote(str(MODULE)))
+    script = script.replace("redis-server", shlex.quote(str(server_program(site.server))))
+    await succeeds("timeout", 300, "sh", "-c", f'cd "$0"\n{script}\nwait', node.server.folder)
+
+    await node.start()
+    assert await node.ask("KEYS", "*") == ["customer"]

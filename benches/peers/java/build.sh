@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 built=$(realpath -m "${PACKAGES:-target/peers}/java")
 classpath=$(clients/java/build.sh)
-javac -proc:none -Xlint:all,-classfile,-path -Werror -cp "$classpath" -d "$built" benches/peers/java/*.java
+javac -proc:none -Xlint:all,-classfile,-path -Werror -cp "$classpath" -d "$built" benches/{peers/java,failover}/*.java
 # A heap that grows would add page faults to the first seconds of a measurement.
 heap='-Xms256m -Xmn32m -XX:+AlwaysPreTouch'
 printf '#!/usr/bin/env bash\nexec java %s -cp %q Contestants "$@"\n' "$heap" "$built:$classpath" >"$built/locks"
