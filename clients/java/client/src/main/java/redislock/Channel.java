@@ -1,6 +1,7 @@
 package redislock;
 
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -37,8 +38,8 @@ final class Channel {
     /** A handshake takes several round trips, so even a call with a short limit gives it this many milliseconds. */
     private static final int HANDSHAKE_TIME = 1000;
 
-    /** The types of driver that have connected in this process. */
-    private static final Set<Class<?>> LOADED = ConcurrentHashMap.newKeySet();
+    /** When each type of driver first connected in this process. */
+    private static final Map<Class<?>, Double> LOADED = new ConcurrentHashMap<>();
 
     /** Whether the module has refused GT. An upgrade ends the connection, so the next one finds that out anew. */
     volatile boolean lacksGt;
@@ -60,7 +61,7 @@ final class Channel {
     Channel(Driver driver, String address) {
         this.driver = driver;
 
-        int connectTime = LOADED.contains(driver.getClass()) ? CONNECT_TIME : FIRST_CONNECT_TIME;
+        int connectTime = LOADED.containsKey(driver.getClass()) ? CONNECT_TIME : FIRST_CONNECT_TIME;
         Tasks.within(connectTime, connecting).whenComplete((wire, error) -> {
             if (error == null) {
                 connected.open(wire);
@@ -72,7 +73,7 @@ final class Channel {
         Tasks.WORKERS.execute(() -> {
             try {
                 Driver.Wire wire = driver.connect(address, this::close);
-                LOADED.add(driver.getClass());
+                LOADED.putIfAbsent(driver.getClass(), Clock.now());
                 lastReply = Clock.now();
                 connecting.complete(wire);
             } catch (Exception | LinkageError error) {
@@ -83,8 +84,10 @@ final class Channel {
 
     /** How long a new connection may take before it counts as silent, if an open one may take the given time. */
     static double timeToConnect(Driver driver, double time) {
-        if (LOADED.contains(driver.getClass())) {
-            return Math.max(HANDSHAKE_TIME, time);
+        // The first connection may only have led to a Sentinel, so what follows it gets its own time.
+        double usual = Math.max(HANDSHAKE_TIME, time);
+        if (Clock.now() > LOADED.getOrDefault(driver.getClass(), Double.POSITIVE_INFINITY) + usual) {
+            return usual;
         }
 
         // A caller who has asked for less than the default does not wait a minute for the library.

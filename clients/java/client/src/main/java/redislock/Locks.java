@@ -375,7 +375,7 @@ public class Locks implements AutoCloseable {
     }
 
     /**
-     * Checks that each primary would grant, renew and release a lock for this user. It asks once, and affects no holder.
+     * Checks that each primary would grant, renew and release a lock for this user. It affects no holder.
      * It tries a key that the program has used. So it sees a retired module only after a request, and if the user may
      * not use the key redislock:health, it sees only missing commands and a failed connection until then.
      *

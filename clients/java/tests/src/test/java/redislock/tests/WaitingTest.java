@@ -53,6 +53,7 @@ class WaitingTest extends Fixture {
 
     @Test
     void aWaiterNeedsNeitherAThreadNorAConnection() throws Exception {
+        closeThePoolsConnection();
         Lease holder = locks.acquire("k");
         int threads = ManagementFactory.getThreadMXBean().getThreadCount();
         var waiters = waiters(locks, 500);
@@ -95,6 +96,7 @@ class WaitingTest extends Fixture {
         var log = keep(new LogLines());
         server.call("ACL SETUSER anna on >secret ~* +@connection +lock.reenter +lock.renew +lock.release");
         Locks anna = connect("redis://anna:secret@127.0.0.1:" + server.port);
+        closeThePoolsConnection();
         Lease holder = anna.acquire("k");
 
         // In any order: a waiter that confirms its grant too late queues again.
@@ -149,6 +151,11 @@ class WaitingTest extends Fixture {
         proxy.silencePresentConnections();
         until(() -> server.says("INFO commandstats", "lock.renew") || !lease.isHeld());
         lease.close();
+    }
+
+    /** A client of Jedis connects when it is made, and that connection is not one of the locks. */
+    private void closeThePoolsConnection() {
+        server.call("CLIENT KILL TYPE normal");
     }
 
     private List<CompletableFuture<Lease>> waiters(Locks source, int count) throws Exception {
