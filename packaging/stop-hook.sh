@@ -501,7 +501,15 @@ run_id=$(printf '%s\n' "$reply" | field run_id)
 [ -n "$run_id" ] || fail "$host:$port does not answer INFO: $reply"
 
 is_cluster=$(here INFO cluster | field cluster_enabled)
-settings=,$(here INFO lock | field lock_settings)
+info=$(here INFO lock)
+settings=,$(printf '%s\n' "$info" | field lock_settings)
+
+# A retired server without locks has nothing to protect, so a rolling restart may turn these settings off.
+case $info in *lock_retired:1*)
+    [ "$(printf '%s\n' "$info" | field lock_held)" != 0 ] || settings=
+    ;;
+esac
+
 expected_replicas=0
 case $settings in *,replicas=*)
     expected_replicas=${settings#*,replicas=}

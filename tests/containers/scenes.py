@@ -498,6 +498,12 @@ def the_module_is_removed(site: Installation) -> None:
 
     site.edit_manifest("replicas 2 quarantine-time 30000 ", "")
     roll_out()
+    for server in site.servers:
+        site.shows(server, aof_rewrite_in_progress=0)
+
+    site.follow("Rewrite the files")
+    for server in site.servers:
+        site.shows(server, lock_aof_plain=1)
 
     site.edit_manifest(" *loadmodule .*\n", "")
     roll_out()
@@ -506,3 +512,5 @@ def the_module_is_removed(site: Installation) -> None:
         assert "name=lock" not in site.ask(server, "INFO", "modules")
         assert site.ask(server, "GET", "customer") == "1"
         assert not (site.cluster.volume(server.name) / "damaged").exists()
+
+    assert_hooks_succeeded(site)
