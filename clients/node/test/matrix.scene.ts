@@ -91,7 +91,7 @@ const METHODS: Record<string, (program: Program) => Promise<Cell>> = {
   },
 
   async takeOver({ locks, key }) {
-    const lock = await locks.acquire(key);
+    const lock = await locks.acquire(key, { retryFor: 60_000 });
     const owner = await lock.handOver();
     return {
       call: async () => assert.equal((await locks.takeOver(key, owner, { wait: 0, renew: false })).fence, lock.fence),
@@ -180,7 +180,8 @@ const STATES: Record<string, (t: TestContext) => Promise<State>> = {
   },
 
   async loading(t) {
-    const slowly = ["key-load-delay 20000", "loading-process-events-interval-bytes 1024", "rdbcompression no"];
+    // A server that loads its append-only file answers its clients after each thousand commands.
+    const slowly = ["appendonly yes", "key-load-delay 500"];
     const debugging = hasGuard ? ["enable-debug-command yes"] : [];
     const server = await run('save ""', ...slowly, ...debugging, `loadmodule "${process.env.REDISLOCK_MODULE}"`);
     const loader = quiet(new Redis(server.port, "127.0.0.1"));
@@ -190,8 +191,8 @@ const STATES: Record<string, (t: TestContext) => Promise<State>> = {
     return {
       server,
       async begin() {
-        await loader.call("DEBUG", "POPULATE", 3000, "ballast", 1024);
-        loaded = loader.call("DEBUG", "RELOAD");
+        await loader.pipeline(Array.from({ length: 30_000 }, () => ["incr", "ballast"])).exec();
+        loaded = loader.call("DEBUG", "LOADAOF");
         await eventually(async () => /^loading:1/m.test(await server.admin.info("persistence")));
       },
       end: () => server.admin.config("SET", "key-load-delay", "0").then(() => loaded),
