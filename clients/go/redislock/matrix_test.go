@@ -72,17 +72,20 @@ func fillMemory(t *testing.T, g *group) func() {
 }
 
 func reload(t *testing.T, g *group) func() {
-	ok(t, g.primary.Do(background, "DEBUG", "POPULATE", 5000, "filler", 1024).Err())
-	ok(t, g.primary.ConfigSet(background, "key-load-delay", "10000").Err())
-
 	patient := closing(t, redis.NewClient(&redis.Options{Addr: g.primary.Options().Addr, ReadTimeout: -1}))
+
+	// The server answers after each thousand commands that it loads.
+	ok(t, patient.Eval(background, "for _ = 1, 200000 do redis.call('INCR', 'filler') end return 1", nil).Err())
+	ok(t, patient.ConfigSet(background, "key-load-delay", "100").Err())
+
 	reloaded := make(chan error, 1)
-	go func() { reloaded <- patient.Do(background, "DEBUG", "RELOAD").Err() }()
+	go func() { reloaded <- patient.Do(background, "DEBUG", "LOADAOF").Err() }()
 	until(t, func() bool { return g.primary.info("Persistence", "loading") == "1" })
 
 	return func() {
-		ok(t, g.primary.ConfigSet(background, "key-load-delay", "0").Err())
-		ok(t, receive(t, reloaded))
+		// Redis 6.2 refuses this, and loads the rest slowly.
+		g.primary.ConfigSet(background, "key-load-delay", "0")
+		ok(t, <-reloaded)
 	}
 }
 
@@ -174,8 +177,7 @@ func TestMatrix(t *testing.T) {
 	version, err := exec.Command(serverProgram(), "--version").Output()
 	ok(t, err)
 
-	// The server answers after each key that it loads.
-	settings := "rdbcompression no\nloading-process-events-interval-bytes 1024\n"
+	settings := "appendonly yes\nappendfsync no\n"
 	if !strings.Contains(string(version), " v=6.") {
 		settings += "enable-debug-command yes\n"
 	}

@@ -3,13 +3,13 @@
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 from support import LIBRARIES, Worker, refusal, start_group
 
 from kit.paths import VERSIONS, server_program
 from kit.proxy import Proxy
-from kit.resp import Connection
+from kit.resp import Connection, ServerError
 from kit.waiting import until
 
 # How each cell takes its lock before the state begins.
@@ -65,14 +65,13 @@ class Group:
     """The workers connect through the proxy, as through a name that follows the primary."""
 
     def __init__(self, stack: ExitStack) -> None:
-        # The server answers after each key that it loads.
-        config = "rdbcompression no\nloading-process-events-interval-bytes 1024"
+        config = "appendonly yes\nappendfsync no"
         if b" v=6." not in subprocess.check_output([server_program(VERSIONS[0]), "--version"]):
             config += "\nenable-debug-command yes"
 
         self.primary, self.replica = start_group(stack, 1, config)
         self.proxy = stack.enter_context(Proxy(self.primary.port))
-        self.operator = stack.enter_context(closing(Connection(self.primary.port)))
+        self.operator = stack.enter_context(closing(Connection(self.primary.port, timeout=600)))
 
     def await_error(self, code: str) -> None:
         until(lambda: refusal(self.primary) == code, code, pause=0.1)
@@ -94,12 +93,16 @@ def no_majority(group: Group) -> Iterator[None]:
 
 
 def loading(group: Group) -> Iterator[None]:
-    group.primary.call("DEBUG", "POPULATE", 20_000, "filler", 1024)
-    group.primary.call("CONFIG", "SET", "key-load-delay", 5000)
-    group.operator.send("DEBUG", "RELOAD")
+    # The server answers after each thousand commands that it loads.
+    group.primary.call("EVAL", "for _ = 1, 400000 do redis.call('INCR', 'filler') end", 0)
+    group.primary.call("CONFIG", "SET", "key-load-delay", 20)
+    group.operator.send("DEBUG", "LOADAOF")
     group.await_error("LOADING")
     yield
-    group.primary.call("CONFIG", "SET", "key-load-delay", 0)
+
+    # Redis 6.2 refuses this, and loads the rest slowly.
+    with suppress(ServerError):
+        group.primary.call("CONFIG", "SET", "key-load-delay", 0)
     group.operator.read()
 
 
