@@ -411,8 +411,10 @@ fn the_primary_is_found_through_sentinels() {
     }
     let sentinel = sentinel(&primary);
     let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
+    wait_until("it knows the replicas", || cmd!(sentinel.connect(), "INFO").text().contains("slaves=2"));
+
     let found = doctor(&[&url], &[]);
-    assert_eq!(found.rules(), ["replicas", "timeout"]);
+    assert_eq!(found.rules(), ["replicas", "timeout", "failover-time"]);
     found.fix("");
     is_well(&[&url]);
 }

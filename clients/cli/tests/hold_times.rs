@@ -83,7 +83,8 @@ fn a_short_job_runs_once_with_hold_at_least() {
 #[test]
 fn the_cron_line_of_the_readme_runs_once_after_a_split_vote() {
     let servers = servers(3);
-    let cron_line = include_str!("../../../docs/patterns.md").lines().find(|line| line.starts_with("0 6 * * *")).unwrap();
+    let cron_line =
+        include_str!("../../../docs/patterns.md").lines().find(|line| line.starts_with("0 6 * * *")).unwrap();
     let words: Vec<_> = cron_line.split_whitespace().skip_while(|word| *word != "exec").collect();
     let (_script, options) = words.split_last().unwrap();
 

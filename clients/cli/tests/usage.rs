@@ -34,7 +34,10 @@ fn a_wrong_command_line_gives_64_and_help_gives_0() {
 fn the_usage_after_an_error_does_not_ask_for_a_node_that_the_environment_names() {
     let mut program = redislock(&[]);
     let output = program.env("REDISLOCK_NODES", "redis://a").arg("info").output().unwrap();
-    assert!(text(&output.stderr).contains("Usage: redislock info [OPTIONS] <KEY>\n"), "{output:?}");
+    assert!(
+        text(&output.stderr).contains("Usage: redislock info [OPTIONS] <KEY|--key <KEY>>\n"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -97,6 +97,12 @@ fn settings(server: &Facts) -> Vec<Finding> {
     if failover::configured(server).is_some() {
         findings.push(turn_off("replicas", "0"));
     }
+
+    if findings.is_empty() && server.count("lock_held") == 0 && server.info("lock_saves_plain") == "0" {
+        let why = "It comes from the settings of the previous primary, and is stored in the files. Wait for its end.";
+        findings.push(server.finding("retire-settings", "a quarantine still runs", why, Vec::new()));
+    }
+
     findings
 }
 
