@@ -168,11 +168,7 @@ fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 /// Sends the replies that are confirmed, fails those that won't be, and asks the replicas about the rest.
 fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     let Some(offsets) = replication::offsets(ctx) else { return };
-    let mut acks: Vec<Ack<'_>> = offsets
-        .replicas
-        .iter()
-        .map(|replica| Ack { address: &replica.address, offset: replica.offset })
-        .collect();
+    let mut acks = acks_of(&offsets);
 
     let screening = &mut state.majority.screening;
     if screening.has_candidates() && screening.hear(&acks, now) {
@@ -214,6 +210,20 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     } else if state.quorum.waiting().len() > 0 {
         acks::hurry(ctx);
     }
+}
+
+/// Looks for answers to challenges before the next acknowledgement replaces them. If other clients send WAIT, both can
+/// arrive together every time.
+pub(crate) fn read_answers(ctx: Ctx<'_>, state: &mut State) {
+    if let Some(offsets) = replication::offsets(ctx)
+        && state.majority.screening.hear(&acks_of(&offsets), clock().now())
+    {
+        state.schedule_survey();
+    }
+}
+
+fn acks_of(offsets: &replication::Offsets) -> Vec<Ack<'_>> {
+    offsets.replicas.iter().map(|replica| Ack { address: &replica.address, offset: replica.offset }).collect()
 }
 
 /// Replicates the beacon if one is due, and returns whether it was.

@@ -2,11 +2,11 @@
 
 use crate::ffi::filtered::Filtered;
 use crate::ffi::{Ctx, detached};
-use crate::logging;
 use crate::server::links;
 use crate::shared::{self, clock, timers, tracker};
 use crate::state::{self, State};
 use crate::step::Step;
+use crate::{logging, majority};
 use redislock_core::Outcome;
 use redislock_core::quorum::Screening;
 
@@ -91,6 +91,10 @@ pub(super) fn before_command(command: Filtered<'_>) {
     }
 
     if command.is(0, "REPLCONF") {
+        if state.majority.screening.has_candidates() {
+            detached::with(|ctx| majority::read_answers(ctx, &mut state));
+        }
+
         // A replica may have acknowledged something.
         if state.awaits_acks() {
             timers().drain_promptly();

@@ -16,7 +16,7 @@ const ASK_AGAIN: u64 = 5;
 const AFTER_CALLBACK: u64 = 2;
 
 /// How often to check for closed sessions if the server does not report them or its event loop can't be woken, in
-/// milliseconds. Without that, it would sleep for up to a tenth of a second after a connection has closed.
+/// milliseconds. Without that, the loop would sleep for up to a tenth of a second after a connection has closed.
 const SESSION_POLL: u64 = 3;
 
 pub(crate) struct Timers {

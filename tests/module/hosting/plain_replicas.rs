@@ -1,7 +1,7 @@
 //! A replica without the module acknowledges records that it skips, so it must not count for the majority.
 
 use crate::group::{MAX_TTL, open, point, settled, until_field, with_replicas};
-use crate::support::{SOON, number, say};
+use crate::support::{SOON, at_once, number, say};
 use redislock_testkit::{
     Builder, Fsync, Proxy, Server, Version, cmd, eventually, every_server, holders, promote, variant,
     wait_in_sync,
@@ -52,7 +52,14 @@ fn promoted_among(version: Version, second: Builder) {
     point(&old, &new);
     assert_no_majority(&new);
 
+    // The answers to another client's WAIT must not hide those to the challenges.
     point(&second, &new);
+    let mut client = new.connect();
+    eventually(SOON, || {
+        at_once(&mut client, &["INCR data", "WAIT 2 0"].repeat(10));
+        number(&mut client, "lock_majority") == 1
+    });
+
     assert_grants(&new, &second);
     assert_eq!(new.info("sync_full"), "0");
 
