@@ -1,17 +1,15 @@
 //! What the module costs those who don't use it: the instructions of Redis 8.8 for their commands, in pipelines, as a
-//! multiple of those of the same servers without the module.
+//! multiple of those of the same process before it loads the module. Two processes differ by some percent, since each hashes
+//! names with its own secret. The periodic work of the server is paused, because callgrind would inflate its share.
 
-use redislock_testkit::{Builder, Client, Server, Version, cmd, eventually, wait_in_sync};
-use std::sync::LazyLock;
+use redislock_testkit::{Client, Server, Version, cmd, eventually, module_path, wait_in_sync};
 use std::time::Duration;
 
 use crate::table::{Row, Table};
 
 const PIPELINE: usize = 50;
 const KEYS: usize = 1_000;
-/// How many pipelines one count has, and of how many counts the least is taken. The others have a tick of the server.
 const PIPELINES: usize = 100;
-const COUNTS: usize = 4;
 
 /// Callgrind slows the server, so the rate is a proportion: 1,000 grants a second beside 500,000 commands a second.
 const PIPELINES_PER_GRANT: usize = 10;
@@ -22,19 +20,14 @@ const COMMANDS: [&str; 3] = ["GET <key>", "SET <key> value EX 9000", "EXPIRE <ke
 
 #[derive(Clone, Copy, Default)]
 struct Scene {
-    has_module: bool,
     has_replica: bool,
     locks: usize,
     /// Whether locks are granted and released meanwhile. Their instructions are counted, too.
     has_grants: bool,
 }
 
-static PLAIN: LazyLock<[f64; 3]> = LazyLock::new(|| measure(Scene::default()));
-static PLAIN_WITH_REPLICA: LazyLock<[f64; 3]> =
-    LazyLock::new(|| measure(Scene { has_replica: true, ..Scene::default() }));
-
 pub(crate) fn table() -> Table {
-    let alone = Scene { has_module: true, locks: 1, ..Scene::default() };
+    let alone = Scene { locks: 1, ..Scene::default() };
     let group = Scene { has_replica: true, ..alone };
 
     let columns = ["multiple of a server without the module", "GET", "SET EX", "EXPIRE"].map(str::to_owned);
@@ -51,59 +44,60 @@ pub(crate) fn table() -> Table {
 }
 
 fn row(name: &'static str, scene: Scene) -> Row {
-    let cells = move || {
-        let plain = if scene.has_replica { *PLAIN_WITH_REPLICA } else { *PLAIN };
-        measure(scene).iter().zip(plain).map(|(cost, plain)| format!("{:.2}", cost / plain)).collect()
-    };
-
-    Row { name, measure: Box::new(cells) }
+    Row { name, measure: Box::new(move || multiples(scene)) }
 }
 
-fn builder(scene: Scene) -> Builder {
-    let builder = Server::builder(Version::named("redis-8.8"));
+fn multiples(scene: Scene) -> Vec<String> {
+    let builder = || Server::builder(Version::named("redis-8.8"));
+    let settings = ["replicas", if scene.has_replica { "1" } else { "0" }, "quarantine-time", "1"];
 
-    match scene {
-        Scene { has_module: false, .. } => builder.without_module(),
-        Scene { has_replica: true, .. } => builder.module_args(["replicas", "1", "quarantine-time", "1"]),
-        _ => builder,
-    }
+    let server = builder().without_module().callgrind().start();
+    let replica = scene.has_replica.then(|| builder().module_args(settings).replica_of(&server).start());
+    replica.iter().for_each(|replica| wait_in_sync(&server, replica));
+
+    let mut client = server.connect();
+    client.set_patience(PATIENCE);
+    send(&mut client, (0..KEYS).map(|n| command_at(COMMANDS[1], n)));
+
+    server.count_instructions();
+    let without = count(&server, &mut client, false);
+
+    let module = module_path().display().to_string();
+    client.cmd(&[&["MODULE", "LOAD", &module][..], &settings].concat()).ok();
+    grant_and_release(&mut client);
+
+    // In the same database, the locks would change the cost of the server's own lookups, as any keys do.
+    cmd!(client, "SELECT", 1).ok();
+    send(&mut client, (0..scene.locks).map(|n| format!("LOCK.ACQUIRE lock:{n} A 9000000")));
+    cmd!(client, "SELECT", 0).ok();
+
+    let with = count(&server, &mut client, scene.has_grants);
+    with.iter().zip(without).map(|(with, without)| format!("{:.2}", with / without)).collect()
 }
 
 /// The instructions for each of the commands.
-fn measure(scene: Scene) -> [f64; 3] {
-    let server = builder(scene).callgrind().start();
-    let replica = scene.has_replica.then(|| builder(scene).replica_of(&server).start());
-    replica.iter().for_each(|replica| wait_in_sync(&server, replica));
+fn count(server: &Server, client: &mut Client, has_grants: bool) -> [f64; 3] {
+    // Meanwhile the server finishes rehashing, and the module stops watching the event loop.
+    std::thread::sleep(Duration::from_secs(3));
+    cmd!(client, "DEBUG", "PAUSE-CRON", 1).ok();
 
-    let [mut client, mut holder] = [(); 2].map(|()| server.connect());
-    client.set_patience(PATIENCE);
+    let counts = COMMANDS.map(|command| {
+        send(client, (0..KEYS).map(|n| command_at(command, n)));
+        let before = server.instructions();
 
-    if scene.has_module {
-        grant_and_release(&mut holder);
-        send(&mut holder, (0..scene.locks).map(|n| format!("LOCK.ACQUIRE lock:{n} A 9000000")));
-    }
-    send(&mut client, (0..KEYS).map(|n| command_at(COMMANDS[1], n)));
+        for pipeline in 0..PIPELINES {
+            send(client, (0..PIPELINE).map(|n| command_at(command, pipeline * PIPELINE + n)));
 
-    cmd!(client, "CONFIG", "SET", "hz", 1, "dynamic-hz", "no").ok();
-    server.count_instructions();
-
-    COMMANDS.map(|command| {
-        let count = |_| {
-            let before = server.instructions();
-
-            for pipeline in 0..PIPELINES {
-                send(&mut client, (0..PIPELINE).map(|n| command_at(command, pipeline * PIPELINE + n)));
-
-                if scene.has_grants && pipeline % PIPELINES_PER_GRANT == 0 {
-                    grant_and_release(&mut holder);
-                }
+            if has_grants && pipeline % PIPELINES_PER_GRANT == 0 {
+                grant_and_release(client);
             }
+        }
 
-            server.instructions() - before
-        };
+        (server.instructions() - before) as f64
+    });
 
-        (0..COUNTS).map(count).min().expect("several counts") as f64
-    })
+    cmd!(client, "DEBUG", "PAUSE-CRON", 0).ok();
+    counts
 }
 
 fn command_at(command: &str, number: usize) -> String {
