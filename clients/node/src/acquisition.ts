@@ -30,6 +30,8 @@ const WITHOUT_BLOCKING = ["VIA", "none", "1"];
 /** Among renewals, those of held locks are due at their deadlines. Extensions follow, and new grants come last. */
 const EXTENSIONS_DUE = Number.MAX_VALUE;
 const CONFIRMATIONS_DUE = Infinity;
+/** How long an extension may wait for its turn while the server answers other renewals, in milliseconds. */
+const EXTENSION_TIME = 30_000;
 
 /** The server has said yes. Without a `deadline`, a renewal must first give the lease its full ttl. */
 interface Grant {
@@ -378,7 +380,8 @@ export class Acquisition {
       // The renewals of held locks go first, so this one may never get its turn.
       let isWanted = true;
       const renewal = lease.renewer.renew({ ttl: terms.ttl, due, isWanted: () => isWanted });
-      return this.#step(this.#untilTimeIsOver(renewal)).finally(() => (isWanted = false));
+      const limited = due === EXTENSIONS_DUE ? within(renewal, EXTENSION_TIME) : this.#untilTimeIsOver(renewal);
+      return this.#step(limited).finally(() => (isWanted = false));
     }
 
     const session = await this.#step(link.sessionConnection(lease.key));

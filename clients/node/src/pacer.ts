@@ -1,6 +1,6 @@
 import { inThisContext } from "./context.js";
 import { NoAnswerError } from "./errors.js";
-import { now } from "./time.js";
+import { nextIteration, now } from "./time.js";
 
 /** Two is the smallest round that shows how far apart replies arrive. */
 const SMALLEST_ROUND = 2;
@@ -12,6 +12,33 @@ interface Entry {
   due: number;
   start(): void;
   fail(error: unknown): void;
+}
+
+/** The renewals that were sent together. */
+class Round {
+  sent = 0;
+  finished = 0;
+  renewed = 0;
+  #firstArrival?: number;
+  #lastArrival = 0;
+  #isReading = false;
+
+  /** The mean time between two successes. */
+  get interval(): number {
+    return (this.#lastArrival - this.#firstArrival!) / (this.renewed - 1);
+  }
+
+  /** Replies that one iteration of the event loop reads have arrived together, however slow this process is. */
+  countSuccess(): void {
+    this.renewed++;
+    if (this.#isReading) return;
+
+    this.#lastArrival = now();
+    this.#firstArrival ??= this.#lastArrival;
+
+    this.#isReading = true;
+    nextIteration().then(() => (this.#isReading = false));
+  }
 }
 
 /**
@@ -27,7 +54,7 @@ export class Pacer {
   /** The most urgent is last. */
   readonly #queue: Entry[] = [];
   #size = SMALLEST_ROUND;
-  #round = { sent: 0, finished: 0, renewed: 0, firstReply: 0 };
+  #round = new Round();
 
   /**
    * Calls `renew` in its turn, in the caller's async context. Those with the same `due` keep their order.
@@ -60,7 +87,7 @@ export class Pacer {
 
     try {
       const result = await renew();
-      if (result !== undefined && round.renewed++ === 0) round.firstReply = now();
+      if (result !== undefined) round.countSuccess();
       return result;
     } catch (error) {
       // Otherwise each round would wait for a silent server in turn.
@@ -76,18 +103,18 @@ export class Pacer {
 
   #beginRound(): void {
     this.#size = this.#queue.length > 0 ? this.#nextSize() : SMALLEST_ROUND;
-    this.#round = { sent: 0, finished: 0, renewed: 0, firstReply: 0 };
+    this.#round = new Round();
 
     for (const entry of this.#queue.splice(-this.#size).reverse()) entry.start();
   }
 
   /** Only successes count, since an error or a Null never waits for the replicas. */
   #nextSize(): number {
-    const { renewed, firstReply } = this.#round;
+    const { renewed, interval } = this.#round;
     if (renewed < SMALLEST_ROUND) return this.#size;
 
-    const interval = (now() - firstReply) / (renewed - 1);
-    const fitting = Math.floor(ROUND_TIME / interval);
+    // One slow round may be a stall of either machine, so the size changes by a factor of two at most.
+    const fitting = Math.floor(Math.max(ROUND_TIME / interval, this.#size / 2));
     return Math.max(SMALLEST_ROUND, Math.min(fitting, 2 * this.#size, LARGEST_ROUND));
   }
 }
