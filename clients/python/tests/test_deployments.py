@@ -83,7 +83,9 @@ def test_a_cluster(front, cluster):
         node.admin.execute_command("LOCK.RENEW", "orders:42", mine.local.token, 200)
         assert front.do(other.acquire(token="job-7"))
         # The client of a worker has not connected yet.
-        front.do(redislock.Lock(front.client(node.port, host="127.0.0.1"), "orders:42").do_release("job-7"))
+        # On a busy machine it may need more than a release's five seconds to learn the slots and commands.
+        worker = front.client(node.port, host="127.0.0.1")
+        front.do(redislock.Lock(worker, "orders:42", retry_for=60).do_release("job-7"))
         assert not node.holders("orders:42")
         move_slot(cluster, "orders:42")
 
