@@ -71,16 +71,25 @@ class Group:
 
     @contextmanager
     def loading(self) -> Iterator[None]:
-        self.primary.admin.mset({f"data:{number}": os.urandom(1024) for number in range(3000)})
+        # A server that loads answers its clients after so many bytes. Redis 6.2 has no setting for that.
+        interval = "loading-process-events-interval-bytes"
+        is_adjustable = bool(self.primary.call("CONFIG", "GET", interval))
+        size, count = (1024, 300) if is_adjustable else (2**21, 40)
+
+        self.primary.call("CONFIG", "SET", "rdbcompression", "no")
+        for number in range(count):
+            self.primary.admin.setrange(f"data:{number}", size, "x")
+
         self.primary.call("SAVE")
         self.primary.admin.close()
         self.primary.kill()
 
-        self.primary.configure("key-load-delay 10000\nloading-process-events-interval-bytes 1024")
+        self.primary.configure("key-load-delay 100000\n" + (f"{interval} {size}" if is_adjustable else ""))
         self.primary.spawn()
         until(lambda: self.refusal() == "LOADING")
         yield
-        self.primary.call("CONFIG", "SET", "key-load-delay", 0)
+        if is_adjustable:
+            self.primary.call("CONFIG", "SET", "key-load-delay", 0)
 
     @contextmanager
     def maxclients(self) -> Iterator[None]:
@@ -167,7 +176,7 @@ def leave(lock: Any) -> Any:
 def is_transient(front: Front, error: BaseException) -> bool:
     errors = front.errors.exceptions
     classes = (errors.ConnectionError, errors.TimeoutError, errors.ReadOnlyError, errors.OutOfMemoryError)
-    return isinstance(error, classes) or str(error).startswith(("QUARANTINE", "NOREPLICAS"))
+    return isinstance(error, classes) or str(error).startswith(("QUARANTINE", "NOREPLICAS", "READONLY"))
 
 
 class Cell:

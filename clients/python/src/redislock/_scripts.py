@@ -72,7 +72,7 @@ end
 return result
 """
 # The adapter's error, within the words that each server puts around the error of a script.
-_REFUSAL = re.compile(r"\[([^\[]*; the script has (?:begun|done nothing))\]")
+_REFUSAL = re.compile(r"\[(?:@user_script: \d+: -)?([^\[]*; the script has (?:begun|done nothing))\]")
 
 
 def _adapted(client: Any, text: str | bytes) -> Any:

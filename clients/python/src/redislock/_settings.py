@@ -54,13 +54,15 @@ def _settings_of(client: Any) -> Mapping[str, Any]:
 
 
 def _has_retries(client: Any) -> bool:
+    # The client of a cluster has its own policy, beside that of its connections. In older versions it is a number.
+    if getattr(client, "cluster_error_retry_attempts", 0):
+        return True
+
     settings = _settings_of(client)
-    # The client of a cluster has its own policy, beside that of its connections.
     retry = getattr(client, "retry", None) or settings.get("retry")
 
     if retry is None:
-        attempts = getattr(client, "cluster_error_retry_attempts", 0)
-        return bool(attempts or settings.get("retry_on_error") or settings.get("retry_on_timeout"))
+        return bool(settings.get("retry_on_error") or settings.get("retry_on_timeout"))
 
     # redis-py 5 and valkey-py have no public way to the number.
     count = retry.get_retries() if hasattr(retry, "get_retries") else getattr(retry, "_retries", None)
