@@ -176,6 +176,8 @@ pub struct Acquisition {
     /// How often it has backed off after losing too many rounds.
     crowded: u32,
     pauses: u32,
+    /// How often it has left the queue of a later node, to return to the first.
+    returns: u32,
     /// How many rounds in a row were too slow for the ttl, and when the last of them ended.
     slow_rounds: u32,
     last_slow_round: Moment,
@@ -205,6 +207,7 @@ impl Acquisition {
             lost_rounds: 0,
             crowded: 0,
             pauses: 0,
+            returns: 0,
             slow_rounds: 0,
             last_slow_round: cx.now,
             tries: Tries::default(),

@@ -513,7 +513,12 @@ impl Coordinator {
         }
 
         if lock.take_met_others() {
-            self.contention.note(&lock.terms, self.cx.now);
+            // A request that has failed in one node's queue knows nothing of the others, so the next one asks them all.
+            if self.nodes.len() > 1 && !lock.is_held() && self.contention.has(&lock.terms, self.cx.now) {
+                self.contention.forget(&lock.terms);
+            } else {
+                self.contention.note(&lock.terms, self.cx.now);
+            }
         }
         if self.nodes.len() > 1 {
             let keys = &lock.terms.keys;

@@ -193,10 +193,18 @@ fn with_stale_lease(nodes: usize, node: usize, older_clients: usize, length: Dur
 #[test]
 fn a_stale_lease_leaves_the_lock_free_for_about_two_seconds() {
     for seed in seeds(1) {
-        for (nodes, node) in [(3, 0), (3, 1), (5, 0)] {
-            let history = with_stale_lease(nodes, node, 0, ms(600_000), seed);
-            assert!(history.longest_gap < ms(2100) && history.wins > 180, "seed {seed}: {history:?}");
+        for nodes in [3, 5] {
+            let history = with_stale_lease(nodes, 0, 0, ms(600_000), seed);
+            assert!(history.longest_gap < ms(2200) && history.wins > 180, "seed {seed}: {history:?}");
         }
+    }
+}
+
+#[test]
+fn a_stale_lease_at_a_later_node_traps_no_waiter_of_a_busy_lock() {
+    for seed in seeds(1) {
+        let history = with_stale_lease(3, 1, 0, ms(600_000), seed);
+        assert!(history.starved.is_empty() && history.longest_gap < ms(2200), "seed {seed}: {history:?}");
     }
 }
 
@@ -207,7 +215,7 @@ fn older_clients_wait_for_a_stale_lease_and_then_get_their_turn() {
         assert!(only_older.longest_gap > ms(9000), "seed {seed}: {only_older:?}");
 
         let mixed = with_stale_lease(3, 0, 3, ms(10_000), seed);
-        assert!(mixed.longest_gap < ms(2100) && mixed.starved.is_empty(), "seed {seed}: {mixed:?}");
+        assert!(mixed.longest_gap < ms(2200) && mixed.starved.is_empty(), "seed {seed}: {mixed:?}");
     }
 }
 

@@ -78,6 +78,23 @@ async fn a_waiter_passes_a_node_that_has_missed_a_release() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_waits_do_not_return_to_a_stale_queue_for_ever() {
+    let servers = servers(3);
+    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "gone", LONG).int();
+    let locker = locker(&servers);
+    caught_up(&locker).await;
+
+    let holder = locker.lock("k").acquire().await.unwrap();
+    assert!(locker.lock("k").try_acquire().await.is_err());
+    holder.release().await.unwrap();
+
+    for _ in 0..2 {
+        let attempts = async { while locker.lock("k").acquire_within(ms(500)).await.is_err() {} };
+        tokio::time::timeout(SOON, attempts).await.expect("the lock is free at two nodes");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_passes_a_node_that_refuses_writes() {
     let servers = servers(3);
     let holder = locker(&servers).lock("k").ttl(ms(LONG)).acquire().await.unwrap();

@@ -16,6 +16,10 @@ const LONGEST_LEASE: Duration = Duration::from_secs(30);
 /// The lease that a waiter asks for if it has to confirm the grant anyway, or if the server can't tell whether it lives.
 const SHORT_LEASE: Duration = Duration::from_secs(2);
 
+/// How long a waiter stays at a later node when it has released the nodes before it. This doubles each time, so that it
+/// also gets through a long queue there.
+const STAY_AT_LATER_NODE: Duration = Duration::from_secs(2);
+
 /// How often in a row a waiter asks again at once, without getting into the queue.
 const REPEATS: u32 = 3;
 
@@ -216,6 +220,17 @@ impl Acquisition {
         }
         if cx.now < queued.check_at {
             return;
+        }
+
+        // The common queue is at an earlier node. If this one has a stale lease, others would pass the waiter for good.
+        let Queued { home, since, .. } = *queued;
+        let was_released = |node: &usize| {
+            matches!(self.votes.get(*node), Some(Vote::Granted(_))) && self.nodes[*node].at != At::Held
+        };
+        let stay = STAY_AT_LATER_NODE * 2_u32.saturating_pow(self.returns);
+        if cx.now.since(since) >= stay && cx.below(home).iter().any(was_released) {
+            self.returns += 1;
+            return self.leave_for_round(home, cx);
         }
 
         // That a node is silent had better be known before the grant comes.

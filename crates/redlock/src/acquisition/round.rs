@@ -125,6 +125,9 @@ impl Acquisition {
             return self.was_slow(spent, cx).or_else(|| self.try_again_later(cx));
         }
 
+        // If it has won without a wait, only a minority has refused. The next request must not queue behind that.
+        self.met_others &= self.nodes.iter().any(|standing| standing.has_queued);
+
         if self.terms.takes_over {
             // Only a node that has granted has also confirmed the mode of the lease.
             for (node, standing) in self.nodes.iter_mut().enumerate() {

@@ -27,6 +27,10 @@ impl Contention {
         self.until[bucket(terms)] = now.after(REMEMBERED);
     }
 
+    pub(super) fn forget(&mut self, terms: &Terms) {
+        self.until[bucket(terms)] = Moment::default();
+    }
+
     pub(super) fn has(&self, terms: &Terms, now: Moment) -> bool {
         now < self.until[bucket(terms)]
     }

@@ -21,6 +21,9 @@ use crate::terms::{Ask, Terms};
 use crate::time::Moment;
 use crate::votes::Vote;
 
+/// The time until the first probe. Most waits are shorter, and need none.
+const FIRST_PROBE: Duration = Duration::from_secs(1);
+
 /// The time between two probes while the lock is held.
 const INTERVAL: Duration = Duration::from_millis(750);
 
@@ -68,10 +71,14 @@ pub(super) enum Action {
 impl Probes {
     pub(super) fn add_waiter(&mut self, keys: &Keys, waiter: LockId, cx: &Context) {
         let watch = self.watches.entry(keys.clone()).or_insert_with(|| {
-            let wake_at = cx.now.after(INTERVAL);
+            let wake_at = cx.now.after(FIRST_PROBE);
             self.timers.insert((wake_at, keys.clone()));
             Watch { nodes: vec![Observation::default(); cx.names.len()], wake_at, ..Watch::default() }
         });
+
+        if watch.waiters.is_empty() {
+            watch.start_over(cx.now);
+        }
         watch.waiters.insert(waiter);
     }
 
@@ -144,7 +151,7 @@ impl Watch {
     fn start_over(&mut self, now: Moment) {
         self.nodes.fill(Observation::default());
         self.free_since = None;
-        self.probe_at = now.after(INTERVAL);
+        self.probe_at = now.after(FIRST_PROBE);
     }
 
     fn advance(
