@@ -1,4 +1,4 @@
-//! Takes each request to a connection, and brings back exactly one answer. It does no input or output itself.
+//! Takes each request to a connection, and brings back its answer. It does no input or output itself.
 //!
 //! A node is one server, or the primaries of a cluster ([`topology`]). Each server has one [`shared`] connection, which
 //! carries every request that does not block. Requests that wait for a lock get their outcomes from the server's
@@ -486,6 +486,9 @@ impl Router {
             request.was_not_run(&mut self.cx);
             return self.retry_later(id);
         }
+
+        // The coordinator repeats such a release. It has to hear of it even if it has been told of a timeout before.
+        request.is_answered &= !has_not_run;
 
         let leaves_wait = has_not_run && self.may_leave_wait(&self.requests[id]);
         self.finish(id, Ok(replies));

@@ -105,9 +105,8 @@ impl Coordinator {
 
     /// Starts to renew the lock that this call was granted. A grant that nobody accepts expires.
     pub fn accept(&mut self, call: Call, now: Moment) {
-        self.set_time(now);
-        if let Some(entry) = self.locks.get(&call.lock).filter(|entry| entry.lock.is_held()) {
-            self.owners.insert(call.lock, &entry.lock.terms);
+        if matches!(self.state(call.lock, now), State::Held { .. } | State::Lost(_)) {
+            self.owners.insert(call.lock, &self.locks[&call.lock].lock.terms);
         }
         self.step(call.lock, Input::Accept(call));
     }
@@ -562,9 +561,11 @@ impl Coordinator {
         let gt = entry.lock.is_background_renewal(question.serial)
             && self.nodes[question.node].has_gt(self.cx.now);
 
+        let is_last_release = entry.lock.is_last_release(question.serial);
+
         let transmit = Transmit {
             question,
-            purpose: Purpose::Vote { lock: id, owner_use: entry.owner_use.clone() },
+            purpose: Purpose::Vote { lock: id, owner_use: entry.owner_use.clone(), is_last_release },
             options: Options { permits: entry.lock.permits, gt },
         };
         entry.unanswered.push(Sent::of(&transmit));
@@ -616,7 +617,7 @@ impl Coordinator {
 
     /// Sees to what a release has left behind, if the server has answered it with an error.
     fn follow_up_release(&mut self, release: &Transmit, vote: &Vote) {
-        let Question { node, serial, asked, ref terms, .. } = release.question;
+        let Question { node, asked, ref terms, .. } = release.question;
 
         // LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
         if terms.keys.len() > 1 && vote.says("WRONGTYPE") && !self.is_owner_in_use(release) {
@@ -630,10 +631,9 @@ impl Coordinator {
             return;
         }
 
-        let is_last = |lock| self.locks.get(lock).is_some_and(|entry| entry.lock.is_last_release(serial));
         let until = match &release.purpose {
             Purpose::Cleanup { until } => *until,
-            Purpose::Vote { lock, .. } if !release.has_private_owner() && is_last(lock) => {
+            Purpose::Vote { is_last_release: true, .. } if !release.has_private_owner() => {
                 asked.after(terms.ttl)
             }
             _ => return self.cleanups.after_stray(release, &mut self.cx),

@@ -25,7 +25,7 @@ pub struct Transmit {
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
     /// The answer is a vote for this lock.
-    Vote { lock: LockId, owner_use: OwnerUse },
+    Vote { lock: LockId, owner_use: OwnerUse, is_last_release: bool },
     /// A release that no lock waits for. If the server can't run it, it is repeated until this moment.
     Cleanup { until: Moment },
     /// Finds out whether the key is free.

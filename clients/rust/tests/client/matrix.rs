@@ -217,10 +217,11 @@ async fn no_majority() {
 
 #[tokio::test]
 async fn loading() {
-    let slow_to_load = settings(Version::first()).config("loading-process-events-interval-bytes", 1024);
-    let server = slow_to_load.config("key-load-delay", 20_000).config("rdbcompression", "no").start();
+    let server =
+        settings(Version::first()).config("key-load-delay", 80_000).config("rdbcompression", "no").start();
     let mut admin = server.connect();
-    cmd!(admin, "DEBUG", "POPULATE", 150, "filler", 1024).ok();
+    // A server that loads serves its clients after every 2 MB.
+    cmd!(admin, "DEBUG", "POPULATE", 20, "filler", 2 << 20).ok();
 
     check(server.url(), &server, || {
         admin.send(&["DEBUG", "RELOAD"]);
@@ -267,6 +268,30 @@ async fn switch() {
         cmd!(old.connect(), "FAILOVER").ok();
         block_until("the roles are switched", || old.info("master_failover_state") == "no-failover");
         || address.retarget(new.addr())
+    })
+    .await;
+}
+
+/// The callers of releases have got their errors before the server says that it can't run them.
+#[tokio::test]
+async fn unreachable_and_then_without_writes() {
+    let server = server();
+    let link = Proxy::new(server.addr());
+    let require_replicas =
+        |count: u64| cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", count).ok();
+
+    check(link.url(), &server, || {
+        link.refuse(true);
+        link.cut();
+        require_replicas(1);
+
+        || {
+            link.refuse(false);
+            block_until("a write is refused", || {
+                cmd!(server.connect(), "INFO", "errorstats").text().contains("NOREPLICAS")
+            });
+            require_replicas(0);
+        }
     })
     .await;
 }
