@@ -14,9 +14,11 @@ use crate::unconfirmed::fault_of;
 use crate::waiting::clients::PendingReply;
 use redislock_core::{AcquireParams, AcquireResult, Acquired, Caller, Fault, Key, Millis, Provisional, Wait};
 
-/// What a holder asks the server to confirm.
+/// What a client asks the server to confirm.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
+    /// That it gets the lock.
+    Grant,
     /// That its lease still runs. A server in quarantine can't know that.
     Lease,
     /// Only a new deadline: the client knows that its lease still runs.
@@ -76,7 +78,7 @@ pub(crate) fn acquire(
     params: &AcquireParams,
     wait: Option<Wait>,
 ) -> Result<Result<AcquireResult, Fault>, Error> {
-    let must_wait = match admit(step, Claim::Lease, caller.address.is_none()) {
+    let must_wait = match admit(step, Claim::Grant, caller.address.is_none()) {
         // The client would retry after a transient error, and could never succeed.
         Err(_) if step.engine().is_retired() && !holds_any(keys, owner) => return Ok(Err(Fault::Retired)),
         admitted => admitted?,
@@ -143,10 +145,12 @@ fn check_claim(state: &State, claim: Claim, now: Millis) -> Result<(), Error> {
     }
 
     let admitted = match claim {
-        Claim::Lease => state.quorum.admit(now),
+        Claim::Grant | Claim::Lease => state.quorum.admit(now),
         Claim::Reclaim => state.quorum.admit_reclaim(),
     };
-    admitted.map_err(|refusal| fault_of(refusal).into())
+    let explain = if claim == Claim::Grant { Error::from } else { Error::for_holder };
+
+    admitted.map_err(fault_of).map_err(explain)
 }
 
 fn has_token(reply: &Reply) -> bool {

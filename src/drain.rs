@@ -83,6 +83,10 @@ fn drain(ctx: Ctx<'_>) {
     let now = clock().now();
 
     let has_writes = state::with(|state| {
+        if Ctx::must_not_replicate() {
+            state.engine.mailboxes_mut().excuse_readers(now);
+        }
+
         // Neither of these writes, so timeouts are on time even while the server is paused.
         state.engine.expire_mailboxes(now);
         state.engine.expire_waits(now);

@@ -151,8 +151,10 @@ fn describe(entry: &Entry) -> Option<String> {
 
     match &entry.incident.kind {
         IncidentKind::Deadlock(cycle) => {
-            let cycle: Vec<String> = cycle.iter().map(|member| describe_member(entry, member)).collect();
-            Some(format!("deadlock, the first one was refused: {}", cycle.join("; ")))
+            let mut members: Vec<String> =
+                cycle.members.iter().map(|member| describe_member(entry, member)).collect();
+            members.extend((cycle.omitted > 0).then(|| format!("{} more", cycle.omitted)));
+            Some(format!("deadlock, the first one was refused: {}", members.join("; ")))
         }
         IncidentKind::Broken { cause: BreakCause::Break, by } => {
             let owner = excerpt(entry.incident.owner.as_bytes());

@@ -1,7 +1,9 @@
 //! Replies, and the texts of errors. Released clients match the beginnings of some texts: `docs/commands.md` lists them.
 
 use crate::ffi::Ctx;
-use redislock_core::{AcquireKind, Completion, Fault, Fence, FullOf, Grant, HOLDS_MAX, Outcome, Owner};
+use redislock_core::{
+    AcquireKind, CYCLE_SHOWN, Completion, Fault, Fence, FullOf, Grant, HOLDS_MAX, Outcome, Owner,
+};
 use std::borrow::Cow;
 
 #[derive(Debug)]
@@ -111,6 +113,16 @@ impl Error {
         }
     }
 
+    /// The error for a request that relies on a lease, and asks for no new one.
+    pub(crate) fn for_holder(fault: Fault) -> Self {
+        let Fault::Quarantine(left) = fault else { return fault.into() };
+
+        Self::new(format!(
+            "QUARANTINE {left} milliseconds: this server may have forgotten grants, and can't confirm a lease: \
+             renew with RECLAIM and the token, if the conditions under RECLAIM in docs/commands.md hold"
+        ))
+    }
+
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Text(text.into())
     }
@@ -142,6 +154,10 @@ pub(crate) fn explain(fault: Fault) -> String {
         Fault::Elsewhere => "TRYAGAIN this node no longer serves the slot of the key".to_owned(),
         Fault::Quarantine(left) => format!(
             "QUARANTINE {left} milliseconds: this server may have forgotten grants, and makes no new holder"
+        ),
+        Fault::NotOnRecord(left) => format!(
+            "QUARANTINE {left} milliseconds: this server may have forgotten grants, and has no lease of this owner \
+             with this token"
         ),
         Fault::Retired => "RETIRED the lock module is being removed from this server (setting retire), and makes no new holder".to_owned(),
         Fault::NoMajority => "NOREPLICAS too few replicas confirm grants and renewals".to_owned(),
@@ -181,7 +197,12 @@ pub(crate) fn explain(fault: Fault) -> String {
 }
 
 fn describe(cycle: &[Owner]) -> String {
-    let names: Vec<String> = cycle.iter().map(|owner| format!("'{}'", excerpt(owner.as_bytes()))).collect();
+    let shown = cycle.iter().take(CYCLE_SHOWN);
+    let mut names: Vec<String> = shown.map(|owner| format!("'{}'", excerpt(owner.as_bytes()))).collect();
+
+    if cycle.len() > CYCLE_SHOWN {
+        names.push(format!("a chain of {} more, which", cycle.len() - CYCLE_SHOWN));
+    }
     let first = names.first().map_or("", String::as_str);
 
     format!("DEADLOCK the wait would close a cycle: {} waits for {first}", names.join(" waits for "))

@@ -67,7 +67,10 @@ impl State {
             let completion = match &mut reply {
                 PendingReply::Completion(completion) => Some(completion),
                 PendingReply::Ready { reply, .. } => {
-                    *reply = Err(Error::of_outcome(outcome));
+                    *reply = Err(match outcome {
+                        Outcome::Fault(fault) => Error::for_holder(fault.clone()),
+                        other => Error::of_outcome(other),
+                    });
                     None
                 }
                 PendingReply::Read(_) => None,

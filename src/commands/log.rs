@@ -74,8 +74,11 @@ fn details(entry: &Entry) -> (&'static str, Vec<(&'static str, Reply)>) {
             ("late", vec![("command", Reply::Bytes(command.into())), ("late", Reply::int(*by))])
         }
         IncidentKind::Deadlock(cycle) => {
-            let cycle = cycle.iter().map(|member| show_member(entry, member)).collect();
-            ("deadlock", vec![("circle", Reply::Array(cycle))])
+            let members = cycle.members.iter().map(|member| show_member(entry, member)).collect();
+            let mut fields = vec![("circle", Reply::Array(members))];
+
+            fields.extend((cycle.omitted > 0).then(|| ("omitted", Reply::int(cycle.omitted))));
+            ("deadlock", fields)
         }
         IncidentKind::Broken { cause, by } => {
             let how = match cause {

@@ -81,7 +81,10 @@ fn read(
         return Ok(mailboxes::reply_with(mailbox, delivery));
     }
 
-    if let Some(timeout) = wait
+    // This command may not write, so the drain makes these hand-offs. Even a read without WAIT waits for that.
+    let has_hand_offs = step.engine().resume_hand_offs(read);
+
+    if let Some(timeout) = wait.or(has_hand_offs.then_some(1))
         && !call.ctx.denies_blocking()
     {
         let timeout = if timeout == 0 { READ_MAX } else { timeout };

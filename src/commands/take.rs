@@ -6,6 +6,7 @@ use crate::confirmation;
 use crate::ffi::Str;
 use crate::keyspace::memory;
 use crate::mailboxes;
+use crate::server::settings;
 use crate::shared::tracker;
 use crate::step::Step;
 use redislock_core::{AcquireKind, AcquireParams, AcquireResult, Address, Caller, RequestId, Wait};
@@ -27,7 +28,7 @@ pub(super) fn take<'a>(
     let address = options.via.map(|via| address_of(call, via, params.kind)).transpose()?;
     let caller = Caller { address, holding: &options.holding };
 
-    if tracker().missing().is_evicting() && memory::refuses_new_locks() {
+    if tracker().missing().is_evicting() && memory::refuses_new_locks() && !settings::RETIRE.is_on() {
         return Err(Error::new(
             "OOM locks fill the memory that maxmemory allows, and evicting a lock frees none",
         ));

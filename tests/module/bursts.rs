@@ -90,7 +90,13 @@ every_server! {
         assert_eq!(say(&mut load.client, &closing).error_code(), "DEADLOCK");
 
         assert_eq!(load.outcomes(1), [(OWNERS - 1, "error".to_owned())]);
-        assert!(load.outcomes[0].array()[2].text().starts_with("DEADLOCK "));
+        let error = load.outcomes[0].array()[2].text();
+        assert!(error.len() < 500, "{} bytes", error.len());
+        assert!(error.starts_with("DEADLOCK ") && error.ends_with("a chain of 11984 more, which waits for 'o11999'"), "{error}");
+
+        let log = say(&mut load.client, "LOCK.LOG");
+        let entry = log.array().iter().find(|entry| entry.get("omitted").is_some()).expect("the long cycle");
+        assert_eq!((entry.field("circle").array().len(), entry.field("omitted").int()), (16, 11_984));
         assert_eq!(load.server.info("lock_waiters"), OWNERS.to_string());
     }
 
@@ -105,6 +111,19 @@ every_server! {
         assert!((1..READERS).contains(&waiters_in(&replies[2])), "the release grants some, but not all");
 
         assert_eq!(load.outcomes(READERS), all(READERS, "granted"));
+    }
+
+    fn a_lease_that_expires_on_another_key_is_handed_off_among_the_readers(version) {
+        const READERS: usize = 3_000;
+        let mut load = Load::new(Server::start(version));
+        at_once(&mut load.client, &[format!("LOCK.MACQUIRE 2 k other A {LONG}")]);
+        load.queue(READERS, |n| format!("LOCK.ACQUIRE k r{n} {LONG} SHARED WAIT 0"));
+
+        // The sleep stands for a longer burst: the lease and the wait both end before the next slice.
+        let wait = format!("LOCK.ACQUIRE other B {LONG} WAIT 1000 VIA {} {}", load.mailbox, READERS + 1);
+        at_once(&mut load.client, &["LOCK.RELEASE k A", &wait, "LOCK.RENEW other A 10", "DEBUG SLEEP 1.01"]);
+
+        assert!(load.outcomes(READERS + 1)[..READERS].contains(&(READERS, "granted".to_owned())));
     }
 
     fn hand_offs_on_many_keys_are_made_in_slices(version) {

@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, at_once, say, send_at_once, waiter};
 use redislock_testkit::{
-    Client, Cluster, Reply, Server, cmd, eventually, every_server, follow, holders, slot_of, until_blocked,
-    waiters,
+    Client, Cluster, Reply, Server, Version, cmd, eventually, every_server, follow, holders, slot_of,
+    until_blocked, waiters,
 };
 
 /// A mailbox, and the connection that reads it.
@@ -35,6 +35,14 @@ impl Mailbox {
     #[track_caller]
     fn queue(&self, client: &mut Client, request: &str, id: usize) {
         assert_eq!(say(client, &self.via(request, id)).text(), "PENDING");
+    }
+
+    /// Closes the reader's connection. On servers without events for that, the module polls, which takes a moment.
+    fn disconnect(&mut self, control: &mut Client) {
+        assert_eq!(cmd!(control, "CLIENT", "KILL", "ID", self.reader.client_id()).int(), 1);
+
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        cmd!(control, "PING").text();
     }
 
     fn command(&self, options: &str) -> String {
@@ -101,6 +109,25 @@ fn leaves_nothing(server: &Server) {
     eventually(SOON, || server.info("lock_mailboxes") == "0");
     assert_eq!(server.info("lock_outcomes"), "0");
     assert_eq!(server.info("lock_waiters"), "0");
+}
+
+/// It takes six seconds and depends on nothing in the server, so it runs on only one.
+#[test]
+fn a_server_that_stalls_or_pauses_after_a_hand_off_ends_no_mailbox() {
+    let scene = |stall| {
+        let server = Server::start(Version::first());
+        let mut client = held(&server);
+        let mut mailbox = Mailbox::open(&server);
+        mailbox.queue(&mut client, "LOCK.ACQUIRE k B 600000 WAIT 0", 1);
+
+        at_once(&mut client, &["LOCK.RELEASE k A", stall, "PING"]);
+        assert!(matches!(mailbox.next(), Outcome::Granted { id: 1, .. }), "{stall}");
+    };
+
+    std::thread::scope(|threads| {
+        threads.spawn(|| scene("DEBUG SLEEP 6"));
+        scene("CLIENT PAUSE 6000 ALL");
+    });
 }
 
 every_server! {
@@ -314,6 +341,48 @@ every_server! {
         mailbox.reader.close();
         leaves_nothing(&server);
         until_blocked(&server, 0);
+    }
+
+    fn looking_at_a_lock_does_not_give_it_to_a_dead_waiter(version) {
+        let server = Server::start(version);
+        let mut client = held(&server);
+        let mut mailbox = Mailbox::open(&server);
+        mailbox.queue(&mut client, "LOCK.ACQUIRE k B 600000 WAIT 0", 1);
+        let mut next = waiter(&server, "k", "C");
+
+        mailbox.disconnect(&mut client);
+        at_once(&mut client, &["LOCK.RELEASE k A", "LOCK.BUSY", "LOCK.INFO k"]);
+
+        assert!(next.read_timeout(SOON).expect("C gets the lock when the mailbox expires").int() > 0);
+    }
+
+    fn a_reader_that_returns_gets_the_reserved_lock_with_its_first_read(version) {
+        let server = Server::start(version);
+        let mut client = held(&server);
+        let mut mailbox = Mailbox::open(&server);
+        mailbox.queue(&mut client, "LOCK.ACQUIRE k B 600000 WAIT 0", 1);
+
+        mailbox.disconnect(&mut client);
+        let replies = at_once(&mut client, &["LOCK.RELEASE k A", "LOCK.ACQUIRE k C 1000", "LOCK.INFO k", &mailbox.command("")]);
+
+        replies[1].nil();
+        assert_eq!(replies[2].field("mode").text(), "free");
+        assert!(matches!(outcomes_of(&replies[3])[..], [Outcome::Granted { id: 1, .. }]), "{replies:?}");
+    }
+
+    fn an_upgrade_is_cancelled_while_the_queues_are_full(version) {
+        let server = Server::builder(version).module_args(["max-waiters", "1"]).start();
+        let mut client = server.connect();
+        let mut mailbox = Mailbox::open(&server);
+        at_once(&mut client, &["LOCK.ACQUIRE k A 600000 SHARED", "LOCK.ACQUIRE k B 600000 SHARED"]);
+        mailbox.queue(&mut client, "LOCK.REENTER k A 600000 HOLD 2 WAIT 0", 1);
+        assert_eq!(say(&mut client, "LOCK.ACQUIRE k C 1000 WAIT 0").error_code(), "QUEUEFULL");
+
+        mailbox.queue(&mut client, "LOCK.REENTER k A 600000 HOLD 2 WAIT 1", 2);
+        eventually(SOON, || server.info("lock_waiters") == "0");
+
+        assert_eq!(mailbox.read(""), [error(1, "REPLACED"), Outcome::Refused { id: 2 }]);
+        assert_eq!(holders(&mut client, "k"), ["A", "B"]);
     }
 
     fn a_mailbox_is_known_only_to_its_server_and_its_user(version) {

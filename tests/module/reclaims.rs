@@ -48,6 +48,16 @@ every_server! {
         let mut client = group.replicas[0].connect();
 
         assert_eq!(settled(&mut client, "LOCK.RENEW k A 600000").error_code(), "QUARANTINE");
+        for (request, advice) in [
+            ("LOCK.RENEW k A 600000", "conditions under RECLAIM in docs/commands.md"),
+            ("LOCK.MRENEW 1 k A 600000 GT", "renew with RECLAIM"),
+            ("LOCK.DOWNGRADE k A", "can't confirm a lease"),
+            ("LOCK.RENEW k A 600000 RECLAIM 1", "no lease of this owner with this token"),
+            ("LOCK.ACQUIRE other B 1000", "makes no new holder"),
+        ] {
+            let reply = settled(&mut client, request);
+            assert!(reply.error().contains(advice), "{request}: {reply:?}");
+        }
         assert_eq!(reclaim(&mut client, "k", "A", token + 1).error_code(), "QUARANTINE");
         assert_eq!(reclaim(&mut client, "k", "B", token).error_code(), "QUARANTINE");
         assert_eq!(reclaim(&mut client, "lost", "L", lost_token).error_code(), "QUARANTINE");
@@ -68,6 +78,15 @@ every_server! {
         say(&mut client, "LOCK.QUARANTINE END").int();
         reclaim(&mut client, "lost", "L", lost_token).nil();
         assert_eq!(reclaim(&mut client, "k", "A", token).int(), token);
+    }
+
+    fn a_retired_server_says_so_also_without_a_majority_and_in_a_quarantine(version) {
+        for (setting, value, transient) in [("replicas", "1", "NOREPLICAS"), ("quarantine", "yes", "QUARANTINE")] {
+            for (retire, code) in [("no", transient), ("yes", "RETIRED")] {
+                let server = Server::builder(version).module_args([setting, value, "max-ttl", "600000", "retire", retire]).start();
+                assert_eq!(say(&mut server.connect(), "LOCK.ACQUIRE k A 1000").error_code(), code);
+            }
+        }
     }
 
     fn a_reclaim_needs_a_majority(version) {

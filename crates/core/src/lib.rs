@@ -2,7 +2,16 @@
 //!
 //! This crate has no clock, socket, thread or Redis, so tests can try every case in microseconds. The caller passes the
 //! time ([`Now`]) and access to the keys ([`Keyspace`]), and gets the answers for waiters as values ([`Completion`]).
-//! To follow a request, start at [`Engine::begin`] and [`Transaction::acquire`].
+//!
+//! The module calls it in two ways:
+//!
+//! 1. For a command: [`Engine::begin`], a request such as [`Transaction::acquire`] or [`Transaction::release`], and
+//!    [`Transaction::end`], which hands off what the request has freed. Start reading there.
+//! 2. From a timer, at [`Engine::next_due`]: [`Engine::expire_mailboxes`], [`Engine::expire_waits`] and
+//!    [`Engine::hand_off_due`].
+//!
+//! After both, [`Engine::take_completions`] has the answers for waiters. The text files in `stories/` show the rules by
+//! example. The main parts are:
 //!
 //! - [`Lock`]: the holders of one key. The server stores it.
 //! - [`Queues`]: the waiters. They are in memory only.
@@ -34,6 +43,7 @@ pub mod record;
 mod request;
 mod session;
 mod time;
+mod uptime;
 
 pub use durations::Durations;
 #[cfg(any(test, feature = "model"))]
@@ -47,7 +57,9 @@ pub use fence::{Counter, Fence};
 pub use key::{Db, Key, KeyBuf};
 pub use keyspace::{Event, Found, KeyId, Keyspace};
 pub use lock::{Change, HOLDS_MAX, Holds, Lease, Limit, Lock, Mode};
-pub use log::{BreakCause, ClientInfo, CycleMember, Entry, Incident, IncidentKind, Late, Log};
+pub use log::{
+    BreakCause, CYCLE_SHOWN, ClientInfo, Cycle, CycleMember, Entry, Incident, IncidentKind, Late, Log,
+};
 pub use mailbox::{MailboxUsage, Mailboxes, READ_MAX, Read};
 pub use owner::{OWNER_MAX, Owner};
 pub use queue::{Queues, Waiter};

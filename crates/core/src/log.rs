@@ -56,7 +56,7 @@ pub enum IncidentKind {
         by: u64,
     },
     /// A wait would have closed this cycle, or has closed it. The first owner was refused.
-    Deadlock(Vec<CycleMember>),
+    Deadlock(Cycle),
     /// Somebody ended the lease.
     Broken {
         /// The command that ended it.
@@ -96,6 +96,26 @@ pub enum BreakCause {
     Deletion,
     /// Another value overwrote the key.
     Replacement,
+}
+
+/// How many owners of a cycle an error message or a log entry names.
+pub const CYCLE_SHOWN: usize = 16;
+
+/// The beginning of a cycle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cycle {
+    /// Up to [`CYCLE_SHOWN`] owners, beginning with the refused one.
+    pub members: Vec<CycleMember>,
+    /// How many more there are.
+    pub omitted: usize,
+}
+
+impl Cycle {
+    pub(crate) fn new(all: &[CycleMember]) -> Self {
+        let (members, omitted) = all.split_at(all.len().min(CYCLE_SHOWN));
+
+        Self { members: members.to_vec(), omitted: omitted.len() }
+    }
 }
 
 /// An owner in a cycle of owners that wait for one another.
@@ -190,7 +210,7 @@ impl Incident {
     }
 
     fn has_long_names(&self) -> bool {
-        let cycle = if let IncidentKind::Deadlock(cycle) = &self.kind { &cycle[..] } else { &[] };
+        let cycle = if let IncidentKind::Deadlock(cycle) = &self.kind { &cycle.members[..] } else { &[] };
 
         cycle.iter().map(|member| &member.wants).chain([&self.key]).any(|key| key.name.len() > NAME_MAX)
     }
@@ -199,7 +219,7 @@ impl Incident {
     fn clients(&self) -> impl Iterator<Item = Client> {
         let (by, cycle) = match &self.kind {
             IncidentKind::Broken { by, .. } => (*by, &[][..]),
-            IncidentKind::Deadlock(cycle) => (None, &cycle[..]),
+            IncidentKind::Deadlock(cycle) => (None, &cycle.members[..]),
             _ => (None, &[][..]),
         };
 

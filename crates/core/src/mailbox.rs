@@ -19,6 +19,7 @@
 use crate::request::{Address, Completion, Fault, MailboxId, RequestId, User, WaiterId};
 use crate::session::Client;
 use crate::time::Millis;
+use crate::uptime::Uptime;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
@@ -61,8 +62,8 @@ pub(crate) struct PostedOutcome {
 
 /// A request of a mailbox that has ended. The engine must clean it up.
 pub(crate) enum AbandonedRequest {
-    /// It still waits, and must leave its queues.
-    Waiting(WaiterId),
+    /// It still waits, and must leave its queues. Its mailbox has been gone `since` this time.
+    Waiting { waiter: WaiterId, since: Millis },
     /// No read has sent its outcome. If that is a grant, it must be undone.
     Unsent(Completion),
     /// Its outcome is handled separately.
@@ -73,6 +74,7 @@ pub(crate) enum AbandonedRequest {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 struct EndedMailbox {
+    since: Millis,
     requests: BTreeMap<RequestId, Option<WaiterId>>,
     unsent: VecDeque<PostedOutcome>,
 }
@@ -108,7 +110,11 @@ struct Mailbox {
     /// The connection of the latest read.
     connection: Option<Client>,
     blocked: Option<Read>,
-    /// When the blocked read times out; without one, when the mailbox expires.
+    /// Whether the connection of the latest read has closed.
+    is_disconnected: bool,
+    /// The waiters that would have been granted since then.
+    held_back: BTreeSet<WaiterId>,
+    /// When the blocked read times out; without one, the [`Uptime`] at which the mailbox expires.
     due: Millis,
 }
 
@@ -119,7 +125,11 @@ pub struct Mailboxes {
     all: BTreeMap<MailboxId, Mailbox>,
     addresses: BTreeMap<WaiterId, Address>,
     by_connection: BTreeSet<(Client, MailboxId)>,
-    by_due: BTreeSet<(Millis, MailboxId)>,
+    /// The mailboxes that have a blocked read, by its timeout.
+    by_timeout: BTreeSet<(Millis, MailboxId)>,
+    /// The other mailboxes, by their expiry.
+    by_expiry: BTreeSet<(Millis, MailboxId)>,
+    uptime: Uptime,
     /// Blocked reads that must be answered now.
     woken: Vec<Read>,
     /// The number of unacknowledged outcomes in all mailboxes.
@@ -140,13 +150,22 @@ impl Mailboxes {
         self.outcomes
     }
 
-    /// When the next read times out or the next mailbox expires.
+    /// When the next read times out or the mailboxes must be checked for expiry.
     pub fn next_due(&self) -> Option<Millis> {
         if !self.ended.is_empty() {
             return Some(Millis(0));
         }
 
-        self.by_due.first().map(|(due, _)| *due)
+        let timeout = self.by_timeout.first().map(|(due, _)| *due);
+        let Some((expiry, _)) = self.by_expiry.first() else { return timeout };
+        let check = self.uptime.next_due(*expiry);
+
+        Some(timeout.map_or(check, |timeout| timeout.min(check)))
+    }
+
+    /// When the first of those mailboxes ended whose requests are still to be cleaned up.
+    pub(crate) fn ended_since(&self) -> Option<Millis> {
+        self.ended.first().map(|ended| ended.since)
     }
 
     /// The mailbox with the most unacknowledged outcomes. This scans all mailboxes.
@@ -168,6 +187,13 @@ impl Mailboxes {
     /// Whether the mailbox of a waiter has ended. Such a waiter is never granted, even while it is still queued.
     pub fn is_abandoned(&self, waiter: WaiterId) -> bool {
         !self.ended.is_empty() && self.mailbox_of(waiter).is_some_and(|id| !self.all.contains_key(&id))
+    }
+
+    /// Whether a waiter has a mailbox whose reader has lost its connection.
+    pub(crate) fn is_disconnected(&self, waiter: WaiterId) -> bool {
+        self.mailbox_of(waiter)
+            .and_then(|id| self.all.get(&id))
+            .is_some_and(|mailbox| mailbox.is_disconnected)
     }
 
     /// Whether this user has this mailbox.
@@ -196,6 +222,20 @@ impl Mailboxes {
             mailbox.requests.insert(address.request, Some(waiter));
             self.addresses.insert(waiter, address);
         }
+    }
+
+    /// Returns whether the grant to a waiter must wait until its reader has reconnected, and remembers the waiter if so.
+    pub(crate) fn hold_back(&mut self, waiter: WaiterId) -> bool {
+        let mailbox = self.mailbox_of(waiter).and_then(|id| self.all.get_mut(&id));
+        let Some(mailbox) = mailbox.filter(|mailbox| mailbox.is_disconnected) else { return false };
+
+        mailbox.held_back.insert(waiter);
+        true
+    }
+
+    /// Takes out the waiters of a mailbox that were [held back](Self::hold_back). Some may have left since.
+    pub(crate) fn take_held_back(&mut self, id: MailboxId) -> BTreeSet<WaiterId> {
+        self.all.get_mut(&id).map(|mailbox| core::mem::take(&mut mailbox.held_back)).unwrap_or_default()
     }
 
     /// Puts a completion into the mailbox of its waiter. Returns the completion if the waiter has no mailbox.
@@ -234,6 +274,8 @@ impl Mailboxes {
             reads: 0,
             connection: None,
             blocked: None,
+            is_disconnected: false,
+            held_back: BTreeSet::new(),
             due: now,
         };
         self.all.insert(id, mailbox);
@@ -268,6 +310,7 @@ impl Mailboxes {
         }
 
         mailbox.is_behind = mailbox.sent > 0;
+        mailbox.is_disconnected = false;
         mailbox.reads += 1;
         let read = Read { mailbox: id, cursor, number: mailbox.reads, arrived: now };
 
@@ -335,9 +378,10 @@ impl Mailboxes {
         for id in &ids {
             let Some(mailbox) = self.all.get_mut(id) else { continue };
 
+            mailbox.is_disconnected = true;
             let time_left = match mailbox.blocked.take() {
                 Some(_) => DISCONNECTED_MAX,
-                None => mailbox.due.since(now).min(DISCONNECTED_MAX),
+                None => mailbox.due.since(self.uptime.advance(now)).min(DISCONNECTED_MAX),
             };
 
             self.set_connection(*id, None);
@@ -347,15 +391,19 @@ impl Mailboxes {
         !ids.is_empty()
     }
 
-    /// Wakes the reads that have timed out, up to the next mailbox that has expired. Returns that mailbox.
+    /// The server has paused its clients, so they may be unable to read. Mailboxes have not aged since their last check.
+    pub fn excuse_readers(&mut self, now: Millis) {
+        self.uptime.skip_to(now);
+    }
+
+    /// Wakes the reads that have timed out, and returns a mailbox that has expired.
     pub(crate) fn next_expired(&mut self, now: Millis) -> Option<MailboxId> {
-        while let Some((_, id)) = self.by_due.first().copied().filter(|(due, _)| *due <= now) {
-            if !self.wake(id, now) {
-                return Some(id);
-            }
+        while let Some((_, id)) = self.by_timeout.first().copied().filter(|(due, _)| *due <= now) {
+            assert!(self.wake(id, now), "a read would time out forever");
         }
 
-        None
+        let uptime = self.uptime.advance(now);
+        self.by_expiry.first().filter(|(due, _)| *due <= uptime).map(|(_, id)| *id)
     }
 
     /// The ids of all mailboxes.
@@ -365,16 +413,18 @@ impl Mailboxes {
 
     /// Removes a mailbox, and returns the outcomes that were sent but not acknowledged. A read that is blocked on it is
     /// woken, and finds no mailbox. [`next_abandoned`](Self::next_abandoned) returns its other requests.
-    pub(crate) fn remove(&mut self, id: MailboxId) -> Vec<PostedOutcome> {
+    pub(crate) fn remove(&mut self, id: MailboxId, now: Millis) -> Vec<PostedOutcome> {
         self.set_connection(id, None);
         let Some(mut mailbox) = self.all.remove(&id) else { return Vec::new() };
 
-        self.by_due.remove(&(mailbox.due, id));
+        if !self.by_expiry.remove(&(mailbox.due, id)) {
+            self.by_timeout.remove(&(mailbox.due, id));
+        }
         self.woken.extend(mailbox.blocked);
         self.outcomes -= mailbox.outcomes.len();
 
         let sent = mailbox.outcomes.drain(..mailbox.sent).collect();
-        self.ended.push(EndedMailbox { requests: mailbox.requests, unsent: mailbox.outcomes });
+        self.ended.push(EndedMailbox { since: now, requests: mailbox.requests, unsent: mailbox.outcomes });
         sent
     }
 
@@ -387,7 +437,7 @@ impl Mailboxes {
             AbandonedRequest::Unsent(outcome.completion)
         } else if let Some((_, Some(waiter))) = ended.requests.pop_first() {
             self.addresses.remove(&waiter);
-            AbandonedRequest::Waiting(waiter)
+            AbandonedRequest::Waiting { waiter, since: ended.since }
         } else {
             AbandonedRequest::Completed
         };
@@ -418,9 +468,17 @@ impl Mailboxes {
     fn set_due(&mut self, id: MailboxId, now: Millis, millis: u64) {
         let Some(mailbox) = self.all.get_mut(&id) else { return };
 
-        self.by_due.remove(&(mailbox.due, id));
-        mailbox.due = now.plus(millis);
-        self.by_due.insert((mailbox.due, id));
+        if !self.by_expiry.remove(&(mailbox.due, id)) {
+            self.by_timeout.remove(&(mailbox.due, id));
+        }
+
+        if mailbox.blocked.is_some() {
+            mailbox.due = now.plus(millis);
+            self.by_timeout.insert((mailbox.due, id));
+        } else {
+            mailbox.due = self.uptime.advance(now).plus(millis);
+            self.by_expiry.insert((mailbox.due, id));
+        }
     }
 }
 
@@ -455,7 +513,8 @@ impl Mailboxes {
         let mut waiting = 0;
 
         for (id, mailbox) in &self.all {
-            assert!(self.by_due.contains(&(mailbox.due, *id)));
+            let index = if mailbox.blocked.is_some() { &self.by_timeout } else { &self.by_expiry };
+            assert!(index.contains(&(mailbox.due, *id)));
             assert!(mailbox.connection.is_none_or(|client| self.by_connection.contains(&(client, *id))));
             assert!(mailbox.sent <= mailbox.outcomes.len());
             assert!(
@@ -471,7 +530,7 @@ impl Mailboxes {
 
         let connected = self.all.values().filter(|mailbox| mailbox.connection.is_some());
         assert_eq!(self.by_connection.len(), connected.count());
-        assert_eq!(self.by_due.len(), self.all.len());
+        assert_eq!(self.by_timeout.len() + self.by_expiry.len(), self.all.len());
         assert!(self.addresses.len() == waiting || !self.ended.is_empty());
         assert_eq!(self.outcomes, self.all.values().map(|mailbox| mailbox.outcomes.len()).sum::<usize>());
     }

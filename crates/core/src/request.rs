@@ -167,6 +167,8 @@ pub enum Fault {
     Foreign,
     /// The server may have lost grants, and makes no new holder for this many milliseconds.
     Quarantine(u64),
+    /// A reclaim names a lease that the server does not have. Its quarantine lasts for this many milliseconds.
+    NotOnRecord(u64),
     /// The module is about to be removed, and makes no new holder.
     Retired,
     /// No majority of the servers confirms grants and renewals.

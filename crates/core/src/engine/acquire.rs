@@ -144,6 +144,10 @@ impl<K: Keyspace> Transaction<'_, K> {
                 && old.holding().iter().map(Owner::as_bytes).eq(caller.holding.iter().copied())
         });
 
+        if self.engine.mailboxes.is_disconnected(old) {
+            self.engine.resume(old, self.now.at);
+        }
+
         self.engine.complete(old, Outcome::Replaced);
         let new = self.engine.queues.take_over(old, *params, wait);
         self.engine.queues.set_holding(new, caller.holding);
@@ -188,7 +192,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             return Ok(id);
         };
 
-        queues.remove(id);
+        queues.remove(id, self.now.at);
         Err(self.report_deadlock(deadlock.cycle))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Positions in queues and unacknowledged outcomes both take memory, so both count. But a reader that never acknowledges
 //! must not use up the room of everybody else. So the outcomes of other mailboxes don't count against a wait, unless its
-//! own reader is behind, too. That allows more than the limit in total. No mailbox gets a request beyond twice the limit.
+//! own reader is behind, too. That allows more than the limit in total. No mailbox gets a new wait beyond twice the limit.
 
 use super::state::Engine;
 use crate::request::{Fault, FullOf, MailboxId, WaiterId};
@@ -24,10 +24,11 @@ impl Engine {
     }
 
     /// Checks that a request may take over the position of this waiter. It needs no new position, but a waiter with a
-    /// mailbox leaves the outcome `REPLACED` there, which needs as much room.
+    /// mailbox leaves the outcome `REPLACED` there. A takeover is also the way to cancel an upgrade, so it always fits
+    /// if that mailbox has acknowledged all its outcomes.
     pub(super) fn check_room_for_takeover(&self, old: WaiterId) -> Result<(), Fault> {
-        match self.mailboxes.mailbox_of(old) {
-            Some(mailbox) => self.check_room_for_wait(1, Some(mailbox)),
+        match self.mailboxes.mailbox_of(old).filter(|mailbox| self.mailboxes.usage(*mailbox).outcomes > 0) {
+            Some(mailbox) => self.check_room_for_outcome(mailbox),
             None => Ok(()),
         }
     }

@@ -122,7 +122,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             }
             DeferredEvent::Key(key) => self.check_bindings(key),
             DeferredEvent::TtlChanged(key) => self.correct_ttl(key.as_key()),
-            DeferredEvent::Closed(session) => _ = self.engine.closed_sessions.insert(*session),
+            DeferredEvent::Closed(session) => _ = self.engine.closed_sessions.insert(*session, self.now.at),
             DeferredEvent::Undelivered { keys, owner, grant } => {
                 for key in keys {
                     self.undo_grant(key.as_key(), owner.as_bytes(), *grant);
@@ -168,10 +168,11 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Ends one slice of the leases whose connections have closed.
+    /// Ends one slice of the leases whose connections have closed. The sessions share it, so a large one holds up no other.
     pub(super) fn end_closed_sessions(&mut self) {
         let Engine { bindings, closed_sessions, .. } = &*self.engine;
-        let leases = closed_sessions.iter().flat_map(|session| bindings.of_session(*session));
+        let share = SLICE.div_ceil(closed_sessions.len().max(1));
+        let leases = closed_sessions.keys().flat_map(|session| bindings.of_session(*session).take(share));
         let leases: Vec<_> = leases.take(SLICE).cloned().collect();
 
         for (session, name, owner) in leases {
@@ -182,7 +183,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
 
         let Engine { bindings, closed_sessions, .. } = &mut *self.engine;
-        closed_sessions.retain(|session| bindings.of_session(*session).next().is_some());
+        closed_sessions.retain(|session, _| bindings.of_session(*session).next().is_some());
     }
 
     /// Ends the leases at one key whose connections have closed, so that no request can use them before their slice.
@@ -190,7 +191,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     pub(super) fn end_closed_sessions_at(&mut self, key: KeyId, most: usize) -> usize {
         let name = self.keys.name(key).to_buf();
         let closed = self.engine.bindings.of_key(&name);
-        let closed = closed.filter(|(_, session)| self.engine.closed_sessions.contains(session));
+        let closed = closed.filter(|(_, session)| self.engine.closed_sessions.contains_key(session));
         let leases: Vec<_> = closed.take(most).map(|(owner, session)| (owner.clone(), session)).collect();
 
         for (owner, session) in &leases {

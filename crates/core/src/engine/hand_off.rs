@@ -13,7 +13,7 @@ use crate::keyspace::{KeyId, Keyspace};
 use crate::lock::Mode;
 use crate::queue::QueueId;
 use crate::request::{Completion, Outcome, WaiterId};
-use crate::time::{Millis, Now};
+use crate::time::Now;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -25,18 +25,6 @@ enum NotGranted {
 
 /// The deferred work. Call these again while [`Engine::has_work`] or [`Engine::next_due`] says so.
 impl Engine {
-    /// Refuses one slice of the waits that have timed out. This writes nothing, so it is allowed at any time.
-    ///
-    /// A wait that times out in this very millisecond still gets a lock that becomes free in it. So it stays while a
-    /// hand-off is pending.
-    pub fn expire_waits(&mut self, now: Millis) {
-        let work_left = self.time_out_waits(now, now, SLICE);
-
-        if !self.has_work(now) {
-            self.time_out_waits(now.plus(1), now, work_left);
-        }
-    }
-
     /// Does one slice of all that is due at `now`. Call it only when this server may write.
     pub fn hand_off_due<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
         let mut transaction = self.begin(keys, now);
@@ -49,11 +37,8 @@ impl Engine {
             transaction.engine.time_out_waits(now.at.plus(1), now.at, transaction.work_left);
         transaction.hand_off_all();
 
-        if transaction.work_left == 0 {
-            self.queues.record_backlog(now.at);
-        } else {
-            self.queues.clear_backlog();
-        }
+        let work_left = transaction.work_left;
+        self.update_backlog(work_left, now.at);
     }
 
     /// The server refuses writes, so the unfinished hand-offs can't continue. Their waiters time out as usual.
@@ -128,15 +113,22 @@ impl<K: Keyspace> Transaction<'_, K> {
     }
 
     /// Examines the marked and the due queues, until the slice is used up.
+    ///
+    /// No burst may hold up the other keys. So in a backlog, the due queues get the first half of the slice, and a
+    /// queue that needs more than one slice takes turns with the other marked ones.
     fn hand_off_all(&mut self) {
         while self.work_left > 0 {
             let queues = &self.engine.queues;
-            let marked = queues.marked_after(0).map(|(_, queue)| queue);
-            let next =
-                marked.chain(queues.due(self.now.at)).find(|queue| self.keys.reaches(queues.key(*queue)));
+            let is_in_reach = |queue: &QueueId| self.keys.reaches(queues.key(*queue));
+            let marked = || queues.marked_after(0).map(|(_, queue)| queue).find(is_in_reach);
+            let due = || queues.due(self.now.at).find(is_in_reach);
+
+            let prefers_due = queues.has_backlog() && self.work_left > SLICE / 2;
+            let next = if prefers_due { due().or_else(marked) } else { marked().or_else(due) };
             let Some(queue) = next else { break };
 
             self.examine(queue);
+            self.engine.queues.move_to_back(queue);
         }
     }
 
@@ -167,21 +159,23 @@ impl<K: Keyspace> Transaction<'_, K> {
             // There may be more, and no waiter is answered before all have ended.
             if ended == SLICE {
                 self.spend(SLICE);
-                return self.engine.queues.mark(queue);
+                return self.leave_unfinished(queue);
             }
         }
 
-        let mut is_first_step = true;
+        // Even without work left, one step is taken, and so is the hand-off after the last expired lease.
+        let mut may_stop = false;
         while let Some(head) = self.engine.queues.head(queue) {
             let (id, key_count) = (head.id, head.queues().len());
-            if self.work_left == 0 && !is_first_step {
-                return self.engine.queues.mark(queue);
+            if self.work_left == 0 && may_stop {
+                return self.leave_unfinished(queue);
             }
-            is_first_step = false;
+            may_stop = true;
 
             if self.has_expired_lease(key) {
                 self.remove_one_expired(key);
                 self.spend(1);
+                may_stop = self.has_expired_lease(key);
             } else if self.answer(id, queue) {
                 self.spend(key_count);
             } else {
@@ -192,9 +186,20 @@ impl<K: Keyspace> Transaction<'_, K> {
                     !self.engine.queues.must_examine(queue, self.now.at),
                     "a queue would be examined forever"
                 );
-                return;
+
+                // Only the mark may have kept this waiter from timing out. Those behind it are next then.
+                let engine = &*self.engine;
+                if !engine.queues.get(id).is_some_and(|head| engine.is_over(head, self.now.at)) {
+                    return;
+                }
             }
         }
+    }
+
+    /// Leaves a queue to a later slice. It waits for its turn among the marked queues, and not among the due ones.
+    fn leave_unfinished(&mut self, queue: QueueId) {
+        self.engine.queues.mark(queue, self.now.at);
+        self.engine.queues.set_due(queue, None);
     }
 
     fn spend(&mut self, work: usize) {
@@ -219,6 +224,11 @@ impl<K: Keyspace> Transaction<'_, K> {
                 return true;
             }
         };
+
+        // Its process has probably died. Any LOCK.INFO would show the grant, which could then never be undone.
+        if self.engine.mailboxes.hold_back(id) {
+            return false;
+        }
 
         // The waiter leaves first. If it was the last one, the grant then has no queue to update.
         let names = self.engine.queues.keys(id).map(Key::to_buf).collect();

@@ -21,6 +21,7 @@ mod reads;
 mod renewal;
 mod report;
 mod state;
+mod timeouts;
 mod transaction;
 mod unshown;
 

@@ -18,7 +18,10 @@ pub struct PendingChanges {
 impl Engine {
     /// Collects the changes of leases that the deferred events will make.
     pub fn pending_changes(&self) -> PendingChanges {
-        let mut pending = PendingChanges { closed: self.closed_sessions.clone(), undone: BTreeMap::new() };
+        let mut pending = PendingChanges {
+            closed: self.closed_sessions.keys().copied().collect(),
+            undone: BTreeMap::new(),
+        };
 
         for event in &self.deferred_events {
             match event {

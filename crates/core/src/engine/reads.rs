@@ -5,7 +5,7 @@ use super::state::{Engine, SLICE};
 use crate::key::Key;
 use crate::lock::Lease;
 use crate::mailbox::{AbandonedRequest, Mailboxes, PostedOutcome, Read};
-use crate::request::{Completion, Fault, FullOf, Grant, MailboxId, Outcome, RequestId, User};
+use crate::request::{Completion, Fault, FullOf, Grant, MailboxId, Outcome, RequestId, User, WaiterId};
 use crate::session::Client;
 use crate::time::Millis;
 use alloc::vec::Vec;
@@ -68,6 +68,24 @@ impl Engine {
         self.mailboxes.post(completion, now)
     }
 
+    /// Lets the deferred work make the hand-offs that were held back while this mailbox had no reader. Call it when a
+    /// read has begun. Returns whether there are any.
+    pub fn resume_hand_offs(&mut self, read: Read) -> bool {
+        let waiters = self.mailboxes.take_held_back(read.mailbox);
+
+        for waiter in &waiters {
+            self.resume(*waiter, read.arrived);
+        }
+        !waiters.is_empty()
+    }
+
+    /// Has a waiter examined again. A waiter that was held back is first in all its queues, so one mark is enough.
+    pub(super) fn resume(&mut self, waiter: WaiterId, now: Millis) {
+        if let Some(queue) = self.queues.get(waiter).map(|waiter| waiter.queues()[0]) {
+            self.queues.mark(queue, now);
+        }
+    }
+
     /// The reply to a read. Call this when the reply is written, so that its lease times are current.
     ///
     /// # Errors
@@ -82,8 +100,8 @@ impl Engine {
     /// Ends the mailbox of a read that has just begun. The reply repeats the outcomes that an earlier read has sent.
     /// The client may know those grants, so only the client may release them.
     pub fn close_mailbox(&mut self, read: Read, now: Millis, leases: impl LeaseLookup) -> Delivery {
-        let sent = self.mailboxes.remove(read.mailbox);
-        self.clean_up_mailboxes(now, usize::MAX);
+        let sent = self.mailboxes.remove(read.mailbox, now);
+        self.clean_up_mailboxes(usize::MAX);
 
         let outcomes = self.outcomes(sent, read, now, leases);
 
@@ -95,21 +113,21 @@ impl Engine {
     pub fn expire_mailboxes(&mut self, now: Millis) {
         for _ in 0..SLICE {
             let Some(id) = self.mailboxes.next_expired(now) else { break };
-            self.mailboxes.remove(id);
+            self.mailboxes.remove(id, now);
         }
 
-        self.clean_up_mailboxes(now, SLICE);
+        self.clean_up_mailboxes(SLICE);
     }
 
     /// Removes the requests of ended mailboxes from their queues, and undoes their grants that no reply has shown.
-    pub(super) fn clean_up_mailboxes(&mut self, now: Millis, mut work: usize) {
+    pub(super) fn clean_up_mailboxes(&mut self, mut work: usize) {
         while work > 0
             && let Some(request) = self.mailboxes.next_abandoned()
         {
             let cost = match request {
-                AbandonedRequest::Waiting(waiter) => {
+                AbandonedRequest::Waiting { waiter, since } => {
                     let keys = self.key_count(waiter);
-                    self.forget(waiter, now);
+                    self.forget(waiter, since);
                     keys
                 }
                 AbandonedRequest::Unsent(completion) => {

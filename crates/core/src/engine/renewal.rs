@@ -17,7 +17,7 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// reclaim renews all keys or none. `provisional` is given if the reply must wait for the replicas.
     ///
     /// # Errors
-    /// [`Fault::WrongType`], and [`Fault::Quarantine`] for a reclaim that fails in a quarantine: its lease may be among
+    /// [`Fault::WrongType`], and [`Fault::NotOnRecord`] for a reclaim that fails in a quarantine: its lease may be among
     /// the lost ones. Nothing has changed then.
     pub fn renew_all(
         &mut self,
@@ -62,7 +62,7 @@ impl<K: Keyspace> Transaction<'_, K> {
                 continue;
             }
             if quarantine_left > 0 {
-                return Err(Fault::Quarantine(quarantine_left));
+                return Err(Fault::NotOnRecord(quarantine_left));
             }
             if lease.is_none() {
                 self.late(*name, owner, Late::Renewal);

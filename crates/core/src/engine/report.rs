@@ -5,7 +5,7 @@ use super::transaction::Transaction;
 use crate::key::Key;
 use crate::keyspace::Keyspace;
 use crate::lock::Lock;
-use crate::log::{BreakCause, CycleMember, Incident, IncidentKind, Late};
+use crate::log::{BreakCause, Cycle, CycleMember, Incident, IncidentKind, Late};
 use crate::owner::Owner;
 use crate::request::Fault;
 use crate::time::Millis;
@@ -74,7 +74,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let owners = cycle.iter().map(|member| member.owner.clone()).collect();
 
         if let Some(CycleMember { owner, client, wants, .. }) = cycle.first().cloned() {
-            let kind = IncidentKind::Deadlock(cycle);
+            let kind = IncidentKind::Deadlock(Cycle::new(&cycle));
             self.engine.log.add(self.now.at, Incident { key: wants, owner, fence: None, client, kind });
         }
 

@@ -89,8 +89,8 @@ pub struct Engine {
     pub(super) shortenings: BTreeMap<(KeyBuf, Owner), Shortening>,
     pub(super) bindings: Bindings,
     pub(super) deferred_events: VecDeque<DeferredEvent>,
-    /// Closed connections whose leases have not all been ended yet.
-    pub(super) closed_sessions: BTreeSet<Client>,
+    /// Closed connections whose leases have not all been ended yet, and when they closed.
+    pub(super) closed_sessions: BTreeMap<Client, Millis>,
     pub(super) deadlocks: Detector,
     pub(super) completions: Vec<Completion>,
     /// Renewals and releases by owners that held nothing, and when they came.
@@ -161,18 +161,6 @@ impl Engine {
         [self.queues.next_due(), self.mailboxes.next_due(), self.deadlocks.due()].into_iter().flatten().min()
     }
 
-    /// Refuses waits whose timeout is before `limit`, until it has done `work` units. Returns the unused units.
-    pub(super) fn time_out_waits(&mut self, limit: Millis, now: Millis, mut work: usize) -> usize {
-        while work > 0
-            && let Some(id) = self.queues.timed_out_before(limit)
-        {
-            work = work.saturating_sub(self.key_count(id));
-            self.dismiss(id, Outcome::Refused, now);
-        }
-
-        work
-    }
-
     /// Whether a waiter has timed out or lost its mailbox, and is only queued because no slice has removed it yet.
     pub fn is_over(&self, waiter: &Waiter, now: Millis) -> bool {
         self.queues.has_timed_out(waiter, now) || self.mailboxes.is_abandoned(waiter.id)
@@ -200,7 +188,8 @@ impl Engine {
     pub(super) fn end_wait(&mut self, id: WaiterId, now: Millis, is_granted: bool) -> bool {
         let Some(waiter) = self.queues.get(id) else { return false };
 
-        let waited = waiter.wait.until.map_or(now, |until| until.min(now)).since(waiter.since);
+        let ended = waiter.wait.until.map_or(now, |until| until.min(now));
+        let waited = ended.since(waiter.since);
         self.waits.add(waited);
 
         if self.log.long_wait.is_some_and(|long| long <= waited)
@@ -212,7 +201,7 @@ impl Engine {
         }
 
         self.deadlocks.forget(id.arrival);
-        self.queues.remove(id);
+        self.queues.remove(id, ended);
         true
     }
 
@@ -234,10 +223,10 @@ impl Engine {
     /// no longer the primary.
     pub fn step_down(&mut self, outcome: &Outcome, now: Millis) {
         for mailbox in self.mailboxes.ids() {
-            self.mailboxes.remove(mailbox);
+            self.mailboxes.remove(mailbox, now);
         }
 
-        self.clean_up_mailboxes(now, usize::MAX);
+        self.clean_up_mailboxes(usize::MAX);
         self.dismiss_all(outcome, now);
 
         self.unshown.clear();

@@ -26,7 +26,7 @@ impl Queues {
                 assert_eq!(self.by_owner[&waiter.owner].get(*queue), Some(*arrival));
             }
 
-            timeouts.extend(waiter.wait.until.map(|until| (until, *arrival)));
+            timeouts.extend(waiter.wait.until.map(|_| (waiter.check_at, *arrival)));
             by_holding.extend(waiter.holding.iter().map(|owner| (owner.clone(), waiter.wait.user, *arrival)));
             positions += waiter.queues.len();
         }

@@ -23,6 +23,8 @@ pub(super) struct Queue {
     pub(super) waiting_elsewhere: BTreeSet<Arrival>,
     /// Set while the engine must examine the queue. Later marks have higher numbers.
     pub(super) mark: Option<u64>,
+    /// While it is marked: since when its first waiter may have been grantable.
+    pub(super) ready_since: Millis,
     /// When the engine must examine the queue even without a mark. Usually the next lease of the lock expires then.
     pub(super) due: Option<Millis>,
     /// Who holds the lock. This may be out of date while the queue is marked.
@@ -44,13 +46,13 @@ pub(super) enum Holders {
     Several,
 }
 
-/// Hand-offs that were possible at one time, but were too many for one slice of work.
+/// A period in which there is more deferred work than one slice can do.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
-    /// When they were possible.
+    /// When it began.
     pub(super) since: Millis,
-    /// The highest mark at that time.
-    pub(super) last_mark: u64,
+    /// When the latest slice ran.
+    pub(super) latest: Millis,
 }
 
 /// All queues of the server.
@@ -68,6 +70,7 @@ pub struct Queues {
     pub(super) sole_holders: BTreeMap<Owner, usize>,
     /// The queues whose lock has several holders.
     pub(super) shared: BTreeSet<QueueId>,
+    /// The waiters that have a timeout, by [`Waiter::check_at`].
     pub(super) timeouts: BTreeSet<(Millis, Arrival)>,
     pub(super) by_mark: BTreeMap<u64, QueueId>,
     pub(super) by_due: BTreeSet<(Millis, QueueId)>,
@@ -270,6 +273,7 @@ impl Queues {
             is_upgrade,
             queues: keys.iter().map(|key| self.find_or_create(*key)).collect(),
             blocked_at: 0,
+            check_at: wait.until.unwrap_or_default(),
             holding: Box::default(),
         });
 
@@ -310,26 +314,27 @@ impl Queues {
         self.set_holding(old, &[]);
         let Some(waiter) = self.waiters.get_mut(&id.arrival) else { return id };
 
-        if let Some(until) = waiter.wait.until {
-            self.timeouts.remove(&(until, id.arrival));
+        if waiter.wait.until.is_some() {
+            self.timeouts.remove(&(waiter.check_at, id.arrival));
         }
         self.timeouts.extend(wait.until.map(|until| (until, id.arrival)));
 
         waiter.id = id;
         waiter.params = params;
         waiter.wait = wait;
+        waiter.check_at = wait.until.unwrap_or_default();
         id
     }
 
-    /// Removes a waiter, and marks the queues in which the next waiter may now be granted.
-    pub(crate) fn remove(&mut self, id: WaiterId) {
+    /// Removes a waiter whose wait has `ended`, and marks the queues in which the next waiter may now be granted.
+    pub(crate) fn remove(&mut self, id: WaiterId, ended: Millis) {
         let Some(waiter) = self.waiters.remove(&id.arrival) else { return };
 
         for owner in &waiter.holding {
             self.by_holding.remove(&(owner.clone(), waiter.wait.user, id.arrival));
         }
-        if let Some(until) = waiter.wait.until {
-            self.timeouts.remove(&(until, id.arrival));
+        if waiter.wait.until.is_some() {
+            self.timeouts.remove(&(waiter.check_at, id.arrival));
         }
 
         match self.by_owner.get_mut(&waiter.owner) {
@@ -344,7 +349,7 @@ impl Queues {
 
         self.positions -= waiter.queues.len();
         for queue in &waiter.queues {
-            self.remove_position(*queue, waiter.position());
+            self.remove_position(*queue, waiter.position(), ended);
         }
     }
 
@@ -373,7 +378,7 @@ impl Queues {
         queue
     }
 
-    fn remove_position(&mut self, queue: QueueId, position: Position) {
+    fn remove_position(&mut self, queue: QueueId, position: Position, ended: Millis) {
         let waiters = &mut queue_mut(&mut self.all, queue).waiters;
         if waiters.len() == 1 {
             return self.remove_queue(queue);
@@ -383,7 +388,7 @@ impl Queues {
         waiters.remove(&position);
 
         if was_first && !self.is_head_excluded(queue) {
-            self.mark(queue);
+            self.mark(queue, ended);
         }
     }
 

@@ -3,7 +3,7 @@
 //! The engine never scans the queues. It examines a queue only if the queue is *marked*, because something that blocked
 //! its first waiter is gone, or *due*, because a lease of its lock has expired.
 
-use super::queues::{Backlog, Holders, Queues, queue_mut};
+use super::queues::{Backlog, Holders, Queue, Queues, queue_mut};
 use super::waiter::{QueueId, Waiter};
 use crate::key::Db;
 use crate::lock::Lock;
@@ -14,21 +14,41 @@ use alloc::vec::Vec;
 
 /// Marks.
 impl Queues {
-    /// Marks a queue, because something that blocked its first waiter is gone.
-    pub(crate) fn mark(&mut self, queue: QueueId) {
+    /// Marks a queue, because something that blocked its first waiter has been gone since this time.
+    pub(crate) fn mark(&mut self, queue: QueueId, since: Millis) {
         let number = self.next_number();
-        let mark = &mut queue_mut(&mut self.all, queue).mark;
+        let Queue { mark, ready_since, due, .. } = queue_mut(&mut self.all, queue);
 
         if mark.is_none() {
             *mark = Some(number);
+            *ready_since = due.map_or(since, |due| due.min(since));
+            self.by_mark.insert(number, queue);
+        }
+    }
+
+    /// Records that the holders have blocked the first waiter of a marked queue up to this time.
+    pub(crate) fn set_blocked_until(&mut self, queue: QueueId, until: Millis) {
+        let ready_since = &mut queue_mut(&mut self.all, queue).ready_since;
+        *ready_since = until.max(*ready_since);
+    }
+
+    /// Moves a queue that is still marked behind the other marked queues.
+    pub(crate) fn move_to_back(&mut self, queue: QueueId) {
+        let number = self.next_number();
+
+        if let Some(mark) = self.all.get_mut(&queue).and_then(|queue| queue.mark.as_mut()) {
+            self.by_mark.remove(&core::mem::replace(mark, number));
             self.by_mark.insert(number, queue);
         }
     }
 
     /// Marks a queue whose key another command has deleted or replaced.
     pub(crate) fn mark_changed(&mut self, queue: QueueId) {
+        // Events carry no time. It matters only in a backlog, and then a slice has just run.
+        let since = self.backlog.map_or(Millis(0), |backlog| backlog.latest);
+
         queue_mut(&mut self.all, queue).lock_copy = None;
-        self.mark(queue);
+        self.mark(queue, since);
     }
 
     /// Marks the queues of this key name in all databases.
@@ -154,38 +174,47 @@ impl Queues {
 /// Timeouts of waits.
 ///
 /// A waiter whose lock became free in time must get it, even if the engine needs many slices to reach that waiter. So
-/// the engine records a backlog, and the waiters in it don't time out before their queues have been examined.
+/// during a backlog, a wait does not time out while one of its queues has been marked or due since before its timeout.
 impl Queues {
-    /// The waiter with the earliest timeout, if that is before `limit`.
-    pub(crate) fn timed_out_before(&self, limit: Millis) -> Option<WaiterId> {
-        let (_, arrival) = self.timeouts.first().filter(|(until, _)| *until < limit)?;
-        let waiter = self.by_arrival(*arrival)?;
+    /// The next waiter whose timeout must be checked, if that is before `limit`.
+    pub(crate) fn next_to_time_out(&self, limit: Millis) -> Option<&Waiter> {
+        let (_, arrival) = self.timeouts.first().filter(|(check_at, _)| *check_at < limit)?;
 
-        self.has_timed_out(waiter, limit).then_some(waiter.id)
+        self.by_arrival(*arrival)
+    }
+
+    /// Checks the timeout of a waiter again later, so that it does not hold up the timeouts of others.
+    pub(crate) fn check_again(&mut self, id: WaiterId, at: Millis) {
+        let Some(waiter) = self.waiters.get_mut(&id.arrival) else { return };
+
+        self.timeouts.remove(&(waiter.check_at, id.arrival));
+        waiter.check_at = at;
+        self.timeouts.insert((at, id.arrival));
     }
 
     /// Whether a wait has timed out before `limit`. Such a waiter is never granted, even while it is still queued.
     pub fn has_timed_out(&self, waiter: &Waiter, limit: Millis) -> bool {
         let Some(until) = waiter.wait.until.filter(|until| *until < limit) else { return false };
-        let Some(backlog) = self.backlog.filter(|backlog| backlog.since <= until) else { return true };
+        if self.backlog.is_none_or(|backlog| until < backlog.since) {
+            return true;
+        }
 
         !waiter.queues.iter().any(|queue| {
             let queue = &self.all[queue];
-            queue.mark.is_some_and(|mark| mark <= backlog.last_mark)
-                || queue.due.is_some_and(|due| due <= backlog.since)
+            let ready_since = if queue.mark.is_some() { Some(queue.ready_since) } else { queue.due };
+
+            ready_since.is_some_and(|since| since <= until)
         })
     }
 
-    /// Records the queues that a slice has left unexamined, unless an earlier backlog is still unfinished.
-    pub(crate) fn record_backlog(&mut self, now: Millis) {
-        let is_unfinished = self.backlog.is_some_and(|backlog| {
-            self.by_mark.first_key_value().is_some_and(|(mark, _)| *mark <= backlog.last_mark)
-                || self.due(backlog.since).next().is_some()
-        });
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.backlog.is_some()
+    }
 
-        if !is_unfinished {
-            self.backlog = Some(Backlog { since: now, last_mark: self.last_number });
-        }
+    /// Records that a slice has left work undone.
+    pub(crate) fn record_backlog(&mut self, now: Millis) {
+        let since = self.backlog.map_or(now, |backlog| backlog.since);
+        self.backlog = Some(Backlog { since, latest: now });
     }
 
     pub(crate) fn clear_backlog(&mut self) {

@@ -30,6 +30,8 @@ pub struct Waiter {
     pub since: Millis,
     /// When the wait times out, and which user waits.
     pub wait: Wait,
+    /// When its timeout is checked, if it has one. That is later than the timeout while a hand-off to it may be pending.
+    pub(super) check_at: Millis,
     pub(super) is_upgrade: bool,
     /// The queue of each key, in the order of the request.
     pub(super) queues: SmallVec<[QueueId; 1]>,

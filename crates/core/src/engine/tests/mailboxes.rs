@@ -15,6 +15,7 @@ use crate::request::{
 };
 use crate::session::Client;
 use crate::time::{Millis, Now};
+use crate::uptime::HEARTBEAT;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::string::String;
@@ -83,7 +84,18 @@ impl Server {
     }
 
     fn begin_read(&mut self, mailbox: MailboxId, cursor: u64, connection: u64) -> Result<Read, Fault> {
-        self.engine.mailboxes_mut().begin_read(mailbox, USER, cursor, Client::new(connection), self.now)
+        let read = self.engine.mailboxes_mut().begin_read(
+            mailbox,
+            USER,
+            cursor,
+            Client::new(connection),
+            self.now,
+        )?;
+
+        if self.engine.resume_hand_offs(read) {
+            self.drain();
+        }
+        Ok(read)
     }
 
     fn deliver(&mut self, read: Read) -> Result<Delivery, Fault> {
@@ -96,7 +108,18 @@ impl Server {
         self.deliver(read)
     }
 
-    fn pass(&mut self, millis: u64) {
+    fn pass(&mut self, mut millis: u64) {
+        while millis > HEARTBEAT {
+            millis -= HEARTBEAT;
+            self.now = self.now.plus(HEARTBEAT);
+            self.engine.expire_mailboxes(self.now);
+        }
+
+        self.stall(millis);
+    }
+
+    /// Time passes, and no timer fires before its end.
+    fn stall(&mut self, millis: u64) {
         self.now = self.now.plus(millis);
         self.drain();
     }
@@ -216,6 +239,58 @@ fn a_mailbox_expires_sooner_after_its_connection_has_closed() {
     assert_eq!(server.engine.queues().len(), 1);
 }
 
+/// As [`two_waiters`], after B's reader has lost its connection and A has released.
+fn reserved_for_b() -> (Server, MailboxId, MailboxId) {
+    let (mut server, first, second) = two_waiters();
+    server.begin_read(first, 0, 7).unwrap();
+    server.engine.mailboxes_mut().disconnected(Client::new(7).unwrap(), server.now);
+
+    server.release("A");
+    server.pass(DISCONNECTED_MAX - 1);
+    assert_eq!(server.holder(), None);
+
+    (server, first, second)
+}
+
+#[test]
+fn a_key_is_reserved_for_a_disconnected_reader_until_its_mailbox_expires() {
+    let (mut server, ..) = reserved_for_b();
+
+    server.pass(1);
+    assert_eq!(server.holder().as_deref(), Some("C"));
+}
+
+#[test]
+fn a_reserved_key_goes_to_a_reader_that_returns() {
+    let (mut server, first, _) = reserved_for_b();
+
+    assert_eq!(server.read(first, 0).unwrap().outcomes[0].lease, TTL);
+    assert_eq!(server.holder().as_deref(), Some("B"));
+}
+
+#[test]
+fn a_reserved_key_goes_to_an_owner_that_asks_with_another_mailbox() {
+    let (mut server, _, second) = reserved_for_b();
+
+    server.ask("B", Mode::Exclusive, second, 9).unwrap();
+    assert_eq!(server.holder().as_deref(), Some("B"));
+}
+
+#[test]
+fn a_stall_of_any_length_leaves_a_reader_its_time() {
+    for stall in [IDLE_MAX - 1, IDLE_MAX, 100 * IDLE_MAX] {
+        let (mut server, first, second) = two_waiters();
+        server.release("A");
+
+        server.stall(stall);
+        server.pass(IDLE_MAX - 1_000);
+        assert!(server.read(first, 0).is_ok());
+
+        server.pass(1_000);
+        assert_eq!(server.read(second, 0), Err(Fault::NoMailbox));
+    }
+}
+
 #[test]
 fn a_reply_has_a_bounded_number_of_outcomes() {
     let mut server = Server::new();
@@ -243,9 +318,9 @@ fn outcomes_that_nobody_acknowledges_count_against_the_limit() {
     // Each takeover leaves the outcome REPLACED.
     let answers: Vec<_> =
         (10..15).map(|request| server.ask("B", Mode::Exclusive, mailbox, request)).collect();
-    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::OwnOutcomes(1)))));
-    assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull(FullOf::OwnOutcomes(1))));
-    assert_eq!(server.engine.queues().positions() + server.engine.mailboxes().outcomes(), 3);
+    assert_eq!(answers.last(), Some(&Err(Fault::QueueFull(FullOf::OwnOutcomes(3)))));
+    assert_eq!(server.ask("D", Mode::Exclusive, mailbox, 20), Err(Fault::QueueFull(FullOf::OwnOutcomes(3))));
+    assert_eq!(server.engine.mailboxes().outcomes(), 3);
 
     let cursor = server.read(mailbox, 0).unwrap().cursor;
     server.read(mailbox, cursor).unwrap();

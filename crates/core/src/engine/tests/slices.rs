@@ -106,12 +106,24 @@ impl Server {
         completions
     }
 
+    fn run_until_mailbox_expires(&mut self) {
+        while self.engine.mailboxes.ended_since().is_none() {
+            self.now.at = self.engine.next_due().unwrap();
+            self.engine.expire_mailboxes(self.now.at);
+        }
+    }
+
     /// Runs the deferred work as the module does, once a millisecond, and asserts that each run is short.
     fn drain(&mut self) -> Vec<Completion> {
+        self.drain_until(LONG)
+    }
+
+    fn drain_until(&mut self, end: u64) -> Vec<Completion> {
         let mut completions = self.engine.take_completions();
 
-        while self.engine.has_work(self.now.at)
-            || self.engine.next_due().is_some_and(|due| due <= self.now.at)
+        while self.now.at < Millis(end)
+            && (self.engine.has_work(self.now.at)
+                || self.engine.next_due().is_some_and(|due| due <= self.now.at))
         {
             let (waiters, records) = (self.engine.queues().len(), self.memory.records.len());
             self.engine.expire_mailboxes(self.now.at);
@@ -267,11 +279,160 @@ fn the_waits_of_an_expired_mailbox_leave_in_slices_and_none_is_granted_meanwhile
     server.mailbox = None;
     let alive = server.wait("k", "alive", Mode::Exclusive, LONG);
 
-    server.now.at = Millis(10_000);
-    server.engine.expire_mailboxes(server.now.at);
+    server.run_until_mailbox_expires();
     assert_eq!(server.engine.queues().len(), MANY + 1 - SLICE);
 
     let completions = [server.release("k", "A"), server.drain()].concat();
     assert_eq!(granted(&completions), [alive]);
     server.engine.mailboxes.audit();
+}
+
+/// Work for many slices, which begins at the time 10.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Burst {
+    Readers,
+    Timeouts,
+    Expiries,
+    ClosedSession,
+}
+
+/// How the key `other` becomes free for its waiter.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Freed {
+    Release,
+    Expiry,
+    Deletion,
+    ClosedSession,
+    TimeoutAhead,
+}
+
+fn begin_burst(mut server: Server, burst: Burst) -> Server {
+    let session = Client::bound(7).unwrap();
+
+    match burst {
+        Burst::Readers => (server, _) = server.with_queue(SHARED, 11),
+        Burst::Timeouts => (server, _) = server.with_queue(SHARED, 10),
+        Burst::Expiries | Burst::ClosedSession => {
+            for name in (0..6 * SLICE).map(|number| format!("{number}")) {
+                server.session = Some(session);
+                assert!(server.try_lock(
+                    &name,
+                    "A",
+                    SHARED,
+                    if burst == Burst::Expiries { 10 } else { LONG }
+                ));
+                server.session = None;
+                server.wait(&name, &name, Mode::Exclusive, LONG);
+            }
+        }
+    }
+
+    server.now.at = Millis(10);
+    match burst {
+        Burst::Readers => drop(server.release("k", "A")),
+        Burst::ClosedSession => server.engine.defer(DeferredEvent::Closed(session)),
+        Burst::Timeouts | Burst::Expiries => {}
+    }
+    server
+}
+
+/// Whether a waiter with this timeout gets a lock that becomes free at the time 13, in the middle of a burst.
+fn is_granted_beside(burst: Burst, freed: Freed, until: u64) -> bool {
+    let mut server = Server::new();
+    let session = Client::bound(8).unwrap();
+
+    server.session = Some(session);
+    assert!(server.try_lock("other", "X", SHARED, if freed == Freed::Expiry { 13 } else { LONG }));
+    server.session = None;
+
+    let waiter = if freed == Freed::TimeoutAhead {
+        server.wait("other", "writer", Mode::Exclusive, 13);
+        server.wait("other", "Y", SHARED, until)
+    } else {
+        server.wait("other", "Y", Mode::Exclusive, until)
+    };
+
+    let mut server = begin_burst(server, burst);
+    let mut completions = server.drain_until(13);
+    assert_eq!(server.now.at, Millis(13));
+
+    match freed {
+        Freed::Release => completions.extend(server.release("other", "X")),
+        Freed::Deletion => {
+            server.memory.delete(key("other"));
+            server.engine.defer(DeferredEvent::Key(key("other").to_buf()));
+        }
+        Freed::ClosedSession => server.engine.defer(DeferredEvent::Closed(session)),
+        Freed::Expiry | Freed::TimeoutAhead => {}
+    }
+
+    completions.extend(server.drain());
+    assert!(server.engine.queues().is_empty());
+    granted(&completions).contains(&waiter)
+}
+
+#[test]
+fn beside_any_burst_a_waiter_gets_exactly_a_lock_that_was_free_in_time() {
+    for burst in [Burst::Readers, Burst::Timeouts, Burst::Expiries, Burst::ClosedSession] {
+        for freed in
+            [Freed::Release, Freed::Expiry, Freed::Deletion, Freed::ClosedSession, Freed::TimeoutAhead]
+        {
+            assert!(is_granted_beside(burst, freed, 14), "refused: {burst:?}, {freed:?}");
+            assert!(!is_granted_beside(burst, freed, 11), "granted too late: {burst:?}, {freed:?}");
+        }
+    }
+}
+
+#[test]
+fn other_keys_are_handed_off_while_readers_are_let_in() {
+    let mut server = Server::new();
+    assert!(server.try_lock("expires", "X", Mode::Exclusive, 11));
+    assert!(server.try_lock("deleted", "X", Mode::Exclusive, LONG));
+    let others = ["expires", "deleted"].map(|name| server.wait(name, name, Mode::Exclusive, LONG));
+
+    let mut server = begin_burst(server, Burst::Readers);
+    server.memory.delete(key("deleted"));
+    server.engine.defer(DeferredEvent::Key(key("deleted").to_buf()));
+
+    let early = granted(&server.drain_until(12));
+    assert!(others.iter().all(|waiter| early.contains(waiter)));
+}
+
+#[test]
+fn a_waiter_behind_the_last_lease_of_a_large_session_does_not_time_out() {
+    let mut server = Server::new();
+    server.session = Client::bound(7);
+    assert!(server.try_lock("last", "A", Mode::Exclusive, LONG));
+    server.session = None;
+    let waiter = server.wait("last", "Y", Mode::Exclusive, 12);
+
+    assert!(granted(&begin_burst(server, Burst::ClosedSession).drain()).contains(&waiter));
+}
+
+#[test]
+fn a_waiter_behind_the_last_request_of_a_large_mailbox_does_not_time_out() {
+    let mut server = Server::new();
+    server.mailbox = Some(server.engine.open_mailbox(User(0), None, server.now.at).unwrap());
+    let (mut server, _) = server.with_queue(Mode::Exclusive, LONG);
+
+    assert!(server.try_lock("other", "X", SHARED, LONG));
+    server.wait("other", "writer", Mode::Exclusive, LONG);
+    server.mailbox = None;
+    let reader = server.wait("other", "reader", SHARED, crate::mailbox::IDLE_MAX + 2);
+
+    server.run_until_mailbox_expires();
+    assert_eq!(granted(&server.drain()), [reader]);
+}
+
+#[test]
+fn permits_that_are_released_during_a_burst_of_timeouts_go_to_none_of_those_waits() {
+    let mut server = Server::new();
+    let mode = Mode::Shared(Limit::new(2).unwrap());
+    assert!(server.try_lock("k", "A", mode, LONG) && server.try_lock("k", "B", mode, LONG));
+    (0..MANY).for_each(|number| _ = server.wait("k", &format!("{number}"), mode, 10));
+
+    server.now.at = Millis(10);
+    let completions = [server.drain_until(12), server.release("k", "A"), server.drain()].concat();
+    assert_eq!(completions.len(), MANY);
+    assert_eq!(granted(&completions), []);
 }

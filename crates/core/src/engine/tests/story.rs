@@ -87,7 +87,7 @@ fn fault(fault: &Fault) -> String {
         Fault::Elsewhere => "ELSEWHERE".into(),
         Fault::ClusterDown => "CLUSTERDOWN".into(),
         Fault::Foreign => "FOREIGN".into(),
-        Fault::Quarantine(left) => format!("QUARANTINE {left}"),
+        Fault::Quarantine(left) | Fault::NotOnRecord(left) => format!("QUARANTINE {left}"),
         Fault::Waits => "WAITS".into(),
         Fault::Deadlock(cycle) => {
             let owners = cycle.iter().map(|owner| format!("{owner:?}")).collect::<Vec<_>>();
@@ -126,7 +126,7 @@ fn entry(entry: &Entry) -> String {
                 format!("{:?} holds {holds} wants {}", stuck.owner, name(&stuck.wants))
             };
 
-            format!("deadlock ({})", cycle.iter().map(one).collect::<Vec<_>>().join("; "))
+            format!("deadlock ({})", cycle.members.iter().map(one).collect::<Vec<_>>().join("; "))
         }
         IncidentKind::Broken { cause, .. } => format!("broken by {cause:?}"),
         IncidentKind::Restored { is_evicted } => format!("restored, evicted: {is_evicted}"),

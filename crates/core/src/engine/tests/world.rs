@@ -693,6 +693,7 @@ fn error_of(fault: &Fault) -> Error {
         Fault::HoldsFull
         | Fault::Exhausted
         | Fault::Retired
+        | Fault::NotOnRecord(_)
         | Fault::NoMajority
         | Fault::TooManyReplicas
         | Fault::Elsewhere

@@ -1,0 +1,40 @@
+//! A clock that runs only while the server serves its clients.
+//!
+//! A client can give no sign of life to a server that is stalled, for example by a slow script or a frozen machine. So
+//! mailboxes age by this clock. Leases and timeouts don't: clients measure those by their own clocks.
+
+use crate::time::Millis;
+
+/// How often the clock must be advanced, in milliseconds.
+pub(crate) const HEARTBEAT: u64 = 100;
+
+/// The longest gap between two readings that counts in full. The rest of a longer one is a stall.
+const GAP_MAX: u64 = 3 * HEARTBEAT;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Uptime {
+    /// The reading of this clock.
+    reading: Millis,
+    /// The steady time of that reading.
+    read_at: Millis,
+}
+
+impl Uptime {
+    /// The server runs at `now`. Returns the new reading.
+    pub(crate) fn advance(&mut self, now: Millis) -> Millis {
+        self.reading = self.reading.plus(now.since(self.read_at).min(GAP_MAX));
+        self.skip_to(now);
+
+        self.reading
+    }
+
+    /// Leaves out the time since the last reading.
+    pub(crate) fn skip_to(&mut self, now: Millis) {
+        self.read_at = self.read_at.max(now);
+    }
+
+    /// The steady time at which the clock must be advanced next, on its way to the reading `goal`.
+    pub(crate) fn next_due(&self, goal: Millis) -> Millis {
+        self.read_at.plus(goal.since(self.reading).min(HEARTBEAT))
+    }
+}
