@@ -154,8 +154,10 @@ every_server! {
         assert_eq!(arguments[0].field("type").text(), "key");
         assert_eq!(arguments[4].field("token").text(), "WAIT");
         let sharing = arguments[3].field("arguments").array();
-        let tokens: Vec<_> = sharing.iter().map(|argument| argument.field("token").text()).collect();
-        assert_eq!(tokens, ["SHARED", "LIMIT"]);
+        let limit = sharing[1].field("arguments").array();
+        let tokens = [&sharing[0], &limit[0], &limit[2]].map(|argument| argument.field("token").text());
+        assert_eq!(tokens, ["SHARED", "LIMIT", "PERMITS"]);
+        assert_eq!(limit[2].field("type").text(), "integer");
     }
 
     fn getkeys_finds_the_keys(version) {
@@ -660,7 +662,7 @@ every_server! {
             return;
         }
         let get = |client: &mut Client, name: &str| cmd!(client, "CONFIG", "GET", name).field(name).text().to_owned();
-        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 8);
+        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 9);
         assert_eq!(get(&mut client, "lock.max-ttl"), "5000");
         assert_eq!(get(&mut client, "lock.max-waiters"), "100000");
         cmd!(client, "CONFIG", "SET", "lock.max-ttl", 7000, "lock.max-waiters", 3).ok();

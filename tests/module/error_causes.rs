@@ -63,17 +63,17 @@ every_server! {
         assert_eq!(refused.error(), "QUEUEFULL the queues have as many waiters as max-waiters allows");
     }
 
-    fn takeovers_stay_within_the_limit(version) {
+    fn takeovers_need_no_position_but_their_outcomes_stay_within_the_limit(version) {
         let (server, mut client) = small_server(version);
         let mailbox = new_mailbox(&mut client);
 
         // Half of the requests are new waiters, and the others take over their positions.
-        let waits: Vec<_> = (0..LIMIT).map(|id| wait_via(&format!("w{}", id / 2), &mailbox, id)).collect();
+        let waits: Vec<_> = (0..2 * LIMIT).map(|id| wait_via(&format!("w{}", id % LIMIT), &mailbox, id)).collect();
         at_once(&mut client, &waits);
 
-        let refused = say(&mut client, &wait_via("w0", &mailbox, LIMIT));
-        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 10 unacknowledged outcomes"), "{refused:?}");
-        assert_eq!((server.info("lock_places"), server.info("lock_outcomes")), ("10".into(), "10".into()));
+        let refused = say(&mut client, &wait_via("w0", &mailbox, 2 * LIMIT));
+        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"), "{refused:?}");
+        assert_eq!((server.info("lock_places"), server.info("lock_outcomes")), ("20".into(), "20".into()));
     }
 
     fn held_of_several_keys_says_to_confirm_them_all(version) {

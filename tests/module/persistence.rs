@@ -385,7 +385,7 @@ every_server! {
         let lock_too_new = forge(&payload, |bytes| {
             // After the number of the type come an opcode, the length of the string, and its first byte.
             assert_eq!((bytes[10], bytes[12]), (5, 3));
-            bytes[12] = 4;
+            bytes[12] = 5;
         });
         for forged in [type_too_new, lock_too_new] {
             let lines = server.log().lines().count();
