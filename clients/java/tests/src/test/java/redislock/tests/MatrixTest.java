@@ -46,9 +46,12 @@ class MatrixTest extends Fixture {
     @Test
     void eachMethodWorksInEachState() throws Exception {
         var methods = new Methods(!server.says("INFO server", "redis_version:6."));
+
+        // No call may fail here, so the other columns must not take the processor away.
+        new Column(healthy(), methods).run();
+
         var columns = new ArrayList<Column>();
-        for (State state :
-                List.of(healthy(), quarantine(), noMajority(), loading(), maxClients(), fullMemory(), aSwitch())) {
+        for (State state : List.of(quarantine(), noMajority(), loading(), maxClients(), fullMemory(), aSwitch())) {
             columns.add(new Column(state, methods));
         }
 
