@@ -10,6 +10,8 @@ import { eventually, run, type Server, start } from "./servers.js";
 
 const password = "a-long-password";
 const sentinelPassword = "a-sentinel-password";
+/** A short accept queue is soon filled. */
+const BACKLOG = "tcp-backlog 32";
 const logger = { warn() {} };
 
 /** The connection of `admin` is open already, and stays logged in. */
@@ -19,17 +21,21 @@ async function protect({ admin }: Server, secret: string): Promise<void> {
 }
 
 async function startSentinelGroup(t: TestContext) {
-  const [primary, replica] = await Promise.all([start(), start()]);
+  const settings = ['save ""', BACKLOG, `loadmodule "${process.env.REDISLOCK_MODULE}"`];
+  const [primary, replica] = await Promise.all([run(...settings), run(...settings)]);
   await Promise.all([protect(primary, password), protect(replica, password)]);
   await primary.admin.config("SET", "repl-diskless-sync-delay", "0");
   await replica.admin.config("SET", "masterauth", password);
   await replica.admin.replicaof("127.0.0.1", primary.port);
   await eventually(async () => /master_link_status:up/.test(await replica.admin.info("replication")));
 
-  const lines = [`sentinel monitor locks 127.0.0.1 ${primary.port} 2`, `sentinel auth-pass locks ${password}`];
-  const sentinels = await Promise.all([run(...lines), run(...lines)]);
+  const lines = [`sentinel monitor locks 127.0.0.1 ${primary.port} 2`, `sentinel auth-pass locks ${password}`, BACKLOG];
+  const sentinels = await Promise.all([run(...lines), run(...lines), run(...lines)]);
   await Promise.all(sentinels.map((sentinel) => protect(sentinel, sentinelPassword)));
   t.after(() => Promise.all([primary, replica, ...sentinels].map((server) => server.stop())));
+
+  // After a stall of 2 s, a Sentinel does nothing for 30 s. Redis 6.2 can't change that.
+  await Promise.allSettled(sentinels.map(({ admin }) => admin.call("SENTINEL", "DEBUG", "tilt-trigger", 60_000)));
 
   return { primary, replica, sentinels };
 }
@@ -75,9 +81,16 @@ describe("a silent machine", { concurrency: true }, () => {
     await eventually(async () => (await replica.admin.exists("app:0", "app:1")) === 2);
 
     const [silent, survivor] = sentinels;
-    await eventually(async () => `${await survivor.admin.call("SENTINEL", "REPLICAS", "locks")}`.includes("status,ok"));
+    for (const { admin } of sentinels) {
+      await eventually(async () => `${await admin.call("SENTINEL", "REPLICAS", "locks")}`.includes("status,ok"));
+    }
     await Promise.all([primary.silence(), silent.silence()]);
-    await eventually(() => survivor.admin.call("SENTINEL", "FAILOVER", "locks").then(Boolean, () => false));
+
+    // Sentinel may abort a failover that it has accepted.
+    await eventually(async () => {
+      await survivor.admin.call("SENTINEL", "FAILOVER", "locks").catch(() => {});
+      return /role:master/.test(await replica.admin.info("replication"));
+    });
 
     await Promise.all(examples.map(({ locks }) => locks.using("after", { wait: 60_000, logger }, () => {})));
     for (const [at, lock] of held.entries()) {
