@@ -221,7 +221,7 @@ impl LockRequest {
     }
 
     /// The longest that the lock is held, whatever the watchdog does: 24 hours where not set, and without limit for
-    /// `Duration::MAX`, as a leader or a long job needs. At its end the guard is lost with [`LossReason::MaxHold`](crate::LossReason::MaxHold), and the lock is free within one ttl.
+    /// `Duration::MAX`, as a leader or a long job needs. At its end the guard is lost with [`LossReason::MaxHold`], and the lock is free within one ttl.
     ///
     /// ```
     /// # mod doc { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/doc.rs")); } doc::with_server(|url| async move {

@@ -1,7 +1,7 @@
 //! A plain TCP connection that any thread can write and read without blocking.
 //!
 //! A caller writes its request itself, and the locker's thread reads the reply. With the redis crate's connection
-//! (`relay.rs`), each request passes through two more tasks and a thread switch, so a free lock takes about 40 % more
+//! (`relay.rs`), each request passes through two more tasks and a thread switch, so a free lock takes about a third more
 //! processor time. That is why this file finds the ends of replies by itself. The redis crate logs in, and parses them.
 
 use std::collections::VecDeque;
