@@ -219,7 +219,10 @@ is_wait_over() {
 
 # Sets `primary`, or fails if the server must wait. If that stays empty, the server's own configuration decides.
 choose_primary() {
-    primary=$(named_primary)
+    # If the Sentinels are late in this round, their last answer is still newer than the configuration.
+    named=$(named_primary)
+    last_named=${named:-$last_named}
+    primary=$last_named
 
     # Otherwise a server could follow itself under another name, or join another group.
     if [ -n "$primary" ] && ! is_member "$primary"; then
@@ -282,6 +285,7 @@ trap end_announcements EXIT
 
 began=$(date +%s)
 explained=
+last_named=
 is_empty=
 
 # An empty server has no deadline, so it can be patient with slow machines.

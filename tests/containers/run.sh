@@ -15,7 +15,7 @@ as_root=()
 python=(env PYTHONPATH=tests:tests/dist:clients/python/src python)
 pytest=("${python[@]}" -m pytest -p no:cacheprovider --rootdir tests/containers)
 scenes=("${as_root[@]}" "${python[@]}" tests/containers/run_scenes.py)
-unprivileged=(tests/containers/test_manifest.py tests/containers/test_scripts.py)
+unprivileged=(tests/containers/test_manifest.py tests/containers/test_hooks.py)
 images=(tests/containers/test_images.py)
 
 case ${1:-} in

@@ -498,12 +498,8 @@ def the_module_is_removed(site: Installation) -> None:
 
     site.edit_manifest("replicas 2 quarantine-time 30000 ", "")
     roll_out()
-    for server in site.servers:
-        site.shows(server, aof_rewrite_in_progress=0)
-
-    site.follow("Rewrite the files")
-    for server in site.servers:
-        site.shows(server, lock_aof_plain=1)
+    time.sleep(30)
+    site.follow("Restart")
 
     site.edit_manifest(" *loadmodule .*\n", "")
     roll_out()

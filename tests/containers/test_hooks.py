@@ -32,7 +32,10 @@ class Script:
         assert any(text in line for line in self._process.stdout)
 
     def ends(self, status: int, text: str = "") -> None:
-        output, _ = self._process.communicate()
+        assert self._process.stdout
+        with self._process:
+            output = self._process.stdout.read()
+
         assert (self._process.returncode, text in output) == (status, True), output
 
 
