@@ -9,7 +9,6 @@ use redislock_testkit::{Reply, login};
 
 use crate::history::{At, Event, Mode, Request, Verb};
 use crate::stage::Stage;
-use crate::user::MAX_TTL;
 
 /// Fewer keys than users, so that there is always somebody who wants the same.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -30,7 +29,7 @@ impl<'s> Guardian<'s> {
         let url = |server| login::url(stage.port_of(server, is_far));
         let settings = redislock_client::Locker::builder()
             .nodes((0..stage.servers().len()).map(url))
-            .node_timeout(Duration::from_millis(150))
+            .node_timeout(Duration::from_millis(stage.max_ttl / 4))
             .retry_for(Duration::from_millis(150));
         let locker = Locker::new(settings).expect("good settings");
         let rng = Rng::with_seed(seed.wrapping_mul(1_000).wrapping_add(index as u64));
@@ -49,10 +48,10 @@ impl<'s> Guardian<'s> {
     fn use_a_lock(&mut self) {
         self.life += 1;
         let key = self.rng.choice(KEYS).expect("there are keys");
-        let request = self.locker.lock(key).ttl(Duration::from_millis(self.rng.u64(300..=MAX_TTL)));
+        let max_ttl = self.stage.max_ttl;
+        let request = self.locker.lock(key).ttl(Duration::from_millis(self.rng.u64(max_ttl / 2..=max_ttl)));
         let sent = self.stage.now();
-        let longest = if self.rng.bool() { 2_000 } else { 30_000 };
-        let limit = self.stage.wait(self.rng.u64(1..longest));
+        let limit = self.stage.wait(self.rng.u64(1..3 * max_ttl));
         let outcome = self.locker.acquire_within(&request, Duration::from_millis(limit));
         let granted = self.stage.now();
 

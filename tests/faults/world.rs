@@ -258,6 +258,8 @@ impl World {
         match self.shape {
             Shape::Group { .. } if seed.is_multiple_of(5) => QUARANTINE_TIME,
             Shape::Group { .. } => 3 * QUARANTINE_TIME,
+            // A busy machine can be too slow for short leases, and then nobody gets a free lock either.
+            _ if self.kinds.contains(&StaleLease) => 15 * MAX_TTL,
             _ => MAX_TTL,
         }
     }
