@@ -107,8 +107,8 @@ def test_the_start_wait_refuses_wrong_settings(group: Group, tmp_path: Path) -> 
         ({"MEMBERS": f"{replica.address} 127.0.0.1"}, "needs host:port"),
         ({"MEMBERS": replica.address}, "not in REDISLOCK_MEMBERS"),
         ({"DATA": "dump.rdb"}, "absolute path"),
-        ({"DATA": tmp_path}, "what the server loads"),
-        ({"CLI": tmp_path / "cli"}, "not installed"),
+        ({"DATA": str(tmp_path)}, "what the server loads"),
+        ({"CLI": str(tmp_path / "cli")}, "not installed"),
     ]:
         group.start_wait(replica, data, **variables).ends(2, complaint)
 
