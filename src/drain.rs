@@ -7,8 +7,9 @@
 //! One drain does one slice of the work. If more is due, it sets its timer again, and other clients are served first.
 
 use crate::ffi::callbacks::Purpose;
-use crate::ffi::{Ctx, event_loop, inner_call};
-use crate::server::files::TrackedFile;
+use crate::ffi::{Ctx, data_type, event_loop, inner_call};
+use crate::server::files::{self, TrackedFile};
+use crate::server::settings::RETIRE;
 use crate::server::writes::{self, Writes};
 use crate::shared::{clock, timers};
 use crate::state::{self, State};
@@ -156,9 +157,14 @@ fn store_quarantine_end(ctx: Ctx<'_>, state: &mut State) {
         return;
     }
 
-    if let Some(end) = state.quorum.end_to_store(clock().read().offset) {
-        ctx.append_to_aof(&std::ffi::CString::new(end.to_string()).unwrap_or_default());
-        state.quorum.set_stored_end(end);
-        state.files.aof = TrackedFile::default();
+    let Some(end) = state.quorum.end_to_store(clock().read().offset) else { return };
+    state.quorum.set_stored_end(end);
+
+    // The end 0 only cancels an earlier record. A plain AOF has none, and must stay plain.
+    if end == 0 && RETIRE.is_on() && state.files.aof.is_plain(files::aof(ctx), data_type::created()) {
+        return;
     }
+
+    ctx.append_to_aof(&std::ffi::CString::new(end.to_string()).unwrap_or_default());
+    state.files.aof = TrackedFile::default();
 }

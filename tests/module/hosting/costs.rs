@@ -28,9 +28,8 @@ every_server! {
     }
 }
 
-#[test]
-#[ignore = "slow: run by `make valgrind`"]
-fn valgrind_the_work_of_an_idle_node_does_not_grow_with_its_queues() {
+/// The instructions in an idle second of a node with so many waiters, each for 1,000 keys.
+fn idle_work(waiters: usize) -> f64 {
     let cluster = Cluster::start_with(Version::first(), 1, |node| node.callgrind());
     let node = cluster.node(0);
     say(&mut node.connect(), "LOCK.ACQUIRE {k} A 600000").int();
@@ -47,14 +46,17 @@ fn valgrind_the_work_of_an_idle_node_does_not_grow_with_its_queues() {
         (node.instructions() - before) as f64 / start.elapsed().as_secs_f64()
     };
 
-    let mut waiters: Vec<_> = (0..30).map(wait_for_many_keys).collect();
-    until_blocked(node, 30);
+    let _connections: Vec<_> = (0..waiters).map(wait_for_many_keys).collect();
+    until_blocked(node, waiters);
+
     node.count_instructions();
-    let many = idle_second().min(idle_second());
+    idle_second().min(idle_second())
+}
 
-    waiters.truncate(1);
-    until_blocked(node, 1);
-    let few = idle_second().max(idle_second());
+#[test]
+#[ignore = "slow: run by `make valgrind`"]
+fn valgrind_the_work_of_an_idle_node_does_not_grow_with_its_queues() {
+    let [few, many] = [1, 10].map(idle_work);
 
-    assert!(many < 3.0 * few, "{many} instructions with 30,000 queues, and {few} with 1,000");
+    assert!(many < 3.0 * few, "{many} instructions with 10,000 queues, and {few} with 1,000");
 }

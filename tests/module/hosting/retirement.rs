@@ -1,7 +1,7 @@
 //! The setting `retire`, after which the server's data loads without the module.
 
-use crate::group::{Group, until_field};
-use crate::stream::Stream;
+use crate::group::{Group, point, until_field};
+use crate::stream::{Stream, append_only_file};
 use crate::support::{SOON, at_once, number, say, waiter};
 use redislock_testkit::{
     Builder, Client, Fsync, Server, eventually, every_server, holders, module_path, wait_in_sync,
@@ -208,6 +208,30 @@ every_server! {
         say(&mut group.primary.connect(), "SET customer 1").ok();
         wait_in_sync(&group.primary, &replica);
         assert!(!replica.log().contains("LOCK.APPLY"), "{}", replica.log());
+    }
+
+    /// A new replica usually cancels the record of its last quarantine in its AOF.
+    fn a_plain_aof_stays_plain_when_its_server_becomes_a_replica(version) {
+        if version.release() < (7, 2) {
+            return;
+        }
+
+        let mut server = Server::builder(version).aof(Fsync::Always).module_args(["quarantine", "yes"]).start();
+        eventually(SOON, || std::fs::metadata(append_only_file(&server)).is_ok_and(|file| file.len() > 0));
+
+        let mut client = server.connect();
+        at_once(&mut client, &["SET customer 1", "CONFIG SET lock.retire yes lock.quarantine no"]);
+        in_background(&server, "BGREWRITEAOF");
+
+        let absent_primary = Server::start(version);
+        absent_primary.kill9();
+        point(&server, &absent_primary);
+        thread::sleep(Duration::from_millis(200));
+        assert_eq!(server.info("lock_aof_plain"), "1");
+
+        server.reconfigure(Builder::without_module);
+        server.restart();
+        assert_eq!(say(&mut server.connect(), "GET customer").text(), "1");
     }
 
     fn a_second_loadmodule_line_is_explained(version) {
