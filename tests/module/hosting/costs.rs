@@ -56,7 +56,7 @@ fn idle_work(waiters: usize) -> f64 {
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
 fn valgrind_the_work_of_an_idle_node_does_not_grow_with_its_queues() {
-    let [few, many] = [1, 10].map(idle_work);
+    let [few, many] = [1, 40].map(idle_work);
 
-    assert!(many < 3.0 * few, "{many} instructions with 10,000 queues, and {few} with 1,000");
+    assert!(many < 5.0 * few, "{many} instructions with 40,000 queues, and {few} with 1,000");
 }
