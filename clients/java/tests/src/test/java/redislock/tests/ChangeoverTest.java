@@ -22,7 +22,7 @@ import org.springframework.integration.redis.util.RedisLockRegistry;
 import redislock.spring.ServerLockProvider;
 import redislock.spring.ServerLockRegistry;
 
-/** What docs/changeover.md says of the Java locks, with the real libraries. */
+/** What docs/migrating.md says of the Java locks, with the real libraries. */
 class ChangeoverTest extends Fixture {
     ChangeoverTest() {
         super(Library.LETTUCE);
