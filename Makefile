@@ -186,7 +186,7 @@ doc:
 # Run the tests that need no server: unit, property, exhaustive, simulation.
 .PHONY: unit
 unit:
-	$(CARGO) test $(WORKSPACE) --lib --bins
+	$(CARGO_TEST) --lib --bins
 
 # Look for inputs that break a rule, for SECONDS (600) in all.
 .PHONY: fuzz
