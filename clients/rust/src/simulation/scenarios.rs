@@ -172,6 +172,9 @@ fn releases_that_overtake_their_requests_are_caught() {
     let gap = |overtakes: bool, seed| {
         let world = World::new(5, 1, HABIT, Faults::NONE, seed);
         let world = if overtakes { world.with(ms(0), Trouble::Overtaking) } else { world };
+
+        // Such a grant at a minority holds nobody up, until its node is needed for a majority.
+        let world = [3, 4].into_iter().fold(world, |world, node| world.with(ms(400), Trouble::Die { node }));
         let hang = |world: World, at| world.with(ms(at), Trouble::Hang { node: 0, length: ms(30) });
         (100..2000).step_by(200).fold(world, hang).run(ms(1000)).longest_gap
     };
