@@ -22,6 +22,8 @@ WORKSPACE := --workspace --features redislock-client/blocking,redislock-client/t
 THREADS ?= $(shell echo $$((2 * $$(nproc))))
 # One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
 TEST ?=
+# The long searches and the matrix, which `make test` leaves to `make test-all`.
+SLOW ?= small_worlds:: simulation:: quorum::tests::search:: matrix::
 SOAK_SECONDS ?= 600
 # For `make test-all`: some of rust, languages and builds (all).
 PARTS ?=
@@ -68,7 +70,8 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 test: TEST = --skip worlds:: --skip planted::
 test: setup servers debug ## test the module, the crates and the tool on one server (SERVER)
 	@# Tests on servers wait more than they compute, so they run side by side.
-	$(MAKE) --jobs 2 --keep-going --output-sync --old-file debug rust-clients module unit TEST="$(TEST)"
+	$(MAKE) --jobs 2 --keep-going --output-sync --old-file debug rust-clients module unit \
+		TEST="$(TEST)" SKIP="$(addprefix --skip=,$(SLOW))"
 
 .PHONY: test-all
 test-all: ## run everything, as CI does: all linters, servers, packages, faults and procedures
@@ -186,7 +189,7 @@ doc:
 # Run the tests that need no server: unit, property, exhaustive, simulation.
 .PHONY: unit
 unit:
-	$(CARGO_TEST) --lib --bins
+	$(CARGO_TEST) --lib --bins -- $(SKIP)
 
 # Look for inputs that break a rule, for SECONDS (600) in all.
 .PHONY: fuzz
@@ -223,7 +226,7 @@ integration: module rust-clients
 # Run all other Rust tests on servers: the client, the command-line tool, faults (SERVER, TEST).
 .PHONY: rust-clients
 rust-clients: debug
-	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST)
+	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST) $(SKIP)
 	$(ON_SERVERS) $(CARGO_TEST) --doc -- $(TEST)
 
 # Run each world of `make faults` once, and let its judge find the faults of `make variants`.

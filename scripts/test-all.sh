@@ -93,7 +93,7 @@ if is_chosen rust; then
     set +m
     trap 'kill -- "-$head_start" 2>/dev/null || true' EXIT
 
-    step make test
+    step make test SLOW=
     step make --keep-going lint doc
 
     kill -- "-$head_start" 2>/dev/null || true
