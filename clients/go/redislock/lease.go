@@ -19,7 +19,7 @@ type lease struct {
 	key   string
 	// The lease is valid before until. Renewals move that up to last, the end of MaxHold.
 	until, last time.Duration
-	// ttl is what the last renewal asked for.
+	// ttl is the longest that was asked for. The server may keep that lease, since a renewal with GT shortens none.
 	ttl time.Duration
 	// The server may run overlapping renewals in any order, so only the shortest ttl among them is sure.
 	inFlight int
@@ -60,7 +60,7 @@ func (l *lease) beginRenewal(ttl time.Duration) time.Duration {
 	l.inFlight++
 
 	asked := now()
-	l.ttl = ttl
+	l.ttl = max(l.ttl, ttl)
 	l.until = min(l.until, asked+validity(ttl))
 	l.setAlarm()
 
