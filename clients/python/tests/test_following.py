@@ -275,3 +275,37 @@ def test_an_overdue_renewal_goes_where_another_sentinel_points(front, proxy, one
         for machine in (proxy, first_sentinel):
             machine.cut()
         front.leave(locks["kept"])
+
+
+@one_of_each
+@pytest.mark.slow
+def test_an_overdue_renewal_does_not_follow_a_minority_of_the_sentinels(front, proxy, one_server):
+    """The first Sentinel names another address than the other two, and is the quickest to answer."""
+    config = f"sentinel monitor orders 127.0.0.1 {proxy.port} 1"
+
+    with (
+        Server(VERSIONS[0], is_sentinel=True, config=config) as outdated,
+        Server(VERSIONS[0], is_sentinel=True, config=config) as current,
+        Proxy(one_server.port) as old_primary,
+        Proxy(one_server.port) as new_primary,
+    ):
+        manager = front.library.Sentinel([("127.0.0.1", it.port) for it in (outdated, current, current)])
+        for it in manager.sentinels:
+            front.adopt(it)
+        lock = redislock.Lock(front.adopt(manager.master_for("orders", socket_timeout=None)), "orders")
+        assert front.do(lock.acquire())
+
+        # The client's own renewal is under way, so only the search can learn of the new addresses.
+        proxy.silent = True
+        proxy.silence()
+        front.until(lambda: proxy.count(b"LOCK.RENEW"))
+
+        for sentinel, primary in ((current, new_primary), (outdated, old_primary)):
+            sentinel.call("SENTINEL", "REMOVE", "orders")
+            sentinel.call("SENTINEL", "MONITOR", "orders", "127.0.0.1", primary.port, 1)
+
+        front.until(lambda: new_primary.count(b"LOCK.RENEW") + old_primary.count(b"LOCK.RENEW"))
+        assert old_primary.count(b"LOCK.RENEW") == 0
+
+        proxy.cut()
+        front.leave(lock)

@@ -198,7 +198,8 @@ class Cell:
 
     def judge(self, state: str, server: Server) -> None:
         if error := self.outcome.exception():
-            is_sent_once = self.name == "guarded" or (self.name, state) == ("try", "quarantine")
+            # Other states can end in a short quarantine, too.
+            is_sent_once = self.name == "guarded" or (self.name == "try" and str(error).startswith("QUARANTINE"))
             may_have_run = "script" in self.name and state == "switch"
             assert is_transient(self.front, error), f"{self.name}: {error!r}"
             assert self.lock.retry_for is None or is_sent_once or may_have_run, f"{self.name}: {error!r}"

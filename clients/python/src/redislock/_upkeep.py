@@ -2,7 +2,7 @@
 
 1. The program's client, with its hooks. Only there does Null prove a loss.
 2. A private connection to the client's server, when the client's pool is exhausted or hangs on a dead connection.
-3. A private connection to the primary that any Sentinel or member names, when a renewal is overdue.
+3. A private connection to the primary that most Sentinels or members name, when a renewal is overdue.
 
 A private connection may lack the client's key prefix or database. So only the lease's own token counts there.
 """
@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from ._clock import STALL, now
-from ._discovery import Question, questions_for
+from ._discovery import Answer, Question, questions_for
 from ._gate import Priority
 from ._lease import Lease, Sender
 from ._runtime import Address, Command, Connection, Runtime, Signal
@@ -24,6 +24,8 @@ from ._server import Server
 
 # Each so many leases that are due together get a connection, up to the width of the gate.
 LEASES_PER_CONNECTION = 16
+# For so many seconds at most, an answer about the primary waits for others that may contradict it.
+VOTING_TIME = 0.3
 
 
 class Schedule(Runtime):
@@ -59,6 +61,7 @@ class Upkeep:
         self._link = leases[0].link
         self._began = now()
         self._answered: set[Lease] = set()
+        self._answers: list[Answer] = []
 
     async def run(self, may_use_client: bool) -> None:
         """Takes the first two routes. The client gets a sixth of the shortest lease."""
@@ -79,10 +82,17 @@ class Upkeep:
 
     async def _follow(self, question: Question) -> None:
         answer = await question()
+        self._answers.append(answer)
+
+        # A Sentinel that is cut off with the old primary still names it, and that server may confirm the lease.
+        await self._schedule.signal().wait(min(VOTING_TIME, self._leases[0].pace))
 
         by_primary: dict[Address, list[Lease]] = {}
         for lease in self._leases:
-            if primary := answer.primary_of(lease.link.keys[0]):
+            primary = answer.primary_of(lease.link.keys[0])
+            votes = [other.primary_of(lease.link.keys[0]) for other in self._answers]
+
+            if primary and 2 * votes.count(primary) > len(votes):
                 by_primary.setdefault(primary, []).append(lease)
 
         for primary, leases in by_primary.items():
