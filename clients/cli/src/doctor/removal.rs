@@ -186,7 +186,8 @@ fn directives(server: &Facts) -> Vec<Finding> {
 
     let problem = format!("{} has lines for the module: {}", server.info("config_file"), names.join(", "));
     let why = "Without the module, they stop the server from starting. CONFIG REWRITE writes them again, and Sentinel sends \
-               that command. So delete them together with the loadmodule line, while the server is stopped.";
+               that command. So this is the last step: stop one server at a time, replicas first, and delete them together \
+               with the loadmodule line.";
     vec![server.finding("retire-config", problem, why, Vec::new())]
 }
 
