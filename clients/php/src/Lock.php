@@ -229,6 +229,12 @@ class Lock
         if ($lease->left() < $this->terms->ttl && !$lease->renew($this->terms->ttl)) {
             $this->lease = null;
 
+            try {
+                $lease->release();
+            } catch (ServerError) {
+                // The release is sent again with the next call, and the caller must hear of the loss.
+            }
+
             throw $this->loss();
         }
 

@@ -124,6 +124,23 @@ final class LaravelTest extends ServerTestCase
         $this->assertTrue(Cache::lock('no expiry')->get());
     }
 
+    public function testAForcedReleaseByTheHolderLeavesTheLockWithTheNextWaiter(): void
+    {
+        $this->boot();
+        $lock = Cache::lock('k', 60);
+        $this->assertTrue($lock->get());
+
+        // The application may have another database and a prefix.
+        $this->server->select((int) substr(array_key_first($this->server->info('keyspace')), 2));
+        [$key] = $this->server->keys('*');
+        [$mailbox] = $this->server->rawCommand('LOCK.NEXT', 'NEW', 0);
+        $this->server->rawCommand('LOCK.ACQUIRE', $key, 'next', 60000, 'WAIT', 0, 'VIA', $mailbox, 1);
+
+        $lock->forceRelease();
+
+        $this->assertSame(0, $this->server->rawCommand('LOCK.RELEASE', $key, 'next'));
+    }
+
     public function testANewWorkerReleasesTheLockOfAJobFromAnOldApplication(): void
     {
         $this->boot();

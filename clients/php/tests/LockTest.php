@@ -184,4 +184,19 @@ final class LockTest extends ServerTestCase
     {
         $this->assertFalse($this->createStub(Locks::class)->lock('k')->acquire());
     }
+
+    public function testAReentryThatFindsTheLockLostReleasesIt(): void
+    {
+        $locks = new Locks(self::connect(...), retryFor: 0.3);
+        $lock = $locks->lock('k', 600, session: true);
+        $this->assertTrue($lock->acquire());
+
+        // After this error the client gives its connection up, and with it the session.
+        $this->server->config('SET', 'min-replicas-to-write', '1');
+        $this->assertThrows(ServerError::class, 'NOREPLICAS', fn () => $locks->lock('other')->acquire(0));
+        $this->server->config('SET', 'min-replicas-to-write', '0');
+
+        $this->assertThrows(LockLost::class, 'lost', $lock->acquire(...));
+        $this->assertSame(0, $this->server->exists('k'));
+    }
 }

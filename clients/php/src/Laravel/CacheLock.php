@@ -85,7 +85,10 @@ class CacheLock extends \Illuminate\Cache\Lock
 
     public function forceRelease(): void
     {
-        $this->lock?->release();
+        // That hands the lock to the next waiter, who must keep it.
+        if ($this->lock?->release()) {
+            return;
+        }
 
         $oldLock = $this->oldLock();
         if ($oldLock === null) {
