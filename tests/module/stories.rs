@@ -303,6 +303,12 @@ impl Stage {
 
     fn until_gone(&mut self, id: i64) {
         eventually(SOON, || cmd!(self.control, "CLIENT", "LIST", "ID", id).text().is_empty());
+
+        // On early patch releases the module polls for closed connections. Its timer runs right after this PING.
+        if self.server.version().release() <= (7, 0) {
+            std::thread::sleep(Duration::from_millis(10));
+            cmd!(self.control, "PING").text();
+        }
     }
 
     /// What waiters are told, those first who are expected to be.
