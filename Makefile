@@ -27,6 +27,8 @@ SLOW ?= small_worlds:: simulation:: quorum::tests::search:: matrix::
 SOAK_SECONDS ?= 600
 # For `make test-all`: some of rust, languages and builds (all).
 PARTS ?=
+# With yes, `make test-all` also runs the packages' own tests on Valkey and on the oldest Redis.
+export THOROUGH ?=
 # Where the setup puts actionlint, and Node.js if the system lacks a recent version.
 export PATH := $(CURDIR)/target/node/bin:$(CURDIR)/target/tools/bin:$(PATH)
 # The module that tests load. `make test` takes the debug build, and `make test-all` adds the release build.

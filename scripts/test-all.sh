@@ -27,7 +27,11 @@ main=$(scripts/servers.sh all | tr , ' ')
 every=$(scripts/servers.sh all module | tr , ' ')
 production=$(scripts/servers.sh production | tr , ' ')
 too_old=$(scripts/servers.sh refusal)
-further=$(xargs <<<"${main/$first/}")
+
+# The module's tests and the clients' shared suite run on all their servers. The packages' own tests take half an hour more
+# there, so by default most run on the first server.
+further=
+[[ ${THOROUGH:-} != yes ]] || further=$(xargs <<<"${main/$first/}")
 
 # A server from the PATH has no name in servers.txt.
 [[ $first != given ]] || first=default
@@ -59,16 +63,16 @@ rust() {
 
 languages() {
     run python node
-    for suite in java go php recipes monitoring; do run "$suite" SERVER="${main:-$first}"; done
+    for suite in java go; do run "$suite" SERVER="$first $further"; done
+    for suite in php recipes monitoring; do run "$suite" SERVER="${main:-$first}"; done
     run clients-planted
     run containers SERVER="${production//+production/}"
     run python-versions
-    # The oldest libraries of the Node.js package need only one server.
-    local libraries=all
-    for server in $further; do
-        REDISLOCK_SCENES=no REDISLOCK_LIBRARIES=$libraries run python node SERVER="$server"
-        libraries=newest
-    done
+    # The oldest libraries of the Node.js package need only one server, so they take the second.
+    local second
+    read -r _ second _ <<<"$main"
+    REDISLOCK_SCENES=no REDISLOCK_LIBRARIES=all run node SERVER="${second:-$first}"
+    for server in $further; do REDISLOCK_SCENES=no run python node SERVER="$server"; done
     REDISLOCK_MODULE=$module step clients/node/test-install.sh
     run operations SERVER="${main:-$first}"
     run lint-languages

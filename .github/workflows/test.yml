@@ -26,6 +26,7 @@ jobs:
       image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
       options: --privileged --init
     env:
+      THOROUGH: "yes"
       # The weekly run takes the newest client libraries, so that we hear of a break before users do.
       REDISLOCK_LATEST: ${{ github.event_name == 'schedule' && 'yes' || '' }}
       # The checkout belongs to another user than the container's.
