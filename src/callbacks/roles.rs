@@ -34,8 +34,7 @@ fn promoted(ctx: Ctx<'_>, state: &mut State) {
     let now = clock().now();
     let was_planned = state.planned_failover.was_planned(ctx, now);
 
-    state.majority.screening =
-        if state.quorum.is_complete() { Screening::waived() } else { Screening::default() };
+    state.majority.screening = Screening::default();
     state.resync.is_awaited = false;
     logging::quarantine_changed(ctx, state.quorum.promoted(now, was_planned));
 }

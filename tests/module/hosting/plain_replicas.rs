@@ -90,6 +90,30 @@ every_server! {
         assert_eq!(say(&mut plain.connect(), "GET data").text(), "60");
     }
 
+    /// While that replica is away, the primary's beacon is complete.
+    fn a_replica_without_the_module_does_not_count_after_a_clean_failover(version) {
+        let old = Server::builder(version).without_module().config("repl-ping-replica-period", 600).start();
+        let [first, second] = [(); 2].map(|()| replica(with_replicas(Server::builder(version), 2), &old));
+        wait_in_sync(&old, &first);
+
+        promote(&first);
+        point(&second, &first);
+        point(&old, &first);
+        assert_grants(&first, &second);
+        say(&mut first.connect(), "LOCK.RELEASE k A").int();
+        wait_in_sync(&first, &old);
+
+        let dead_end = Proxy::new(first.addr());
+        dead_end.freeze(true);
+        cmd!(old.connect(), "REPLICAOF", "127.0.0.1", dead_end.port()).ok();
+        until_field(&second, "lock_failover_ready", "1");
+
+        first.kill9();
+        promote(&second);
+        point(&old, &second);
+        assert_no_majority(&second);
+    }
+
     fn a_promoted_server_counts_only_replicas_with_the_module(version) {
         promoted_among(version, with_replicas(Server::builder(version), 2));
     }

@@ -30,7 +30,6 @@ const LONG_PAUSE: u64 = 5_000;
 /// What a primary knows about the modules of its replicas. The default is that it knows nothing.
 #[derive(Debug, Default)]
 pub struct Screening {
-    is_waived: bool,
     has_surveyed: bool,
     verified: Vec<Box<[u8]>>,
     /// The connected replicas that are not verified.
@@ -54,14 +53,9 @@ struct Challenge {
 }
 
 impl Screening {
-    /// For a server that is promoted with a complete beacon: the previous primary has verified the replicas.
-    pub fn waived() -> Self {
-        Self { is_waived: true, ..Self::default() }
-    }
-
     /// Whether this replica's acknowledgements count.
     pub fn is_verified(&self, address: &[u8]) -> bool {
-        self.is_waived || self.verified.iter().any(|verified| **verified == *address)
+        self.verified.iter().any(|verified| **verified == *address)
     }
 
     /// Whether a connected replica is not verified.
