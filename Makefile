@@ -176,7 +176,7 @@ lint:
 lint-languages:
 	@scripts/setup.sh all
 	scripts/lint-python.sh
-	for package in python node java go php/redislock php; do clients/$$package/lint.sh; done
+	for package in python node java go/redislock php; do clients/$$package/lint.sh; done
 	tests/containers/lint.sh
 	benches/lint.sh
 
