@@ -101,6 +101,12 @@ fn use_everything(server: &Server, callback: &str) {
     ] {
         say(&mut client, line);
     }
+    // Only a retired module listens to saves.
+    if callback == "save" {
+        for line in ["CONFIG SET lock.retire yes", "SAVE", "CONFIG SET lock.retire no"] {
+            say(&mut client, line);
+        }
+    }
     // A dump that was not written well, or can't be read, ends a server that loads it.
     if !["rdb_load", "rdb_save", "aux_load", "aux_save"].contains(&callback) {
         say(&mut client, "DEBUG RELOAD");
@@ -168,7 +174,9 @@ every_server! {
 /// Whether this server surely calls it, in what is done here.
 fn is_called(callback: &str, version: Version) -> bool {
     match callback {
-        "CONFIG GET" | "CONFIG SET" => version.has_config(),
+        "CONFIG GET" | "CONFIG SET" | "save" => version.has_config(),
+        // On the tested patch release, the module polls instead.
+        "closed connection" => !version.is_redis_6(),
         // Watched for a moment after a hand-off, which may be over before anything happens.
         "command filter" | "event-loop iteration" | "end of an event-loop iteration" => false,
         // Newer servers tell the database.
