@@ -142,6 +142,13 @@ every_server! {
         let replica = with_replicas(Server::builder(version), 1).replica_of(&server).start();
         open(&server, &[&replica]);
 
+        // With I/O threads, Valkey 9.1.0 aborts when it prefetches for a command that lacks its key, also without a module.
+        if version.is_valkey() && version.is_production() {
+            for each in [&plain, &server] {
+                say(&mut each.connect(), "CONFIG SET prefetch-batch-max-size 0").ok();
+            }
+        }
+
         // Two of the locks have the names of keys in other databases.
         let mut holder = server.connect();
         settled(&mut holder, "LOCK.ACQUIRE lock A 600000 SESSION").int();
