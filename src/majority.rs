@@ -17,7 +17,7 @@ use crate::ffi::{Ctx, command_filter, inner_call, replication};
 use crate::logging::{self, Condition};
 use crate::server::links::{self, Connection};
 use crate::server::{acks, resync};
-use crate::shared::{clock, is_primary, timers};
+use crate::shared::{clock, is_primary, timers, tracker};
 use crate::state::{self, State};
 use crate::unconfirmed::fault_of;
 use redislock_core::quorum::{Ack, Link, LinkState, Refusal};
@@ -38,7 +38,7 @@ impl State {
             false => self.quorum.uses_quarantine(),
         };
 
-        command_filter::set_enabled(is_needed);
+        command_filter::set_enabled(is_needed || tracker().migrations().is_watching);
     }
 
     /// Whether an acknowledgement may change something.

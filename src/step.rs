@@ -92,7 +92,7 @@ impl<'a> Step<'a> {
     /// Restores the locks that the server has evicted or expired too early. That only undoes a write of the server, so
     /// it is allowed even while the server refuses the writes of clients.
     pub(crate) fn restore_locks(&mut self) {
-        self.keys.replicate_delayed();
+        self.keys.replicate_evicted();
 
         if self.state.load.has_work() {
             self.state.load.append_to_aof(self.ctx, clock().read());

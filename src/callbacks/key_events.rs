@@ -1,5 +1,6 @@
 //! What the module does when other commands, an expiry or an eviction change its keys.
 
+use super::evictions;
 use crate::ffi::clock::wall_millis;
 use crate::ffi::key::Content;
 use crate::ffi::{Ctx, OpenKey, Str, detached, events, lock_names};
@@ -120,7 +121,12 @@ fn expired_or_evicted(ctx: Ctx<'_>, mut removal: Removal, is_evicted: bool) {
 
     let db = removal.db.unwrap_or_else(|| ctx.db());
     let key = Key { db, name: removal.name().as_bytes() }.to_buf();
-    tracker().missing().add(key.clone(), removal.lock.clone(), is_evicted);
+
+    if is_evicted {
+        evictions::evicted(ctx, &key, removal.name(), removal.lock.clone());
+    } else {
+        tracker().missing().add(key.clone(), removal.lock.clone(), false);
+    }
 
     if is_evicted || time_left > ROUNDING {
         submit(Message::Restored { key, lock: removal.lock, is_evicted });

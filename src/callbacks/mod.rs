@@ -6,6 +6,7 @@
 
 pub(crate) mod configuration;
 mod connections;
+mod evictions;
 mod info;
 mod key_events;
 mod persistence;
@@ -29,6 +30,7 @@ pub(crate) struct Module;
 
 impl Callbacks for Module {
     fn timer(&self, ctx: Ctx<'_>, purpose: Purpose) {
+        evictions::end_round();
         drain::timer(ctx, purpose);
     }
 
@@ -42,6 +44,7 @@ impl Callbacks for Module {
         closed_connections::check(closed_connections::IN_TICK);
         removed_keys::catch_up();
         if cluster::is_enabled() {
+            evictions::tick();
             slots::check_for_moved_slots();
         }
 
@@ -62,6 +65,7 @@ impl Callbacks for Module {
     }
 
     fn before_command(&self, command: Filtered<'_>) {
+        evictions::before_command(&command);
         roles::before_command(command);
     }
 

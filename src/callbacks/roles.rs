@@ -86,7 +86,10 @@ pub(super) fn before_command(command: Filtered<'_>) {
     let Some(mut state) = state::borrow() else { return };
 
     if !state.quorum.has_replicas() {
-        return state.planned_failover.watch(&command, clock());
+        if !state.quorum.is_primary() {
+            state.planned_failover.watch(&command, clock());
+        }
+        return;
     }
 
     if command.is(0, "REPLCONF") {
@@ -105,7 +108,7 @@ pub(super) fn before_command(command: Filtered<'_>) {
 }
 
 /// A replica gives no full sync to another replica. After an error, that replica would try again with SYNC, which must stay
-/// allowed for backup tools. So its connection is closed, and it asks again a second later.
+/// allowed for backup tools. So its connection is closed, and it asks again.
 fn refuse_chained_sync(state: &mut State, command: Filtered<'_>) {
     if state.quorum.may_give_full_sync() || !command.is(0, "PSYNC") || command.is(3, "FAILOVER") {
         return;

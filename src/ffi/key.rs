@@ -110,6 +110,14 @@ impl<'a> OpenKey<'a> {
         self.content = Content::Lock(value);
     }
 
+    /// Makes an LFU policy evict this key last. Under an LRU policy, that holds for every new key.
+    pub(crate) fn mark_popular(&mut self) {
+        if let Some(set_frequency) = optional!(RedisModule_SetLFU) {
+            // SAFETY: an open key. Under another policy, the call changes nothing.
+            unsafe { set_frequency(self.raw, u8::MAX.into()) };
+        }
+    }
+
     pub(crate) fn remove(&mut self) {
         self.content = Content::Empty;
 

@@ -6,7 +6,7 @@ use super::records::Records;
 use super::restore::restore;
 use super::slots::slot_of;
 use super::tracker::Tracker;
-use crate::ffi::inner_call::serves;
+use crate::ffi::inner_call::{redirects, serves};
 use crate::ffi::key::Content;
 use crate::ffi::string::OwnedStr;
 use crate::ffi::{Ctx, OpenKey, Str};
@@ -87,12 +87,26 @@ impl<'a> Keys<'a> {
         self.records.release = Some((name, owner));
     }
 
-    /// Sends replicas and the AOF the evicted locks that are restored here only later.
-    pub(crate) fn replicate_delayed(&self) {
-        self.scope.tracker.missing().replicate_delayed(|key, lock| {
+    /// Sends replicas and the AOF the evicted locks that no transaction restores now.
+    pub(crate) fn replicate_evicted(&self) {
+        let Scope { ctx, tracker, is_primary, .. } = self.scope;
+        let keys = tracker.missing().take_unreplicated();
+
+        for key in keys {
             self.select(key.db);
-            self.records.send_restored(OwnedStr::new(key.name).as_str(), lock);
-        });
+            let name = OwnedStr::new(&key.name);
+            let send = |lock: &Lock| self.records.send_restored(name.as_str(), lock);
+
+            match OpenKey::for_peeking(ctx, name.as_str()).content() {
+                Content::Lock(lock) => send(lock),
+                // It has moved in an atomic migration.
+                Content::Empty if cluster::is_enabled() && is_primary && redirects(ctx, name.as_str()) => {
+                    tracker.missing().take(key.as_key());
+                }
+                Content::Empty => tracker.missing().replicate_delayed(&key, send),
+                Content::Other => {}
+            }
+        }
     }
 
     /// Closes all keys, and deletes those that nobody holds.
@@ -190,7 +204,10 @@ impl<'a> Keys<'a> {
     #[cold]
     fn recover(&mut self, open: &mut Open<'a>, key: Key<'_>) {
         let Scope { ctx, tracker, .. } = self.scope;
-        let is_free = matches!(open.key.content(), Content::Empty) && !open.is_elsewhere;
+
+        // A node that has just started, or whose cluster is down, serves no key. It must keep its locks all the same.
+        let has_moved = open.is_elsewhere && redirects(ctx, open.name.as_str());
+        let is_free = matches!(open.key.content(), Content::Empty) && !has_moved;
 
         if is_free {
             let replicate = |lock: &Lock| self.records.send_holders(open.name.as_str(), lock);

@@ -7,8 +7,10 @@
 use super::deadlines::Deadlines;
 use super::memory;
 use super::pressure::Pressure;
+use super::slots::slot_of;
 use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::{Ctx, Str};
+use crate::server::cluster;
 use hashbrown::HashTable;
 use redislock_core::{Db, Key, KeyBuf, Lock, Millis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +33,9 @@ pub(crate) struct MissingLocks {
     delayed: BTreeMap<KeyBuf, Missing>,
     /// No lease of a delayed lock ends before this time.
     first_delayed_end: Millis,
-    /// The keys of the delayed locks that replicas and the AOF still lack. They get each lock once more when it is restored
-    /// here, since a replica or a new AOF may have been made from the keys in between.
+    /// The keys of the locks that replicas and the AOF still lack: delayed ones, and those that a callback has put back. They
+    /// get a delayed lock once more when it is restored here, since a replica or a new AOF may have been made from the keys
+    /// in between.
     unreplicated: BTreeSet<KeyBuf>,
     /// Rises with each fork. A server that loads the child's dump drops a missing lock at the first record for its key, so
     /// that must be followed by the whole lock.
@@ -82,8 +85,8 @@ impl MissingLocks {
         }
     }
 
-    /// Adds a lock that the server has removed.
-    pub(crate) fn add(&mut self, key: KeyBuf, lock: Lock, is_evicted: bool) {
+    /// Adds a lock that the server has removed. Returns whether it is due, and not delayed.
+    pub(crate) fn add(&mut self, key: KeyBuf, lock: Lock, is_evicted: bool) -> bool {
         let hash = hash(key.as_key());
         let was_just_restored = self.restored.find(hash, |other| *other == hash).is_some();
 
@@ -92,12 +95,16 @@ impl MissingLocks {
         }
 
         let missing = Missing { lock: Box::new(lock), is_evicted, replicated_at: None };
-        if was_just_restored || (is_evicted && self.pressure.is_full()) {
+        let is_delayed = was_just_restored || (is_evicted && self.pressure.is_full());
+
+        if is_delayed {
             self.unreplicated.insert(key.clone());
             self.delay(key, missing);
         } else {
             self.due.insert(key, missing);
         }
+
+        !is_delayed
     }
 
     /// Adds a lock to the delayed ones.
@@ -124,7 +131,8 @@ impl MissingLocks {
     pub(crate) fn forked(&mut self, ctx: Ctx<'_>) {
         self.generation = self.generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
 
-        if !self.delayed.is_empty() && memory::rewrite_lacks_evicted_locks(ctx) {
+        // The snapshot of an atomic slot migration has only the keys. The new node then gets what is replicated.
+        if !self.delayed.is_empty() && (cluster::is_enabled() || memory::rewrite_lacks_evicted_locks(ctx)) {
             self.unreplicated.extend(self.delayed.keys().cloned());
         }
     }
@@ -147,6 +155,11 @@ impl MissingLocks {
     /// The keys whose locks must be restored now.
     pub(crate) fn keys(&self) -> Vec<KeyBuf> {
         self.due.keys().cloned().collect()
+    }
+
+    /// The keys of the missing locks in one slot of a cluster.
+    pub(crate) fn keys_in_slot(&self, slot: u16) -> Vec<KeyBuf> {
+        self.iter().map(|(key, _)| key).filter(|key| slot_of(&key.name) == slot).cloned().collect()
     }
 
     /// Takes out the missing lock of a key.
@@ -187,12 +200,20 @@ impl MissingLocks {
         self.due.iter().chain(&self.delayed).map(|(key, missing)| (key, &*missing.lock))
     }
 
-    /// Calls `replicate` with each delayed lock that replicas and the AOF still lack.
-    pub(super) fn replicate_delayed(&mut self, mut replicate: impl FnMut(Key<'_>, &Lock)) {
-        while let Some(key) = self.unreplicated.pop_first() {
-            if let Some(missing) = self.delayed.get_mut(&key) {
-                missing.replicate_once(self.generation, |lock| replicate(key.as_key(), lock));
-            }
+    /// Remembers that replicas and the AOF lack the lock of a key.
+    pub(super) fn mark_unreplicated(&mut self, key: Key<'_>) {
+        self.unreplicated.insert(key.to_buf());
+    }
+
+    /// Takes out the keys whose locks replicas and the AOF may lack.
+    pub(super) fn take_unreplicated(&mut self) -> BTreeSet<KeyBuf> {
+        std::mem::take(&mut self.unreplicated)
+    }
+
+    /// Calls `replicate` with the delayed lock of a key, if replicas and the AOF still lack it.
+    pub(super) fn replicate_delayed(&mut self, key: &KeyBuf, replicate: impl FnOnce(&Lock)) {
+        if let Some(missing) = self.delayed.get_mut(key) {
+            missing.replicate_once(self.generation, replicate);
         }
     }
 
@@ -251,7 +272,7 @@ impl MissingLocks {
 
     /// Whether the server evicts only keys with a TTL, so that a lock without one is safe. Under the other policies,
     /// [watching](Self::watch) a lock would only take memory.
-    pub(super) fn is_policy_volatile(&mut self, ctx: Ctx<'_>) -> bool {
+    pub(crate) fn is_policy_volatile(&mut self, ctx: Ctx<'_>) -> bool {
         *self.is_policy_volatile.get_or_insert_with(|| {
             // CONFIG may be renamed. A module reads INFO without a command.
             let policy = ctx.server_info(c"memory", &[c"maxmemory_policy"]).pop().flatten();

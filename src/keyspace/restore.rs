@@ -7,9 +7,11 @@ use super::missing::Missing;
 use super::open::Open;
 use super::records::Records;
 use super::tracker::Tracker;
-use crate::ffi::Ctx;
 use crate::ffi::clock::wall_millis;
-use redislock_core::Offset;
+use crate::ffi::key::Content;
+use crate::ffi::string::OwnedStr;
+use crate::ffi::{Ctx, OpenKey};
+use redislock_core::{Key, Millis, Offset};
 
 /// Puts a lock back at its key, on replicas and in the AOF.
 pub(super) fn restore(
@@ -20,26 +22,57 @@ pub(super) fn restore(
     records: &Records<'_>,
     tracker: &Tracker,
 ) {
+    records.send_restored(open.name.as_str(), &missing.lock);
+
+    let key = Key { db: open.db, name: open.name.as_str().as_bytes() };
+    open.watched_end = store(ctx, &mut open.key, key, missing, offset, tracker);
+    open.is_changed = true;
+}
+
+/// Puts the missing lock of a key back from a callback that must not replicate. Replicas and the AOF get it from the
+/// drain. The key's database must be selected.
+pub(crate) fn put_back(ctx: Ctx<'_>, key: Key<'_>, offset: Offset, tracker: &Tracker) {
+    let name = OwnedStr::new(key.name);
+    let mut handle = OpenKey::for_writing(ctx, name.as_str());
+    if !matches!(handle.content(), Content::Empty) {
+        return;
+    }
+
+    let Some(missing) = tracker.missing().take(key) else { return };
+    store(ctx, &mut handle, key, missing, offset, tracker);
+
+    // The server must find other keys to evict, or it would take this one again and again.
+    handle.mark_popular();
+    tracker.missing().mark_unreplicated(key);
+}
+
+/// Stores a lock at its empty key. Returns its end if it got no native TTL, so that the module must expire it.
+fn store(
+    ctx: Ctx<'_>,
+    handle: &mut OpenKey<'_>,
+    key: Key<'_>,
+    missing: Missing,
+    offset: Offset,
+    tracker: &Tracker,
+) -> Option<Millis> {
     let Missing { lock, is_evicted, .. } = missing;
     let native_end = offset.to_wall(lock.last_millisecond());
     let end = lock.latest();
-
-    records.send_restored(open.name.as_str(), &lock);
-    open.key.put(*lock);
-    open.is_changed = true;
+    handle.put(*lock);
 
     let is_over_by_wall_clock = native_end <= wall_millis();
     if is_evicted || is_over_by_wall_clock {
-        tracker.missing().mark_restored(open.as_key());
+        tracker.missing().mark_restored(key);
     }
 
     // In both cases, a native TTL would make the server remove the lock again.
     let must_watch = is_over_by_wall_clock || (is_evicted && tracker.missing().is_policy_volatile(ctx));
 
     if must_watch {
-        tracker.missing().watch(open.as_key(), end);
-        open.watched_end = Some(end);
+        tracker.missing().watch(key, end);
     } else {
-        open.key.expire_at(native_end);
+        handle.expire_at(native_end);
     }
+
+    must_watch.then_some(end)
 }

@@ -1,5 +1,6 @@
 //! What the module remembers about locks that have left their keys.
 
+use super::migrations::Migrations;
 use super::missing::MissingLocks;
 use super::removal::Removals;
 use crate::ffi::OpenKey;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// while you do either.
 pub(crate) struct Tracker {
     missing: MainThread<MissingLocks>,
+    migrations: MainThread<Migrations>,
     removals: MainThread<Removals>,
     is_deleting: AtomicBool,
 }
@@ -19,6 +21,7 @@ impl Tracker {
     pub(crate) const fn new() -> Self {
         Self {
             missing: MainThread::new(MissingLocks::new()),
+            migrations: MainThread::new(Migrations::new()),
             removals: MainThread::new(Removals::new()),
             is_deleting: AtomicBool::new(false),
         }
@@ -26,6 +29,10 @@ impl Tracker {
 
     pub(crate) fn missing(&self) -> RefMut<'_, MissingLocks> {
         self.missing.borrow()
+    }
+
+    pub(crate) fn migrations(&self) -> RefMut<'_, Migrations> {
+        self.migrations.borrow()
     }
 
     pub(crate) fn removals(&self) -> RefMut<'_, Removals> {

@@ -47,7 +47,7 @@ fn under_each_policy(version: Version, scene: impl Fn(Builder) + Sync) {
 }
 
 /// Sends a command for each number. None may be refused.
-fn for_each(client: &mut Client, count: usize, command: impl Fn(usize) -> String) {
+pub(super) fn for_each(client: &mut Client, count: usize, command: impl Fn(usize) -> String) {
     for batch in (0..count).map(command).collect::<Vec<_>>().chunks(100) {
         assert!(at_once(client, batch).iter().all(|reply| !reply.is_nil()));
     }
@@ -61,8 +61,8 @@ fn add_popular_keys(client: &mut Client) {
 
 /// Each command may make the server evict, so the proof of rest is a while with commands and without any change.
 #[track_caller]
-fn until_at_rest(client: &mut Client) {
-    let work = |client: &mut Client| ["evicted_keys", "aof_current_size"].map(|field| number(client, field));
+pub(super) fn until_at_rest(client: &mut Client) {
+    let work = |client: &mut Client| ["evicted_keys", "aof_current_size"].map(|field| client.info(field));
 
     eventually(SOON, || {
         let before = work(client);

@@ -1,6 +1,7 @@
 //! The module in a server that other applications use, too: they notice neither that it is there nor that it is removed.
 
 mod costs;
+mod full_cluster;
 mod full_memory;
 mod ordinary_commands;
 mod other_clients;

@@ -1,0 +1,134 @@
+//! A node of a cluster evicts locks. They still migrate with their slot, and survive its restart.
+
+use super::full_memory::{for_each, until_at_rest};
+use crate::support::{SOON, number, say, send_at_once};
+use redislock_testkit::{
+    Client, Cluster, Server, Version, cmd, eventually, every_server, holders, slot_of, wait_in_sync,
+};
+
+const LOCKS: usize = 20;
+
+/// Two nodes. The first has the slots of `{bar}` and `{b}`, each with locks of two readers.
+fn cluster_with_locks(version: Version, policy: &str) -> Cluster {
+    let cluster = Cluster::start_with(version, 2, |builder| builder.config("maxmemory-policy", policy));
+    let mut client = cluster.node(0).connect();
+
+    for tag in ["{bar}", "{b}"] {
+        for owner in ["A", "B"] {
+            for_each(&mut client, LOCKS, |n| format!("LOCK.ACQUIRE {tag}{n} {owner} 600000 SHARED"));
+        }
+    }
+
+    cluster
+}
+
+/// Has a node evict all that it can, from now on.
+fn fill(node: &Server) -> Client {
+    let mut client = node.connect();
+    let restored = number(&mut client, "lock_restored");
+
+    say(&mut client, "CONFIG SET maxmemory 1").ok();
+    eventually(SOON, || number(&mut client, "lock_restored") >= restored + LOCKS as i64);
+
+    client
+}
+
+/// The same, until the locks stay out of their keys.
+fn fill_until_empty(node: &Server) -> Client {
+    let mut client = fill(node);
+
+    until_at_rest(&mut client);
+    assert_eq!(say(&mut client, "DBSIZE").int(), 0);
+
+    client
+}
+
+#[track_caller]
+fn assert_all_held(node: &Server, tag: &str) {
+    let mut client = node.connect();
+
+    for n in 0..LOCKS {
+        assert_eq!(holders(&mut client, format!("{tag}{n}")), ["A", "B"], "{tag}{n}");
+    }
+}
+
+every_server! {
+    fn locks_that_were_evicted_before_migrate_key_by_key(version) {
+        let cluster = cluster_with_locks(version, "allkeys-lfu");
+        let slot = slot_of("bar");
+        let mut old = fill_until_empty(cluster.node(0));
+        let target = say(&mut cluster.node(1).connect(), "CLUSTER MYID");
+
+        // No timer runs between the commands of a pipeline.
+        let begin = format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.text());
+        send_at_once(&mut old, &[&begin, "LOCK.RENEW {bar}7 A 600000", "LOCK.RENEW {bar}free A 600000"]);
+        old.read().ok();
+        assert!(old.read().int() > 0);
+        assert_eq!(old.read().error_code(), "ASK");
+
+        assert_eq!(cluster.migrate_slot(slot, 0, 1), LOCKS);
+        assert_all_held(cluster.node(1), "{bar}");
+        assert_all_held(cluster.node(0), "{b}");
+        until_at_rest(&mut old);
+    }
+
+    fn both_nodes_keep_the_locks_that_they_evict_during_a_migration(version) {
+        for policy in ["allkeys-random", "volatile-lru"] {
+            let cluster = cluster_with_locks(version, policy);
+            let replica = cluster.add_replica(1, |builder| builder);
+            let slot = slot_of("bar");
+            cluster.begin_migration(slot, 0, 1);
+
+            let mut old = fill(cluster.node(0));
+            for_each(&mut old, LOCKS, |n| format!("LOCK.RENEW {{bar}}{n} A 600000"));
+            assert_eq!(cluster.migrate_keys(slot, 0, 1), LOCKS, "{policy}");
+
+            let mut new = fill(cluster.node(1));
+            cluster.finish_migration(slot, 0, 1);
+            until_at_rest(&mut new);
+            assert_all_held(cluster.node(1), "{bar}");
+
+            wait_in_sync(cluster.node(1), &replica);
+            assert_eq!(cmd!(replica.connect(), "CLUSTER", "COUNTKEYSINSLOT", slot).int(), LOCKS as i64);
+        }
+    }
+
+    fn evicted_locks_move_in_an_atomic_migration(version) {
+        if !version.has_atomic_migration() {
+            return;
+        }
+
+        let cluster = cluster_with_locks(version, "allkeys-lru");
+        fill_until_empty(cluster.node(0));
+
+        cluster.migrate_atomically(slot_of("bar"), 0, 1);
+        assert_all_held(cluster.node(1), "{bar}");
+        assert_all_held(cluster.node(0), "{b}");
+    }
+
+    /// For a node that has just started, the cluster is down.
+    fn evicted_locks_survive_the_restart_of_a_node(version) {
+        let cluster = cluster_with_locks(version, "allkeys-lru");
+        let mut client = fill_until_empty(cluster.node(0));
+
+        // The dump has them beside the keys.
+        say(&mut client, "SAVE").ok();
+
+        cluster.node(0).kill9();
+        cluster.node(0).restart();
+        cluster.wait_until_ok();
+
+        assert_all_held(cluster.node(0), "{bar}");
+    }
+
+    fn a_node_that_evicts_without_a_time_limit_still_answers_during_a_migration(version) {
+        let cluster = cluster_with_locks(version, "allkeys-lru");
+        say(&mut cluster.node(0).connect(), "CONFIG SET maxmemory-eviction-tenacity 100").ok();
+        cluster.begin_migration(slot_of("bar"), 0, 1);
+
+        let mut client = fill(cluster.node(0));
+        say(&mut client, "CONFIG SET maxmemory 0").ok();
+
+        assert_all_held(cluster.node(0), "{b}");
+    }
+}
