@@ -97,6 +97,7 @@ class Lock
 
     /**
      * Lets the lease end `$ttl` from now. Call it after each third of the ttl.
+     * An earlier renewal that got no answer may still reach the server, so timeLeft() never exceeds its ttl.
      *
      * @return bool False if the lock is lost: stop the work.
      */

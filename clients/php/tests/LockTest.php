@@ -91,6 +91,17 @@ final class LockTest extends ServerTestCase
         $this->assertSame([], $this->locks->holders('free'));
     }
 
+    public function testAnUnansweredRenewalLimitsLongerOnes(): void
+    {
+        $lock = $this->locks->lock('k');
+        $this->assertTrue($lock->acquire() && $lock->renew(600));
+        $this->assertGreaterThan(60, $lock->timeLeft());
+
+        $this->killConnections();
+        $this->assertTrue($lock->renew(60) && $lock->renew(600));
+        $this->assertLessThan(60, $lock->timeLeft());
+    }
+
     public function testRetryForDecidesWhetherACallIsRepeated(): void
     {
         $failsNext = true;

@@ -61,6 +61,38 @@ final class SymfonyTest extends ServerTestCase
         $this->assertThrows(UnserializableKeyException::class, '', fn () => serialize($key));
     }
 
+    public function testAKeyIsNotExclusiveAfterItsCopyWasDowngraded(): void
+    {
+        $key = new Key('k');
+        $store = new Store($this->locks);
+        $store->save($key);
+        $store->saveRead(unserialize(serialize($key)));
+
+        $reader = $this->lock();
+        $this->assertTrue($reader->acquireRead());
+        $this->assertThrows(LockConflictedException::class, '', fn () => $store->save($key));
+
+        $reader->release();
+        $store->save($key);
+        $this->assertFalse($reader->acquireRead());
+    }
+
+    public function testAKeyKeepsTheLeaseThatItsCopyHasExtended(): void
+    {
+        $key = new Key('k');
+        $store = new Store($this->locks, initialTtl: 2);
+        $store->save($key);
+        $fence = $store->fence($key);
+
+        $copy = unserialize(serialize($key));
+        $store->putOffExpiration($copy, 600);
+        sleep(2);
+
+        $this->assertTrue((new Lock($key, $store, 60, false))->acquire());
+        $this->assertSame($fence, $store->fence($key));
+        $this->assertTrue($store->exists($copy));
+    }
+
     public function testItAndRedisStoreExcludeEachOther(): void
     {
         $old = new Lock(new Key('k'), new RedisStore($this->server), 60, false);

@@ -95,6 +95,49 @@ def with_children(stack: ExitStack, library: str) -> None:
     until(lambda: not server.call("EXISTS", "k"))
 
 
+def with_a_child_and_a_persistent_connection(stack: ExitStack, php: str) -> None:
+    server = stack.enter_context(Server())
+    parent = Worker(stack, php)
+    parent.run(rf"""
+        $connect = function () use (&$clientId) {{
+            $redis = new Redis();
+            $redis->pconnect('127.0.0.1', {server.port});
+            $clientId = $redis->rawCommand('CLIENT', 'ID');
+            return $redis;
+        }};
+        $locks = new Redislock\Locks($connect);
+        $locks->lock('k', 600)->acquire();
+        $parentId = $clientId
+    """)
+
+    for locks in ("$locks", r"new Redislock\Locks($connect)"):
+        assert parent.run(f"""
+            if (pcntl_fork() === 0) {{
+                $locks = {locks};
+                exit(!$locks->lock('k')->acquire(0) && $clientId !== $parentId ? 0 : 1);
+            }}
+            pcntl_wait($status);
+            return $status === 0 && $locks->holders('k') && $clientId === $parentId
+        """), "each process has a socket of its own"
+
+
+def with_renewals_in_a_signal_handler(stack: ExitStack, library: str) -> None:
+    server = stack.enter_context(Server())
+    worker = holding_a_session(stack, server, library)
+    worker.run("$plain = $locks->lock('plain', 600); $plain->acquire(); pcntl_async_signals(true)")
+
+    for lock in ("$plain", "$lock"):
+        # The handler runs when the reply to the longer renewal has come, and before the package has counted it.
+        server.call("CLIENT", "PAUSE", 60_000, "WRITE")
+        worker.send(f"pcntl_signal(SIGALRM, fn () => {lock}->renew(300)); return {lock}->renew(3600)")
+        until(lambda: int(server.info()["blocked_clients"]))
+        worker.process.send_signal(signal.SIGALRM)
+        server.call("CLIENT", "UNPAUSE")
+
+        assert worker.value(), f"{lock} is lost"
+        assert 0 < worker.run(f"return {lock}->timeLeft()") < 300
+
+
 def with_a_signal_handler(stack: ExitStack, library: str) -> None:
     server = stack.enter_context(Server())
     worker = holding_a_session(stack, server, library)

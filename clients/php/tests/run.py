@@ -89,6 +89,8 @@ def main() -> bool:
         *((matrix.every_method_in, state) for state in matrix.STATES),
         *((processes.with_children, library) for library in LIBRARIES),
         *((processes.with_a_signal_handler, library) for library in LIBRARIES),
+        *((processes.with_renewals_in_a_signal_handler, library) for library in LIBRARIES),
+        *((processes.with_a_child_and_a_persistent_connection, php) for php in oldest_and_newest),
         (processes.under_fpm,),
         (the_readme_installs_and_runs,),
     ]

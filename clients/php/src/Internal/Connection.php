@@ -23,7 +23,6 @@ final class Connection
     public int $unanswered = 0;
 
     private ?Link $link = null;
-    private int $processId = 0;
     /** @var array<string, array{key: string, owner: string, until: int}> */
     private array $unfinishedReleases = [];
 
@@ -156,20 +155,19 @@ final class Connection
 
     public function uses(Link $link): bool
     {
-        return $this->link === $link;
+        return $this->link === $link || $link->isBusy;
     }
 
     public function link(): Link
     {
         // After a fork, parent and child would read each other's replies.
-        if ($this->link === null || $this->processId !== getmypid()) {
+        if ($this->link === null || $this->link->isInherited()) {
             $this->link = null;
             $link = Link::of($this->connect, $this->timeout);
 
             $this->timeout = min($this->timeout, $link->readTimeout() ?? PHP_INT_MAX);
             $link->open($this->timeout);
 
-            $this->processId = getmypid();
             $this->link = $link;
         }
 
@@ -182,6 +180,7 @@ final class Connection
         // The link is put back only after its reply. Otherwise another command could take that reply for its own: the
         // next one after a timeout, or one from a signal handler.
         $link = $this->link();
+        $link->isBusy = true;
         $this->link = null;
         $this->commands++;
 
@@ -202,6 +201,8 @@ final class Connection
             }
 
             throw $error;
+        } finally {
+            $link->isBusy = false;
         }
     }
 

@@ -26,6 +26,7 @@ final class Lease
     /** False if the lease can end without our knowledge: by a session, or by a release in another process. */
     private bool $mayReclaim;
     private bool $isRenewalFailing = false;
+    private int $renewals = 0;
 
     /** An unanswered command may reach the server at any time, and undo a later one. */
     private int $shortestUnansweredTtl = PHP_INT_MAX;
@@ -102,13 +103,24 @@ final class Lease
 
     public function verify(): void
     {
-        $this->whileValid(fn (): bool => $this->lookUp() !== null);
+        $this->whileValid(function (): bool {
+            $holder = $this->lookUp();
+
+            // Another process that knows the owner may have downgraded the lease.
+            if ($holder?->shared) {
+                $this->isShared = true;
+                $this->holds = $holder->holds;
+            }
+
+            return $holder !== null;
+        });
     }
 
     public function renew(int $ttl): bool
     {
         return $this->whileValid(function () use ($ttl): bool {
             $this->isRenewalFailing = true;
+            $number = ++$this->renewals;
             $grant = $this->renewOrReclaim($ttl);
 
             // A reply counts only before the old deadline.
@@ -116,8 +128,9 @@ final class Lease
                 return false;
             }
 
+            // If a signal handler has renewed meanwhile, the server may have run either renewal last.
+            $this->deadline = $number === $this->renewals ? $grant->deadline : min($this->deadline, $grant->deadline);
             $this->isRenewalFailing = false;
-            $this->deadline = $grant->deadline;
 
             return true;
         }, $this->connection->patienceOfRenewals());

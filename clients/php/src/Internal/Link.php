@@ -20,9 +20,22 @@ abstract class Link
     /** @var ?\WeakMap<object, true> */
     private static ?\WeakMap $closedClients = null;
 
+    /** Whether a command is under way. Only a signal handler can find it so. */
+    public bool $isBusy = false;
+    private readonly int $processId;
+
     /** @param \Redis|\RedisCluster|ClientInterface $client */
     final protected function __construct(protected readonly object $client)
     {
+        $this->processId = getmypid();
+    }
+
+    /** phpredis would put the parent's persistent socket into its pool, and give it to the child's next client. */
+    public function __destruct()
+    {
+        if ($this->isInherited()) {
+            $this->close();
+        }
     }
 
     public static function of(\Closure $connect, int $timeout): self
@@ -41,6 +54,11 @@ abstract class Link
                 'The function that connects must return a client of phpredis or predis, not ' . get_debug_type($client),
             ),
         };
+    }
+
+    public function isInherited(): bool
+    {
+        return $this->processId !== getmypid();
     }
 
     public function open(int $timeout): void

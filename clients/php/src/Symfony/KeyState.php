@@ -11,6 +11,8 @@ final class KeyState
 {
     /** @var \SplObjectStorage<Store, Lock> A CombinedStore gives one Key to several stores. */
     public \SplObjectStorage $locks;
+    /** Whether the Key has a serialized copy, or is one. Its leases can then change without our knowledge. */
+    public bool $hasCopies = false;
     /** @var list<string> The owners that came from another process. */
     private array $received = [];
 
@@ -34,6 +36,8 @@ final class KeyState
     /** @return array{owners: list<string>} */
     public function __serialize(): array
     {
+        $this->hasCopies = true;
+
         return ['owners' => $this->handOver()];
     }
 
@@ -41,6 +45,7 @@ final class KeyState
     public function __unserialize(array $data): void
     {
         $this->locks = new \SplObjectStorage();
+        $this->hasCopies = true;
         $this->received = $data['owners'];
     }
 }

@@ -91,7 +91,10 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
         $lock = $this->lockOf($key);
 
         try {
-            $isGranted = $lock?->renew() && ($shared ? $lock->downgrade() : $lock->upgrade($wait));
+            // Only the server knows whether a copy of the key has downgraded the lock.
+            $isGranted = $lock?->isHeld(askServer: $this->stateOf($key)->hasCopies)
+                && $lock->renew()
+                && ($shared ? $lock->downgrade() : $lock->upgrade($wait));
 
             if (!$isGranted && !$lock?->isHeld(askServer: true)) {
                 $lock?->release();
@@ -118,8 +121,11 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
     private function lockOf(Key $key): ?Lock
     {
         $state = $this->stateOf($key);
-        if (isset($state->locks[$this])) {
-            return $state->locks[$this];
+        $known = isset($state->locks[$this]) ? $state->locks[$this] : null;
+
+        $mayBeExtended = $state->hasCopies && $known?->fence() !== null && $known->timeLeft() === 0.0;
+        if ($known !== null && (!$mayBeExtended || $this->session)) {
+            return $known;
         }
 
         foreach ($state->handOver() as $owner) {
@@ -132,7 +138,7 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
             }
         }
 
-        return null;
+        return $known;
     }
 
     private function stateOf(Key $key): KeyState
