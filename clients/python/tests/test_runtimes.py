@@ -83,6 +83,26 @@ def test_an_exception_that_is_sent_to_a_thread_ends_its_wait(one_server, right):
             one_server.call("LOCK.RELEASE", "orders:42", "rival")
 
 
+def test_such_an_exception_reaches_each_thread_of_a_crowd(one_server):
+    one_server.call("LOCK.ACQUIRE", "orders:42", "rival", 600_000)
+    threads = []
+
+    def wait():
+        threads.append(threading.get_ident())
+        client.lock("orders:42", timeout=600).acquire()
+
+    with ThreadPoolExecutor(150) as workers, redislock.Redis(port=one_server.port) as client:
+        waiters = [workers.submit(wait) for _ in range(150)]
+        until(lambda: one_server.waiters("orders:42") == 150)
+        threading.Event().wait(0.3)
+
+        for thread in threads:
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(TimeLimitExceeded))
+
+        assert all(isinstance(waiter.exception(timeout=60), TimeLimitExceeded) for waiter in waiters)
+        until(lambda: not one_server.waiters("orders:42"))
+
+
 def test_a_client_side_cache_answers_no_question_about_a_lock(one_server):
     cache = pytest.importorskip("redis.cache", reason="this library has no client-side cache")
     if [int(part) for part in one_server.info()["redis_version"].split(".")] < [7, 4]:

@@ -23,10 +23,8 @@ Command = Sequence[object]
 
 # A write of fewer bytes to an open connection never waits, so it needs no timeout.
 SHORT = 4096
-# So many waiting threads wake up each second, beside the main thread. Thousands would crowd the interpreter's lock.
-_MOST_POLLING = 100
-# The longest sleep of the others, in seconds.
-_LONGEST_SLEEP = 600.0
+# All waiting threads together wake up about so often in a second, at most. More would crowd the interpreter's lock.
+_WAKE_UPS = 500
 # Finds within half a minute that the other machine is gone.
 _KEEPALIVE = {
     getattr(socket, name): value
@@ -56,25 +54,30 @@ def private_options(source: Any) -> dict[str, Any]:
     return options
 
 
-# The waits that wake up each second.
+# The waits that are under way.
 _polling: set[object] = set()
+
+
+def _slice() -> float:
+    if len(_polling) <= _WAKE_UPS or threading.current_thread() is threading.main_thread():
+        return 1.0
+    return len(_polling) / _WAKE_UPS
 
 
 def block_in_slices(block: Callable[[float], bool], seconds: float) -> bool:
     """Calls `block` with short timeouts until it returns True. False if `seconds` are over first.
 
     A thread notices an exception that is sent to it, such as Dramatiq's time limit, only when it wakes up. The same
-    goes for a Ctrl-C that comes just before it blocks.
+    goes for a Ctrl-C that comes just before it blocks. So it wakes up each second, and less often in a large crowd.
     """
     end = now() + seconds
     this_wait = object()
 
     try:
-        while True:
-            if len(_polling) < _MOST_POLLING or threading.current_thread() is threading.main_thread():
-                _polling.add(this_wait)
+        _polling.add(this_wait)
 
-            if block(min(max(seconds, 0.0), 1.0 if this_wait in _polling else _LONGEST_SLEEP)):
+        while True:
+            if block(min(max(seconds, 0.0), _slice())):
                 return True
 
             seconds = end - now()
