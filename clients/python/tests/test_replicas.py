@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import uuid
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -62,9 +63,13 @@ def test_nothing_is_reclaimed_once_an_unanswered_renewal_may_have_ended_the_leas
     assert front.do(lock.reacquire())
     assert front.do(lock.extend(600, replace_ttl=True))
 
+    # A renewal of the background would make the lease certain again.
+    proxy.answers[b"\r\nGT\r\n"] = ["{err = 'READONLY not now'}"] * 1000
     front.sleep(4)
+
     proxy.answers[b"LOCK.RENEW"] = [QUARANTINE]
-    assert front.do(lock.extend(600, replace_ttl=True))
+    with pytest.raises(front.errors.exceptions.LockNotOwnedError) if lock.lost else nullcontext():
+        front.do(lock.extend(600, replace_ttl=True))
     assert proxy.count(b"RECLAIM") == (reply == "arrives")
 
 

@@ -12,6 +12,7 @@ or is cancelled withdraws whatever the server may still have of it.
 import math
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from ._blocks import owners_in_blocks
@@ -505,7 +506,8 @@ class Acquisition:
             return True
 
         began = now()
-        held = await self._bind() if self._terms.session else await lease.ask(lease.renewal())
+        send = partial(lease.with_accounting, self._link.ask, lease.ttl)
+        held = await self._bind() if self._terms.session else await lease.ask(lease.renewal(), send)
         if held and lease.confirm(began, lease.ttl):
             return True
 

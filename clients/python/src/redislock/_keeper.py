@@ -82,6 +82,20 @@ class Keeper(Schedule):
         else:
             self.wake(lease.look_at)
 
+    def note_length(self, lease: Lease, began: float, ttl: int) -> None:
+        """Acts on a renewal by hand that the server has confirmed."""
+        with self.mutex:
+            # A release in another thread must not take the short way in `forget`.
+            lease.was_tended = True
+            if lease.released:
+                return
+
+            lease.confirm(began, ttl)
+            if lease.needs_renewal() and not lease.lost:
+                if lease not in self._held:
+                    self.watch(lease)
+                self.wake(lease.look_at)
+
     def await_end(self, tenure: Tenure) -> None:
         """Reports the end of a grant even if the program never looks at its lock again. Call it after each change."""
         with self.mutex:
@@ -103,7 +117,7 @@ class Keeper(Schedule):
 
         if reason != _EXPIRED:
             warn("The lock %r is lost: %s", lease.link.name, reason)
-        tenure.report("lost" if lease.renews or now() < lease.until else "expired")
+        tenure.report("lost" if lease.needs_renewal() or now() < lease.until else "expired")
 
     def owe(self, lease: Lease, pause: float = 0.0, at_once: bool = False) -> None:
         """Sends a release again until it is answered, or the lease is over."""
@@ -166,14 +180,14 @@ class Keeper(Schedule):
             following = self._sweep(moment)
 
             for lease in [*self._held, *self._owed]:
-                until = max(lease.until, lease.gave_up + STRAY) if lease.released else lease.until
+                until = max(lease.until, lease.ends, lease.gave_up + STRAY) if lease.released else lease.until
                 if moment >= until:
-                    self.lose(lease, "no renewal got through in time" if lease.renews else _EXPIRED)
+                    self.lose(lease, "no renewal got through in time" if lease.needs_renewal() else _EXPIRED)
                     continue
                 following = min(following, until)
 
                 # A lease with a timeout just ends.
-                if not lease.released and not lease.renews:
+                if not lease.released and not lease.needs_renewal():
                     continue
                 # What is due soon goes along, so that many leases need few threads or tasks.
                 if moment >= lease.look_at - lease.pace / 2:
@@ -224,15 +238,19 @@ class Keeper(Schedule):
         lease.look_at = now() + 2 * lease.pace
         self.wake(lease.look_at)
 
-    def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float) -> None:
+    def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float, ttl: int) -> None:
         if is_release:
             self.settle(lease)
         elif lease.released or (held and began < lease.confirmed_at):
             return
         elif not held:
             self.lose(lease, "the server no longer has it")
-        elif lease.is_lost() or not lease.confirm(began, lease.ttl):
+        elif lease.is_lost() or not self._prolong(lease, began, ttl):
             self.lose(lease, "no renewal got through in time")
+
+    def _prolong(self, lease: Lease, began: float, ttl: int) -> bool:
+        with self.mutex:
+            return lease.confirm(began, ttl) if lease.renews else lease.rely_on(began, ttl)
 
 
 class LinkWithKeeper(Link):
@@ -250,7 +268,7 @@ class LinkWithKeeper(Link):
     def keep(self, lease: Lease) -> None:
         """Has the keeper look after a new lease, as far as that is needed."""
         self.note_end(lease)
-        if lease.renews or lease.on_lost or lease.session:
+        if lease.needs_renewal() or lease.on_lost or lease.session:
             self.keeper.watch(lease)
 
     def note_end(self, lease: Lease) -> None:

@@ -9,8 +9,10 @@ from functools import partial
 from typing import Any, Protocol
 
 from ._clock import now
-from ._library import code_of
+from ._library import CommandName, code_of
 from ._link import Link
+from ._origin import parse_owner
+from ._renewals import Renewals
 from ._replies import confirms
 from ._report import Tenure
 from ._runtime import Command
@@ -22,6 +24,10 @@ RENEWED = 30_000
 # record: Null, or `HOLD does not fit`. Unlike LOCK.FENCE it is answered in a quarantine, and unlike LOCK.INFO it needs
 # no further ACL right.
 NO_SUCH_HOLD = 2**31 - 1
+# The drift allowance. Clocks run at different speeds, so a millisecond of a lease counts as 1 % less.
+_SURE_SECONDS = 0.00099
+# They also count whole milliseconds.
+_ROUNDING = 0.002
 
 # Takes a command to the server, and returns its reply.
 Sender = Callable[[Command], Awaitable[Any]]
@@ -29,8 +35,7 @@ Sender = Callable[[Command], Awaitable[Any]]
 
 def sure_end(began: float, ttl: int) -> float:
     """Before this moment a lease that the server granted after `began` can't have expired."""
-    # The drift allowance: 1 % for clocks that run at different speeds, and 2 ms since they count whole milliseconds.
-    return began + ttl * 0.00099 - 0.002
+    return began + ttl * _SURE_SECONDS - _ROUNDING
 
 
 class Binding(Protocol):
@@ -47,10 +52,12 @@ class Lease:
     # The lease ends at `ends`. Clocks differ, but before `until` it can't have expired on any of them.
     ends = 0.0
     until = 0.0
-    # When the request was sent that set these two.
+    # What `until` would be if no late renewal could shorten the lease. The background renews it up to there.
+    promised_until = 0.0
+    # When the request was sent that set `until`.
     confirmed_at = -math.inf
-    # The shortest ttl of a renewal by hand that got no reply. The network may still deliver it.
-    unanswered_ttl: int | None = None
+    # Most leases are released before their first renewal.
+    renewals: Renewals | None = None
     # Whether the background has ever had to look after it. Most leases with a timeout need no care.
     was_tended = False
     # When the background has something to do for it.
@@ -88,19 +95,65 @@ class Lease:
 
     def confirm(self, began: float, ttl: int) -> bool:
         """Notes that the lease lasts for `ttl` from a moment after `began`. False when it may be over already."""
-        self.confirmed_at = began
         self.ends = began + ttl / 1000
-        self.until = sure_end(began, ttl)
-        # A third of the lease after its start, which for a waiter is later than `began`.
-        self.look_at = self.ends - self.ttl / 1000 + 10 * self.pace if self.renews else self.until
-
-        # On a private connection, an owner that the program chose may be that of another lock.
-        if self.renews and not self.chosen and self.session is None and self.link.can_fail_over():
-            self.search_at = self.look_at + 2 * self.pace
+        self.promised_until = sure_end(began, ttl)
         if (tenure := self.tenure) is not None:
             tenure.ends = self.ends
 
+        return self.rely_on(began, ttl)
+
+    def rely_on(self, began: float, ttl: int) -> bool:
+        """As `confirm`, but within the end that the lease has. It plans the next renewal."""
+        # Replies can overtake one another. The later request has taken this one into account.
+        if began < self.confirmed_at:
+            self.look_at = now()
+            return now() < self.until
+
+        reliable = self.renewals.reliable(began, ttl) if self.renewals else ttl
+        self.confirmed_at = began
+        self.until = min(self.promised_until, sure_end(began, reliable))
+        self.look_at = self.until
+
+        if self.needs_renewal():
+            length = reliable if reliable < ttl else self.ttl
+            self.pace = min(length, RENEWED) / 30_000
+            # A third of the lease after its start, which for a waiter is later than `began`.
+            self.look_at = began + (reliable - length) / 1000 + 10 * self.pace
+
+            # On a private connection, an owner that the program chose may be that of another lock.
+            if not self.chosen and self.session is None and self.link.can_fail_over():
+                self.search_at = self.look_at + 2 * self.pace
+
         return now() < self.until
+
+    def expect(self, ttl: int) -> None:
+        """Notes that the server may make the lease as short as `ttl`, although its reply is lost."""
+        end = sure_end(now(), ttl)
+        self.promised_until = min(self.promised_until, end)
+        self.until = min(self.until, end)
+
+    def begin_renewal(self, ttl: int) -> Renewals:
+        """Notes that a renewal which can shorten the lease is about to be sent. The caller notes its end."""
+        mutex = self.link.runtime.mutex
+        with mutex:
+            self.renewals = self.renewals or Renewals(mutex)
+            self.renewals.begin(ttl)
+            self.until = min(self.until, sure_end(now(), ttl))
+            return self.renewals
+
+    def unanswered_renewals(self) -> int:
+        """How many renewals may still arrive, although nobody waits for them."""
+        return self.renewals.unanswered if self.renewals else 0
+
+    def needs_renewal(self) -> bool:
+        """Whether the background renews it. A lease with a timeout needs that if a late renewal may shorten it."""
+        return self.renews or self.until < self.promised_until
+
+    def background_ttl(self) -> int:
+        """The ttl of a renewal by the background. For a lease with a timeout, that is what is left of it."""
+        if self.renews:
+            return self.ttl
+        return max(1, math.ceil((self.promised_until - now() + _ROUNDING) / _SURE_SECONDS))
 
     def is_of(self, token: object) -> bool:
         """Whether a token of the program's names this lease's owner."""
@@ -116,16 +169,8 @@ class Lease:
         """Notes that this object sees every release of its owner, until somebody takes the lock over."""
         _reclaimable[self.owner] = self
 
-    def note_unanswered(self, ttl: int) -> None:
-        """Notes that a renewal with this ttl was sent, and may have got no reply."""
-        self.unanswered_ttl = min(ttl, self.unanswered_ttl or ttl)
-
     def is_certain(self) -> bool:
         """Whether the holder is sure that its lease has not ended, which a server in quarantine can't know."""
-        # An unanswered renewal may have run after the last confirmed one, and have ended the lease sooner.
-        if self.unanswered_ttl is not None and now() >= sure_end(self.confirmed_at, self.unanswered_ttl):
-            return False
-
         return _reclaimable.get(self.owner) is self and not self.released and not self.is_lost()
 
     async def renew(self, renewal: Command, send: Sender) -> bool:
@@ -145,8 +190,8 @@ class Lease:
                     raise
             raise
 
-    async def without_shortening(self, send: Sender, renewal: Command) -> Any:
-        """Sends a renewal with GT, so that it cuts no longer lease if it arrives late. Older modules lack GT."""
+    async def without_shortening(self, send: Sender, ttl: int, renewal: Command) -> Any:
+        """Sends a renewal with GT, so that it can't shorten the lease if it arrives late. Older modules lack GT."""
         server = self.link.server()
 
         if now() >= server.no_gt_at + RETRY_UNSUPPORTED:
@@ -157,7 +202,24 @@ class Lease:
                     raise
                 server.no_gt_at = now()
 
-        return await send(renewal)
+        return await self.with_accounting(send, ttl, renewal)
+
+    async def with_accounting(self, send: Sender, ttl: int, renewal: Command) -> Any:
+        """Sends a renewal that can shorten the lease, and notes whether it may still arrive later."""
+        verb, *arguments = renewal
+        name = CommandName(verb)
+        is_answered = True
+        renewals = self.begin_renewal(ttl)
+
+        try:
+            return await send((name, *arguments))
+        except BaseException as error:
+            name.cancel()
+            is_answered = not self.link.may_have_run(name, error)
+            raise
+        finally:
+            # The client hides why it has sent a command again, so an earlier copy may be unanswered.
+            renewals.end(ttl, is_answered and name.sent <= 1)
 
     async def holds(self, key: Any, limit: float | None) -> bool:
         """Asks the server whether the owner holds one of the keys."""
@@ -225,6 +287,7 @@ def take_over(link: Link, owner: bytes) -> Lease:
     _reclaimable.pop(owner, None)
 
     lease = Lease(link, owner, RENEWED)
+    lease.chosen = parse_owner(owner.decode(errors="replace")).host is None
     # Its end is unknown. For so long the background repeats a release that fails.
     lease.until = now() + RENEWED / 1000
     return lease

@@ -101,6 +101,11 @@ class Link(abc.ABC):
         """Whether the background can use a socket that the program has opened."""
         return True
 
+    def may_redirect(self) -> bool:
+        """Whether a hook or `select()` may take the client's commands to other keys than a private connection's."""
+        has_one_connection = getattr(self.client, "connection", None) is not None
+        return is_hooked(self.client) or (has_one_connection and self.server().database is None)
+
     def ends_within(self, seconds: float) -> bool:
         """Whether the client itself gives up on a silent server in time, so that a command needs no supervision."""
         return False

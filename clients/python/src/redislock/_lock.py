@@ -14,7 +14,7 @@ from ._clock import now
 from ._guard import GuardedCommand
 from ._keeper import LinkWithKeeper
 from ._lease import RENEWED, Lease, sure_end, take_over
-from ._library import CommandName, code_of, is_of_library
+from ._library import code_of, is_of_library
 from ._local import Hold, Local, ReplacedLocal, Ticket
 from ._origin import check_label, new_owner
 from ._release import Release
@@ -309,7 +309,7 @@ class LockLogic:
         lease = self._required(f"Cannot {action} an unlocked lock")
         if script and not lease.lost:
             self._expect(lease, ttl)
-            ttl = await self._run_renewal_script(lease, script)
+            ttl = await self._run_renewal_script(lease, script, ttl if ttl > 0 else lease.ttl)
         elif adds:
             ttl += max(
                 0, int((lease.ends - now()) * 1000) if lease.ends else await self._query("PTTL", lease.link.keys[0])
@@ -325,39 +325,32 @@ class LockLogic:
         shortens = lease.ends > now() + ttl / 1000 + 0.001
         self._expect(lease, ttl)
 
-        verb, *arguments = lease.renewal(ttl)
-        name = CommandName(verb)
+        unanswered = lease.unanswered_renewals()
 
         async def attempt(limit: float | None) -> bool:
             began = now()
-            if held := await lease.renew((name, *arguments), partial(link.ask, limit=limit)):
-                lease.confirm(began, ttl)
+            send = partial(lease.with_accounting, partial(link.ask, limit=limit), ttl)
+
+            if held := await lease.renew(lease.renewal(ttl), send):
+                self._link.keeper.note_length(lease, began, ttl)
                 self._link.note_end(lease)
             return held
 
         def may_repeat(error: Exception) -> bool:
             # The shorter lease may have begun already, and a repeat would make it last longer than was asked for.
-            return not shortens or not link.may_have_run(name, error)
+            return not shortens or lease.unanswered_renewals() == unanswered
 
-        try:
-            if await link.repeat(attempt, may_repeat, deadline=lease.until):
-                return True
-        except BaseException as error:
-            name.cancel()
-            if link.may_have_run(name, error):
-                lease.note_unanswered(ttl)
-            raise
-        finally:
-            # The client hides why it has sent a command again, so an earlier copy may be unanswered.
-            if name.sent > 1:
-                lease.note_unanswered(ttl)
+        if await link.repeat(attempt, may_repeat, deadline=lease.until):
+            return True
 
         self._lose(lease)
         return False
 
-    async def _run_renewal_script(self, lease: Lease, script: Replacement) -> int:
+    async def _run_renewal_script(self, lease: Lease, script: Replacement, expected_ttl: int) -> int:
         """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
         link = lease.link
+        renewals = lease.begin_renewal(expected_ttl)
+
         try:
             if not await script.run(link, lease.is_certain()):
                 self._lose(lease)
@@ -365,12 +358,16 @@ class LockLogic:
             if code_of(error) != "DEFERRED":
                 raise
             return int(str(error).split()[1])
+        finally:
+            renewals.end(expected_ttl, script.is_answered)
+
         return await self._query("PTTL", link.keys[0])
 
     def _expect(self, lease: Lease, ttl: int) -> None:
         """The server may make the lease as short as `ttl` although its reply is lost."""
         if ttl > 0:
-            lease.until = min(lease.until, sure_end(now(), ttl))
+            with self._link.keeper.mutex:
+                lease.expect(ttl)
             if lease.on_lost or lease.session:
                 self._link.keeper.wake(lease.until)
 

@@ -87,6 +87,8 @@ class Replacement:
         self._script = script
         self._arguments = arguments
         self._name = CommandName("EVALSHA")
+        # False if the network may still deliver the script.
+        self.is_answered = True
 
     async def run(self, link: Link, is_certain: bool, default_limit: float | None = None) -> bool:
         """Whether the script says that the lock was held. `is_certain` is that of the lease."""
@@ -97,15 +99,17 @@ class Replacement:
             self._name = CommandName("EVALSHA")
             try:
                 return await link.send(link.server().gate, partial(self._call, link, self._name, is_certain), limit)
-            finally:
+            except BaseException as error:
                 self._name.cancel()
+                self.is_answered &= isinstance(error, link.errors.ResponseError) or self._has_not_run(link, error)
+                raise
 
         reply = await link.repeat(attempt, partial(self._has_not_run, link), default_limit=default_limit)
         if reply in ("QUEUED", b"QUEUED"):
             reject(link, "EVALSHA", reply)
         return bool(reply)
 
-    def _has_not_run(self, link: Link, error: Exception) -> bool:
+    def _has_not_run(self, link: Link, error: BaseException) -> bool:
         errors = link.errors
         if isinstance(error, errors.BusyLoadingError | errors.ReadOnlyError | errors.ClusterDownError):
             return True

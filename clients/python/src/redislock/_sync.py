@@ -37,7 +37,7 @@ class Lock(LockLogic, redis.lock.Lock):
 
     - `name`: a list of names locks them all at once, or none.
     - `timeout`: without one the lease is renewed in the background until the lock is released or
-      dropped. So a process that dies frees its locks. With one, nothing is renewed.
+      dropped. So a process that dies frees its locks. With one, the lease is not renewed beyond it.
     - `sleep`: waiting happens in the server, first come, first served. This is only the first pause between two tries
       while the server lets nobody wait, and one second at most.
 
@@ -127,7 +127,8 @@ class Lock(LockLogic, redis.lock.Lock):
         `token` is the name by which the server knows the holder; by default a new one for each call. While a token
         that you choose holds the lock, it is refused like any other. Its lease lasts for two seconds until a renewal
         has confirmed the grant, and is left to expire if the reply is lost. After a release that failed or was
-        cancelled, choose another token: the background repeats that release, and would end the next lease.
+        cancelled, choose another token: the background repeats that release, and would end the next lease. Do the
+        same after a renewal that got no reply, which may arrive late and shorten the next lease.
 
         A wait that would close a cycle of `with` blocks ends at once: with False if it has a `blocking_timeout`, and
         otherwise with a `LockError`. Locks that were acquired outside of a block, or with `thread_local=False`, are
@@ -159,6 +160,9 @@ class Lock(LockLogic, redis.lock.Lock):
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
         """Adds seconds to what is left of the timeout, or puts them in its place.
+
+        If a shorter renewal got no reply, the network may still deliver it. The holder then relies on that length
+        only, and the background renews the lease up to its new end, for as long as you keep the lock object.
 
         >>> with client.lock("orders:42", timeout=10) as lock:
         ...     lock.extend(20), lock.extend(5, replace_ttl=True)

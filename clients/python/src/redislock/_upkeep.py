@@ -4,7 +4,8 @@
 2. A private connection to the client's server, when the client's pool is exhausted or hangs on a dead connection.
 3. A private connection to the primary that most Sentinels or members name, when a renewal is overdue.
 
-A private connection may lack the client's key prefix or database. So only the lease's own token counts there.
+A private connection may lack the client's key prefix or database. So only the lease's own token counts there. An
+owner that the program chose may even hold the key that is reached there, so its token is checked before any change.
 """
 
 import abc
@@ -36,8 +37,8 @@ class Schedule(Runtime):
         """Whether the lease is still held, or its release is still to be sent."""
 
     @abc.abstractmethod
-    def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float) -> None:
-        """Acts on the reply to a renewal or a release that was sent at `began`."""
+    def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float, ttl: int) -> None:
+        """Acts on the reply to a release, or to a renewal with this ttl, that was sent at `began`."""
 
     @abc.abstractmethod
     def try_again(self, lease: Lease) -> None:
@@ -174,6 +175,9 @@ class Upkeep:
         connection = await connect()
 
         async def send(lease: Lease, command: Command) -> Any:
+            if not await _reaches_own_lock(connection, lease):
+                return [None] * len(lease.link.keys) if command[0] == "LOCK.MRENEW" else None
+
             reply = await connection.call(command, STALL)
             return reply if is_certain or lease.released else _without_other_tokens(reply, lease.fence)
 
@@ -189,6 +193,7 @@ class Upkeep:
         if not self._schedule.is_tended(lease):
             return
 
+        ttl = lease.background_ttl()
         began = now()
         is_release = lease.released
 
@@ -196,7 +201,7 @@ class Upkeep:
             if is_release:
                 held = all([await lease.ask(release, send) for release in lease.clean_up()])
             else:
-                held = await lease.renew(lease.renewal(), partial(lease.without_shortening, send))
+                held = await lease.renew(lease.renewal(ttl), partial(lease.without_shortening, send, ttl))
         except (lease.link.errors.ResponseError, lease.link.errors.InvalidResponse) as error:
             self._warn(lease, error)
             if is_certain:
@@ -206,13 +211,29 @@ class Upkeep:
 
         if held or is_certain:
             self._answered.add(lease)
-            self._schedule.note_reply(lease, is_release, held, began)
+            self._schedule.note_reply(lease, is_release, held, began, ttl)
 
     def _warn(self, lease: Lease, error: Exception) -> None:
         if lease.released:
             self._server.warn("The release of %r failed, and is tried again: %s", lease.link.name, error)
         else:
             self._server.warn("The renewal of %r failed, and is tried again: %s", lease.link.name, error)
+
+
+async def _reaches_own_lock(connection: Connection, lease: Lease) -> bool:
+    """False if a command for this lease could change another lock that has the same name and owner."""
+    if not lease.chosen or not lease.link.may_redirect():
+        return True
+
+    tokens = await connection.exchange([("LOCK.FENCE", key, lease.owner, 0) for key in lease.link.keys], STALL)
+    refusal = next((token for token in tokens if isinstance(token, Exception)), None)
+    if lease.fence in tokens or refusal is None:
+        return lease.fence in tokens
+
+    # A quarantine or an ACL hides the token. A release can wait, but a renewal can't, and its reply shows the token.
+    if lease.released:
+        raise refusal
+    return True
 
 
 def _without_other_tokens(reply: Any, fence: int) -> Any:
