@@ -88,6 +88,10 @@ start() { # PART
         sed --unbuffered "s/^/$1: /" | tee "target/test-all-$1.log"
 }
 
+finish() { # PART
+    ! is_chosen "$1" || wait "${running[$1]}" || echo "test-all: FAILED: $1 has ended early" >>"$FAILED"
+}
+
 # `make test` often leaves a processor idle. The optimized builds use that time, at the lowest priority. They are stopped
 # when it ends, and the steps that need them finish them.
 if is_chosen rust; then
@@ -107,23 +111,25 @@ fi
 make debug
 run --jobs 2 build variants
 
-running=()
+declare -A running=()
 # Without job control, jobs in the background ignore SIGINT, and so do the programs that tests send it to.
 set -m
 for part in "${parts[@]}"; do
     start "$part" </dev/null &
-    running+=($!)
+    running[$part]=$!
 done
-trap 'kill -- "${running[@]/#/-}"' INT TERM
+trap 'kill -- "${running[@]/#/-}" 2>/dev/null || true; exit 1' INT TERM
 set +m
 
-for process in "${running[@]}"; do
-    wait "$process" || echo "test-all: FAILED: a part has ended early" >>"$FAILED"
-done
-trap - INT TERM
+finish rust
+finish languages
 
-# Alone: beside the Rust tests its proxies can stand still for seconds, and correct clients then time out.
+# Beside other tests, its proxies can stand still for seconds, and correct clients then time out. The builds have the lowest
+# priority, so they go on.
 ! is_chosen languages || run clients SERVER="${main:-$first}"
+
+finish builds
+trap - INT TERM
 
 if [[ -s $FAILED ]]; then
     cat "$FAILED" >&2

@@ -132,6 +132,8 @@ every_server! {
     fn b99_a_panic_in_any_callback_is_caught(version) {
         for callback in callbacks() {
             let builder = Server::builder(version).module(variant("panics")).env("REDISLOCK_PANIC", &callback).allow_bugs();
+            // These panics are expected, and each backtrace takes a third of a second.
+            let builder = builder.env("RUST_BACKTRACE", "0");
             let caught = format!("a bug in {callback}, caught: injected");
             // Settings are set once while the module is loaded, where the server knows them.
             if callback == "load" || (callback == "CONFIG SET" && version.has_config()) {

@@ -200,6 +200,9 @@ fn read_all(mut from: TcpStream, chunks: &mpsc::Sender<Chunk>) {
     }
 }
 
+/// How often a link that holds bytes back reads its controls.
+const CONTROL_INTERVAL: Duration = Duration::from_millis(5);
+
 fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared, direction: &Direction) {
     // TCP leaves no holes in a stream. After one, a client would take each reply for that to an earlier request.
     let mut has_lost = false;
@@ -216,8 +219,9 @@ fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared,
             if left.is_zero() && !direction.frozen.load(Ordering::SeqCst) {
                 break;
             }
+
             // In small steps, since the controls may change meanwhile.
-            thread::sleep(left.clamp(Duration::from_micros(100), Duration::from_millis(1)));
+            thread::sleep(if left.is_zero() { CONTROL_INTERVAL } else { left.min(CONTROL_INTERVAL) });
         }
         has_lost |= direction.drops.load(Ordering::SeqCst);
         if has_lost {

@@ -2,6 +2,11 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// The pause between two polls grows with the wait, within these bounds. Most polls open a connection, and hundreds of them a
+/// second would take the processors from the other tests.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(25);
+
 /// What a polled closure gives: whether it is done, and with what.
 pub trait Outcome {
     /// What is there when it is done.
@@ -27,7 +32,7 @@ impl<T> Outcome for Option<T> {
     }
 }
 
-/// Asks `poll` every two milliseconds until it gives `true` or `Some`; returns what it gave.
+/// Asks `poll` again and again until it gives `true` or `Some`; returns what it gave.
 ///
 /// # Panics
 /// When that doesn't happen within the time.
@@ -40,6 +45,8 @@ pub fn eventually<O: Outcome>(within: Duration, poll: impl FnMut() -> O) -> O::V
 }
 
 pub(crate) fn poll_until<O: Outcome>(end: Instant, mut poll: impl FnMut() -> O) -> Option<O::Value> {
+    let start = Instant::now();
+
     loop {
         // Read first: a thread that stands still until the end must look once more.
         let is_last = Instant::now() >= end;
@@ -49,7 +56,8 @@ pub(crate) fn poll_until<O: Outcome>(end: Instant, mut poll: impl FnMut() -> O) 
         if is_last {
             return None;
         }
-        std::thread::sleep(Duration::from_millis(2));
+
+        std::thread::sleep((start.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     }
 }
 
