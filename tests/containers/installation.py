@@ -1,4 +1,4 @@
-"""The manifest in a stand-in cluster, installed and changed by the commands of docs/containers.md."""
+"""The manifest in a stand-in cluster, installed and changed by the commands of the manual."""
 
 import re
 import shutil
@@ -71,8 +71,9 @@ class Installation:
 
     def follow(self, title: str) -> None:
         """Runs the block of the manual that begins with this comment."""
-        found = re.search(f"```sh\n *# {title}\n(.*?)```", (ROOT / "docs/containers.md").read_text(), re.DOTALL)
-        assert found, f"docs/containers.md has no block '{title}'"
+        manual = "".join((ROOT / "docs" / page).read_text() for page in ("containers.md", "maintenance.md"))
+        found = re.search(f"```sh\n *# {title}\n(.*?)```", manual, re.DOTALL)
+        assert found, f"the manual has no block '{title}'"
         self.kubectl.run(found[1])
 
     def install(self) -> None:
