@@ -38,7 +38,6 @@ public class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable
     private final Set<Run> running = ConcurrentHashMap.newKeySet();
     private final Locks locks;
     private final String prefix;
-    private final LockOptions once;
     private volatile boolean closed;
 
     /**
@@ -71,7 +70,12 @@ public class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable
         this.locks = Objects.requireNonNull(locks, "locks");
         this.prefix = Objects.requireNonNull(keyPrefix, "keyPrefix") + ":"
                 + Objects.requireNonNull(environment, "environment") + ":";
-        this.once = locks.options()
+    }
+
+    /** The constructor must not ask for options: in a Spring test, the Locks may be a mock that has none. */
+    private LockOptions optionsFor(LockConfiguration job) {
+        return locks.options()
+                .ttl(ttlUntil(job.getLockAtMostUntil()))
                 .waitFor(Duration.ZERO)
                 .shared(false)
                 .session(false)
@@ -82,8 +86,7 @@ public class ServerLockProvider implements ExtensibleLockProvider, AutoCloseable
     @Override
     public Optional<SimpleLock> lock(LockConfiguration job) {
         try {
-            LockOptions options = once.ttl(ttlUntil(job.getLockAtMostUntil()));
-            Lease lease = locks.acquireUninterruptibly(prefix + job.getName(), options);
+            Lease lease = locks.acquireUninterruptibly(prefix + job.getName(), optionsFor(job));
             return Optional.of(new JobLock(lease, job, beginRun(lease)));
         } catch (LockNotGrantedException refusal) {
             return Optional.empty();

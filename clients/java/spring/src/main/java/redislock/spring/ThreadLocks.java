@@ -119,7 +119,7 @@ final class ThreadLocks {
         this.expireAfter = expireAfter;
 
         // Refuses a bad time now, not at the first lock.
-        locks.options().ttl(expireAfter);
+        LockOptions.defaults().ttl(expireAfter);
     }
 
     void switchRenewalsOn() {

@@ -1,7 +1,10 @@
 package redislock.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.mockito.ArgumentMatchers.any;
 import static org.mockito.Mockito.mock;
+import static org.mockito.Mockito.when;
 import static redislock.tests.Support.assertSays;
 
 import java.time.Duration;
@@ -13,8 +16,11 @@ import redislock.Holder;
 import redislock.Lease;
 import redislock.LockException;
 import redislock.LockLostException;
+import redislock.LockNotGrantedException;
 import redislock.LockOptions;
 import redislock.Locks;
+import redislock.spring.ServerLockProvider;
+import redislock.spring.ServerLockRegistry;
 import redislock.testing.InMemoryLocks;
 
 /** A test of the application can replace each type. */
@@ -73,5 +79,17 @@ class StubTest {
                 List.of(io.lettuce.core.RedisClient.class, redis.clients.jedis.util.Pool.class, Runnable.class)) {
             assertSays(IllegalArgumentException.class, "InMemoryLocks", () -> Locks.of(mock(type)));
         }
+    }
+
+    @Test
+    void theAdaptersCanBeMadeBeforeAMockIsStubbed() {
+        Locks locks = mock(Locks.class);
+        var provider = new ServerLockProvider(locks);
+        var registry = new ServerLockRegistry(locks, "orders");
+
+        when(locks.options()).thenReturn(LockOptions.defaults());
+        when(locks.acquireUninterruptibly(any(), any())).thenThrow(new LockNotGrantedException("k"));
+        assertFalse(provider.lock(SpringTest.job(0)).isPresent());
+        assertFalse(registry.obtain("42").tryLock());
     }
 }
