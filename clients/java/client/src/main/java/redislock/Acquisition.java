@@ -146,7 +146,10 @@ final class Acquisition {
     }
 
     private CompletableFuture<Grant> askAndRecord(Route route) {
-        return ask(route).whenComplete((grant, thrown) -> route.node().sample.record(claim.key(), thrown));
+        return ask(route).whenComplete((grant, thrown) -> {
+            long ttl = thrown == null ? Math.max(1, grant.ttl()) : options.ttl;
+            route.node().sample.record(claim.key(), ttl, thrown);
+        });
     }
 
     /** Step 1. A program that never has to wait needs no mailbox. If there is one, this round trip can be saved. */

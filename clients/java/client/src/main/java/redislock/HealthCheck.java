@@ -13,20 +13,25 @@ import redislock.Node.Use;
 
 /** Finds out whether locks work, with only the rights that locks need. */
 final class HealthCheck {
-    /** A key of one server that the program uses. The ACL user may have no right to any other. */
+    /**
+     * A request of the program to one server. The ACL user may have no right to any other key, and the server may
+     * refuse the ttl.
+     */
     static final class Sample {
         private volatile @Nullable String key;
+        private volatile long ttl = 1;
         private volatile boolean wasGranted;
         private volatile boolean wasRetired;
 
-        /** A key that was granted is preferred, so that one request for a forbidden key is no outage. */
-        void record(String requested, @Nullable Throwable thrown) {
+        /** A request that was granted is preferred, so that one request for a forbidden key is no outage. */
+        void record(String requestedKey, long requestedTtl, @Nullable Throwable thrown) {
             wasRetired = thrown != null && LockException.of(thrown).code().equals("RETIRED");
             if (thrown == null) {
                 wasGranted = true;
             }
             if (thrown == null || !wasGranted) {
-                key = requested;
+                key = requestedKey;
+                ttl = requestedTtl;
             }
         }
     }
@@ -40,6 +45,9 @@ final class HealthCheck {
     private final LockOptions options;
     private volatile boolean hasSeenPrimary;
     private @Nullable Double firstFailure;
+
+    /** The first failure since the last check that passed or found a quarantine. */
+    private @Nullable Double graceBegan;
 
     HealthCheck(Link link, LockOptions options) {
         this.link = link;
@@ -73,12 +81,13 @@ final class HealthCheck {
 
         String used = sample.key;
         String key = used != null ? used : DEFAULT_KEY;
+        String ttl = Long.toString(sample.ttl);
         String owner = Origin.newOwner("health check");
         Predicate<LockException> isHarmless =
                 error -> ABOUT_THE_KEY.contains(error.code()) || (used == null && deniesKey(error));
 
         return send(route, isHarmless, "LOCK.RELEASE", key, owner, "ALL")
-                .thenCompose(done -> send(route, isHarmless, "LOCK.REENTER", key, owner, "1", "HOLD", "2"))
+                .thenCompose(done -> send(route, isHarmless, "LOCK.REENTER", key, owner, ttl, "HOLD", "2"))
                 .thenCompose(done -> send(route, isHarmless, "LOCK.RENEW", key, owner, "1"))
                 .thenCompose(done ->
                         sample.wasRetired ? checkRetired(route, isHarmless, key, owner) : completedFuture(null));
@@ -108,6 +117,7 @@ final class HealthCheck {
     private synchronized LockHealth passed() {
         hasSeenPrimary = true;
         firstFailure = null;
+        graceBegan = null;
         return new LockHealth(null, Duration.ZERO, false);
     }
 
@@ -121,7 +131,14 @@ final class HealthCheck {
         boolean isWrongAddress = error.code().equals("READONLY") && link.hasFixedAddress() && !hasSeenPrimary;
 
         // A quarantine ends by itself, however long it is, and holders keep their locks in it.
-        boolean isOverdue = failingFor.compareTo(grace) >= 0 && !error.code().equals(LockException.QUARANTINE);
+        double now = Clock.now();
+        if (error.code().equals(LockException.QUARANTINE)) {
+            graceBegan = null;
+        } else if (graceBegan == null) {
+            graceBegan = now;
+        }
+        boolean isOverdue = graceBegan != null
+                && Duration.ofMillis((long) (now - graceBegan)).compareTo(grace) >= 0;
 
         return new LockHealth(error, failingFor, !error.isTransient() || isWrongAddress || isOverdue);
     }

@@ -73,6 +73,12 @@ class HealthTest extends Fixture {
         until(() -> primary.says("INFO everything", "lock_majority:1"));
         assertHealth("QUARANTINE", false, own.health(Duration.ZERO));
 
+        // The time in a quarantine does not use up the grace of the next error.
+        Duration soFar = own.health(GRACE).failingFor();
+        primary.call("CONFIG SET min-replicas-to-write 2");
+        assertHealth("NOREPLICAS", false, own.health(soFar));
+        primary.call("CONFIG SET min-replicas-to-write 0");
+
         Group.awaitGrants(primary, 1);
         assertNull(own.health(Duration.ZERO).error());
     }
@@ -82,5 +88,25 @@ class HealthTest extends Fixture {
         Locks own = connect(keep(new Server(Server.MODULE + " retire yes")).url());
         assertSays(LockException.class, "RETIRED", own.getLock("k")::tryLock);
         assertHealth("RETIRED", true, own.health(GRACE));
+    }
+
+    @Test
+    void aTtlThatTheServerRefusesIsLastingUntilALockIsGranted() throws Exception {
+        var tooLong = locks.options().ttl(Duration.ofDays(2));
+        assertSays(LockException.class, "max-ttl", () -> locks.acquire("k", tooLong));
+        assertHealth("ERR", true, locks.health(GRACE));
+
+        locks.acquire("k").close();
+        assertSays(LockException.class, "max-ttl", () -> locks.acquire("k", tooLong));
+        assertNull(locks.health(GRACE).error());
+    }
+
+    @Test
+    void fullMemoryShowsButIsNotLasting() {
+        server.call("CONFIG SET maxmemory 1");
+        assertHealth("OOM", false, locks.health(GRACE));
+
+        server.call("CONFIG SET maxmemory 0");
+        assertNull(locks.health(GRACE).error());
     }
 }
