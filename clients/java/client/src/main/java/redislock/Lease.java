@@ -213,7 +213,8 @@ public class Lease implements AutoCloseable {
         }
 
         if (nested.ttl > term.left()) {
-            renewNow(nested, patience(nested));
+            double limit = nested.wait > 0 ? nested.wait : Double.POSITIVE_INFINITY;
+            renewNow(nested, new Patience(engine.link, claim.key(), nested, limit));
         } else if (nested.renew) {
             Tasks.join(inOrder(() -> renewNearTheEnd(nested)));
         }
@@ -410,6 +411,9 @@ public class Lease implements AutoCloseable {
 
     /**
      * Closes the lease without a release. Renewals stop, and the lock stays held until its ttl is over.
+     *
+     * <p>A {@link #renew} that got no answer may still reach the server, and the next holder can't know of it. So take
+     * the lease over with a ttl that is no longer than any that you have renewed it with.
      *
      * @return the owner, for {@link Locks#takeOver}
      * @throws LockLostException if the lease is lost

@@ -11,7 +11,8 @@ import java.time.Duration;
  */
 public interface LockListener {
     /**
-     * A lock was granted. One of the last three events follows, unless the lease is handed over.
+     * A lock was granted. Unless the lease is handed over, {@link #released}, {@link #expired} or {@link #lost}
+     * follows.
      *
      * @param name the key
      * @param waited the time from the call to the grant
@@ -27,7 +28,7 @@ public interface LockListener {
     default void refused(String name, Duration waited) {}
 
     /**
-     * A request ended with an error. One that the caller has cancelled or interrupted is no event.
+     * A request ended with an error. This is not called when the caller cancels the request or is interrupted.
      *
      * @param name the key
      * @param waited the time from the call to the error

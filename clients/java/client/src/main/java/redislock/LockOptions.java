@@ -131,6 +131,7 @@ public final class LockOptions {
      * Sets how long a call that does not wait for a lock waits for a server that is down, is silent or replies with a
      * transient error. That is a try, a nested lock, a renewal by hand, a query, a guarded command and a release.
      * Renewals and releases in the background go on regardless, and a wait for a lock goes on until its own limit.
+     * A nested {@link ServerLock#tryLock(long, java.util.concurrent.TimeUnit)} makes no attempt after its wait time.
      *
      * <p>The default is 5 s. But if the server can't be reached, a shorter timeout of the program's client counts,
      * except for Jedis's default of 2 s. A Lettuce that rejects commands while it is disconnected gets one attempt.

@@ -20,6 +20,7 @@ final class Patience {
 
     private final Link link;
     private final String key;
+    private final double limit;
     private final double began = Clock.now();
 
     // Milliseconds: for transient error replies, for connections that fail, and for a server that is silent.
@@ -30,8 +31,14 @@ final class Patience {
     private volatile boolean over;
 
     Patience(Link link, String key, LockOptions options) {
+        this(link, key, options, Double.POSITIVE_INFINITY);
+    }
+
+    /** For a call with a limit of its own, in milliseconds. No attempt begins after it, whatever retryFor says. */
+    Patience(Link link, String key, LockOptions options, double limit) {
         this.link = link;
         this.key = key;
+        this.limit = limit;
 
         Driver driver = link.driver();
         double timeout = Math.min(driver.timeout(), Retries.SHORT_OUTAGE);
@@ -50,7 +57,7 @@ final class Patience {
 
     /** The time after which this transient error ends the call. */
     double lastAttempt(LockException error) {
-        return began + (error.isUnreachable() ? forConnections : forReplies);
+        return began + Math.min(limit, error.isUnreachable() ? forConnections : forReplies);
     }
 
     /** Whether the caller has stopped waiting for {@link #repeat}. What is unsent must then stay unsent. */

@@ -1,5 +1,7 @@
 package redislock.tests;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -34,6 +36,9 @@ import redislock.spring.ServerLockProvider;
 class FailFastTest extends Fixture {
     private static final LockOptions ONCE = Support.LONG.retryFor(Duration.ZERO);
 
+    /** Even with the longest pauses, the default of 5 s has room for so many attempts. */
+    private static final int ATTEMPTS_BY_DEFAULT = 10;
+
     FailFastTest(Library library) {
         super(library);
     }
@@ -45,11 +50,11 @@ class FailFastTest extends Fixture {
     }
 
     @SuppressWarnings("deprecation") // all versions have JedisPool
-    private Locks withTimeout(int millis) {
+    private Locks withTimeout(String url, int millis) {
         if (library == Library.LETTUCE) {
-            return connect(server.url() + "?timeout=" + millis + "ms");
+            return connect(url + "?timeout=" + millis + "ms");
         }
-        return locksOf(new redis.clients.jedis.JedisPool(URI.create(server.url()), millis));
+        return locksOf(new redis.clients.jedis.JedisPool(URI.create(url), millis));
     }
 
     private void assertGivesUp(Locks hurried, String words) throws Exception {
@@ -75,7 +80,7 @@ class FailFastTest extends Fixture {
 
     @Test
     void soDoesAShortTimeoutOfTheClient() throws Exception {
-        assertGivesUp(withTimeout(300), "within 300 ms");
+        assertGivesUp(withTimeout(server.url(), 300), "within 300 ms");
     }
 
     @Test
@@ -137,5 +142,50 @@ class FailFastTest extends Fixture {
 
         Thread.sleep(500);
         assertEquals(0, proxy.countRequests("LOCK.GUARD"));
+    }
+
+    @Test
+    void aShortTimeoutAlsoLimitsTheAttemptsAtAServerThatIsDown() throws Exception {
+        var proxy = keep(new Proxy(server));
+        Locks hurried = withTimeout(proxy.url(), 200);
+        ServerLock free = hurried.getLock("k");
+
+        for (Executable call : List.<Executable>of(free::tryLock, free::isLocked)) {
+            proxy.duringAnOutage(() -> assertThrows(LockException.class, call));
+            assertTrue(proxy.turnedAway() < ATTEMPTS_BY_DEFAULT, proxy.turnedAway() + " attempts");
+        }
+        hurried.acquire("k").close();
+    }
+
+    @Test
+    void aNestedLockIsNotRepeatedAfterItsWait() throws Exception {
+        lock.lock(1, MINUTES);
+        server.call("CONFIG SET min-replicas-to-write 1");
+
+        assertSays(LockException.class, "NOREPLICAS", () -> lock.tryLock(20, MILLISECONDS));
+        assertTrue(refusedWrites() < ATTEMPTS_BY_DEFAULT, refusedWrites() + " attempts");
+
+        server.call("CONFIG SET min-replicas-to-write 0");
+        assertTrue(lock.tryLock(20, MILLISECONDS));
+    }
+
+    @Test
+    void aRenewalThatArrivesAfterItsCallerHasGivenUpCutsNoTrustedLease() throws Exception {
+        var proxy = keep(new Proxy(server));
+        Lease lease = connect(proxy.url()).acquire("k");
+
+        proxy.silencePresentConnections();
+        Executable shorten = () -> lease.renew(Duration.ofMinutes(5), Duration.ofMillis(200));
+        assertSays(LockException.class, "within 200 ms", shorten);
+        assertTrue(lease.remaining().toMinutes() < 5);
+
+        proxy.reset();
+        lease.renew(Duration.ofHours(2));
+        assertTrue(server.ttl("k") > MINUTES.toMillis(60));
+
+        // The first renewal arrives now.
+        assertEquals(lease.fence(), server.call("LOCK.RENEW k " + lease.owner() + " 300000"));
+        assertTrue(server.ttl("k") > lease.remaining().toMillis());
+        lease.close();
     }
 }

@@ -99,6 +99,11 @@ final class Proxy implements AutoCloseable {
         return result;
     }
 
+    /** How many connections the last outage has refused. */
+    int turnedAway() {
+        return turnedAway.get();
+    }
+
     long countRequests(String word) {
         return Pattern.compile(word, Pattern.LITERAL).matcher(requests.toString()).results().count();
     }
