@@ -1,21 +1,32 @@
 //! Keeps an evicted lock, and in a cluster makes sure that it migrates with its slot.
 //!
 //! While a slot migrates key by key, the old node redirects each request for an empty key to the new node, which would
-//! grant the lock again. Nor would the migration find that lock. So the locks of such a slot never stay out of their keys:
-//! each is put back within the event that reports its eviction, before the server runs another command.
+//! grant the lock again. Nor would the migration find that lock. So no command may miss the locks of such a slot:
 //!
-//! No event says that a migration begins. While locks may stay out of their keys, the command filter looks for that. Any
-//! client can send the same words, which only restores some locks early.
+//! 1. The command filter puts them back, before the server decides where the command belongs.
+//! 2. Then the server evicts. If it takes one of them, that is undone within the event that reports it.
+//!
+//! Between commands they can stay out of their keys, so an idle node comes to rest.
 
 use crate::ffi::filtered::Filtered;
+use crate::ffi::inner_call::{Route, route};
+use crate::ffi::key::Content;
 use crate::ffi::string::{OwnedStr, decimal};
-use crate::ffi::{Ctx, Str, command_filter, detached, inner_call};
+use crate::ffi::{Ctx, OpenKey, Str, command_filter, detached};
+use crate::inbox::submit;
 use crate::keyspace::restore::put_back;
 use crate::keyspace::slots::slot_of;
+use crate::message::Message;
 use crate::server::cluster;
 use crate::shared::{clock, is_primary, timers, tracker};
 use crate::state;
-use redislock_core::{KeyBuf, Lock};
+use redislock_core::{DeferredEvent, KeyBuf, Lock};
+
+/// What replicas and monitors send to an idle server. None of these needs a key.
+const IDLE_COMMANDS: [&str; 5] = ["PING", "REPLCONF", "INFO", "CONFIG", "CLIENT"];
+
+/// For how many slots with missing locks one tick checks whether they have moved.
+const SLOTS_A_TICK: usize = 50;
 
 /// The server has evicted a lock in which a lease runs. `name` is the name of `key`.
 pub(super) fn evicted(ctx: Ctx<'_>, key: &KeyBuf, name: Str<'_>, lock: Lock) {
@@ -24,77 +35,180 @@ pub(super) fn evicted(ctx: Ctx<'_>, key: &KeyBuf, name: Str<'_>, lock: Lock) {
         return;
     }
 
-    if !tracker().missing().is_policy_volatile(ctx) {
-        tracker().migrations().is_watching = true;
-        command_filter::set_enabled(true);
+    // Under a volatile policy, a lock that is put back is safe from further evictions.
+    if !is_due || !tracker().missing().is_policy_volatile(ctx) {
+        watch_commands();
     }
 
     // The filter may have missed the command that runs next. So a lock that is due anyway does not wait for the drain.
-    if is_due || (is_migrating(ctx, name) && tracker().migrations().may_prolong_round()) {
+    let must_put_back = is_due
+        || (note_route(slot_of(name.as_bytes()), route(ctx, name))
+            && tracker().migrations().count_eviction());
+
+    if must_put_back {
         put_back(ctx, key.as_key(), clock().read().offset, tracker());
     }
 }
 
-/// Whether the slot of a key that was here a moment ago is leaving this node, or arriving.
-fn is_migrating(ctx: Ctx<'_>, name: Str<'_>) -> bool {
-    let is_announced = tracker().migrations().is_announced(slot_of(name.as_bytes()));
+fn watch_commands() {
+    let mut migrations = tracker().migrations();
 
-    is_announced || inner_call::redirects(ctx, name)
+    if !migrations.is_watching {
+        migrations.is_watching = true;
+        migrations.begin_command(None);
+        command_filter::set_enabled(true);
+    }
 }
 
-/// Puts the missing locks of a slot back if this command begins to migrate it.
+/// Remembers the route of a missing lock in a slot that has not moved. Returns whether a command needs it in its key.
+fn note_route(slot: u16, route: Route) -> bool {
+    let mut migrations = tracker().migrations();
+
+    match route {
+        Route::Here => migrations.suspects.remove(&slot),
+        Route::Redirected | Route::ClusterDown => migrations.suspects.insert(slot),
+    };
+
+    route == Route::Redirected || (route == Route::ClusterDown && migrations.listed == Some(slot))
+}
+
+/// The server is about to route a command.
 pub(super) fn before_command(command: &Filtered<'_>) {
-    if !tracker().migrations().is_watching {
+    if !tracker().migrations().is_watching || !is_primary() {
         return;
     }
 
-    end_round();
-    let Some(slot) = slot_to_migrate(command) else { return };
+    if IDLE_COMMANDS.into_iter().any(|name| command.is(0, name)) {
+        return end_command();
+    }
 
-    detached::with(|ctx| {
-        // A script can open only the keys of its own slot.
-        let may_write = is_primary() && !ctx.flags().is_script() && !ctx.flags().is_loading();
+    let listed = named_slot(command, "GETKEYSINSLOT").or_else(|| named_slot(command, "COUNTKEYSINSLOT"));
+    tracker().migrations().begin_command(listed);
 
-        if may_write && tracker().migrations().announce(slot, clock().now()) {
-            put_back_slot(ctx, slot);
-        }
-    });
+    if tracker().missing().count() > 0 {
+        detached::with(put_back_migrating);
+    }
+
+    // No event says that a migration begins.
+    if let Some(slot) = named_slot(command, "SETSLOT").filter(|_| command.is(3, "MIGRATING")) {
+        tracker().migrations().announce(slot, clock().now());
+    }
 }
 
-fn slot_to_migrate(command: &Filtered<'_>) -> Option<u16> {
-    if !(command.is(0, "CLUSTER") && command.is(1, "SETSLOT") && command.is(3, "MIGRATING")) {
+/// The slot in `CLUSTER subcommand slot`.
+fn named_slot(command: &Filtered<'_>, subcommand: &str) -> Option<u16> {
+    if !command.is(0, "CLUSTER") || !command.is(1, subcommand) {
         return None;
     }
 
     u16::try_from(decimal(command.word(2))?).ok()
 }
 
-fn put_back_slot(ctx: Ctx<'_>, slot: u16) {
-    let keys = tracker().missing().keys_in_slot(slot);
+fn put_back_migrating(ctx: Ctx<'_>) {
+    let migrations = tracker().migrations();
+    let listed = migrations.listed.filter(|slot| migrations.may_be_migrating(*slot));
+    let named: Vec<u16> = migrations.announced().chain(listed).collect();
+    let mut suspect = migrations.suspects.first().copied();
+    drop(migrations);
 
-    for key in keys {
+    // A script can open only the keys of its own slot.
+    if (named.is_empty() && suspect.is_none()) || ctx.flags().is_script() || ctx.flags().is_loading() {
+        return;
+    }
+
+    for slot in named {
+        check_slot(ctx, slot);
+    }
+
+    // While the cluster is down, every slot can be a suspect, and all have the same route.
+    while let Some(slot) = suspect.filter(|slot| check_slot(ctx, *slot) != Some(Route::ClusterDown)) {
+        suspect = tracker().migrations().suspects.range(slot + 1..).next().copied();
+    }
+}
+
+/// Puts the missing locks of a slot back if it is migrating. Returns their route; `None` if there are none.
+fn check_slot(ctx: Ctx<'_>, slot: u16) -> Option<Route> {
+    let Some(route) = route_of_missing(ctx, slot) else {
+        tracker().migrations().suspects.remove(&slot);
+        return None;
+    };
+
+    if note_route(slot, route) {
+        let keys: Vec<KeyBuf> = tracker().missing().keys_in_slot(slot).cloned().collect();
+
+        for key in keys {
+            ctx.select(key.db);
+            put_back(ctx, key.as_key(), clock().read().offset, tracker());
+        }
+        timers().drain_before_sleep();
+    }
+
+    Some(route)
+}
+
+/// Where the node sends requests for the empty keys of a slot; `None` if it has no missing lock there.
+fn route_of_missing(ctx: Ctx<'_>, slot: u16) -> Option<Route> {
+    loop {
+        let key = tracker().missing().keys_in_slot(slot).next().cloned()?;
+        let name = OwnedStr::new(&key.name);
         ctx.select(key.db);
 
-        if !inner_call::redirects(ctx, OwnedStr::new(&key.name).as_str()) {
-            put_back(ctx, key.as_key(), clock().read().offset, tracker());
+        if matches!(OpenKey::for_peeking(ctx, name.as_str()).content(), Content::Empty) {
+            return Some(route(ctx, name.as_str()));
+        }
+
+        // Another value has replaced this lock, and the node serves every key that it has.
+        tracker().missing().take(key.as_key());
+        submit(Message::Deferred(DeferredEvent::Key(key)));
+    }
+}
+
+/// The server does something other than run a command that needs keys.
+pub(super) fn end_command() {
+    tracker().migrations().end_command();
+}
+
+/// Call this at each tick of a node of a cluster.
+pub(super) fn tick() {
+    if !tracker().migrations().is_watching {
+        return;
+    }
+
+    end_command();
+    if is_primary() {
+        detached::with(note_announced);
+        detached::with(forget_moved);
+    }
+
+    if !tracker().missing().is_evicting() {
+        tracker().migrations().is_watching = false;
+        state::with(|state| state.update_command_filter());
+    }
+}
+
+/// An announced migration may begin without another command after it.
+fn note_announced(ctx: Ctx<'_>) {
+    let announced: Vec<u16> = tracker().migrations().announced().collect();
+
+    for slot in announced {
+        if let Some(route) = route_of_missing(ctx, slot) {
+            note_route(slot, route);
         }
     }
 
-    timers().drain_before_sleep();
-}
-
-/// The server has done something other than evict.
-pub(super) fn end_round() {
-    tracker().migrations().end_round();
-}
-
-/// Removes the command filter once the evictions have ended.
-pub(super) fn tick() {
-    end_round();
     tracker().migrations().forget_old_announcements(clock().now());
+}
 
-    if tracker().migrations().is_watching && !tracker().missing().is_evicting() {
-        tracker().migrations().is_watching = false;
-        state::with(|state| state.update_command_filter());
+/// Drops missing locks whose slot has moved in an atomic migration. They would come to life if it moved back.
+fn forget_moved(ctx: Ctx<'_>) {
+    for _ in 0..SLOTS_A_TICK {
+        let cursor = std::mem::take(&mut tracker().migrations().cursor);
+        let Some(slot) = tracker().missing().next_slot(cursor) else { return };
+        tracker().migrations().cursor = slot + 1;
+
+        let may_be_migrating = tracker().migrations().may_be_migrating(slot);
+        if !may_be_migrating && route_of_missing(ctx, slot) == Some(Route::Redirected) {
+            tracker().missing().forget_slot(slot);
+        }
     }
 }

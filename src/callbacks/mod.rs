@@ -30,7 +30,7 @@ pub(crate) struct Module;
 
 impl Callbacks for Module {
     fn timer(&self, ctx: Ctx<'_>, purpose: Purpose) {
-        evictions::end_round();
+        evictions::end_command();
         drain::timer(ctx, purpose);
     }
 

@@ -93,20 +93,27 @@ pub(crate) fn send(ctx: Ctx<'_>, name: &CStr, words: &[&CStr]) -> Option<CallRep
     accepted(call!(ctx, name, format, word(0), word(1), word(2))).ok()
 }
 
+/// What a node of a cluster does with a command for a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Here,
+    /// By MOVED or ASK.
+    Redirected,
+    ClusterDown,
+}
+
+/// Asks this node for the route of a key. An empty LOCK.APPLY touches no key, and `rename-command` can't take it away.
+pub(crate) fn route(ctx: Ctx<'_>, key: Str<'_>) -> Route {
+    match accepted(call!(ctx, REDISLOCK_APPLY, c"Esc", key.raw(), c"".as_ptr())) {
+        Ok(_) => Route::Here,
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) => Route::Redirected,
+        Err(_) => Route::ClusterDown,
+    }
+}
+
 /// Whether this node of a cluster serves the key. If not, the server refuses a command for it.
 pub(crate) fn serves(ctx: Ctx<'_>, key: Str<'_>) -> bool {
-    probe_key(ctx, key).is_ok()
-}
-
-/// Whether this node of a cluster sends clients to another node for the key. A cluster that is down neither does that,
-/// nor [`serves`] the key.
-pub(crate) fn redirects(ctx: Ctx<'_>, key: Str<'_>) -> bool {
-    probe_key(ctx, key).is_err_and(|error| error.raw_os_error() == Some(libc::EPERM))
-}
-
-/// An empty LOCK.APPLY touches no key, and `rename-command` can't take it away.
-fn probe_key(ctx: Ctx<'_>, key: Str<'_>) -> io::Result<()> {
-    accepted(call!(ctx, REDISLOCK_APPLY, c"Esc", key.raw(), c"".as_ptr())).map(drop)
+    route(ctx, key) == Route::Here
 }
 
 /// Whether this node of a cluster would refuse a command for the key. This is a dry run, which MONITOR and the command

@@ -6,7 +6,7 @@ use super::records::Records;
 use super::restore::restore;
 use super::slots::slot_of;
 use super::tracker::Tracker;
-use crate::ffi::inner_call::{redirects, serves};
+use crate::ffi::inner_call::{Route, route, serves};
 use crate::ffi::key::Content;
 use crate::ffi::string::OwnedStr;
 use crate::ffi::{Ctx, OpenKey, Str};
@@ -89,7 +89,7 @@ impl<'a> Keys<'a> {
 
     /// Sends replicas and the AOF the evicted locks that no transaction restores now.
     pub(crate) fn replicate_evicted(&self) {
-        let Scope { ctx, tracker, is_primary, .. } = self.scope;
+        let Scope { ctx, tracker, .. } = self.scope;
         let keys = tracker.missing().take_unreplicated();
 
         for key in keys {
@@ -99,12 +99,10 @@ impl<'a> Keys<'a> {
 
             match OpenKey::for_peeking(ctx, name.as_str()).content() {
                 Content::Lock(lock) => send(lock),
-                // It has moved in an atomic migration.
-                Content::Empty if cluster::is_enabled() && is_primary && redirects(ctx, name.as_str()) => {
-                    tracker.missing().take(key.as_key());
+                Content::Empty if !self.has_moved(name.as_str()) => {
+                    tracker.missing().replicate_delayed(&key, send)
                 }
-                Content::Empty => tracker.missing().replicate_delayed(&key, send),
-                Content::Other => {}
+                Content::Empty | Content::Other => {}
             }
         }
     }
@@ -204,9 +202,7 @@ impl<'a> Keys<'a> {
     #[cold]
     fn recover(&mut self, open: &mut Open<'a>, key: Key<'_>) {
         let Scope { ctx, tracker, .. } = self.scope;
-
-        // A node that has just started, or whose cluster is down, serves no key. It must keep its locks all the same.
-        let has_moved = open.is_elsewhere && redirects(ctx, open.name.as_str());
+        let has_moved = open.is_elsewhere && self.has_moved(open.name.as_str());
         let is_free = matches!(open.key.content(), Content::Empty) && !has_moved;
 
         if is_free {
@@ -220,6 +216,18 @@ impl<'a> Keys<'a> {
         } else {
             self.replaced.push(key.to_buf());
         }
+    }
+
+    /// Whether the slot of an empty key has moved for good. A node does not serve that key during a migration either, nor
+    /// while its cluster is down, as after each start. It must keep its missing locks then.
+    fn has_moved(&self, name: Str<'_>) -> bool {
+        let Scope { ctx, tracker, is_primary, .. } = self.scope;
+        if !cluster::is_enabled() || !is_primary {
+            return false;
+        }
+
+        let may_be_migrating = tracker.migrations().may_be_migrating(slot_of(name.as_bytes()));
+        !may_be_migrating && route(ctx, name) == Route::Redirected
     }
 
     fn replicate_vacancy(&mut self, position: usize) {

@@ -1,51 +1,86 @@
-//! What the module knows about slots that are about to migrate, while a node of a cluster evicts locks.
+//! Which slots of missing locks may be migrating key by key.
+//!
+//! A node redirects requests for an empty key both if its slot is migrating, and if it has moved for good. In the first case
+//! a missing lock must return to its key, and in the second it must be dropped. This file tells them apart. The module does
+//! not send CLUSTER NODES for that, whose cost grows with the cluster.
 
 use redislock_core::Millis;
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, VecDeque};
 
-/// For how long an announced slot counts as migrating, in milliseconds. The server evicts keys before it runs CLUSTER
-/// SETSLOT, and Valkey first waits up to 2 s for its replicas. Afterwards, the server itself can be asked.
-const ANNOUNCEMENT: u64 = 5_000;
+/// For how long an announcement counts, in milliseconds. Valkey first waits up to 2 s for its replicas.
+const ANNOUNCEMENT_TIME: u64 = 5_000;
 
-/// How often one round of evictions gets a lock of a migrating slot back. By default, the server ends a round much sooner.
-/// With `maxmemory-eviction-tenacity 100` and nothing else to evict, it might never end.
-const LONGEST_ROUND: usize = 2_000;
+/// How many announcements are kept. Any client can send their words, and each costs every command a lookup.
+const ANNOUNCEMENTS: usize = 16;
+
+/// How often the evictions before one command may take a lock that is put back. By default, the server stops much sooner.
+/// With `maxmemory-eviction-tenacity 100` and nothing else to evict, it might never stop.
+const EVICTIONS_PER_COMMAND: usize = 2_000;
 
 pub(crate) struct Migrations {
-    /// Whether the command filter must look for announcements.
+    /// Whether the command filter is needed.
     pub(crate) is_watching: bool,
-    /// When each slot was last named by `CLUSTER SETSLOT slot MIGRATING`.
-    announced: BTreeMap<u16, Millis>,
-    /// How often the running round of evictions has taken a lock of a migrating slot.
-    round_length: usize,
+    /// The slots in which the node has not served the key of a lock that it had just evicted, or that were announced first.
+    pub(crate) suspects: BTreeSet<u16>,
+    /// The slot whose keys the running command lists or counts.
+    pub(crate) listed: Option<u16>,
+    /// Where the search for slots that have moved goes on.
+    pub(crate) cursor: u16,
+    announcements: VecDeque<Announcement>,
+    evictions_left: usize,
+}
+
+/// A `CLUSTER SETSLOT slot MIGRATING`, which the server may not have run yet.
+struct Announcement {
+    slot: u16,
+    at: Millis,
 }
 
 impl Migrations {
     pub(super) const fn new() -> Self {
-        Self { is_watching: false, announced: BTreeMap::new(), round_length: 0 }
+        Self {
+            is_watching: false,
+            suspects: BTreeSet::new(),
+            listed: None,
+            cursor: 0,
+            announcements: VecDeque::new(),
+            evictions_left: 0,
+        }
     }
 
-    /// Remembers that a slot is about to migrate. Returns whether that is new.
-    pub(crate) fn announce(&mut self, slot: u16, now: Millis) -> bool {
-        self.announced.insert(slot, now).is_none()
+    pub(crate) fn announce(&mut self, slot: u16, now: Millis) {
+        self.announcements.push_front(Announcement { slot, at: now });
+        self.announcements.truncate(ANNOUNCEMENTS);
     }
 
-    pub(crate) fn is_announced(&self, slot: u16) -> bool {
-        self.announced.contains_key(&slot)
+    pub(crate) fn announced(&self) -> impl Iterator<Item = u16> {
+        self.announcements.iter().map(|announcement| announcement.slot)
     }
 
     pub(crate) fn forget_old_announcements(&mut self, now: Millis) {
-        self.announced.retain(|_, at| now.since(*at) < ANNOUNCEMENT);
+        self.announcements.retain(|announcement| now.since(announcement.at) < ANNOUNCEMENT_TIME);
     }
 
-    /// Whether the running round of evictions may get another lock back.
-    pub(crate) fn may_prolong_round(&mut self) -> bool {
-        self.round_length += 1;
-        self.round_length <= LONGEST_ROUND
+    pub(crate) fn may_be_migrating(&self, slot: u16) -> bool {
+        self.suspects.contains(&slot) || self.announced().any(|announced| announced == slot)
     }
 
-    /// The server has done something other than evict.
-    pub(crate) fn end_round(&mut self) {
-        self.round_length = 0;
+    /// A command will run that needs the locks of migrating slots in their keys. The server evicts before it runs.
+    pub(crate) fn begin_command(&mut self, listed: Option<u16>) {
+        self.listed = listed;
+        self.evictions_left = EVICTIONS_PER_COMMAND;
+    }
+
+    pub(crate) fn end_command(&mut self) {
+        self.listed = None;
+        self.evictions_left = 0;
+    }
+
+    /// Counts the eviction of such a lock. Returns whether it must be undone at once.
+    pub(crate) fn count_eviction(&mut self) -> bool {
+        let is_needed = self.evictions_left > 0;
+        self.evictions_left = self.evictions_left.saturating_sub(1);
+
+        is_needed
     }
 }

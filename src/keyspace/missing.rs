@@ -7,7 +7,7 @@
 use super::deadlines::Deadlines;
 use super::memory;
 use super::pressure::Pressure;
-use super::slots::slot_of;
+use super::slots::SlotKey;
 use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::{Ctx, Str};
 use crate::server::cluster;
@@ -26,11 +26,11 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 pub(crate) struct MissingLocks {
     /// The locks to restore as soon as possible.
-    due: BTreeMap<KeyBuf, Missing>,
+    due: BTreeMap<SlotKey, Missing>,
     /// The locks to restore at the server's next tick, because they were evicted twice since the last one, or later if the
     /// server is full. It would otherwise evict the same locks again and again, and nothing else. Replicas and the AOF get
     /// them back at once.
-    delayed: BTreeMap<KeyBuf, Missing>,
+    delayed: BTreeMap<SlotKey, Missing>,
     /// No lease of a delayed lock ends before this time.
     first_delayed_end: Millis,
     /// The keys of the locks that replicas and the AOF still lack: delayed ones, and those that a callback has put back. They
@@ -101,7 +101,7 @@ impl MissingLocks {
             self.unreplicated.insert(key.clone());
             self.delay(key, missing);
         } else {
-            self.due.insert(key, missing);
+            self.due.insert(SlotKey::new(key), missing);
         }
 
         !is_delayed
@@ -110,7 +110,7 @@ impl MissingLocks {
     /// Adds a lock to the delayed ones.
     pub(super) fn delay(&mut self, key: KeyBuf, missing: Missing) {
         self.first_delayed_end = self.first_delayed_end.min(missing.lock.latest());
-        self.delayed.insert(key, missing);
+        self.delayed.insert(SlotKey::new(key), missing);
     }
 
     /// A value that is no lock was evicted, deleted or moved.
@@ -121,7 +121,8 @@ impl MissingLocks {
 
         // If it was at the key of a delayed lock, it has replaced that lock on replicas and in the AOF.
         if !self.delayed.is_empty()
-            && let Some(missing) = self.delayed.get_mut(&Key { db: ctx.db(), name: name.as_bytes() }.to_buf())
+            && let Some(missing) =
+                self.delayed.get_mut(&SlotKey::new(Key { db: ctx.db(), name: name.as_bytes() }.to_buf()))
         {
             missing.replicated_at = None;
         }
@@ -133,7 +134,7 @@ impl MissingLocks {
 
         // The snapshot of an atomic slot migration has only the keys. The new node then gets what is replicated.
         if !self.delayed.is_empty() && (cluster::is_enabled() || memory::rewrite_lacks_evicted_locks(ctx)) {
-            self.unreplicated.extend(self.delayed.keys().cloned());
+            self.unreplicated.extend(self.delayed.keys().map(|entry| entry.key.clone()));
         }
     }
 
@@ -154,12 +155,7 @@ impl MissingLocks {
 
     /// The keys whose locks must be restored now.
     pub(crate) fn keys(&self) -> Vec<KeyBuf> {
-        self.due.keys().cloned().collect()
-    }
-
-    /// The keys of the missing locks in one slot of a cluster.
-    pub(crate) fn keys_in_slot(&self, slot: u16) -> Vec<KeyBuf> {
-        self.iter().map(|(key, _)| key).filter(|key| slot_of(&key.name) == slot).cloned().collect()
+        self.due.keys().map(|entry| entry.key.clone()).collect()
     }
 
     /// Takes out the missing lock of a key.
@@ -168,7 +164,7 @@ impl MissingLocks {
             return None;
         }
 
-        let key = key.to_buf();
+        let key = SlotKey::new(key.to_buf());
         self.due.remove(&key).or_else(|| self.delayed.remove(&key))
     }
 
@@ -184,20 +180,20 @@ impl MissingLocks {
             return None;
         }
 
-        let mut missing = self.delayed.remove(&key.to_buf())?;
+        let mut missing = self.delayed.remove(&SlotKey::new(key.to_buf()))?;
         missing.replicate_once(self.generation, replicate);
         Some(missing)
     }
 
     /// A copy of the missing lock of a key, for commands that only read.
     pub(crate) fn peek(&self, key: Key<'_>) -> Option<Lock> {
-        let key = key.to_buf();
+        let key = SlotKey::new(key.to_buf());
         self.due.get(&key).or_else(|| self.delayed.get(&key)).map(|missing| Lock::clone(&missing.lock))
     }
 
     /// All missing locks, for a dump.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&KeyBuf, &Lock)> {
-        self.due.iter().chain(&self.delayed).map(|(key, missing)| (key, &*missing.lock))
+        self.due.iter().chain(&self.delayed).map(|(entry, missing)| (&entry.key, &*missing.lock))
     }
 
     /// Remembers that replicas and the AOF lack the lock of a key.
@@ -212,7 +208,7 @@ impl MissingLocks {
 
     /// Calls `replicate` with the delayed lock of a key, if replicas and the AOF still lack it.
     pub(super) fn replicate_delayed(&mut self, key: &KeyBuf, replicate: impl FnOnce(&Lock)) {
-        if let Some(missing) = self.delayed.get_mut(key) {
+        if let Some(missing) = self.delayed.get_mut(&SlotKey::new(key.clone())) {
             missing.replicate_once(self.generation, replicate);
         }
     }
@@ -263,7 +259,7 @@ impl MissingLocks {
         }
 
         let expired = self.delayed.iter().filter(|(_, missing)| missing.lock.latest() <= now);
-        let keys: Vec<KeyBuf> = expired.take(BATCH).map(|(key, _)| key.clone()).collect();
+        let keys: Vec<SlotKey> = expired.take(BATCH).map(|(key, _)| key.clone()).collect();
         self.due.extend(keys.iter().filter_map(|key| self.delayed.remove_entry(key)));
 
         let ends = self.delayed.values().map(|missing| missing.lock.latest());
@@ -284,8 +280,8 @@ impl MissingLocks {
     pub(crate) fn forget(&mut self, flushed: Option<Db>) {
         let stays = |db: Db| flushed.is_some_and(|flushed| db != flushed);
 
-        self.due.retain(|key, _| stays(key.db));
-        self.delayed.retain(|key, _| stays(key.db));
+        self.due.retain(|entry, _| stays(entry.key.db));
+        self.delayed.retain(|entry, _| stays(entry.key.db));
         self.unreplicated.retain(|key| stays(key.db));
         self.watched.move_all(|db| stays(db).then_some(db));
     }
@@ -298,10 +294,36 @@ impl MissingLocks {
         };
 
         for locks in [&mut self.due, &mut self.delayed] {
-            *locks = std::mem::take(locks).into_iter().map(|(key, missing)| (moved(key), missing)).collect();
+            *locks = std::mem::take(locks)
+                .into_iter()
+                .map(|(entry, missing)| (SlotKey::new(moved(entry.key)), missing))
+                .collect();
         }
         self.unreplicated = std::mem::take(&mut self.unreplicated).into_iter().map(moved).collect();
         self.watched.move_all(|db| Some(moved(KeyBuf { db, ..KeyBuf::default() }).db));
+    }
+}
+
+/// The missing locks by their slot in a cluster.
+impl MissingLocks {
+    pub(crate) fn keys_in_slot(&self, slot: u16) -> impl Iterator<Item = &KeyBuf> {
+        [&self.due, &self.delayed].into_iter().flat_map(move |locks| {
+            let entries = locks.range(SlotKey::start_of(slot)..).map(|(entry, _)| entry);
+            entries.take_while(move |entry| entry.slot == slot).map(|entry| &entry.key)
+        })
+    }
+
+    /// The first slot from this one on that has a delayed lock.
+    pub(crate) fn next_slot(&self, slot: u16) -> Option<u16> {
+        self.delayed.range(SlotKey::start_of(slot)..).next().map(|(entry, _)| entry.slot)
+    }
+
+    pub(crate) fn forget_slot(&mut self, slot: u16) {
+        let keys: Vec<KeyBuf> = self.keys_in_slot(slot).cloned().collect();
+
+        for key in keys {
+            self.take(key.as_key());
+        }
     }
 }
 

@@ -1,8 +1,27 @@
 //! The slots of a cluster.
 
 use crc::{CRC_16_XMODEM, Crc};
+use redislock_core::KeyBuf;
 
 static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+
+/// A key that sorts by its slot, so that a tree can find the keys of one slot.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SlotKey {
+    pub(super) slot: u16,
+    pub(super) key: KeyBuf,
+}
+
+impl SlotKey {
+    pub(super) fn new(key: KeyBuf) -> Self {
+        Self { slot: slot_of(&key.name), key }
+    }
+
+    /// No key of this slot sorts before this one.
+    pub(super) fn start_of(slot: u16) -> Self {
+        Self { slot, key: KeyBuf::default() }
+    }
+}
 
 /// The slot of a key. If the key has a hash tag, only that counts.
 pub(crate) fn slot_of(key: &[u8]) -> u16 {

@@ -66,10 +66,10 @@ every_server! {
         assert!(old.read().int() > 0);
         assert_eq!(old.read().error_code(), "ASK");
 
+        until_at_rest(&mut old);
         assert_eq!(cluster.migrate_slot(slot, 0, 1), LOCKS);
         assert_all_held(cluster.node(1), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
-        until_at_rest(&mut old);
     }
 
     fn both_nodes_keep_the_locks_that_they_evict_during_a_migration(version) {
@@ -93,6 +93,25 @@ every_server! {
         }
     }
 
+    fn locks_that_are_evicted_while_the_cluster_is_down_migrate_afterwards(version) {
+        let cluster = cluster_with_locks(version, "allkeys-lru");
+        let slot = slot_of("bar");
+        cluster.begin_migration(slot, 0, 1);
+
+        let mut old = cluster.node(0).connect();
+        say(&mut old, "CLUSTER DELSLOTS 1").ok();
+        eventually(SOON, || say(&mut old, "EXISTS b").is_error());
+        fill_until_empty(cluster.node(0));
+        assert_eq!(cmd!(old, "CLUSTER", "COUNTKEYSINSLOT", slot).int(), LOCKS as i64);
+
+        until_at_rest(&mut old);
+        say(&mut old, "CLUSTER ADDSLOTS 1").ok();
+        cluster.wait_until_ok();
+
+        assert_eq!(cluster.migrate_slot(slot, 0, 1), LOCKS);
+        assert_all_held(cluster.node(1), "{bar}");
+    }
+
     fn evicted_locks_move_in_an_atomic_migration(version) {
         if !version.has_atomic_migration() {
             return;
@@ -102,6 +121,7 @@ every_server! {
         fill_until_empty(cluster.node(0));
 
         cluster.migrate_atomically(slot_of("bar"), 0, 1);
+        eventually(SOON, || cluster.node(0).info("lock_held") == LOCKS.to_string());
         assert_all_held(cluster.node(1), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
     }
@@ -127,8 +147,10 @@ every_server! {
         cluster.begin_migration(slot_of("bar"), 0, 1);
 
         let mut client = fill(cluster.node(0));
+        assert!(say(&mut client, "LOCK.RENEW {bar}7 A 600000").int() > 0);
         say(&mut client, "CONFIG SET maxmemory 0").ok();
 
+        assert_all_held(cluster.node(0), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
     }
 }
