@@ -90,6 +90,8 @@ export default class Redlock extends EventEmitter {
   readonly #scope = new Scope();
   /** The leases behind the resources of a lock. Only they know its tokens, and whether a request may still arrive. */
   readonly #granted = new WeakMap<string[], Lease[]>();
+  /** The same for locks that were built from their data, and extended here. */
+  readonly #rebuilt = new WeakMap<Lock, Lease[]>();
 
   constructor(clients: Iterable<Client>, settings?: Partial<Settings>) {
     super();
@@ -113,23 +115,30 @@ export default class Redlock extends EventEmitter {
     return lock;
   }
 
-  /** Lets the lock run for `duration` milliseconds from now, and returns the object that replaces it. */
+  /**
+   * Lets the lock run for `duration` milliseconds from now, and returns the object that replaces it. A shorter extension
+   * that got no answer may still reach the server, and `expiration` then counts only that duration.
+   */
   async extend(lock: Lock, duration: number, settings?: Partial<Settings>): Promise<Lock> {
     const request = this.#request(lock?.resources, duration, settings);
     if (lock.expiration < Date.now()) throw new ExecutionError(`the lock of ${lock.resources} has expired`);
 
     // A shorter duration may count in the server even if its reply is lost.
-    const end = wallClockTime(now() + validity(duration));
-    lock.expiration = Math.min(lock.expiration, end);
+    lock.expiration = Math.min(lock.expiration, wallClockTime(now() + validity(duration)));
 
     const granted = this.#granted.get(lock.resources);
-    const leases = granted ?? [this.#store.lease(request, lock.value)];
+    const leases = granted ?? this.#rebuilt.get(lock) ?? [this.#store.lease(request, lock.value)];
+    if (!granted) this.#rebuilt.set(lock, leases);
 
     await Promise.all(leases.map((lease) => this.#extendLease(lease, request))).catch(this.#fail);
     for (const lease of granted ?? []) lease.watchExpiry();
 
+    const deadline = leases.reduce((earliest, lease) => Math.min(earliest, lease.deadline), Infinity);
+    const extended = new Lock(this, lock.resources, lock.value, this.#attempts(), wallClockTime(deadline));
+    if (!granted) this.#rebuilt.set(extended, leases);
+
     lock.expiration = 0;
-    return new Lock(this, lock.resources, lock.value, this.#attempts(), end);
+    return extended;
   }
 
   async release(lock: Lock, settings?: Partial<Settings>): Promise<ExecutionResult> {

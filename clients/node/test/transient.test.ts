@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { Redis } from "ioredis";
 import { Locks } from "redislock-client";
-import Redlock from "redislock-client/redlock";
+import Redlock, { Lock } from "redislock-client/redlock";
 import { all, quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
 import { eventually, hasGuard, type Server, start } from "./servers.js";
@@ -61,6 +61,30 @@ describe("a try, a renewal, a query and a release", { concurrency: true }, () =>
     await lock.release();
     await eventually(async () => (await server.info(t.name)) === null);
   });
+
+  for (const origin of ["granted", "rebuilt"]) {
+    test(`a ${origin} lock expires no later than an extension that arrives late`, async (t) => {
+      const relay = await Relay.to(server.port);
+      const client = quiet(new Redis(relay.port, "127.0.0.1"));
+      t.after(() => client.disconnect());
+
+      const redlock = new Redlock([client]);
+      let lock = await redlock.acquire([t.name], 60_000);
+      if (origin === "rebuilt") lock = new Lock(redlock, [t.name], lock.value, [], lock.expiration);
+
+      lock = await lock.extend(600_000);
+      assert.ok(lock.expiration > Date.now() + 60_000);
+
+      relay.cutAfter = "LOCK.RENEW";
+      lock = await lock.extend(60_000);
+      lock = await lock.extend(600_000);
+
+      // For all that the client knows, the unanswered copy arrives now.
+      await server.admin.call("LOCK.RENEW", t.name, lock.value, 60_000);
+      const left = await server.admin.pttl(t.name);
+      assert.ok(lock.expiration <= Date.now() + left);
+    });
+  }
 
   test("a guarded write waits for its connection, and runs once", async (t) => {
     const relay = await Relay.to(server.port);
