@@ -4,12 +4,12 @@ import type { EventEmitter } from "node:events";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
-import { createClient } from "redis";
+import { createClient, createSentinel } from "redis";
 import { type Client, type LockEvent, type LockOptions, Locks, LockUnavailableError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
-import { eventually, type Server, start } from "./servers.js";
+import { eventually, run, type Server, start } from "./servers.js";
 
 type Open = (t: TestContext, port: number) => Promise<Client>;
 
@@ -30,11 +30,22 @@ const nodeRedis =
     return client.connect();
   };
 
+const behindSentinel =
+  (nodeClientOptions: object): Open =>
+  async (t, port) => {
+    const sentinel = await run(`sentinel monitor locks 127.0.0.1 ${port} 2`);
+    const sentinelRootNodes = [{ host: "127.0.0.1", port: sentinel.port }];
+    const client = quiet(createSentinel({ name: "locks", sentinelRootNodes, nodeClientOptions }));
+    t.after(() => client.destroy().finally(() => sentinel.stop()));
+    return client.connect();
+  };
+
 const IMPATIENT: Record<string, [Open, LockOptions]> = {
   "ioredis without an offline queue": [ioredis({ enableOfflineQueue: false }), {}],
   "ioredis without retries": [ioredis({ maxRetriesPerRequest: 0 }), {}],
   "ioredis with a timeout": [ioredis({ commandTimeout: 1500 }), {}],
   "node-redis without an offline queue": [nodeRedis({ disableOfflineQueue: true }), {}],
+  "createSentinel without an offline queue": [behindSentinel({ disableOfflineQueue: true }), {}],
   "node-redis with a timeout": [nodeRedis({ commandOptions: { timeout: 1500 } }), {}],
   "ioredis with a short retryFor": [ioredis({}), { retryFor: 200 }],
   "node-redis with retryFor 0": [nodeRedis({}), { retryFor: 0 }],
@@ -52,8 +63,9 @@ describe("while the server is away", { concurrency: true }, () => {
     const reporting = { logger: { warn() {} }, onEvent: (event: LockEvent) => events.push(event) };
 
     async function goDown(): Promise<void> {
+      const event = "getMasterNode" in client ? "client-error" : "reconnecting";
       relay.refuse();
-      await new Promise((resolve) => (client as unknown as EventEmitter).once("reconnecting", resolve));
+      await new Promise((resolve) => (client as unknown as EventEmitter).once(event, resolve));
     }
 
     const locks = new Locks(client, { wait: 0, ttl: 600_000, ...reporting, ...options });

@@ -1,4 +1,5 @@
 import { errorMonitor } from "node:events";
+import { setImmediate } from "node:timers/promises";
 import { fieldsIn } from "../contract.js";
 import { messageOf, NoAnswerError } from "../errors.js";
 import { type Address, resolveAddress } from "./addresses.js";
@@ -15,7 +16,7 @@ export interface NodeRedis {
 
 /** What `createClient` makes. The other two kinds have one of these for each server. */
 interface Single extends NodeRedis, Node {
-  options?: { socket?: object; name?: string };
+  options?: { socket?: object; name?: string; disableOfflineQueue?: boolean };
   duplicate(options: object): Single;
   connect(): Promise<unknown>;
   destroy(): void;
@@ -38,6 +39,7 @@ interface Member {
 
 /** What `createSentinel` makes. */
 interface Sentinel extends NodeRedis {
+  isReady: boolean;
   /** Runs `work` with the client of the primary, and runs it again if that client fails. */
   _execute(isReadonly: boolean, work: (primary: Single) => Promise<unknown>): Promise<unknown>;
 }
@@ -203,16 +205,34 @@ function sentinelRouting(sentinel: Sentinel): Routing {
     onInterruption: (listener) => void listeners.push(listener),
   };
 
+  // Only the primary's client shows the settings, which must be known before an outage. This sends nothing.
+  const findPrimary = () => sentinel._execute(false, async (node) => follow(node)).catch(ignore);
+  if (sentinel.isReady) findPrimary();
+  else sentinel.on("ready", findPrimary);
+
+  const isOffline = () => primary?.options?.disableOfflineQueue && !primary.isReady;
+
+  function send(command: Arg[]): Promise<unknown> {
+    let isSent = false;
+
+    return sentinel._execute(false, (node) => {
+      if (isSent) resends++;
+      isSent = true;
+      follow(node);
+      return sendTo(node, command);
+    });
+  }
+
+  /** The library keeps commands while it looks for a primary, even with `disableOfflineQueue`. */
+  async function sendIfReconnected(command: Arg[]): Promise<unknown> {
+    await Promise.race([findPrimary(), setImmediate()]);
+    if (isOffline()) throw new Error("The client is offline");
+
+    return send(command);
+  }
+
   return {
-    send(_key, command) {
-      let isSent = false;
-      return sentinel._execute(false, (node) => {
-        if (isSent) resends++;
-        isSent = true;
-        follow(node);
-        return sendTo(node, command);
-      });
-    },
+    send: (_key, command) => (isOffline() ? sendIfReconnected(command) : send(command)),
     home: () => home,
     topology: sentinelTopology(() => primary!),
     resends: () => resends,
