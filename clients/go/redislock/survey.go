@@ -64,7 +64,8 @@ func (s *survey) isStale() bool {
 	}
 }
 
-// primaryOf returns the address that most have named, because one that is cut off still names the old primary.
+// primaryOf returns the address that most Sentinels or cluster members have named. The first answer may be wrong:
+// a server that is cut off from the others still names the old primary.
 func (s *survey) primaryOf(ctx context.Context, key string) (string, error) {
 	select {
 	case <-s.ended:
