@@ -24,7 +24,7 @@ Command = Sequence[object]
 # A write of fewer bytes to an open connection never waits, so it needs no timeout.
 SHORT = 4096
 # All waiting threads together wake up about so often in a second, at most. More would crowd the interpreter's lock.
-_WAKE_UPS = 500
+_WAKE_UPS = 100
 # Finds within half a minute that the other machine is gone.
 _KEEPALIVE = {
     getattr(socket, name): value
