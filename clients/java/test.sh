@@ -37,7 +37,8 @@ run_classes() { # SERVER PATTERN
     fi
 }
 
-run_classes "${servers[0]}" '.*'
+# installed.sh runs ReadmeTest.
+run_classes "${servers[0]}" '(?!.*ReadmeTest).*'
 for server in "${servers[@]:1}"; do
     # What these classes test does not depend on the server's version.
     run_classes "$server" '(?!.*(Burst|Cost|Double|FailFast|Failover|Listener|Matrix|OldLibrary|Outage|Readme|Reply|Scope|Stub|Shutdown)Test).*'

@@ -23,8 +23,11 @@ final class Support {
     private Support() {}
 
     static void until(Callable<Boolean> condition) throws Exception {
-        for (long start = System.nanoTime(); !condition.call(); Thread.sleep(10)) {
+        // Most conditions open a connection, so a long wait asks less often.
+        long start = System.nanoTime();
+        for (int pause = 10; !condition.call(); pause = Math.min(pause + 5, 100)) {
             assertTrue(System.nanoTime() - start < SECONDS.toNanos(60), "the condition did not come true");
+            Thread.sleep(pause);
         }
     }
 
