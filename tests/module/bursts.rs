@@ -141,7 +141,7 @@ every_server! {
         // The blocked read is answered after the first slice, and its next command runs before the last one.
         let kill = format!("CLIENT KILL ID {}", holder.client_id());
         let read = format!("LOCK.NEXT {} 0 WAIT 0", load.mailbox);
-        let replies = at_once(&mut load.client, &[&kill, &read, "INFO lock"]);
+        let replies = at_once(&mut load.client, &[kill.as_str(), &read, "INFO lock"]);
         assert!(waiters_in(&replies[2]) > 0);
 
         assert!(load.outcomes(KEYS).iter().all(|(_, kind)| kind == "granted"));

@@ -29,7 +29,7 @@ every_server! {
 
         for id in 0..LIMIT {
             let read = format!("LOCK.NEXT {mailbox} 0");
-            at_once(&mut faulty, &[&wait_via("B", &mailbox, id), "LOCK.RELEASE k B ALL", &read]);
+            at_once(&mut faulty, &[wait_via("B", &mailbox, id).as_str(), "LOCK.RELEASE k B ALL", &read]);
         }
 
         let refused = say(&mut faulty, &wait_via("B", &mailbox, LIMIT));

@@ -61,7 +61,7 @@ every_server! {
 
         // No timer runs between the commands of a pipeline.
         let begin = format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.text());
-        send_at_once(&mut old, &[&begin, "LOCK.RENEW {bar}7 A 600000", "LOCK.RENEW {bar}free A 600000"]);
+        send_at_once(&mut old, &[begin.as_str(), "LOCK.RENEW {bar}7 A 600000", "LOCK.RENEW {bar}free A 600000"]);
         old.read().ok();
         assert!(old.read().int() > 0);
         assert_eq!(old.read().error_code(), "ASK");

@@ -84,7 +84,7 @@ impl Run<'_> {
         let wait = self.generator.wait();
         let id = worker.client_id();
 
-        at_once(&mut producer, &[&select, "DEL jobs"]);
+        at_once(&mut producer, &[select.as_str(), "DEL jobs"]);
         say(&mut worker, &select).ok();
         send_and_let_run(&mut worker, wait.blocks);
         until_blocked(self.server, 1);
