@@ -130,7 +130,8 @@ def hand_off_table(results: dict[str, Any]) -> str:
 
     rows = []
     for language, columns in by_language(results, "-link"):
-        hand_offs = next(iter(columns.values()))
+        # PHP has only the hot key.
+        hand_offs = next((column for title, column in columns.items() if title != "hot key"), {})
 
         for name, figures in hand_offs.items():
             details = [f"{figures['commands']:,.0f}", f"{figures['passed over']:.0%}"] if figures else ["", ""]
