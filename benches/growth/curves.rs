@@ -39,7 +39,8 @@ pub(crate) fn table() -> Table {
             CROWD,
             wait_behind_permits,
         ),
-        row("the same, where each also waits for a key of its own", CROWD, wait_for_two_behind_permits),
+        // With more, the search goes on in the background, and the meter takes that for the idle cost.
+        row("the same, where each also waits for a key of its own", OTHER_KEYS, wait_for_two_behind_permits),
         row("the end of a wait by its timeout, beside N waiters", CROWD, timeout),
         row("an expiry and its hand-off, beside N waiters", CROWD, expiry),
         row("an idle second in a cluster, with a waiter for N keys", OTHER_KEYS, idle_in_a_cluster),
