@@ -3,7 +3,6 @@
 import asyncio
 import threading
 import uuid
-from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -68,8 +67,11 @@ def test_nothing_is_reclaimed_once_an_unanswered_renewal_may_have_ended_the_leas
     front.sleep(4)
 
     proxy.answers[b"LOCK.RENEW"] = [QUARANTINE]
-    with pytest.raises(front.errors.exceptions.LockNotOwnedError) if lock.lost else nullcontext():
-        front.do(lock.extend(600, replace_ttl=True))
+    if reply == "arrives":
+        assert front.do(lock.extend(600, replace_ttl=True))
+    else:
+        with pytest.raises(front.errors.exceptions.LockNotOwnedError):
+            front.do(lock.extend(600, replace_ttl=True))
     assert proxy.count(b"RECLAIM") == (reply == "arrives")
 
 

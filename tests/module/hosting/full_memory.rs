@@ -62,7 +62,10 @@ fn add_popular_keys(client: &mut Client) {
 /// Each command may make the server evict, so the proof of rest is a while with commands and without any change.
 #[track_caller]
 pub(super) fn until_at_rest(client: &mut Client) {
-    let work = |client: &mut Client| ["evicted_keys", "aof_current_size"].map(|field| client.info(field));
+    let has_aof = number(client, "aof_enabled") == 1;
+    let work = |client: &mut Client| {
+        (number(client, "evicted_keys"), has_aof.then(|| number(client, "aof_current_size")))
+    };
 
     eventually(SOON, || {
         let before = work(client);
