@@ -413,7 +413,7 @@ public class Lease implements AutoCloseable {
      * Closes the lease without a release. Renewals stop, and the lock stays held until its ttl is over.
      *
      * <p>A {@link #renew} that got no answer may still reach the server, and the next holder can't know of it. So take
-     * the lease over with a ttl that is no longer than any that you have renewed it with.
+     * the lease over with at most the shortest ttl of your renewals.
      *
      * @return the owner, for {@link Locks#takeOver}
      * @throws LockLostException if the lease is lost
