@@ -1,14 +1,13 @@
 //! What becomes of the command: at a terminal, when something is stopped, and when somebody is killed.
 
-mod support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use redislock_testkit::{Server, cmd};
-use support::*;
 use tempfile::{TempDir, tempdir};
+
+use crate::support::*;
 
 /// Runs until something is written to `end`. It starts no other process meanwhile: a shell that is just doing so can't
 /// be stopped.

@@ -1,9 +1,8 @@
 //! Options, nodes, keys and owners, as people write them.
 
-mod support;
-
 use redislock_testkit::{Cluster, Proxy, Version, cmd};
-use support::*;
+
+use crate::support::*;
 
 #[test]
 fn options_before_the_command_are_those_of_exec_and_later_ones_are_its_own() {

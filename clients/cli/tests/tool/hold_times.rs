@@ -1,12 +1,11 @@
 //! For how long `exec` holds its lock, and what it says when it can't get an answer.
 
-mod support;
-
 use std::time::Duration;
 
 use redislock_testkit::{Proxy, cmd, now_ms};
 use serde_json::Value;
-use support::*;
+
+use crate::support::*;
 
 fn last_event(stderr: &[u8]) -> Value {
     serde_json::from_str(text(stderr).lines().last().expect("an event")).expect("JSON")
@@ -83,8 +82,10 @@ fn a_short_job_runs_once_with_hold_at_least() {
 #[test]
 fn the_cron_line_of_the_readme_runs_once_after_a_split_vote() {
     let servers = servers(3);
-    let cron_line =
-        include_str!("../../../docs/patterns.md").lines().find(|line| line.starts_with("0 6 * * *")).unwrap();
+    let cron_line = include_str!("../../../../docs/patterns.md")
+        .lines()
+        .find(|line| line.starts_with("0 6 * * *"))
+        .unwrap();
     let words: Vec<_> = cron_line.split_whitespace().skip_while(|word| *word != "exec").collect();
     let (_script, options) = words.split_last().unwrap();
 

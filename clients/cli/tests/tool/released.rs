@@ -1,11 +1,10 @@
 //! What users of earlier releases have written: the examples of the README of 9dd6133, and the options and the JSON of
 //! 6422243. Do not edit these tests. If one fails, the program has broken a promise.
 
-mod support;
-
 use redislock_testkit::{Client, Server, cmd, until_blocked};
 use serde_json::{Value, json};
-use support::*;
+
+use crate::support::*;
 
 /// OWNER holds `orders:42`, and B waits for it as long as the connection lives.
 fn busy(server: &Server) -> (i64, Client) {

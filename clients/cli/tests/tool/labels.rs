@@ -1,9 +1,8 @@
 //! `--label`, and how `info` and `top` show labels.
 
-mod support;
-
 use serde_json::Value;
-use support::*;
+
+use crate::support::*;
 
 #[test]
 fn info_and_top_show_a_label_as_text() {

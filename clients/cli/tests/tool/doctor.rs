@@ -1,7 +1,5 @@
 //! `redislock doctor` on real servers: silent where all is well, and each fault is gone after the commands that it gives.
 
-mod support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
@@ -12,12 +10,14 @@ use redislock_testkit::{
     newest_module, wait_in_sync,
 };
 use serde_json::Value;
-use support::*;
+
+use crate::support::*;
 
 /// A server with the configuration that the manual advises, and a limit of memory.
 fn good(version: Version) -> Builder {
     heed_signals();
-    let example = include_str!("../../../redis.conf.example").lines().filter_map(|line| line.split_once(' '));
+    let example =
+        include_str!("../../../../redis.conf.example").lines().filter_map(|line| line.split_once(' '));
     let settings =
         example.filter(|(name, _)| !name.starts_with('#') && !matches!(*name, "loadmodule" | "port"));
     let server = Server::builder(version).module(newest_module()).config("maxmemory", "200mb");

@@ -12,7 +12,7 @@ use redislock_testkit::Server;
 use super::wait_until;
 
 /// What a person has before them: keys go in, and text comes out. `redislock` is there as a command.
-pub struct Terminal {
+pub(crate) struct Terminal {
     pty: Arc<Pty>,
     shell: Child,
     seen: Arc<Mutex<String>>,
@@ -22,7 +22,7 @@ pub struct Terminal {
 
 impl Terminal {
     /// Opens one in this folder.
-    pub fn new(server: &Server, dir: &Path) -> Self {
+    pub(crate) fn new(server: &Server, dir: &Path) -> Self {
         let (pty, terminal) = open().unwrap();
         let program = Path::new(env!("CARGO_BIN_EXE_redislock"));
         let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
@@ -47,33 +47,33 @@ impl Terminal {
     }
 
     /// Presses keys: `\x03` is Ctrl-C, `\x1a` Ctrl-Z.
-    pub fn press(&self, keys: &str) {
+    pub(crate) fn press(&self, keys: &str) {
         (&*self.pty).write_all(keys.as_bytes()).unwrap();
     }
 
-    pub fn enter(&self, line: &str) {
+    pub(crate) fn enter(&self, line: &str) {
         self.press(&format!("{line}\n"));
     }
 
     /// Changes its size, as a window does.
-    pub fn resize(&self, columns: u16, rows: u16) {
+    pub(crate) fn resize(&self, columns: u16, rows: u16) {
         // The screen comes first: the program draws for the new size at once, and later only what changes.
         let [height, width] = [rows, columns].map(|size| NonZero::new(size).unwrap());
         self.screen.lock().unwrap().screen_mut().set_size(height, width);
         self.pty.resize(pty_process::Size::new(rows, columns)).unwrap();
     }
 
-    pub fn screen(&self) -> String {
+    pub(crate) fn screen(&self) -> String {
         self.screen.lock().unwrap().screen().contents()
     }
 
     /// Waits until this text stands on the screen.
-    pub fn wait_to_show(&self, text: &str) {
+    pub(crate) fn wait_to_show(&self, text: &str) {
         wait_until(&format!("{text:?} on the screen"), || self.screen().contains(text));
     }
 
     /// Waits for this text, and forgets all up to it.
-    pub fn wait_for(&self, text: &str) {
+    pub(crate) fn wait_for(&self, text: &str) {
         wait_until(&format!("{text:?} on the terminal, which shows {:?}", self.seen), || {
             let mut seen = self.seen.lock().unwrap();
             let found = seen.find(text).map(|start| start + text.len());
@@ -82,7 +82,7 @@ impl Terminal {
     }
 
     /// Whether this text has come since the one that was waited for last.
-    pub fn shows(&self, text: &str) -> bool {
+    pub(crate) fn shows(&self, text: &str) -> bool {
         self.seen.lock().unwrap().contains(text)
     }
 }

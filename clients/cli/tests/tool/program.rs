@@ -1,13 +1,12 @@
 //! The program `redislock`, as real processes.
 
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::process::Command;
 use std::time::Instant;
 
 use redislock_testkit::{Server, cmd};
-use support::*;
+
+use crate::support::*;
 
 #[test]
 fn exec_runs_the_command_under_the_lock_and_gives_its_status() {

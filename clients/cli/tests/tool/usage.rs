@@ -1,11 +1,10 @@
 //! The command line, what is written, and the texts that describe it.
 
-mod support;
-
 use std::process::{Command, Stdio};
 
 use redislock_testkit::cmd;
-use support::*;
+
+use crate::support::*;
 
 #[test]
 fn a_wrong_command_line_gives_64_and_help_gives_0() {
@@ -158,7 +157,7 @@ fn the_tutorials_sell_a_lamp_under_a_lock() {
         None => word.to_owned(),
     };
     for tutorial in
-        [include_str!("../../../docs/tutorial.md"), include_str!("../../../docs/tutorial.zh-CN.md")]
+        [include_str!("../../../../docs/tutorial.md"), include_str!("../../../../docs/tutorial.zh-CN.md")]
     {
         let blocks: Vec<_> =
             tutorial.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
@@ -172,7 +171,7 @@ fn the_tutorials_sell_a_lamp_under_a_lock() {
 
 /// The calls of the table in the README, with flock and with redislock.
 fn calls() -> Vec<(String, String)> {
-    let readme = include_str!("../README.md");
+    let readme = include_str!("../../README.md");
     let rows = readme.lines().filter(|line| line.starts_with("| `flock "));
     let call = |cell: &str| cell.trim().trim_matches('`').to_owned();
     rows.map(|row| row.trim_matches('|').split_once('|').unwrap()).map(|(a, b)| (call(a), call(b))).collect()
@@ -182,7 +181,7 @@ fn calls() -> Vec<(String, String)> {
 fn the_readme_takes_a_lock_in_one_process_and_releases_it_in_another() {
     let server = server();
     let mut blocks =
-        include_str!("../README.md").split("```sh\n").filter_map(|rest| rest.split("```").next());
+        include_str!("../../README.md").split("```sh\n").filter_map(|rest| rest.split("```").next());
     let block = blocks.find(|block| block.contains("redislock acquire")).unwrap();
     assert_eq!(shell(block, &server), (0, String::new(), String::new()));
     assert_eq!(server.info("lock_releases"), "1");

@@ -1,12 +1,11 @@
 //! Servers with passwords and TLS, and input that could put the lock on the wrong server.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 
 use redislock_testkit::{Builder, Cluster, Port, Server, Version, cmd};
-use support::*;
 use tempfile::TempDir;
+
+use crate::support::*;
 
 /// A certificate for 127.0.0.1 that is its own authority, and serves for servers and clients.
 struct Certificate {
@@ -139,7 +138,7 @@ fn a_password_comes_from_a_file_or_from_the_variable_of_redis_cli() {
     is_refused(&format!("{node} --password-file {}", folder.path().join("missing").display()), &server);
 
     // The variable may be meant for another server: the URL goes first, and an open server needs no password.
-    for server in [server, support::server()] {
+    for server in [server, crate::support::server()] {
         succeeds("export REDISCLI_AUTH=unrelated; redislock exec -k k true", &server);
     }
 }

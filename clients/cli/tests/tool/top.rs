@@ -1,13 +1,12 @@
 //! `redislock top`, `list`, and all that one owner has, on real servers.
 
-mod support;
-
 use std::time::Instant;
 
 use redislock_testkit::{Client, Cluster, Server, Version, cmd, heed_signals, newest_module, send};
 use serde_json::Value;
-use support::*;
 use tempfile::tempdir;
+
+use crate::support::*;
 
 /// Runs the program on these servers. It must end with 0 and without a word on standard error.
 fn run(servers: &[&Server], args: &[&str]) -> String {

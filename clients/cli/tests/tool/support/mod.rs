@@ -1,5 +1,4 @@
 //! Servers, the program, and a terminal, for the tests of this package.
-#![allow(dead_code, unreachable_pub, reason = "each test file is a crate of its own and uses its own part")]
 
 mod terminal;
 
@@ -10,43 +9,42 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use redislock_testkit::{Builder, Reply, Server, Version, heed_signals, newest_module};
-#[allow(unused_imports, reason = "only some tests sit at a terminal")]
-pub use terminal::Terminal;
+pub(crate) use terminal::Terminal;
 
 /// Long enough for everything that happens soon, on a busy machine, too. Only there so that a test ends.
-pub const SOON: Duration = Duration::from_secs(20);
+pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-pub fn ms(millis: u64) -> Duration {
+pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
 /// Each test begins with a server. From then on the signals that it sends have their effect.
-pub fn settings() -> Builder {
+pub(crate) fn settings() -> Builder {
     heed_signals();
     Server::builder(Version::first()).module(newest_module())
 }
 
-pub fn server() -> Server {
+pub(crate) fn server() -> Server {
     settings().start()
 }
 
-pub fn servers(count: usize) -> Vec<Server> {
+pub(crate) fn servers(count: usize) -> Vec<Server> {
     (0..count).map(|_| server()).collect()
 }
 
 /// A Sentinel that does not take a slow primary for a dead one.
-pub fn sentinel(primary: &Server) -> Server {
+pub(crate) fn sentinel(primary: &Server) -> Server {
     let settings = Server::builder(Version::first()).sentinel_of(primary);
     settings.config("sentinel down-after-milliseconds", "primary 60000").start()
 }
 
 /// Whether somebody holds or waits for the key.
-pub fn is_locked(server: &Server, key: &str) -> bool {
+pub(crate) fn is_locked(server: &Server, key: &str) -> bool {
     !matches!(server.connect().cmd(&["LOCK.INFO", key]), Reply::Nil)
 }
 
 /// The program, with these servers. It gives them time to answer on a busy machine.
-pub fn redislock(servers: &[&Server]) -> Command {
+pub(crate) fn redislock(servers: &[&Server]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redislock"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     if !servers.is_empty() {
@@ -60,7 +58,7 @@ pub fn redislock(servers: &[&Server]) -> Command {
 
 /// The status of a call in a shell, and what it wrote to standard output and to standard error. There is a script
 /// `backup.sh`, which ends with 3. `redislock` gives the servers of a busy machine time to answer.
-pub fn shell(call: &str, server: &Server) -> (i32, String, String) {
+pub(crate) fn shell(call: &str, server: &Server) -> (i32, String, String) {
     // The shell writes the script: a file that this process has open for writing can't be run.
     let start = r#"printf '#!/bin/sh\necho done\nexit 3\n' >backup.sh; chmod +x backup.sh
         redislock() { command redislock --node-timeout 20s "$@"; }"#;
@@ -75,21 +73,21 @@ pub fn shell(call: &str, server: &Server) -> (i32, String, String) {
 
 /// The output of a call in a shell that must succeed without a remark.
 #[track_caller]
-pub fn succeeds(call: &str, server: &Server) -> String {
+pub(crate) fn succeeds(call: &str, server: &Server) -> String {
     let (status, output, told) = shell(call, server);
     assert_eq!((status, told.as_str()), (0, ""), "{call}");
     output
 }
 
 /// `redislock exec` with a script for the shell.
-pub fn exec(servers: &[&Server], options: &[&str], script: &str) -> Command {
+pub(crate) fn exec(servers: &[&Server], options: &[&str], script: &str) -> Command {
     let mut command = redislock(servers);
     command.args(["exec", "--key", "k"]).args(options).args(["--", "sh", "-c", script]);
     command
 }
 
 /// Starts `redislock exec` with a script, and waits until that has written `started`.
-pub fn start(server: &Server, options: &[&str], script: &str) -> Child {
+pub(crate) fn start(server: &Server, options: &[&str], script: &str) -> Child {
     let mut child = exec(&[server], options, script).spawn().unwrap();
     let mut line = [0; 8];
     child.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
@@ -97,20 +95,20 @@ pub fn start(server: &Server, options: &[&str], script: &str) -> Child {
     child
 }
 
-pub fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The status as a shell reports it.
-pub fn status(status: ExitStatus) -> i32 {
+pub(crate) fn status(status: ExitStatus) -> i32 {
     status.code().or_else(|| Some(128 + status.signal()?)).unwrap()
 }
 
-pub fn code(output: &Output) -> i32 {
+pub(crate) fn code(output: &Output) -> i32 {
     status(output.status)
 }
 
-pub fn wait_until(what: &str, holds: impl Fn() -> bool) {
+pub(crate) fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let end = Instant::now() + SOON;
     while !holds() {
         assert!(Instant::now() < end, "not within {SOON:?}: {what}");
@@ -119,35 +117,35 @@ pub fn wait_until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// Waits for the end of the program, and gives its status.
-pub fn end(child: &mut Child) -> i32 {
+pub(crate) fn end(child: &mut Child) -> i32 {
     wait_until("the program ends", || is_over(child.id()));
     status(child.wait().unwrap())
 }
 
-pub fn signal(process: u32, name: &str) {
+pub(crate) fn signal(process: u32, name: &str) {
     let sent = Command::new("kill").args([&format!("-{name}"), "--", &process.to_string()]).status().unwrap();
     assert!(sent.success());
 }
 
-pub fn read_end(child: &mut Child) -> String {
+pub(crate) fn read_end(child: &mut Child) -> String {
     let mut text = String::new();
     child.stdout.take().unwrap().read_to_string(&mut text).unwrap();
     text
 }
 
 /// The number that a script has written to a file of this name, such as that of a process.
-pub fn number_in(dir: &Path, name: &str) -> u32 {
+pub(crate) fn number_in(dir: &Path, name: &str) -> u32 {
     let number = || std::fs::read_to_string(dir.join(name)).ok()?.strip_suffix('\n')?.parse().ok();
     wait_until(&format!("{name} is written"), || number().is_some());
     number().unwrap()
 }
 
 /// How a process stands: `T` for stopped, `Z` for one that has ended; `None` when it is gone.
-pub fn state(process: u32) -> Option<char> {
+pub(crate) fn state(process: u32) -> Option<char> {
     let line = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     line.rsplit_once(") ")?.1.chars().next()
 }
 
-pub fn is_over(process: u32) -> bool {
+pub(crate) fn is_over(process: u32) -> bool {
     matches!(state(process), None | Some('Z'))
 }

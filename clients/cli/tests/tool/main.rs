@@ -1,0 +1,13 @@
+//! The tests of the program `redislock`. They are one test program, because each one takes long to link.
+
+mod doctor;
+mod hold_times;
+mod jobs;
+mod labels;
+mod program;
+mod released;
+mod secured;
+mod spellings;
+mod support;
+mod top;
+mod usage;
