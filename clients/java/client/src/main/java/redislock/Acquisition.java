@@ -13,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
 import redislock.Link.Route;
 import redislock.Node.Use;
+import redislock.Patience.Caller;
 
 /**
  * Gets one lock. An attempt has three steps:
@@ -62,7 +63,7 @@ final class Acquisition {
         this.options = Objects.requireNonNull(options, "options");
         this.end = began + options.wait;
         this.mode = options.modeWords();
-        this.patience = new Patience(engine.link, keys.get(0), options);
+        this.patience = new Patience(engine.link, keys.get(0), options, Caller.OTHER);
         this.claim = new Claim(engine, keys, Origin.newOwner(options.label), options.ttl);
     }
 

@@ -31,8 +31,8 @@ record BackendDriver(Backend backend) implements Driver, Driver.Wire {
 
     /** A test of an outage need not take seconds. */
     @Override
-    public boolean waitsForConnection() {
-        return false;
+    public double defaultRetryFor() {
+        return 0;
     }
 
     @Override

@@ -43,6 +43,16 @@ interface Driver {
         return true;
     }
 
+    /** The milliseconds of {@link LockOptions#retryFor} if the program has not set it. */
+    default double defaultRetryFor() {
+        return Retries.SHORT_OUTAGE;
+    }
+
+    /** Whether the client's configuration shows that it changes the keys of its own commands. */
+    default boolean hasKeyPrefix() {
+        return false;
+    }
+
     /** Whether the program has closed its client. */
     boolean isClosed();
 

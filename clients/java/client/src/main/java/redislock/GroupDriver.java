@@ -45,6 +45,11 @@ final class GroupDriver implements Driver {
     }
 
     @Override
+    public boolean hasKeyPrefix() {
+        return first.hasKeyPrefix();
+    }
+
+    @Override
     public boolean isClosed() {
         return first.isClosed();
     }

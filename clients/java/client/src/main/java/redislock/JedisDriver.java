@@ -12,6 +12,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import redis.clients.jedis.Connection;
 import redis.clients.jedis.ConnectionFactory;
+import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.JedisClientConfig;
@@ -39,7 +40,7 @@ final class JedisDriver implements Driver {
 
     private final AtomicBoolean askingForNodes = new AtomicBoolean();
     private final AtomicBoolean rediscovering = new AtomicBoolean();
-    private final double timeout;
+    private final JedisClientConfig config;
 
     /** The pools of a cluster. Jedis forgets them when it is closed, but holders still need their factories. */
     private volatile Map<String, ? extends Pool<?>> knownPools = Map.of();
@@ -69,24 +70,29 @@ final class JedisDriver implements Driver {
         }
 
         Stream<?> pools = currentPool != null ? Stream.of(currentPool.get()) : knownPools.values().stream();
-        timeout = pools.findAny().map(pool -> timeoutOf((Pool<?>) pool)).orElse(Double.POSITIVE_INFINITY);
+        config = pools.findAny()
+                .map(pool -> configOf(((Pool<?>) pool).getFactory()))
+                .orElseGet(DefaultJedisClientConfig.builder()::build);
     }
 
-    /** Jedis's default says nothing about the program, and a factory of the program's own shows no settings. */
-    private static double timeoutOf(Pool<?> pool) {
-        Object factory = pool.getFactory();
-        if (!(factory instanceof ConnectionFactory) && factory.getClass().getPackage() != Jedis.class.getPackage()) {
-            return Double.POSITIVE_INFINITY;
-        }
+    /** A factory of the program's own shows no settings. */
+    private static @Nullable JedisClientConfig configOf(Object factory) {
+        boolean isOfJedis =
+                factory instanceof ConnectionFactory || factory.getClass().getPackage() == Jedis.class.getPackage();
+        return isOfJedis ? Reflection.read(factory, "clientConfig", JedisClientConfig.class) : null;
+    }
 
-        int millis = Reflection.read(factory, "clientConfig", JedisClientConfig.class)
-                .getSocketTimeoutMillis();
+    /** Jedis's default says nothing about the program. */
+    @Override
+    public double timeout() {
+        int millis = config.getSocketTimeoutMillis();
         return millis > 0 && millis != Protocol.DEFAULT_TIMEOUT ? millis : Double.POSITIVE_INFINITY;
     }
 
     @Override
-    public double timeout() {
-        return timeout;
+    public boolean hasKeyPrefix() {
+        return Reflection.hasMethod(JedisClientConfig.class, "getCommandKeyArgumentPreProcessor")
+                && config.getCommandKeyArgumentPreProcessor() != null;
     }
 
     @Override

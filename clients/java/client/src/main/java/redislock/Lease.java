@@ -15,6 +15,7 @@ import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import redislock.Node.Use;
+import redislock.Patience.Caller;
 
 /** A lock that is held. It belongs to no thread: any thread may use it and close it. */
 public class Lease implements AutoCloseable {
@@ -25,6 +26,9 @@ public class Lease implements AutoCloseable {
 
     /** The longest pause between the tries to check a lease after a failover, in milliseconds. */
     private static final int CHECK_TIME = 1000;
+
+    /** How long a release waits for its warning to be written, in milliseconds. */
+    private static final int LOG_TIME = 500;
 
     final Term term;
     final Claim claim;
@@ -189,21 +193,23 @@ public class Lease implements AutoCloseable {
 
     private void renewByHand(LockOptions wanted, LockOptions ofCall) {
         check();
-        renewNow(wanted, patience(ofCall));
+        renewNow(wanted, patience(ofCall), Double.POSITIVE_INFINITY);
         check();
     }
 
     private Patience patience(LockOptions ofCall) {
-        return new Patience(engine.link, claim.key(), ofCall);
+        return new Patience(engine.link, claim.key(), ofCall, Caller.HOLDER);
     }
 
-    private void renewNow(LockOptions wanted, Patience patience) {
+    /** No attempt begins after the time {@code end}, whatever retryFor says. */
+    private void renewNow(LockOptions wanted, Patience patience, double end) {
         // A call that has failed must not switch renewals on afterwards.
         Supplier<LockOptions> next = () -> patience.isOver() ? options : wanted;
         Supplier<CompletableFuture<Void>> attempt =
                 () -> patience.isOver() ? completedFuture(null) : send(renewal(wanted.ttl), next);
 
-        patience.repeat(error -> true, () -> inOrder(attempt));
+        patience.await(Retries.repeat(
+                error -> Math.min(end, patience.lastAttempt(error)), error -> true, () -> inOrder(attempt)));
     }
 
     /** A nested hold gets at least what it asks for. */
@@ -213,8 +219,7 @@ public class Lease implements AutoCloseable {
         }
 
         if (nested.ttl > term.left()) {
-            double limit = nested.wait > 0 ? nested.wait : Double.POSITIVE_INFINITY;
-            renewNow(nested, new Patience(engine.link, claim.key(), nested, limit));
+            renewNow(nested, patience(nested), nested.wait > 0 ? Clock.now() + nested.wait : Double.POSITIVE_INFINITY);
         } else if (nested.renew) {
             Tasks.join(inOrder(() -> renewNearTheEnd(nested)));
         }
@@ -399,7 +404,7 @@ public class Lease implements AutoCloseable {
         check();
 
         try {
-            return engine.link.call(options, Use.SESSION, words, (guard, error) -> !guard.wasWritten());
+            return engine.link.call(options, Caller.HOLDER, Use.SESSION, words, (guard, error) -> !guard.wasWritten());
         } catch (LockException error) {
             if (error.code().equals("NOTHELD")) {
                 loseInServer(NOT_HELD);
@@ -433,7 +438,7 @@ public class Lease implements AutoCloseable {
 
     /**
      * Releases the lock, also in a thread that is interrupted. It waits for {@link LockOptions#retryFor} at most;
-     * then the release goes on in the background. A second call does nothing.
+     * then it logs a warning, and the release goes on in the background. A second call does nothing.
      *
      * @throws LockLostException if the lock was lost
      */
@@ -455,8 +460,8 @@ public class Lease implements AutoCloseable {
     }
 
     private CompletableFuture<Void> release() {
-        Duration held = Tasks.since(granted);
-        return patience(options).follow(claim::release).handle((wasHeld, thrown) -> {
+        CompletableFuture<Boolean> answer = patience(options).follow(this::releaseAndReport);
+        return answer.exceptionallyCompose(this::warnAndFail).handle((wasHeld, thrown) -> {
             if (session != null) {
                 session.unbind(onDisconnect);
             }
@@ -467,16 +472,41 @@ public class Lease implements AutoCloseable {
             term.throwIfLost();
 
             if (thrown == null && !wasHeld) {
-                var loss = new LockLostException(claim.name(), Instant.now(), NOT_HELD, null);
-                reportLoss(loss);
-                throw loss;
+                throw new LockLostException(claim.name(), Instant.now(), NOT_HELD, null);
             }
-
-            engine.log.tell(listener, it -> it.released(claim.name(), held));
             if (thrown != null && !LockException.of(thrown).isTransient()) {
                 throw LockException.of(thrown);
             }
             return null;
+        });
+    }
+
+    /** The listener hears of the release only when it has ended, which may be long after its caller has given up. */
+    private CompletableFuture<Boolean> releaseAndReport(Consumer<LockException> onError) {
+        Duration held = Tasks.since(granted);
+        return claim.release(onError).whenComplete((wasHeld, thrown) -> {
+            if (term.loss() != null) {
+                // afterLoss has reported the end of this grant.
+                return;
+            }
+
+            if (thrown == null && wasHeld) {
+                engine.log.tell(listener, it -> it.released(claim.name(), held));
+            } else if (!options.renew && term.endsBefore(Clock.now())) {
+                engine.log.tell(listener, it -> it.expired(claim.name(), held));
+            } else {
+                String why = thrown == null ? NOT_HELD : "its release failed";
+                reportLoss(new LockLostException(claim.name(), Instant.now(), why, thrown));
+            }
+        });
+    }
+
+    /** The program may exit next, so this waits for the logger's thread. */
+    private CompletableFuture<Boolean> warnAndFail(Throwable thrown) {
+        var error = LockException.of(thrown);
+        var written = engine.log.warn(claim.name() + " is not released yet: " + error.getMessage());
+        return Tasks.within(LOG_TIME, written).handle((done, late) -> {
+            throw error;
         });
     }
 

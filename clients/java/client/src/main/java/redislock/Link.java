@@ -13,6 +13,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import redislock.Channel.Reply;
 import redislock.Node.Use;
+import redislock.Patience.Caller;
 
 /** Takes a command to the server that has its key, through failovers and the redirections of a cluster. */
 final class Link {
@@ -78,6 +79,9 @@ final class Link {
     }
 
     private Target targetOf(Driver driver) {
+        if (driver.hasKeyPrefix()) {
+            log.warnOnce("Jedis's key prefix applies neither to locks nor to guarded commands: pass them whole keys");
+        }
         return new Target(driver, driver.topology(this::replace));
     }
 
@@ -123,15 +127,20 @@ final class Link {
 
     /** Blocks for the reply to a command that is safe to repeat, and whose second word is its key. */
     @Nullable
-    Object ask(LockOptions options, String... words) {
-        return call(options, Use.COMMON, List.of(words), (command, error) -> true);
+    Object ask(LockOptions options, Caller caller, String... words) {
+        return call(options, caller, Use.COMMON, List.of(words), (command, error) -> true);
     }
 
     /** The same for any command. It is repeated only after the transient errors that {@code isSafe} allows. */
     @Nullable
-    Object call(LockOptions options, Use use, List<String> words, BiPredicate<Command, LockException> isSafe) {
+    Object call(
+            LockOptions options,
+            Caller caller,
+            Use use,
+            List<String> words,
+            BiPredicate<Command, LockException> isSafe) {
         String key = words.get(1);
-        var patience = new Patience(this, key, options);
+        var patience = new Patience(this, key, options, caller);
         var command = new Command(words, Command.ANSWER_TIME, () -> !patience.isOver());
 
         Reply reply = patience.repeat(error -> isSafe.test(command, error), () -> send(key, use, command));

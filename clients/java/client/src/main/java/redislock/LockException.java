@@ -1,8 +1,13 @@
 package redislock;
 
+import java.net.ConnectException;
+import java.net.NoRouteToHostException;
+import java.net.UnknownHostException;
+import java.util.Arrays;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeoutException;
 import org.jspecify.annotations.Nullable;
 
 /** A request failed: the server replied with an error, or did not reply. */
@@ -77,7 +82,7 @@ public class LockException extends RuntimeException {
     }
 
     static LockException silence(double ms) {
-        return noAnswer("the server did not answer within " + (long) ms + " ms", null);
+        return noAnswer("the server did not answer within " + (long) ms + " ms", new TimeoutException());
     }
 
     static LockException locksClosed() {
@@ -125,6 +130,21 @@ public class LockException extends RuntimeException {
     /** Whether a connection has failed: that of the command, or that of its mailbox. */
     boolean isUnreachable() {
         return isUnanswered() || (getCause() instanceof LockException cause && cause.isUnanswered());
+    }
+
+    /** Whether a connection has ended, in contrast to a connect that was refused, or a timeout. */
+    boolean isReset() {
+        return isUnreachable() && !showsOutage(this);
+    }
+
+    /** Timeouts have no common superclass. Jedis adds the error of each address as a suppressed one. */
+    private static boolean showsOutage(Throwable error) {
+        return error instanceof ConnectException
+                || error instanceof NoRouteToHostException
+                || error instanceof UnknownHostException
+                || error.getClass().getName().endsWith("TimeoutException")
+                || Arrays.stream(error.getSuppressed()).anyMatch(LockException::showsOutage)
+                || (error.getCause() != null && showsOutage(error.getCause()));
     }
 
     /** Whether an older module lacks an option that the client can do without. PERMITS is not one of them. */

@@ -37,7 +37,7 @@ public interface LockListener {
     default void failed(String name, Duration waited, LockException error) {}
 
     /**
-     * A lock ended before its holder released it.
+     * A lock ended before its holder released it, or its release has failed for good.
      *
      * @param name the key
      * @param held the time from the grant until the holder knew of the loss
@@ -55,7 +55,7 @@ public interface LockListener {
     }
 
     /**
-     * A holder released its lock.
+     * The server has confirmed a holder's release.
      *
      * @param name the key
      * @param held the time from the grant to the release

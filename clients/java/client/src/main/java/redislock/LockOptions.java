@@ -133,8 +133,8 @@ public final class LockOptions {
      * Renewals and releases in the background go on regardless, and a wait for a lock goes on until its own limit.
      * A nested {@link ServerLock#tryLock(long, java.util.concurrent.TimeUnit)} makes no attempt after its wait time.
      *
-     * <p>The default is 5 s. But if the server can't be reached, a shorter timeout of the program's client counts,
-     * except for Jedis's default of 2 s. A Lettuce that rejects commands while it is disconnected gets one attempt.
+     * <p>The default is 5 s. With it, a caller who does not hold the lock fails fast if the program's client does:
+     * after a shorter timeout (not Jedis's default of 2 s), or at once if Lettuce rejects commands while disconnected.
      *
      * <p>A healthy server is not cut off: a reply may take 100 ms, a new connection 1 s, and the first one of the
      * process 5 s. A call also waits while the server answers the commands before it.

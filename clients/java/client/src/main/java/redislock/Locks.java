@@ -13,6 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
+import redislock.Patience.Caller;
 
 /**
  * The locks of one server or cluster. Make one for the program, and share it between threads. For unit tests there is
@@ -345,7 +346,7 @@ public class Locks implements AutoCloseable {
             throw new IllegalArgumentException("takeOver can't set a label: it is part of the owner");
         }
 
-        var patience = new Patience(engine.link, key, options);
+        var patience = new Patience(engine.link, key, options, Caller.HOLDER);
         Grant grant =
                 patience.repeat(error -> !claim.mayBindLate(), () -> claim.confirm(options, () -> !patience.isOver()));
         if (grant == null) {
@@ -362,7 +363,7 @@ public class Locks implements AutoCloseable {
      * @throws LockException if the server can't be reached, or replies with an error
      */
     public List<Holder> holders(String key) {
-        return Holder.allIn(engine.link.ask(options, "LOCK.INFO", Objects.requireNonNull(key, "key")));
+        return Holder.allIn(engine.link.ask(options, Caller.OTHER, "LOCK.INFO", Objects.requireNonNull(key, "key")));
     }
 
     /**

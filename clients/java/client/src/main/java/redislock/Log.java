@@ -3,6 +3,7 @@ package redislock;
 import java.lang.System.Logger.Level;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
@@ -25,8 +26,9 @@ final class Log {
         write(Level.INFO, message);
     }
 
-    void warn(String message) {
-        write(Level.WARNING, message);
+    /** Completes when the line is written. With a logger that blocks, that may be never. */
+    CompletableFuture<Void> warn(String message) {
+        return write(Level.WARNING, message);
     }
 
     void warnOnce(String message) {
@@ -59,8 +61,8 @@ final class Log {
         });
     }
 
-    private static void write(Level level, String message) {
+    private static CompletableFuture<Void> write(Level level, String message) {
         // Keys are the user's text. A line break in one must not forge a log line.
-        LOGGING.execute(() -> LOGGER.log(level, message.replaceAll("\\p{Cntrl}", "?")));
+        return CompletableFuture.runAsync(() -> LOGGER.log(level, message.replaceAll("\\p{Cntrl}", "?")), LOGGING);
     }
 }

@@ -7,11 +7,17 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 
-/**
- * How long one call waits for a server that fails. Each call of the program has one, made from {@link
- * LockOptions#retryFor} or else from the settings of the program's client. Work in the background has none.
- */
+/** How long one call of the program waits for a server that fails. Work in the background has no such limit. */
 final class Patience {
+    /** Whether the caller holds the lock that the call is about. */
+    enum Caller {
+        HOLDER,
+        OTHER
+    }
+
+    /** A reset connection is no outage, so even a call that fails fast tries again after this many. */
+    private static final int RESETS = 4;
+
     /** A healthy server may need this many milliseconds, so a shorter limit only prevents retries. */
     private static final int SHORTEST_SILENCE = 100;
 
@@ -20,7 +26,6 @@ final class Patience {
 
     private final Link link;
     private final String key;
-    private final double limit;
     private final double began = Clock.now();
 
     // Milliseconds: for transient error replies, for connections that fail, and for a server that is silent.
@@ -28,36 +33,31 @@ final class Patience {
     private final double forConnections;
     private final double forSilence;
 
+    private int resets;
     private volatile boolean over;
 
-    Patience(Link link, String key, LockOptions options) {
-        this(link, key, options, Double.POSITIVE_INFINITY);
-    }
-
-    /** For a call with a limit of its own, in milliseconds. No attempt begins after it, whatever retryFor says. */
-    Patience(Link link, String key, LockOptions options, double limit) {
+    /** Decides the rule for outages. Only a caller who holds nothing and has set no retryFor fails fast. */
+    Patience(Link link, String key, LockOptions options, Caller caller) {
         this.link = link;
         this.key = key;
-        this.limit = limit;
 
         Driver driver = link.driver();
         double timeout = Math.min(driver.timeout(), Retries.SHORT_OUTAGE);
-        Double chosen = options.retryFor;
-        if (chosen == null) {
-            forReplies = Retries.SHORT_OUTAGE;
-            forConnections = driver.waitsForConnection() ? timeout : 0;
+        forReplies = options.retryFor != null ? options.retryFor : driver.defaultRetryFor();
+        if (caller == Caller.HOLDER || options.retryFor != null) {
+            forConnections = forReplies;
         } else {
-            forReplies = chosen;
-            forConnections = chosen;
+            forConnections = driver.waitsForConnection() ? Math.min(timeout, forReplies) : 0;
         }
 
         // Without retries, the one attempt gets as long as the client's own commands.
         forSilence = Math.max(SHORTEST_SILENCE, forConnections > 0 ? forConnections : timeout);
     }
 
-    /** The time after which this transient error ends the call. */
+    /** Counts a transient error, and returns the time after which it ends the call. */
     double lastAttempt(LockException error) {
-        return began + Math.min(limit, error.isUnreachable() ? forConnections : forReplies);
+        boolean isOutage = error.isReset() ? ++resets > RESETS : error.isUnreachable();
+        return began + (isOutage ? forConnections : forReplies);
     }
 
     /** Whether the caller has stopped waiting for {@link #repeat}. What is unsent must then stay unsent. */
@@ -67,7 +67,11 @@ final class Patience {
 
     /** Blocks for the work, and repeats it after each transient error that {@code isSafe} allows. */
     <T> T repeat(Predicate<LockException> isSafe, Supplier<CompletableFuture<T>> work) {
-        CompletableFuture<T> outcome = Retries.repeat(this::lastAttempt, isSafe, work);
+        return await(Retries.repeat(this::lastAttempt, isSafe, work));
+    }
+
+    /** Blocks for the outcome, unless the server is silent for too long. */
+    <T> T await(CompletableFuture<T> outcome) {
         watch(outcome, 0, outcome::completeExceptionally);
         try {
             return Tasks.join(outcome);
@@ -83,15 +87,10 @@ final class Patience {
      */
     <T> CompletableFuture<T> follow(Function<Consumer<LockException>, CompletableFuture<T>> work) {
         var wait = new CompletableFuture<T>();
-        Consumer<LockException> onError = error -> {
-            if (!wait.isDone()) {
-                Future<?> timer =
-                        Tasks.later(lastAttempt(error) - Clock.now(), () -> wait.completeExceptionally(error));
-                wait.whenComplete((value, thrown) -> timer.cancel(false));
-            }
-        };
+        var failure = new CompletableFuture<LockException>();
+        failure.thenAccept(error -> runAt(lastAttempt(error), wait, () -> wait.completeExceptionally(error)));
 
-        Tasks.forward(work.apply(onError), wait);
+        Tasks.forward(work.apply(failure::complete), wait);
         if (forSilence < Retries.SHORT_OUTAGE) {
             watch(wait, 0, wait::completeExceptionally);
         }
@@ -104,23 +103,23 @@ final class Patience {
      * @param wait for how many milliseconds the call may wait for a lock
      */
     void watch(CompletableFuture<?> call, double wait, Consumer<LockException> giveUp) {
-        double due = began + Math.max(wait, forSilence);
-        if (Double.isFinite(due)) {
-            Future<?> timer = Tasks.later(due - Clock.now(), () -> check(call, giveUp));
+        runAt(began + Math.max(wait, forSilence), call, () -> check(call, giveUp));
+    }
+
+    /** Runs the task at this time, unless the call has ended before. */
+    private static void runAt(double time, CompletableFuture<?> call, Runnable task) {
+        if (Double.isFinite(time)) {
+            Future<?> timer = Tasks.later(time - Clock.now(), task);
             call.whenComplete((value, error) -> timer.cancel(false));
         }
     }
 
     private void check(CompletableFuture<?> call, Consumer<LockException> giveUp) {
-        if (call.isDone()) {
-            return;
-        }
-
         // The attempt that hangs need not be the first, so half of the time is enough.
         if (link.isSilent(key, began, forSilence / 2)) {
             giveUp.accept(LockException.silence(forSilence));
         } else {
-            Tasks.later(Math.max(CHECK_TIME, forSilence / 10), () -> check(call, giveUp));
+            runAt(Clock.now() + Math.max(CHECK_TIME, forSilence / 10), call, () -> check(call, giveUp));
         }
     }
 }

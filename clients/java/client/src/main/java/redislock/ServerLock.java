@@ -13,6 +13,7 @@ import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReadWriteLock;
 import redislock.Holds.Hold;
 import redislock.Node.Use;
+import redislock.Patience.Caller;
 
 /**
  * A fair, reentrant lock that belongs to the thread that took it, with the methods of Redisson's RLock. All objects
@@ -343,7 +344,7 @@ public class ServerLock implements Lock {
             Hold hold = holds.get(key);
             long left = held && hold != null
                     ? hold.lease.remaining().toMillis()
-                    : Replies.number(engine.link.ask(options, "PTTL", key));
+                    : Replies.number(engine.link.ask(options, caller(key), "PTTL", key));
             least = Math.min(least, left);
         }
         return least;
@@ -377,7 +378,8 @@ public class ServerLock implements Lock {
 
         // A second LOCK.BREAK would remove the next holder.
         List<String> words = List.of("LOCK.BREAK", key);
-        Object ended = engine.link.call(options, Use.COMMON, words, (command, error) -> !command.mayHaveRun(error));
+        Object ended = engine.link.call(
+                options, caller(key), Use.COMMON, words, (command, error) -> !command.mayHaveRun(error));
 
         boolean removed = Replies.count(ended) > 0;
         local.forEach(ServerLock::takeAway);
@@ -394,7 +396,8 @@ public class ServerLock implements Lock {
             }
 
             // With owner and token, a holder that came after LOCK.INFO is safe.
-            removed |= Replies.count(engine.link.ask(options, "LOCK.BREAK", key, owner, Long.toString(holder.fence())))
+            removed |= Replies.count(engine.link.ask(
+                            options, caller(key), "LOCK.BREAK", key, owner, Long.toString(holder.fence())))
                     > 0;
             holds.leasesOfKey(key).stream()
                     .filter(lease -> lease.owner().equals(owner))
@@ -403,12 +406,17 @@ public class ServerLock implements Lock {
         return removed;
     }
 
+    private Caller caller(String key) {
+        Hold hold = holds.get(key);
+        return hold != null && hold.lease.isHeld() ? Caller.HOLDER : Caller.OTHER;
+    }
+
     private static void takeAway(Lease lease) {
         lease.term.lose("forceUnlock() took it away");
     }
 
     private List<Holder> holdersInOwnMode(String key) {
-        return Holder.allIn(engine.link.ask(options, "LOCK.INFO", key)).stream()
+        return Holder.allIn(engine.link.ask(options, caller(key), "LOCK.INFO", key)).stream()
                 .filter(holder -> holder.shared() == shared)
                 .toList();
     }

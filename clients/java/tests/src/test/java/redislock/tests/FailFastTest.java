@@ -2,7 +2,6 @@ package redislock.tests;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.MINUTES;
-import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -15,7 +14,6 @@ import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
 import java.net.URI;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -57,30 +55,33 @@ class FailFastTest extends Fixture {
         return locksOf(new redis.clients.jedis.JedisPool(URI.create(url), millis));
     }
 
-    private void assertGivesUp(Locks hurried, String words) throws Exception {
-        Lease lease = hurried.acquire("held");
+    @Test
+    void aShortTimeoutLimitsOnlyCallersWhoHoldNothing() throws Exception {
+        Locks hurried = withTimeout(server.url(), 300);
+        ServerLock held = hurried.getLock("held");
+        held.lock(1, MINUTES);
         server.suspend();
 
-        var checks = new ArrayList<Executable>();
         ServerLock free = hurried.getLock("k");
-        for (Executable call : List.<Executable>of(free::tryLock, free::isLocked, lease::renew, hurried::ping)) {
-            checks.add(start(() -> assertSays(LockException.class, words, call)).result()::get);
+        for (Executable call : List.<Executable>of(free::tryLock, free::isLocked, hurried::ping)) {
+            assertSays(LockException.class, "within 300 ms", call);
         }
-        assertAll(checks);
-        lease.close();
 
-        server.resume();
-        until(() -> !server.has("held") && !server.has("k"));
+        resumeSoon();
+        assertTrue(held.isLocked());
+
+        server.suspend();
+        resumeSoon();
+        assertTrue(held.tryLock());
+        until(() -> !server.has("k"));
     }
 
-    @Test
-    void theOptionLimitsTheWaitForASilentServer() throws Exception {
-        assertGivesUp(locksWith(server.url(), ONCE.retryFor(Duration.ofMillis(200))), "within 200 ms");
-    }
-
-    @Test
-    void soDoesAShortTimeoutOfTheClient() throws Exception {
-        assertGivesUp(withTimeout(server.url(), 300), "within 300 ms");
+    private void resumeSoon() throws Exception {
+        start(() -> {
+            Thread.sleep(1500);
+            server.resume();
+            return null;
+        });
     }
 
     @Test
@@ -110,7 +111,7 @@ class FailFastTest extends Fixture {
     }
 
     @Test
-    void aClientWithoutAnOfflineQueueRepeatsOnlyTransientReplies() throws Exception {
+    void aClientWithoutAnOfflineQueueRepeatsOnlyTransientRepliesAndAFewResets() throws Exception {
         var proxy = keep(new Proxy(server));
         var client = RedisClient.create(Library.NETTY, proxy.url());
         var rejects = ClientOptions.DisconnectedBehavior.REJECT_COMMANDS;
@@ -125,9 +126,11 @@ class FailFastTest extends Fixture {
         assertTrue(attempt.result().get());
 
         proxy.keepRequest("LOCK.INFO");
-        assertEquals(
-                "NOANSWER", assertThrows(LockException.class, hurried::isLocked).code());
         assertTrue(hurried.isLocked());
+
+        var error = proxy.duringAnOutage(() -> assertThrows(LockException.class, hurried::isLocked));
+        assertEquals("NOANSWER", error.code());
+        assertTrue(proxy.turnedAway() < ATTEMPTS_BY_DEFAULT, proxy.turnedAway() + " attempts");
     }
 
     @Test
@@ -142,19 +145,6 @@ class FailFastTest extends Fixture {
 
         Thread.sleep(500);
         assertEquals(0, proxy.countRequests("LOCK.GUARD"));
-    }
-
-    @Test
-    void aShortTimeoutAlsoLimitsTheAttemptsAtAServerThatIsDown() throws Exception {
-        var proxy = keep(new Proxy(server));
-        Locks hurried = withTimeout(proxy.url(), 200);
-        ServerLock free = hurried.getLock("k");
-
-        for (Executable call : List.<Executable>of(free::tryLock, free::isLocked)) {
-            proxy.duringAnOutage(() -> assertThrows(LockException.class, call));
-            assertTrue(proxy.turnedAway() < ATTEMPTS_BY_DEFAULT, proxy.turnedAway() + " attempts");
-        }
-        hurried.acquire("k").close();
     }
 
     @Test

@@ -23,7 +23,7 @@ class ListenerTest extends Fixture {
         super(Library.LETTUCE);
     }
 
-    private static final class Recorder implements LockListener {
+    private static class Recorder implements LockListener {
         final List<String> events = new CopyOnWriteArrayList<>();
         final List<Duration> times = new CopyOnWriteArrayList<>();
 
@@ -98,6 +98,31 @@ class ListenerTest extends Fixture {
 
         // After a stall, the log may name the key for another reason: a grant that came too late.
         assertEquals(0, log.count("left-to-expire was lost"));
+    }
+
+    @Test
+    void aReleaseThatNeverArrivesIsNotReportedAsReleased() throws Exception {
+        var recorder = new Recorder() {
+            @Override
+            public void expired(String name, Duration held) {
+                events.add("expired " + name);
+            }
+        };
+        var options = locks.options()
+                .ttl(Duration.ofSeconds(4))
+                .retryFor(Duration.ZERO)
+                .listener(recorder);
+        Lease renewed = locks.acquire("renewed", options);
+        Lease fixed = locks.acquire("fixed", options.renew(false));
+
+        server.kill();
+        renewed.close();
+        fixed.close();
+
+        until(() -> recorder.events.size() >= 4);
+        assertEquals(
+                List.of("expired fixed", "lost renewed"),
+                recorder.events.stream().skip(2).sorted().toList());
     }
 
     @Test
