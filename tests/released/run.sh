@@ -1,0 +1,144 @@
+#!/usr/bin/env bash
+# run.sh [PACKAGE...]: runs a release's own tests, from git and unchanged, against the packages of this checkout.
+# expected.toml lists those that fail. It uses REDISLOCK_MODULE, and the first of REDISLOCK_SERVERS.
+#   RELEASE  the commit of the release
+#   ONLY     runs only the tests with this word in their name; for Node.js and Java, in the name of their file
+set -euo pipefail
+here=$(realpath "$(dirname "$0")")
+root=$(realpath "$here/../..")
+work=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/released
+release=${RELEASE:-4b6d9ef}
+servers=${REDISLOCK_SERVERS:-default}
+
+REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$root/target/release/libredislock.so}")
+REDISLOCK_SERVERS_DIR=$(realpath -e "${REDISLOCK_SERVERS_DIR:-$root/target/servers}")
+export REDISLOCK_MODULE REDISLOCK_SERVERS_DIR REDISLOCK_SERVERS=${servers%%,*} ONLY=${ONLY:-}
+
+# Replaces these paths below the current folder by the release's. A README counts as a test, since its examples run.
+take_from_release() {
+    local paths=("${@/#/${PWD#"$tree/"}/}")
+
+    git -C "$root" ls-files -z --cached --others --exclude-standard -- "${paths[@]}" | (cd "$tree" && xargs -0 rm -f)
+    git -C "$root" archive "$release" -- "${paths[@]}" | tar --extract --touch --directory "$tree"
+}
+
+# Each of the following functions writes to $reports. It fails if the tests can't run, but not if one of them fails.
+
+test_python() {
+    cd clients/python
+    take_from_release tests README.md ../../tests/kit
+
+    while read -r old new; do
+        [[ ! -e src/redislock/$old.py ]] || continue
+        echo "import importlib, sys; sys.modules[__name__] = importlib.import_module('redislock.$new')" \
+            >"src/redislock/$old.py"
+    done < <(sed '/^#/d' "$here/moved-modules.txt")
+
+    [[ -x $work/venv/bin/pip ]] || python3 -m venv "$work/venv"
+    export PATH=$work/venv/bin:$PATH
+    unset PYTHONDONTWRITEBYTECODE PYTHONPATH
+    pip install --quiet --disable-pip-version-check --no-compile '.[test]'
+
+    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" || (($? == 1))
+}
+
+test_node() {
+    cd clients/node
+    take_from_release test README.md
+    export REDISLOCK_ROOT=$tree npm_config_prefer_offline=true
+    npm pack --loglevel=error
+
+    mkdir installed
+    mv test installed
+    cd installed
+    echo '{ "private": true, "type": "module" }' >package.json
+    npm install --no-audit --no-fund ../redislock-client-*.tgz
+    node test/readme.mjs ../README.md current
+    node test/readme.mjs test/released.md released
+    ../node_modules/.bin/tsc --project test
+
+    # shellcheck disable=SC2016 # sh expands them
+    run_file='node --test --test-force-exit --test-timeout=300000 --test-reporter=tap "test/dist/$0" >"$REPORTS/$0.tap"'
+    find test/dist -name "*$ONLY*" \( -name '*.test.js' -o -name '*.scene.js' \) -printf '%P\n' |
+        REPORTS=$reports xargs -P 3 -n 1 sh -c "$run_file" || (($? == 123))
+}
+
+test_go() {
+    cd clients/go/redislock
+    take_from_release '*_test.go' README.md
+    # shellcheck source=clients/go/redislock/versions.sh
+    . ./versions.sh
+
+    with_oldest go test -vet off -list "${ONLY:-.}" . >"$reports/tests.go-test"
+    with_oldest go test -vet off -run "$ONLY" -v -count 1 -timeout 30m -parallel 12 . >>"$reports/tests.go-test" || true
+}
+
+junit() { # NAME CLASSPATH
+    ./junit.sh "$REDISLOCK_SERVERS" "$2" "(?=.*Test).*$ONLY.*" || [[ -n $ONLY || $? == 1 ]]
+    mv TEST-junit-jupiter.xml "$reports/$1.xml"
+}
+
+test_java() {
+    cd clients/java
+    take_from_release tests/src shop/src README.md junit.sh
+    sed -i 's/--disable-banner/& --reports-dir ./' junit.sh
+    export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+
+    classpath=$(./build.sh)
+    junit tests "$classpath"
+
+    cp tests/src/test/java/redislock/tests/{Server,Support}.java shop/src/test/java/redislock/tests
+    mvn --batch-mode --quiet install
+    mvn --batch-mode --quiet --file shop --activate-profiles newest test-compile dependency:build-classpath \
+        -Dmdep.outputFile=classpath
+    junit shop "$PWD/shop/target/classes:$PWD/shop/target/test-classes:$(cat shop/classpath)"
+}
+
+test_php() {
+    cd clients/php
+    take_from_release tests README.md ../../tests/kit
+
+    REPORTS=$reports PYTHONPATH=tests:../../tests python3 -B "$here/php.py" "$ONLY"
+}
+
+test_rust() {
+    cd clients/rust
+    take_from_release tests ../../crates/redlock/tests
+
+    # In the checkout's own target folder, cargo would later take these tests for today's.
+    export CARGO_TARGET_DIR=$work/cargo
+    local command=(cargo test --workspace --features "redislock-client/blocking,redislock-client/tls")
+
+    for program in client released coordinator; do
+        "${command[@]}" --test "$program" -- "$ONLY" --skip soak:: --list >"$reports/$program.cargo-test"
+        "${command[@]}" --test "$program" -- "$ONLY" --skip soak:: >>"$reports/$program.cargo-test" || true
+    done
+}
+
+if (($# != 1)); then
+    (($#)) || set -- python node go java php rust
+    status=0
+    for package in "$@"; do "$0" "$package" || status=1; done
+    exit "$status"
+fi
+
+package=$1
+if ! declare -F "test_$package" >/dev/null; then
+    echo "unknown package '$package': use python, node, go, java, php or rust" >&2
+    exit 2
+fi
+
+tree=$work/$package/tree
+reports=$work/$package/reports
+rm -rf "$tree" "$reports"
+mkdir -p "$tree" "$reports"
+git -C "$root" ls-files -z --cached --others --exclude-standard |
+    tar --create --directory "$root" --ignore-failed-read --null --files-from - |
+    tar --extract --touch --directory "$tree"
+
+cd "$tree"
+trap 'echo "FAILED $package: the tests of $release did not run to their end"' EXIT
+"test_$package"
+trap - EXIT
+
+python3 -B "$here/judge.py" "$package" "$reports"
