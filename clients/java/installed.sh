@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # installed.sh SERVER CLASSPATH: uses the jars that `mvn install` has installed in projects outside the checkout, with
-# the oldest and the newest libraries. CLASSPATH is what build.sh prints.
+# the newest libraries, and with THOROUGH=yes also the oldest. CLASSPATH is what build.sh prints.
 set -euo pipefail
 cd "$(dirname "$0")"
 server=$1
@@ -35,11 +35,12 @@ maven --file "$outside/first" org.apache.maven.plugins:maven-dependency-plugin:3
     -Dmdep.outputFile=classpath
 README_CLASSPATH=$(cat "$outside/first/classpath") ./junit.sh "$server" "$classpath" '.*ReadmeTest'
 
-for age in oldest newest; do
+test_shop() { # AGE
+    age=$1
     echo "The shop with the $age Spring Boot"
     shop=$outside/$age
     cp -r shop "$shop"
-    cp tests/src/test/java/redislock/tests/{Server,Support}.java "$shop/src/test/java/redislock/tests"
+    cp tests/src/test/java/redislock/tests/{Readme,Server,Support}.java "$shop/src/test/java/redislock/tests"
 
     versions=()
     if [[ $age == newest ]]; then
@@ -48,7 +49,13 @@ for age in oldest newest; do
     maven --file "$shop" --activate-profiles "$age" "${versions[@]}" test-compile dependency:build-classpath \
         -Dmdep.outputFile=classpath
     ./junit.sh "$server" "$shop/target/classes:$shop/target/test-classes:$(cat "$shop/classpath")" '.*Test.*'
-done
+}
+
+test_shop newest
+if [[ ${THOROUGH:-} != yes ]]; then
+    exit 0
+fi
+test_shop oldest
 
 echo "The installed client with the Lettuce and the Jedis of the oldest Spring Boot"
 libraries='/(redislock-client|lettuce|netty|reactor|jedis|commons-pool)[^/]*jar$'

@@ -24,13 +24,28 @@
         <plugins>
           <plugin>
             <artifactId>maven-compiler-plugin</artifactId>
-            <configuration><testExcludes><exclude>**/Boot4Test.java</exclude></testExcludes></configuration>
+            <configuration>
+              <testExcludes><exclude>**/Boot4Test.java</exclude><exclude>**/KotlinTest.java</exclude></testExcludes>
+            </configuration>
           </plugin>
         </plugins>
       </build>
     </profile>
     <profile>
       <id>newest</id>
+      <activation><activeByDefault>true</activeByDefault></activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.jetbrains.kotlin</groupId>
+          <artifactId>kotlin-compiler-embeddable</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.jetbrains.kotlinx</groupId>
+          <artifactId>kotlinx-coroutines-core-jvm</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
     </profile>
   </profiles>
   <dependencyManagement>
@@ -72,6 +87,15 @@
       <artifactId>lock4j-core</artifactId>
       <version>2.2.7</version>
       <!-- lock4j names a starter that Spring Boot 4 has renamed, and needs only spring-aop of it. -->
+      <exclusions>
+        <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>com.baomidou</groupId>
+      <artifactId>lock4j-redisson-spring-boot-starter</artifactId>
+      <version>2.2.7</version>
+      <scope>test</scope>
       <exclusions>
         <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
       </exclusions>

@@ -25,9 +25,9 @@ import redislock.Patience.Caller;
  */
 public class Locks implements AutoCloseable {
     private final Engine engine;
-    private final LockOptions options;
     private final Holds holds = new Holds();
     private final HealthCheck healthCheck;
+    private volatile LockOptions options;
 
     private Locks(Drivers drivers, LockOptions options) {
         this.options = Objects.requireNonNull(options, "options");
@@ -92,6 +92,16 @@ public class Locks implements AutoCloseable {
      */
     public LockOptions options() {
         return options;
+    }
+
+    /**
+     * Lets the double take the options of the application that it serves.
+     *
+     * @param defaults the new default options
+     * @hidden
+     */
+    protected void replaceDefaultOptions(LockOptions defaults) {
+        options = Objects.requireNonNull(defaults, "defaults");
     }
 
     /**

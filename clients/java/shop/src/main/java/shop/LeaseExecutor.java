@@ -1,17 +1,20 @@
 package shop;
 
 import com.baomidou.lock.executor.LockExecutor;
-import java.time.Duration;
+import java.util.concurrent.TimeUnit;
+import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
 import org.springframework.stereotype.Component;
-import redislock.Lease;
-import redislock.LockLostException;
-import redislock.LockNotGrantedException;
-import redislock.LockOptions;
 import redislock.Locks;
+import redislock.ServerLock;
 
-/** Lets lock4j's annotation {@code @Lock4j} take its locks from redislock. Copy this class into your application. */
+/**
+ * Lets lock4j's annotation {@code @Lock4j} take its locks from redislock. Copy this class into your application.
+ * As with Redisson's executor, a lock is reentrant, and only the thread that took it can release it.
+ */
 @Component
-public class LeaseExecutor implements LockExecutor<Lease> {
+@Order(Ordered.HIGHEST_PRECEDENCE) // lock4j uses the first executor, and its starters bring their own
+public class LeaseExecutor implements LockExecutor<ServerLock> {
     private final Locks locks;
 
     LeaseExecutor(Locks locks) {
@@ -25,25 +28,22 @@ public class LeaseExecutor implements LockExecutor<Lease> {
     }
 
     @Override
-    public Lease acquire(String key, String value, long expire, long acquireTimeout) {
-        LockOptions options = locks.options().waitFor(Duration.ofMillis(acquireTimeout));
-        if (expire > 0) {
-            options = options.ttl(Duration.ofMillis(expire)).renew(false);
-        }
-
+    public ServerLock acquire(String key, String value, long expire, long acquireTimeout) {
+        ServerLock lock = locks.getLock(key);
         try {
-            return locks.acquireUninterruptibly(key, options);
-        } catch (LockNotGrantedException refusal) {
+            return lock.tryLock(acquireTimeout, expire, TimeUnit.MILLISECONDS) ? lock : null;
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
             return null;
         }
     }
 
     @Override
-    public boolean releaseLock(String key, String value, Lease lease) {
+    public boolean releaseLock(String key, String value, ServerLock lock) {
         try {
-            lease.close();
+            lock.unlock();
             return true;
-        } catch (LockLostException lost) {
+        } catch (IllegalMonitorStateException notHeld) {
             return false;
         }
     }

@@ -15,10 +15,11 @@ import redislock.Locks;
  */
 public class InMemoryLocks extends Locks {
     private final MemoryBackend backend;
+    private final boolean hasOwnOptions;
 
-    /** Makes locks with the default options. */
+    /** Makes locks with the default options. As a bean in Spring Boot, they take those of {@code redislock.*}. */
     public InMemoryLocks() {
-        this(LockOptions.defaults());
+        this(new MemoryBackend(), LockOptions.defaults(), false);
     }
 
     /**
@@ -27,12 +28,25 @@ public class InMemoryLocks extends Locks {
      * @param options the options of all calls that name none
      */
     public InMemoryLocks(LockOptions options) {
-        this(new MemoryBackend(), options);
+        this(new MemoryBackend(), options, true);
     }
 
-    private InMemoryLocks(MemoryBackend backend, LockOptions options) {
+    private InMemoryLocks(MemoryBackend backend, LockOptions options, boolean hasOwnOptions) {
         super(backend, options);
         this.backend = backend;
+        this.hasOwnOptions = hasOwnOptions;
+    }
+
+    /**
+     * Sets the default options, unless the constructor has got some. The starter calls this.
+     *
+     * @param options those of the application's properties
+     * @hidden
+     */
+    public void inheritOptions(LockOptions options) {
+        if (!hasOwnOptions) {
+            replaceDefaultOptions(options);
+        }
     }
 
     /**

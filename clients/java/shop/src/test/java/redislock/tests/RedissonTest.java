@@ -14,6 +14,7 @@ import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import redislock.Locks;
+import shop.Refunds;
 
 /** Redisson's starter replaces Spring Boot's connection factory. */
 class RedissonTest extends ShopFixture {
@@ -24,7 +25,7 @@ class RedissonTest extends ShopFixture {
     static class Idle {}
 
     @Test
-    void locksUseTheConnectionDetailsOfSpringBoot() throws Exception {
+    void locksUseTheConnectionDetailsOfSpringBootAndServeLock4j() throws Exception {
         server.call("ACL SETUSER anna on >secret ~* +@all");
         server.call("ACL SETUSER default -lock.reenter");
 
@@ -39,6 +40,10 @@ class RedissonTest extends ShopFixture {
             context.getBean(Locks.class).acquire("k");
             assertTrue(server.says("INFO keyspace", "db3:"));
             assertEquals("UP {}", StarterTest.health(context));
+
+            assertTrue(context.containsBean("redissonLockExecutor"));
+            var refund = context.getBean(Locks.class).getLock("lock4j:refund#42");
+            context.getBean(Refunds.class).refund("42", () -> assertTrue(refund.isHeldByCurrentThread()));
         }
         until(() -> server.says("INFO clients", "connected_clients:1\r"));
     }

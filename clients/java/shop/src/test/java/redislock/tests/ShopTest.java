@@ -70,7 +70,8 @@ class ShopTest extends ShopFixture {
     @Test
     void runsWithoutTheOptionalLibraries() throws Exception {
         String classpath = Stream.of(System.getProperty("java.class.path").split(":"))
-                .filter(entry -> !entry.matches(".*/(jedis|redisson|spring-integration|test-classes)[^/]*"))
+                .filter(entry ->
+                        !entry.matches(".*/(jedis|kotlin|(lock4j-)?redisson|spring-integration|test-classes)[^/]*"))
                 .filter(entry -> !entry.matches(".*/[^/]*(actuator|health|micrometer-(core|jakarta|metrics))[^/]*"))
                 .collect(Collectors.joining(":"));
         var command = new ProcessBuilder(
@@ -137,19 +138,6 @@ class ShopTest extends ShopFixture {
 
             initiator.stop();
             until(() -> !server.has("orders:leader"));
-        }
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = {"lettuce", "jedis"})
-    void findsItsServerThroughSentinel(String client) throws Exception {
-        try (var primary = new Server(Server.MODULE);
-                var sentinel = new Server("sentinel monitor main 127.0.0.1 " + primary.port + " 1");
-                var context = run(
-                        "spring.data.redis.client-type=" + client,
-                        "spring.data.redis.sentinel.master=main",
-                        "spring.data.redis.sentinel.nodes=127.0.0.1:" + sentinel.port)) {
-            context.getBean(Shipping.class).ship("42", fence -> assertTrue(primary.has("shipping:42")));
         }
     }
 

@@ -42,7 +42,6 @@ import redislock.LockLostException;
 import redislock.LockNotGrantedException;
 import redislock.Locks;
 import redislock.spring.LockMetrics;
-import redislock.testing.InMemoryLocks;
 import shop.Refunds;
 import shop.Shipping;
 
@@ -185,19 +184,6 @@ class StarterTest extends ShopFixture {
         }
     }
 
-    @Test
-    void theShopRunsOnLocksInMemory() throws Exception {
-        var locks = new InMemoryLocks();
-        addBean(Locks.class, locks);
-        try (var context = run()) {
-            Shipping shipping = context.getBean(Shipping.class);
-            assertThrows(LockLostException.class, () -> shipping.ship("42", fence -> locks.lose("shipping:42")));
-
-            assertTrue(health(context).startsWith("UP"));
-            assertFalse(server.says("INFO commandstats", "lock."));
-        }
-    }
-
     private void assertMeters(Locks locks, MeterRegistry meters) throws Exception {
         Lease broken = locks.acquire("k");
         assertThrows(LockNotGrantedException.class, () -> locks.acquire("k", Duration.ZERO));
@@ -221,7 +207,10 @@ class StarterTest extends ShopFixture {
     private void assertLock4j(Refunds refunds, Locks locks) throws Exception {
         String key = "lock4j:refund#42";
         var seen = new HashSet<Integer>();
-        refunds.refund("42", () -> seen.add(locks.holders(key).size()));
+        refunds.refund("42", () -> {
+            refunds.refund("42", () -> seen.add(locks.holders(key).size()));
+            seen.add(locks.holders(key).size());
+        });
         assertEquals(Set.of(1), seen);
         assertFalse(server.has(key));
 

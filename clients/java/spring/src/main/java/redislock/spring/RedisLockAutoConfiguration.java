@@ -7,6 +7,7 @@ import java.util.function.Supplier;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -15,10 +16,12 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClas
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
+import org.springframework.core.env.Environment;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.scheduling.TaskScheduler;
@@ -26,6 +29,7 @@ import org.springframework.util.ClassUtils;
 import redislock.LockListener;
 import redislock.LockOptions;
 import redislock.Locks;
+import redislock.testing.InMemoryLocks;
 
 /**
  * Gives a Spring Boot application the bean {@link Locks} for the server of {@code spring.data.redis.*}, a provider for
@@ -65,6 +69,27 @@ public final class RedisLockAutoConfiguration {
                 beans.registerDependentBean(bean, executor);
             }
         }
+    }
+
+    /** Gives the properties to a test's {@link InMemoryLocks}, before any other bean can read its options. */
+    @Bean
+    static BeanPostProcessor redislockInMemoryOptions(ConfigurableListableBeanFactory beans, Environment environment) {
+        var processor = new BeanPostProcessor() {
+            @Override
+            public Object postProcessBeforeInitialization(Object bean, String name) {
+                if (bean instanceof InMemoryLocks memory) {
+                    var properties = Binder.get(environment).bindOrCreate("redislock", RedisLockProperties.class);
+                    memory.inheritOptions(properties.options());
+                }
+                return bean;
+            }
+        };
+
+        // @TestBean registers a finished object, which Spring passes to no post-processor.
+        for (String name : beans.getSingletonNames()) {
+            processor.postProcessBeforeInitialization(beans.getSingleton(name), name);
+        }
+        return processor;
     }
 
     /** The beans are lazy, so an application that asks for none of them is not affected. */

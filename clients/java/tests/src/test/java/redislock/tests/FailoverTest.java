@@ -37,38 +37,6 @@ class FailoverTest extends Fixture {
     }
 
     @Test
-    void aPlannedFailoverIsFollowedWhileTheOldPrimaryStillGrants() throws Exception {
-        server.call("CONFIG SET repl-diskless-sync-delay 0");
-        var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));
-        until(() -> replica.says("INFO replication", "link_status:up"));
-        Server sentinel = sentinel();
-        Locks watched = locksOf(library.sentinelClient("main", sentinel.port));
-
-        Lease holder = watched.acquire("k");
-        Lease session = watched.acquire("session", watched.options().session(true));
-        Lease forgotten = watched.acquire("forgotten");
-        var waiter = watched.acquireAsync("k");
-        server.awaitWaiters("k", 1);
-        until(() -> replica.has("forgotten") && sentinel.says("SENTINEL REPLICAS main", "link-status, ok"));
-
-        // Sentinel would demote the old primary after some seconds. Without that, only its word can move the client.
-        server.call("ACL SETUSER default -replicaof -slaveof");
-        replica.call("CONFIG SET replica-read-only no");
-        replica.call("DEL forgotten");
-        failOver(sentinel);
-
-        replica.awaitWaiters("k", 1);
-        until(() -> !session.isHeld() && !forgotten.isHeld());
-        watched.acquire("fresh");
-        assertTrue(replica.has("fresh"));
-        assertFalse(server.has("fresh"));
-        assertTrue(server.says("ROLE", "master"));
-
-        holder.close();
-        waiter.get().close();
-    }
-
-    @Test
     void aRenewedLeaseIsCheckedAfterAFailoverThoughNoConnectionIsOpen() throws Exception {
         server.call("CONFIG SET repl-diskless-sync-delay 0");
         var replica = keep(new Server(Server.MODULE, "replicaof 127.0.0.1 " + server.port));

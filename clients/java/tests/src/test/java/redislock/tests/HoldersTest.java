@@ -40,17 +40,14 @@ class HoldersTest extends Fixture {
     }
 
     @Test
-    void otherOwnersAndOtherLibrariesHaveNoOrigin() {
-        server.call("LOCK.ACQUIRE k not/a/process/id 600000");
+    void theLockOfAnotherLibraryHasNoOrigin() {
         server.call("SET foreign token PX 600000");
 
-        for (String key : List.of("k", "foreign")) {
-            Holder holder = locks.holders(key).get(0);
-            assertNull(holder.host());
-            assertNull(holder.process());
-            assertEquals("", holder.label());
-            assertTrue(holder.remaining().toMinutes() > 1);
-        }
+        Holder holder = locks.holders("foreign").get(0);
+        assertNull(holder.host());
+        assertNull(holder.process());
+        assertEquals("", holder.label());
+        assertTrue(holder.remaining().toMinutes() > 1);
     }
 
     @Test

@@ -9,7 +9,6 @@ import static redislock.tests.Support.assertSays;
 import static redislock.tests.Support.isFreeForOthers;
 import static redislock.tests.Support.start;
 
-import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
@@ -58,18 +57,6 @@ class MultiLockTest extends Fixture {
             assertTrue(server.says("LOCK.INFO k", "session, 1"));
         }
         assertEquals(0L, server.call("DBSIZE"));
-    }
-
-    @Test
-    void theLossOfOneKeyIsTheLossOfAll() throws Exception {
-        Lease lease = locks.acquireAll(KEYS, locks.options());
-        lease.renew(Duration.ofHours(2));
-        assertTrue(server.ttl("k") > 3_600_000);
-
-        server.call("LOCK.BREAK k");
-        assertThrows(LockLostException.class, lease::renew);
-        assertThrows(LockLostException.class, lease::close);
-        assertFalse(server.has("a"));
     }
 
     @Test

@@ -4,15 +4,13 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static redislock.tests.Readme.CLASSPATH;
+import static redislock.tests.Readme.block;
+import static redislock.tests.Readme.compile;
 
-import java.io.IOException;
-import java.net.URL;
-import java.net.URLClassLoader;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
-import javax.tools.ToolProvider;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -25,8 +23,6 @@ import redislock.spring.ServerLockProvider;
 import redislock.spring.ServerLockRegistry;
 
 class ReadmeTest {
-    private static final String CLASSPATH = System.getProperty("java.class.path");
-
     @AutoClose
     private final Server server = new Server(Server.MODULE);
 
@@ -51,7 +47,7 @@ class ReadmeTest {
             classpath = System.getenv("README_CLASSPATH") + ":" + folder;
         }
 
-        compile("Ship", program, classpath);
+        compile(folder, "Ship", program, classpath);
         String java = System.getProperty("java.home") + "/bin/java";
         var command = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", classpath, "Ship");
         var process = command.redirectErrorStream(true).start();
@@ -62,30 +58,14 @@ class ReadmeTest {
     }
 
     @Test
-    void theSnippetsWork() throws Exception {
+    void theExampleOfTheDoubleWorks() throws Exception {
         String code = """
                 import static org.junit.jupiter.api.Assertions.assertThrows;
                 import redislock.testing.InMemoryLocks;
-                import reactor.core.publisher.Mono;
                 import redislock.*;
-                public class Snippets {
-                    public static int shipped;
-                    static Mono<Integer> ship(long fence) { return Mono.just(++shipped); }
-                    public static int run(Locks locks) throws Exception {
-                        %s
-                        return %s.block();
-                    }
-                }""".formatted(block("new InMemoryLocks"), block("Mono.fromFuture"));
-        compile("Snippets", code, CLASSPATH);
-
-        try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()});
-                var client = io.lettuce.core.RedisClient.create(Library.NETTY, server.url());
-                var locks = Locks.of(client)) {
-            assertEquals(
-                    1,
-                    loader.loadClass("Snippets").getMethod("run", Locks.class).invoke(null, locks));
-        }
-        assertEquals(0L, server.call("DBSIZE"));
+                public class Snippet { public static void run() throws Exception { %s } }
+                """.formatted(block("memory.lose"));
+        compile(folder, "Snippet", code, CLASSPATH).getMethod("run").invoke(null);
     }
 
     @Test
@@ -94,17 +74,15 @@ class ReadmeTest {
                 var sentinel = new Server(
                         "requirepass a-sentinel-password",
                         "sentinel monitor locks 127.0.0.1 " + primary.port + " 1",
-                        "sentinel auth-pass locks a-long-password");
-                var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()})) {
+                        "sentinel auth-pass locks a-long-password")) {
             String example = block("redis-sentinel:").replaceAll("[\\d.]+:26379", "127.0.0.1:" + sentinel.port);
-            compile("Failovers", """
+            Class<?> failovers = compile(folder, "Failovers", """
                     import io.lettuce.core.*;
                     import redislock.*;
                     public class Failovers { public static Locks make() { %s return locks; } }
                     """.formatted(example), CLASSPATH);
 
-            try (var locks = (Locks)
-                            loader.loadClass("Failovers").getMethod("make").invoke(null);
+            try (var locks = (Locks) failovers.getMethod("make").invoke(null);
                     var lease = locks.acquire("k")) {
                 assertEquals(lease.owner(), locks.holders("k").get(0).owner());
             }
@@ -113,31 +91,20 @@ class ReadmeTest {
 
     @Test
     void theBeansWork() throws Exception {
-        compile("Beans", """
+        Class<?> beans = compile(folder, "Beans", """
                 import org.springframework.context.annotation.*;
                 import org.springframework.data.redis.connection.lettuce.*;
                 import redislock.*;
                 import redislock.spring.*;
-                public class Beans { %s }""".formatted(block("@Bean")), CLASSPATH);
-        try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()});
-                var spring = new AnnotationConfigApplicationContext()) {
+                public class Beans { %s }""".formatted(block("getRequiredNativeClient")), CLASSPATH);
+        try (var spring = new AnnotationConfigApplicationContext()) {
             var factory = new LettuceConnectionFactory("127.0.0.1", server.port);
             spring.registerBean(LettuceConnectionFactory.class, () -> factory);
-            spring.register(loader.loadClass("Beans"));
+            spring.register(beans);
             spring.refresh();
             spring.getBean(ServerLockRegistry.class).obtain("42").lock();
             spring.getBean(ServerLockProvider.class).lock(SpringTest.job(0));
             assertTrue(server.has("orders:42") && server.has(SpringTest.JOB));
         }
-    }
-
-    private static String block(String words) throws IOException {
-        String[] parts = Files.readString(Path.of("README.md")).split("```\\w*");
-        return Stream.of(parts).filter(part -> part.contains(words)).findFirst().orElseThrow();
-    }
-
-    private void compile(String name, String code, String classpath) throws IOException {
-        String file = Files.writeString(folder.resolve(name + ".java"), code).toString();
-        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-cp", classpath, file));
     }
 }

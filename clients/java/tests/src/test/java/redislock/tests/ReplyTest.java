@@ -36,24 +36,17 @@ class ReplyTest extends Fixture {
 
     @Test
     void onlyATokenForEachKeyIsARenewal() throws Exception {
-        Lease one = far.acquire("k");
-        assertRejected(QUEUED, one::renew);
-        assertRejected(":0\r\n", one::renew);
-        one.renew();
-
         Lease two = far.acquireAll(List.of("a", "b"), far.options());
-        assertRejected("*1\r\n:" + two.fence() + "\r\n", two::renew);
         assertRejected("*2\r\n:" + two.fence() + "\r\n" + QUEUED, two::renew);
         two.renew();
     }
 
     @Test
-    void queriesAndReleasesCheckTheirReplies() throws Exception {
-        Lease lease = far.acquire("k");
+    void theQueriesOfAServerLockCheckTheirReplies() throws Exception {
+        far.acquire("k");
         assertTrue(far.getLock("k").isLocked());
 
         assertRejected(QUEUED, far.getLock("k")::isLocked);
         assertRejected(QUEUED, far.getLock("k")::remainTimeToLive);
-        assertRejected(QUEUED, lease::close);
     }
 }

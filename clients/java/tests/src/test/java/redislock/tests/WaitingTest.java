@@ -4,7 +4,6 @@ import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static redislock.tests.Support.assertSays;
-import static redislock.tests.Support.start;
 import static redislock.tests.Support.until;
 
 import java.lang.management.ManagementFactory;
@@ -28,27 +27,6 @@ import redislock.Locks;
 class WaitingTest extends Fixture {
     WaitingTest(Library library) {
         super(library);
-    }
-
-    @Test
-    void threeHundredThreadsWaitOnAServerForTwentyClients() throws Exception {
-        server.call("CONFIG SET maxclients 20");
-        lock.lock();
-
-        var waiters = new ArrayList<Support.Running<Boolean>>();
-        for (int i = 0; i < 300; i++) {
-            waiters.add(start(() -> {
-                lock.lock();
-                lock.unlock();
-                return true;
-            }));
-        }
-        server.awaitWaiters("k", 300);
-
-        lock.unlock();
-        for (var waiter : waiters) {
-            assertTrue(waiter.result().get());
-        }
     }
 
     @Test

@@ -1,0 +1,34 @@
+package redislock.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.io.IOException;
+import java.net.URL;
+import java.net.URLClassLoader;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.stream.Stream;
+import javax.tools.ToolProvider;
+
+/** Finds and compiles the README's examples. */
+final class Readme {
+    static final String CLASSPATH = System.getProperty("java.class.path");
+
+    private Readme() {}
+
+    static String block(String words) throws IOException {
+        String[] parts = Files.readString(Path.of("README.md")).split("```\\w*");
+        return Stream.of(parts).filter(part -> part.contains(words)).findFirst().orElseThrow();
+    }
+
+    static Class<?> compile(Path folder, String name, String code, String classpath) throws Exception {
+        String file = Files.writeString(folder.resolve(name + ".java"), code).toString();
+        assertEquals(
+                0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-proc:none", "-cp", classpath, file));
+        return load(folder, name);
+    }
+
+    static Class<?> load(Path folder, String name) throws Exception {
+        return new URLClassLoader(new URL[] {folder.toUri().toURL()}).loadClass(name);
+    }
+}
