@@ -25,7 +25,7 @@ def calls_of(lock):
 
 @one_of_each
 @pytest.mark.parametrize("setup", ["no retries", "short timeout", "retry_for"])
-def test_a_call_makes_one_attempt_at_a_server_that_is_down(front, setup):
+def test_a_try_makes_one_attempt_at_a_server_that_is_down(front, setup):
     retry = front.library.retry.Retry(NoBackoff(), 1)
     settings = {
         "no retries": {},
@@ -42,7 +42,8 @@ def test_a_call_makes_one_attempt_at_a_server_that_is_down(front, setup):
     pool = client.connection_pool
     front.do(pool.disconnect())
 
-    for call in calls_of(lock):
+    tries = [partial(lock.acquire, blocking=False), lock.locked, lock.holders]
+    for call in calls_of(lock) if setup == "retry_for" else tries:
         with (
             mock.patch.object(pool, "get_connection", wraps=pool.get_connection) as attempts,
             pytest.raises((front.errors.ConnectionError, front.errors.TimeoutError)),

@@ -16,7 +16,7 @@ QUEUED = "{ok = 'QUEUED'}"
 
 @pytest.mark.parametrize("trouble", ["away", "errors"])
 def test_each_call_outlasts_a_short_outage(front, proxy, one_server, trouble):
-    lock = redislock.Lock(front.client(proxy.port, retry=None), "orders:42", timeout=600, sleep=0.01, retry_for=60)
+    lock = redislock.Lock(front.client(proxy.port, retry=None), "orders:42", timeout=600, sleep=0.01)
     calls = [
         (b"LOCK.REENTER", lambda: lock.acquire(blocking=False)),
         (b"LOCK.RENEW", lock.reacquire),
@@ -97,7 +97,7 @@ def test_a_guarded_command_that_was_never_written_is_sent(front, proxy, one_serv
     if not one_server.guards:
         pytest.skip("this server has no LOCK.GUARD")
     client = front.client(proxy.port, retry=None)
-    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600, retry_for=60))
+    lock = front.enter(redislock.Lock(client, "orders:42", timeout=600))
 
     front.do(client.connection_pool.disconnect())
     proxy.rejections = 3

@@ -70,6 +70,28 @@ def test_an_error_is_a_failure_and_a_timeout_that_is_over_is_no_loss(front, one_
 
 
 @one_of_each
+def test_a_release_that_never_arrives_is_not_reported_as_one(front, proxy, set_hook, caplog):
+    kinds = defaultdict(list)
+    set_hook(lambda event: kinds[event.name].append(event.kind))
+    lock = partial(redislock.Lock, front.client(proxy.port, retry=None))
+    locks = [front.enter(it) for it in (lock("late", timeout=600), lock("fixed", timeout=2), lock("renewed", ttl=2))]
+
+    proxy.rejections = 10**9
+    proxy.cut()
+    for held in locks:
+        held.retry_for = 0
+        with pytest.raises((front.errors.ConnectionError, front.errors.TimeoutError)):
+            front.do(held.release())
+        assert f"The release of {held.name!r} failed, and goes on" in caplog.text
+
+    front.until(lambda: len(kinds["fixed"]) == len(kinds["renewed"]) == 2)
+    assert [kinds[it.name][1:] for it in locks] == [[], ["expired"], ["lost"]]
+
+    proxy.rejections = 0
+    front.until(lambda: kinds["late"] == ["granted", "released"])
+
+
+@one_of_each
 @pytest.mark.slow
 def test_a_hook_and_a_log_handler_that_block_or_fail_stop_no_renewal(front, one_server, set_hook):
     go_on = threading.Event()

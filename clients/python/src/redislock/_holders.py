@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._library import text_of
-from ._link import Link
+from ._link import Call, Link
 from ._origin import parse_owner
 from ._replies import reject
 
@@ -45,7 +45,7 @@ async def holders_of(link: Link) -> list[Holder]:
     holders = []
     for key in link.keys:
         # An owner may be any bytes, so a client that decodes replies must not decode this one.
-        reply = await link.query("LOCK.INFO", key, NEVER_DECODE=True)
+        reply = await link.query(Call.TRY, "LOCK.INFO", key, NEVER_DECODE=True)
         if reply is None:
             continue
 

@@ -78,7 +78,8 @@ def is_outage(error: BaseException, errors: Any) -> bool:
 
 def is_broken_connection(error: BaseException, errors: Any) -> bool:
     """Whether an open connection has ended. The server may be well."""
-    return type(error) is errors.ConnectionError and "connecting to" not in str(error)
+    # A connection can also break during the handshake of TLS.
+    return type(error) is errors.ConnectionError and not re.search("connecting to(?!.*(reset by|EOF))", str(error))
 
 
 def is_of_library(error: BaseException) -> bool:

@@ -10,6 +10,7 @@ True
 """
 
 import asyncio
+import math
 import weakref
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -22,6 +23,7 @@ from redis import ConnectionPool
 from ._keeper import LinkWithKeeper
 from ._lease import Lease
 from ._library import CommandName
+from ._link import Call
 from ._lock import Key, MakesLocks
 from ._memory import Refusal, Table
 from ._runtime import Address, Command, Connection, Runtime
@@ -131,8 +133,9 @@ class _MemoryLink(LinkWithKeeper):
     def shares_client(self) -> bool:
         return True
 
-    def fails_fast(self) -> bool:
-        return True
+    def retry_time(self, call: Call, error: Exception, outages: int) -> float:
+        # A unit test of an outage is not to take seconds, unless it asks for that.
+        return math.inf if call is Call.LIMITED_WAIT else self.retry_for or 0.0
 
     def may_have_run(self, name: CommandName, error: BaseException) -> bool:
         return not isinstance(error, self.errors.ConnectionError | self.errors.ResponseError)
