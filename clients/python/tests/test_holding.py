@@ -13,7 +13,9 @@ from kit.waiting import until
 from servers import Server
 
 import redislock
-from redislock import _acquisition, _clock, _lease, _lock
+from redislock import _clock, _lock
+from redislock._acquiring import acquisition as _acquisition
+from redislock._holding import lease as _lease
 
 # Long enough for a busy machine, where a process may get no processor for a while.
 LEASE = 6000

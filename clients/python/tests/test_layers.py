@@ -2,34 +2,45 @@
 
 import ast
 from graphlib import CycleError, TopologicalSorter
+from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
 
 import redislock
 
+# A folder imports only from those after it.
+FOLDERS = ["_runtimes", "_acquiring", "_holding", "_connecting"]
 
-def imports_of(source: str) -> set[str]:
-    """The files of the package that a file imports: also for types only, and inside functions."""
+
+def imports_of(name: str, source: str) -> set[str]:
+    """What a file imports from the package: also for types only, and inside functions."""
+    package = f"redislock.{name}".rpartition(".")[0]
     names = []
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
             names += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            module = ".".join(filter(None, ["redislock" if node.level else "", node.module]))
-            names += [f"{module}.{alias.name}" for alias in node.names]
+            module = resolve_name("." * node.level + (node.module or ""), package)
+            names += [module, *(f"{module}.{alias.name}" for alias in node.names)]
 
-    return {name.split(".")[1] for name in names if name.startswith("redislock.")}
+    return {name.removeprefix("redislock.") for name in names if name.startswith("redislock.")}
 
 
 def check_order(sources: dict[str, str]) -> None:
-    TopologicalSorter({name: imports_of(source) for name, source in sources.items()}).prepare()
+    TopologicalSorter({name: imports_of(name, source) for name, source in sources.items()}).prepare()
 
 
 def test_the_imports_have_no_cycle():
-    sources = {file.stem: file.read_text() for file in Path(redislock.__file__).parent.glob("*.py")}
-    assert "_link" in imports_of(sources["_lease"])
+    root = Path(redislock.__file__).parent
+    sources = {".".join(it.relative_to(root).with_suffix("").parts): it.read_text() for it in root.rglob("*.py")}
+    assert "_connecting.link" in imports_of("_holding.lease", sources["_holding.lease"])
     check_order(sources)
+
+    for name, source in sources.items():
+        if (folder := name.partition(".")[0]) in FOLDERS:
+            above = tuple(FOLDERS[: FOLDERS.index(folder)])
+            assert not [it for it in imports_of(name, source) if it.startswith(above)], name
 
 
 @pytest.mark.parametrize(

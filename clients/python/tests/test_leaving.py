@@ -21,7 +21,7 @@ from kit.waiting import until
 
 import redislock
 import redislock.asyncio
-from redislock import _keeper
+from redislock._holding import background_schedule as _keeper
 
 
 def nothing_left(server, key="orders:42"):

@@ -7,7 +7,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import redislock
-from redislock import _link
+from redislock._connecting import link as _link
 
 LOADING = "{err = 'LOADING not now'}"
 READONLY = "{err = 'READONLY not now'}"

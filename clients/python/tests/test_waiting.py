@@ -14,7 +14,7 @@ from servers import Server
 
 import redislock
 import redislock.asyncio
-from redislock import _link
+from redislock._connecting import link as _link
 
 
 def test_a_wait_takes_no_connection_from_the_clients_pool(one_server):

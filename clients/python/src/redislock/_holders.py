@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from typing import Any
 
-from ._library import text_of
-from ._link import Call, Link
+from ._connecting.client_library import text_of
+from ._connecting.link import Call, Link
+from ._connecting.replies import reject
 from ._origin import parse_owner
-from ._replies import reject
 
 
 @dataclass(frozen=True)

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 
 import redis.asyncio.lock
 
+from ._connecting.server_state import finish
 from ._holders import Holder, holders_of
-from ._local import Ticket
+from ._holding.holds_by_caller import Ticket
 from ._lock import LockLogic, MakesLocks
-from ._server import finish
-from ._tasks import TaskLink, keeper_of_loop
+from ._runtimes.tasks import TaskLink, keeper_of_loop
 
 __all__ = ["Lock", "Redis"]
 

@@ -20,17 +20,17 @@ from unittest import mock
 
 from redis import ConnectionPool
 
-from ._keeper import LinkWithKeeper
-from ._lease import Lease
-from ._library import CommandName
-from ._link import Call
+from ._connecting.client_library import CommandName
+from ._connecting.link import Call
+from ._connecting.runtime_interface import Address, Command, Connection, Runtime
+from ._connecting.server_state import Server
+from ._holding.background_schedule import LinkWithKeeper
+from ._holding.lease import Lease
 from ._lock import Key, MakesLocks
-from ._memory import Refusal, Table
-from ._runtime import Address, Command, Connection, Runtime
-from ._server import Server
+from ._memory_table import Refusal, Table
+from ._runtimes.tasks import TaskLink
+from ._runtimes.threads import ThreadLink
 from ._sync import Lock
-from ._tasks import TaskLink
-from ._threads import ThreadLink
 from .asyncio import Lock as AsyncLock
 
 __all__ = ["InMemoryLocks", "add_locks"]

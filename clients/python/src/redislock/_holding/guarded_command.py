@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Any
 
-from ._library import CommandName, pool_arguments
-from ._link import Link
-from ._runtime import Command
+from .._connecting.client_library import CommandName, pool_arguments
+from .._connecting.link import Link
+from .._connecting.runtime_interface import Command
 
 
 class GuardedCommand:

@@ -15,19 +15,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from ._blocks import owners_in_blocks
-from ._clock import STALL, jitter, now
-from ._gate import Priority
-from ._keeper import Keeper
-from ._lease import Lease
-from ._library import CommandName, code_of, interruption_behind
-from ._link import FIRST_PAUSE, ONE_ATTEMPT, Call, time_left
-from ._mailbox import AskAgain, Grant, Waiter, has_open_mailbox, join_mailbox
-from ._origin import new_owner
-from ._replies import fence_of_grant
-from ._runtime import Connection, Signal
-from ._server import Server
-from ._session import bind
+from .._clock import STALL, jitter, now
+from .._connecting.client_library import CommandName, code_of, interruption_behind
+from .._connecting.gate import Priority
+from .._connecting.link import FIRST_PAUSE, ONE_ATTEMPT, Call, time_left
+from .._connecting.replies import fence_of_grant
+from .._connecting.runtime_interface import Connection, Signal
+from .._connecting.server_state import Server
+from .._holding.background_schedule import Keeper
+from .._holding.lease import Lease
+from .._holding.session import bind
+from .._origin import new_owner
+from .deadlocks import owners_in_blocks
+from .mailbox import AskAgain, Grant, Waiter, has_open_mailbox, join_mailbox
 
 # The longest lease that a waiter asks for, in milliseconds, so that a waiter that dies blocks no key for hours.
 WAITING_TTL = 30_000

@@ -9,9 +9,9 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any, TypeVar
 
-from ._clock import STALL, now
-from ._keeper import REST, Keeper, LinkWithKeeper
-from ._runtime import SHORT, Alarm, Connection, Signal
+from .._clock import STALL, now
+from .._connecting.runtime_interface import SHORT, Alarm, Connection, Signal
+from .._holding.background_schedule import REST, Keeper, LinkWithKeeper
 
 T = TypeVar("T")
 

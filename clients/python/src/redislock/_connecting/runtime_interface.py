@@ -13,9 +13,9 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
-from ._clock import STALL, now
-from ._library import UnsupportedLibrary
-from ._origin import origin
+from .._clock import STALL, now
+from .._origin import origin
+from .client_library import UnsupportedLibrary
 
 T = TypeVar("T")
 

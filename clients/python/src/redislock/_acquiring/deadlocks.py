@@ -8,8 +8,8 @@ import weakref
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from ._lease import Lease
-from ._link import Link
+from .._connecting.link import Link
+from .._holding.lease import Lease
 
 # The server takes so many owners in one request.
 MOST = 64

@@ -10,13 +10,13 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from typing import Any
 
-from ._clock import STALL, now
-from ._library import UnsupportedLibrary, text_of
-from ._link import Link
-from ._replies import is_token, reject
-from ._report import warn
-from ._runtime import Connection, Signal
-from ._server import RETRY_UNSUPPORTED, Server
+from .._clock import STALL, now
+from .._connecting.client_library import UnsupportedLibrary, text_of
+from .._connecting.link import Link
+from .._connecting.replies import is_token, reject
+from .._connecting.runtime_interface import Connection, Signal
+from .._connecting.server_state import RETRY_UNSUPPORTED, Server
+from .._report import warn
 
 # How long a read blocks in the server, in milliseconds.
 READ = 1000

@@ -3,8 +3,8 @@
 from collections import OrderedDict
 from enum import IntEnum
 
-from ._clock import STALL, now
-from ._runtime import Runtime, Signal
+from .._clock import STALL, now
+from .runtime_interface import Runtime, Signal
 
 WIDTH = 8
 # The longest time between two looks for commands that hang, in seconds.

@@ -11,7 +11,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
 
-from ._runtime import BlockingSignal
+from .._connecting.runtime_interface import BlockingSignal
 
 T = TypeVar("T")
 

@@ -5,8 +5,8 @@ A connection inside MULTI answers `QUEUED`, and a hook may return anything. Neit
 
 from typing import Any, NoReturn, TypeGuard
 
-from ._library import USE_THE_DOUBLE, is_mock
-from ._link import Link
+from .client_library import USE_THE_DOUBLE, is_mock
+from .link import Link
 
 
 def is_token(reply: object) -> TypeGuard[int]:

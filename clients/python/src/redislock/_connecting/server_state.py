@@ -4,10 +4,10 @@ import math
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ._clock import STALL, now
-from ._gate import WIDTH, Gate
-from ._report import warn
-from ._runtime import Connection, Runtime
+from .._clock import STALL, now
+from .._report import warn
+from .gate import WIDTH, Gate
+from .runtime_interface import Connection, Runtime
 
 T = TypeVar("T")
 

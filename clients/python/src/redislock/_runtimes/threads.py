@@ -13,12 +13,21 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeVar
 
-from ._clock import STALL, now
-from ._gevent import GreenletSignal, binds_sockets_to_threads, close_event_loop, current_greenlet, interrupt_after
-from ._keeper import REST, Keeper, LinkWithKeeper
-from ._report import warn
-from ._runtime import SHORT, Alarm, BlockingSignal, Command, Connection, Signal, after_fork, block_in_slices
-from ._settings import longest_silence
+from .._clock import STALL, now
+from .._connecting.client_settings import longest_silence
+from .._connecting.runtime_interface import (
+    SHORT,
+    Alarm,
+    BlockingSignal,
+    Command,
+    Connection,
+    Signal,
+    after_fork,
+    block_in_slices,
+)
+from .._holding.background_schedule import REST, Keeper, LinkWithKeeper
+from .._report import warn
+from .greenlets import GreenletSignal, binds_sockets_to_threads, close_event_loop, current_greenlet, interrupt_after
 
 T = TypeVar("T")
 

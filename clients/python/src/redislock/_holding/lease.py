@@ -8,15 +8,15 @@ from contextvars import Context
 from functools import partial
 from typing import Any, Protocol
 
-from ._clock import now
-from ._library import CommandName, code_of
-from ._link import Link
-from ._origin import parse_owner
-from ._renewals import Renewals
-from ._replies import confirms
-from ._report import Tenure
-from ._runtime import Command
-from ._server import RETRY_UNSUPPORTED
+from .._clock import now
+from .._connecting.client_library import CommandName, code_of
+from .._connecting.link import Link
+from .._connecting.replies import confirms
+from .._connecting.runtime_interface import Command
+from .._connecting.server_state import RETRY_UNSUPPORTED
+from .._origin import parse_owner
+from .._report import Tenure
+from .late_renewals import Renewals
 
 # The default ttl of a lock without a timeout, in milliseconds. It is renewed until the lock is released.
 RENEWED = 30_000

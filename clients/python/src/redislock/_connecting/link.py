@@ -14,9 +14,8 @@ from enum import Enum, auto
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from ._clock import STALL, jitter, now
-from ._gate import Gate, Priority
-from ._library import (
+from .._clock import STALL, jitter, now
+from .client_library import (
     USE_THE_DOUBLE,
     CommandName,
     advice_for,
@@ -29,9 +28,10 @@ from ._library import (
     is_transient,
     text_of,
 )
-from ._runtime import Address, Command, Connection, Runtime, private_options
-from ._server import ATTRIBUTE, Primary, Server
-from ._settings import fails_fast, forbids_retries, has_short_timeout
+from .client_settings import fails_fast, forbids_retries, has_short_timeout
+from .gate import Gate, Priority
+from .runtime_interface import Address, Command, Connection, Runtime, private_options
+from .server_state import ATTRIBUTE, Primary, Server
 
 T = TypeVar("T")
 

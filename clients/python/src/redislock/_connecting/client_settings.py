@@ -7,7 +7,7 @@ from functools import cache
 from inspect import signature
 from typing import Any
 
-from ._library import is_hooked
+from .client_library import is_hooked
 
 # A client with a socket timeout below so many seconds is meant to fail fast.
 SHORT_TIMEOUT = 1.0

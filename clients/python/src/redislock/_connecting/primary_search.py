@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from ._clock import STALL
-from ._library import text_of
-from ._link import Link
-from ._runtime import Address
+from .._clock import STALL
+from .client_library import text_of
+from .link import Link
+from .runtime_interface import Address
 
 # So many members of a cluster are asked at a time. They are chosen at random, so dead ones hold up no later search.
 MEMBERS = 5

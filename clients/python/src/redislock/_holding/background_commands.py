@@ -16,12 +16,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ._clock import STALL, now
-from ._discovery import Answer, Question, questions_for
-from ._gate import Priority
-from ._lease import Lease, Sender
-from ._runtime import Address, Command, Connection, Runtime, Signal
-from ._server import Server
+from .._clock import STALL, now
+from .._connecting.gate import Priority
+from .._connecting.primary_search import Answer, Question, questions_for
+from .._connecting.runtime_interface import Address, Command, Connection, Runtime, Signal
+from .._connecting.server_state import Server
+from .lease import Lease, Sender
 
 # Each so many leases that are due together get a connection, up to the width of the gate.
 LEASES_PER_CONNECTION = 16

@@ -5,12 +5,12 @@ import weakref
 from dataclasses import dataclass
 from typing import Any
 
-from ._clock import STALL, now
-from ._keeper import Keeper
-from ._lease import Lease
-from ._link import Link
-from ._runtime import Command, Connection, Signal
-from ._server import Server
+from .._clock import STALL, now
+from .._connecting.link import Link
+from .._connecting.runtime_interface import Command, Connection, Signal
+from .._connecting.server_state import Server
+from .background_schedule import Keeper
+from .lease import Lease
 
 # The longest silence on the connection, in seconds: proxies and servers close idle ones.
 BEAT = 1.0

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any, ClassVar
 
-from ._lease import Lease
+from .lease import Lease
 
 
 @dataclass(eq=False)

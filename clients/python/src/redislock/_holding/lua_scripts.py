@@ -9,10 +9,10 @@ from typing import Any
 import redis.asyncio.lock
 import redis.lock
 
-from ._lease import NO_SUCH_HOLD
-from ._library import CommandName, NotSent
-from ._link import Link
-from ._replies import reject
+from .._connecting.client_library import CommandName, NotSent
+from .._connecting.link import Link
+from .._connecting.replies import reject
+from .lease import NO_SUCH_HOLD
 
 # A last argument that says what `Lease.is_certain` does. The program's script does not see it.
 _CERTAIN = "redislock: the lease is certain"

@@ -3,7 +3,7 @@
 import math
 from contextlib import AbstractContextManager
 
-from ._clock import now
+from .._clock import now
 
 
 class Renewals:

@@ -10,13 +10,13 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 
-from ._clock import now
-from ._lease import Lease
-from ._link import Link
-from ._report import Tenure, is_measured, logger, warn
-from ._runtime import Runtime
-from ._server import Server
-from ._upkeep import Schedule, Upkeep
+from .._clock import now
+from .._connecting.link import Link
+from .._connecting.runtime_interface import Runtime
+from .._connecting.server_state import Server
+from .._report import Tenure, is_measured, logger, warn
+from .background_commands import Schedule, Upkeep
+from .lease import Lease
 
 # The longest rest while something is held, in seconds: timers stand still while the machine is suspended.
 REST = 1.0

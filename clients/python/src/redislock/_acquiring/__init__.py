@@ -1,0 +1,1 @@
+"""Getting a lock that is not simply free."""

@@ -1,0 +1,1 @@
+"""Reaching the server, through the program's client or past it."""

@@ -1,0 +1,1 @@
+"""Keeping a lock, from its grant to its end."""

@@ -1,0 +1,1 @@
+"""Running the same coroutines with threads, asyncio and gevent."""
