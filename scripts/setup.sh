@@ -114,6 +114,7 @@ for_all() {
     for_packages
     for_platforms
     for_php
+    ruby -e 'require "redis"' 2>/dev/null || echo ruby ruby-redis
     has ip || echo iproute2
     has iptables || echo iptables
 }
