@@ -20,22 +20,22 @@ PREFIX ?= /usr/local
 WORKSPACE := --workspace --features redislock-client/blocking,redislock-client/tls
 # How many tests run at once on real servers. They wait more than they compute.
 THREADS ?= $(shell echo $$((2 * $$(nproc))))
-# One more word for `make module` and `make integration`, to run some tests only: `make module TEST=b28`.
+# Runs only the tests that have this in their name: `make test TEST=b28`.
 TEST ?=
 # The long searches and the matrix, which `make test` leaves to `make test-all`.
 SLOW ?= small_worlds:: simulation:: quorum::tests::search:: matrix::
 SOAK_SECONDS ?= 600
-# For `make test-all`: some of rust, languages and builds (all).
+# For `make test-all`: some of the parts that CONTRIBUTING.md lists.
 PARTS ?=
-# With yes, `make test-all` also runs the packages' own tests on Valkey and on the oldest Redis.
+# With yes, the suites are repeated on further servers, libraries, platforms and earlier releases.
 export THOROUGH ?=
 # Where the setup puts actionlint, and Node.js if the system lacks a recent version.
 export PATH := $(CURDIR)/target/node/bin:$(CURDIR)/target/tools/bin:$(PATH)
-# The module that tests load. `make test` takes the debug build, and `make test-all` adds the release build.
-MODULE ?= $(DEBUG_MODULE)
+# The module that tests load in place of the debug build.
+MODULE ?=
 # The start of a command that runs tests: it brings the servers, and names them and the module.
 ON_SERVERS = servers=$$(scripts/servers.sh $(SERVER)); \
-	export REDISLOCK_SERVERS=$$servers REDISLOCK_MODULE=$(MODULE) RUST_TEST_THREADS=$(THREADS);
+	export REDISLOCK_SERVERS=$$servers REDISLOCK_MODULE=$(or $(MODULE),$(DEBUG_MODULE)) RUST_TEST_THREADS=$(THREADS);
 CARGO_TEST = $(CARGO) test $(WORKSPACE) --no-fail-fast
 # All test programs but the module's. Choosing them by package would make cargo build the libraries once more.
 TEST_SOURCES := $(wildcard $(foreach folder,clients/*/tests crates/*/tests,$(folder)/*.rs $(folder)/*/main.rs))
@@ -68,15 +68,13 @@ run: ## start a server with the module on port PORT (6379); its data is in targe
 	@scripts/run.sh "$(PORT)" "$(RELEASE_MODULE)" "$(SERVER)"
 
 .PHONY: test
-# The runs with faults are for `make test-all`.
-test: TEST = --skip worlds:: --skip planted::
-test: setup servers debug ## test the module, the crates and the tool on one server (SERVER)
+test: setup servers debug ## test the module, the crates and the tool on one server (SERVER, TEST)
 	@# Tests on servers wait more than they compute, so they run side by side.
-	$(MAKE) --jobs 2 --keep-going --output-sync --old-file debug rust-clients module unit \
-		TEST="$(TEST)" SKIP="$(addprefix --skip=,$(SLOW))"
+	@scripts/summary.sh $(MAKE) --jobs 2 --keep-going --output-sync --old-file debug rust-clients module unit \
+		SKIP="$(if $(TEST),,$(addprefix --skip=,$(SLOW)))"
 
 .PHONY: test-all
-test-all: ## run everything, as CI does: all linters, servers, packages, faults and procedures
+test-all: ## run all linters and suites, as CI does (THOROUGH=yes, PARTS)
 	@scripts/setup.sh build test lint all
 	@scripts/test-all.sh "$(RELEASE_MODULE)" $(PARTS)
 
@@ -191,7 +189,7 @@ doc:
 # Run the tests that need no server: unit, property, exhaustive, simulation.
 .PHONY: unit
 unit:
-	$(CARGO_TEST) --lib --bins -- $(SKIP)
+	$(CARGO_TEST) --lib --bins -- $(TEST) $(SKIP)
 
 # Look for inputs that break a rule, for SECONDS (600) in all.
 .PHONY: fuzz
@@ -225,21 +223,21 @@ module: debug
 .PHONY: integration
 integration: module rust-clients
 
-# Run all other Rust tests on servers: the client, the command-line tool, faults (SERVER, TEST).
+# Run all other Rust tests on servers: the client, the command-line tool, the judge of `make faults` (SERVER, TEST).
 .PHONY: rust-clients
 rust-clients: debug
-	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST) $(SKIP)
+	$(ON_SERVERS) $(CARGO_TEST) $(addprefix --test ,$(OTHER_TESTS)) -- $(TEST) $(SKIP) --skip=worlds:: --skip=planted::
 	$(ON_SERVERS) $(CARGO_TEST) --doc -- $(TEST)
 
-# Run each world of `make faults` once, and let its judge find the faults of `make variants`.
+# Let the judge of `make faults` find the faults of `make variants`.
 .PHONY: planted
 planted: debug
-	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --include-ignored worlds:: planted::
+	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --include-ignored planted::
 
-# Run some worlds of `make faults` once, with their fixed seeds (SERVER, TEST="failover cluster").
+# Run the worlds of `make faults` once, with their fixed seeds (SERVER, TEST="failover cluster").
 .PHONY: worlds
 worlds: debug
-	$(ON_SERVERS) $(CARGO_TEST) --test faults -- --exact $(addprefix worlds::,$(TEST))
+	$(ON_SERVERS) $(CARGO_TEST) --test faults -- $(if $(TEST),--exact $(addprefix worlds::,$(TEST)),worlds::)
 
 # Build and test the package for this language.
 .PHONY: python node java go php
@@ -252,6 +250,17 @@ python node java go php: debug
 rust-install: debug
 	$(ON_SERVERS) clients/rust/tests/install.py
 
+# Install the package for Node.js in the ways that its README names.
+.PHONY: node-install
+node-install: debug
+	$(ON_SERVERS) clients/node/test-install.sh
+
+# Run the last release's own tests of the packages against today's code (LANGUAGES, RELEASE).
+.PHONY: released
+released: debug
+	@scripts/setup.sh all
+	$(ON_SERVERS) tests/released/run.sh $(LANGUAGES)
+
 # Test the package for Python with its oldest libraries, and install it from a wheel and from git.
 .PHONY: python-versions
 python-versions: debug
@@ -262,7 +271,7 @@ python-versions: debug
 recipes monitoring containers: debug
 	$(ON_SERVERS) tests/$@/run.sh
 
-# Run the procedures of the manual under load, with the stop hook (SERVER, TEST; needs `make variants`).
+# Run the procedures of the manual under load, with the stop hook (SERVER, TEST).
 .PHONY: operations
 operations: debug
 	$(ON_SERVERS) tests/operations/run.sh $(TEST)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# failures.sh LOG: prints the tests that failed in a log of `make test` or `make test-all`, each with its message.
+# failures.sh LOG: prints the tests that failed in a log of `make test-all`, each with its message.
 # Suites run side by side, so a failure can be thousands of lines above the end, which is all that some CI systems show.
 set -euo pipefail
 
@@ -10,8 +10,8 @@ awk '
         }
     }
 
-    # test-all.sh puts the name of its group before each line.
-    { sub(/^(rust|languages|builds): /, "") }
+    # test-all.sh puts the name of its part before each line.
+    { sub(/^(rust|languages|operations|builds|servers|variants|libraries|platforms): /, "") }
 
     /^ *$/ { next }
 

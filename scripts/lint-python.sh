@@ -15,3 +15,4 @@ mypy --strict tests/kit tests/clients
 mypy --strict tests/operations
 mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py
+mypy --strict tests/released

@@ -1,138 +1,186 @@
 #!/usr/bin/env bash
-# test-all.sh MODULE [PART...]: what `make test-all` runs, with this release build of the module. The parts are rust,
-# languages and builds; all by default. A step that fails does not stop the others, so one run shows every failure.
+# test-all.sh MODULE [PART...]: what `make test-all` runs, with this release build of the module. CONTRIBUTING.md lists the
+# parts. A step that fails does not stop the others, so one run shows every failure.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 module=$1
 shift
-read -ra parts <<<"${*:-rust languages builds}"
 
-# Tests on servers wait more than they compute, so the parts run side by side. Those with the shortest leases get the
-# processor first.
-declare -A NICENESS=([rust]=0 [languages]=4 [builds]=19)
-FAILED=target/test-all-failed
+USUAL_PARTS="rust languages operations builds clients"
+THOROUGH_PARTS="servers variants libraries platforms"
+STEPS=target/test-all-steps
 
-for part in "${parts[@]}"; do
-    if [[ -z ${NICENESS[$part]:-} ]]; then
-        echo "test-all: $part is not one of: ${!NICENESS[*]}" >&2
+parts=$USUAL_PARTS
+[[ ${THOROUGH:-} != yes ]] || parts+=" $THOROUGH_PARTS"
+parts=${*:-$parts}
+
+for part in $parts; do
+    if [[ " $USUAL_PARTS $THOROUGH_PARTS " != *" $part "* ]]; then
+        echo "test-all: $part is not one of: $USUAL_PARTS $THOROUGH_PARTS" >&2
         exit 2
     fi
 done
 
 mkdir -p target
-: >"$FAILED"
+: >"$STEPS"
 
-first=$(scripts/servers.sh)
-main=$(scripts/servers.sh all | tr , ' ')
-every=$(scripts/servers.sh all module | tr , ' ')
-production=$(scripts/servers.sh production | tr , ' ')
-too_old=$(scripts/servers.sh refusal)
+server_names() { scripts/servers.sh "$@" | tr , ' '; }
 
-# The module's tests and the clients' shared suite run on all their servers. The packages' own tests take half an hour more
-# there, so by default most run on the first server.
-further=
-[[ ${THOROUGH:-} != yes ]] || further=$(xargs <<<"${main/$first/}")
+first=$(server_names)
+main=$(server_names all)
+further=$(xargs <<<"${main/$first/}")
+production=$(server_names production)
+read -r first_production further_production <<<"$production"
 
 # A server from the PATH has no name in servers.txt.
 [[ $first != given ]] || first=default
 
-is_chosen() { [[ " ${parts[*]} " == *" $1 "* ]]; }
+# The servers of the suites that take several at once.
+several=$first
+[[ ${THOROUGH:-} != yes ]] || several+=" $further"
 
-step() { # COMMAND...
-    echo "test-all: after $SECONDS s: $*"
-    "$@" || echo "test-all: FAILED: $*" | tee -a "$FAILED"
+is_chosen() { [[ " $parts " == *" $1 "* ]]; }
+
+# Runs make, and records the result and the time.
+step() { # ARGUMENT...
+    local began=$SECONDS result=ok
+    echo "test-all: after $began s: make $*"
+
+    make --keep-going "${flags[@]}" "$@" || result=FAILED
+    printf 'test-all: %-6s %5d s  make %s\n' "$result" $((SECONDS - began)) "$*" | tee -a "$STEPS"
 }
 
-run() { step make --keep-going --old-file debug MODULE="$module" "$@"; }
-
+# `make test` has run the module's tests on the first server.
 rust() {
-    for server in $every; do
-        run module SERVER="$server"
-        [[ " $further " != *" $server "* ]] || run rust-clients SERVER="$server" TEST="--skip matrix::"
-    done
-    # With the debug build, which asserts that the server calls it on the main thread.
-    for server in $production; do step make module SERVER="$server"; done
-    run module SERVER="$every" TEST="--ignored --skip soak --skip valgrind --skip too_old"
-    [[ -z $too_old ]] || run module SERVER="$too_old" TEST="--ignored too_old"
-    run planted
-    # The worlds that send LOCK.GUARD and have an append-only file, a replica or slots. Their seeds choose the server.
-    [[ -z $production ]] || run worlds SERVER="$production" TEST="one_server_that_syncs failover promotion cluster"
-    # With the debug build: optimized code branches on unused bytes, and valgrind reports that.
-    step make valgrind
+    for server in $further; do step module SERVER="$server"; done
+    [[ -z $first_production ]] || in_production "$first_production"
+    step worlds
 }
+
+# With the debug build, which asserts that the server calls it on the main thread.
+in_production() { MODULE='' step module SERVER="$1"; }
 
 languages() {
-    run python node
-    for suite in java go; do run "$suite" SERVER="$first $further"; done
-    for suite in php recipes monitoring; do run "$suite" SERVER="${main:-$first}"; done
-    run clients-planted
-    run containers SERVER="${production//+production/}"
-    run python-versions
-    # The oldest libraries of the Node.js package need only one server, so they take the second.
-    local second
-    read -r _ second _ <<<"$main"
-    REDISLOCK_SCENES=no REDISLOCK_LIBRARIES=all run node SERVER="${second:-$first}"
-    for server in $further; do REDISLOCK_SCENES=no run python node SERVER="$server"; done
-    REDISLOCK_MODULE=$module step clients/node/test-install.sh
-    run operations SERVER="${main:-$first}"
-    run lint-languages
+    for suite in python node java go php; do step "$suite"; done
+    step recipes SERVER="$several"
+}
+
+operations() {
+    for suite in operations monitoring; do step "$suite" SERVER="$several"; done
+
+    local newest=$first
+    [[ ${THOROUGH:-} != yes ]] || newest=${production//+production/}
+    step containers SERVER="$newest"
 }
 
 builds() {
-    run lint-workflows script-tests package-test rust-install platforms
-    run fuzz SECONDS=24
+    step lint doc lint-workflows
+    step script-tests
+    step fuzz SECONDS=24
 }
 
-start() { # PART
-    (renice --priority "${NICENESS[$1]}" --pid "$BASHPID" >/dev/null || true; "$1") 2>&1 |
-        sed --unbuffered "s/^/$1: /" | tee "target/test-all-$1.log"
+servers() {
+    local others too_old
+    others=$(server_names module)
+    too_old=$(server_names refusal)
+
+    for server in $others; do step module SERVER="$server"; done
+    for server in $further_production; do in_production "$server"; done
+    for server in $further; do
+        step rust-clients SERVER="$server" TEST="--skip matrix::"
+        step worlds SERVER="$server"
+    done
+    [[ -z $too_old ]] || step module SERVER="$too_old" TEST="--ignored too_old"
+
+    # The worlds that send LOCK.GUARD and have an append-only file, a replica or slots. Their seeds choose the server.
+    [[ -z $production ]] || step worlds SERVER="$production" TEST="one_server_that_syncs failover promotion cluster"
+
+    # With the debug build: optimized code branches on unused bytes, and valgrind reports that.
+    MODULE='' step valgrind
 }
 
-finish() { # PART
-    ! is_chosen "$1" || wait "${running[$1]}" || echo "test-all: FAILED: $1 has ended early" >>"$FAILED"
+variants() {
+    step module SERVER="all module" TEST="--ignored --skip soak --skip valgrind --skip too_old"
+    step planted
+    step clients-planted
 }
 
-# `make test` often leaves a processor idle. The optimized builds use that time, at the lowest priority. They are stopped
-# when it ends, and the steps that need them finish them.
-if is_chosen rust; then
+libraries() {
+    step python-versions
+    step node-install
+
+    # The part `languages` has repeated these suites with other libraries.
+    for server in $further; do
+        for suite in python node java go php; do THOROUGH='' REDISLOCK_SCENES=no step "$suite" SERVER="$server"; done
+    done
+}
+
+platforms() {
+    for suite in package-test rust-install platforms; do step "$suite"; done
+}
+
+# Runs the chosen ones of these parts in turn, with a name before each line.
+in_turn() { # NICENESS PART...
+    renice --priority "$1" --pid "$BASHPID" >/dev/null || true
+
+    for part in "${@:2}"; do
+        ! is_chosen "$part" || "$part" 2>&1 | sed --unbuffered "s/^/$part: /"
+    done
+} </dev/null
+
+finish() { # PROCESS
+    wait "$1" || echo "test-all: FAILED: a part has ended early" >>"$STEPS"
+}
+
+stop_jobs() {
+    for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done
+}
+
+# Without job control, jobs in the background ignore SIGINT, and so do the programs that tests send it to.
+start() { # COMMAND...
     set -m
-    nice -n 19 make release </dev/null &>/dev/null &
-    head_start=$!
+    "$@" &
     set +m
-    trap 'kill -- "-$head_start" 2>/dev/null || true' EXIT
+}
 
-    step make test SLOW=
-    step make --keep-going lint doc
+trap stop_jobs EXIT
+flags=()
+step debug
+flags=(--old-file debug)
 
-    kill -- "-$head_start" 2>/dev/null || true
-    trap - EXIT
+# `make test` often leaves a processor idle, and the optimized build uses that time.
+start nice -n 19 make build </dev/null &>/dev/null
+! is_chosen rust || step test SLOW=
+step build
+
+if is_chosen variants || { is_chosen operations && [[ ${THOROUGH:-} == yes ]]; }; then
+    step variants
 fi
 
-make debug
-run --jobs 2 build variants
+# Tests on servers wait more than they compute, so the parts run side by side. Those with the shortest leases get the
+# processor first.
+export MODULE=$module
+start in_turn 0 rust servers variants operations
+on_servers=$!
+start in_turn 4 languages libraries
+of_packages=$!
+start in_turn 19 builds platforms
+building=$!
 
-declare -A running=()
-# Without job control, jobs in the background ignore SIGINT, and so do the programs that tests send it to.
-set -m
-for part in "${parts[@]}"; do
-    start "$part" </dev/null &
-    running[$part]=$!
-done
-trap 'kill -- "${running[@]/#/-}" 2>/dev/null || true; exit 1' INT TERM
-set +m
-
-finish rust
-finish languages
+# The linters share their build folders with the tests of the packages.
+finish "$of_packages"
+! is_chosen languages || step lint-languages
+finish "$on_servers"
 
 # Beside other tests, its proxies can stand still for seconds, and correct clients then time out. The builds have the lowest
 # priority, so they go on.
-! is_chosen languages || run clients SERVER="${main:-$first}"
+! is_chosen clients || step clients SERVER="$several"
+finish "$building"
 
-finish builds
-trap - INT TERM
-
-if [[ -s $FAILED ]]; then
-    cat "$FAILED" >&2
+echo
+cat "$STEPS"
+if grep --quiet FAILED "$STEPS"; then
+    echo "test-all: FAILED after $SECONDS s"
     exit 1
 fi
 

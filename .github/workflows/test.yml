@@ -12,13 +12,13 @@ permissions:
 
 jobs:
   test:
-    name: ${{ matrix.name }}
+    name: ${{ matrix.parts }}
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - {name: Rust, parts: rust builds}
-          - {name: packages, parts: languages}
+        parts: [rust operations builds, languages clients]
+        include: >-
+          ${{ fromJSON(github.event_name == 'schedule' && '[{"parts": "servers variants"}, {"parts": "libraries platforms"}]' || '[]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # The tests take some of their servers from Debian, and mount file systems.
@@ -26,7 +26,7 @@ jobs:
       image: rust:1.95-bookworm # a newer clippy has new lints, which would fail an unchanged commit
       options: --privileged --init
     env:
-      THOROUGH: "yes"
+      THOROUGH: ${{ github.event_name == 'schedule' && 'yes' || '' }}
       # The weekly run takes the newest client libraries, so that we hear of a break before users do.
       REDISLOCK_LATEST: ${{ github.event_name == 'schedule' && 'yes' || '' }}
       # The checkout belongs to another user than the container's.
