@@ -35,8 +35,15 @@ LABELS = {
 LANGUAGES = {"python": "Python", "node": "Node.js", "java": "Java", "go": "Go", "rust": "Rust", "php": "PHP"}
 # The tables whose figures are lines of Markdown already.
 FINISHED = ("growth", "failovers", "price")
-# The only table that also shows what hand-offs cost the server, and their order.
-DETAILED = "commands"
+# The heading of a table's first column, if it does not list locks.
+CORNERS = {"distant": "library", "redlock": "library", "memory": "what is stored"}
+# The headings of the other columns, by their names in benchmarks.json.
+HEADINGS = {
+    "free": "a free lock",
+    "free, two killed": "a free lock, two servers killed",
+    "free, two hang": "a free lock, two servers hang",
+    "time": "time until the waiter has the lock",
+}
 # The figures of each contestant, by its name. The others are compared with the first.
 Column = dict[str, dict[str, float]]
 
@@ -63,21 +70,28 @@ def lines_of(columns: dict[str, Column]) -> dict[int, Column]:
     return {int(head.replace(",", "")): column for head, column in columns.items() if head[0].isdigit()}
 
 
-def details(lines: list[Column], name: str) -> list[str]:
-    if not all(line.get(name) for line in lines):
-        return ["", "", ""]
-    commands = "/".join(f"{line[name]['commands']:.0f}" for line in lines)
-    return [commands, cell(lines[-1], name, "server"), f"{lines[-1][name]['passed over']:.0%}"]
+def heading(name: str) -> str:
+    return f"hand-off, {name} waiting" if name[0].isdigit() else HEADINGS.get(name, name)
 
 
 def table(title: str, columns: dict[str, Column]) -> str:
-    heads = [f"{head} waiting" if head[0].isdigit() else head for head in columns]
-    rows = [[title, *heads, *(["commands", "server", "passed"] if title == DETAILED else [])]]
-    for name in next(iter(columns.values())):
-        cells = [cell(column, name, compared=title != "killed") for column in columns.values()]
-        more = details(list(lines_of(columns).values()), name) if title == DETAILED else []
-        rows.append([LABELS.get(name, name), *cells, *more])
-    return markdown(rows[0], rows[1:])
+    rows = [
+        [LABELS.get(name, name), *(cell(column, name, compared=title != "killed") for column in columns.values())]
+        for name in next(iter(columns.values()))
+    ]
+    return markdown([CORNERS.get(title, "lock"), *map(heading, columns)], rows)
+
+
+def hand_off_cost_table(columns: dict[str, Column]) -> str:
+    """What a hand-off in the longest queue costs the server, and how fair it is."""
+    waiters, column = max(lines_of(columns).items())
+    head = [f"hand-off, {waiters:,} waiting", "server commands", "server processor time", "earlier waiters passed over"]
+
+    rows = [
+        [LABELS[name], f"{figures['commands']:,.0f}", cell(column, name, "server"), f"{figures['passed over']:.0%}"]
+        for name, figures in column.items()
+    ]
+    return markdown(head, rows)
 
 
 def by_language(results: dict[str, Any], suffix: str = "") -> Iterator[tuple[str, dict[str, Column]]]:
@@ -118,11 +132,11 @@ def hot_key_table(results: dict[str, Any]) -> str:
 
 def free_lock_table(results: dict[str, Any]) -> str:
     rows = [
-        [library(language, name), time_and_ratio(columns["free"], name)]
+        [library(language, name), *(time_and_ratio(columns.get(head, {}), name) for head in ("free", "many tasks"))]
         for language, columns in by_language(results)
         for name in columns["free"]
     ]
-    return markdown(["library", "time to take and release"], rows)
+    return markdown(["library", "time to take and release", "with 64 tasks"], rows)
 
 
 def hand_off_table(results: dict[str, Any]) -> str:
@@ -179,6 +193,9 @@ def page(results: dict[str, Any]) -> str:
             parts[name] = "\n".join(result["figures"])
         elif name.removesuffix("-link") not in LANGUAGES:
             parts[name] = table(name, result["figures"])
+
+    if "commands" in results:
+        parts["hand_off_cost"] = hand_off_cost_table(results["commands"]["figures"])
 
     return (DOCS.parent / "benches/peers/page.md").read_text().format_map(parts)
 

@@ -1,6 +1,8 @@
 """Each contestant is a program with the arguments WHAT NAME URLS NUMBER. It answers each line with a line of JSON:
 
-- `alone NAME URLS 0`: takes and releases a free lock again and again. Answers how long each time took.
+- `alone NAME URLS 1`: takes and releases a free lock again and again. Answers how long each time took.
+- `many NAME URLS TASKS`: so many tasks of one client do that, each with a key of its own. Answers the time of each
+  batch, divided by its number of locks. Only Rust needs it.
 - `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
   part of the queue was passed over.
 - `quick NAME URLS WAITERS`: as `line`, without the long pauses that are needed only by a lock that polls. The holder

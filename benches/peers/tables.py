@@ -50,6 +50,7 @@ LIBRARIES = {
 # The locks that poll, among those whose hand-offs are measured on loopback.
 POLLING = {"SET DELEX", "rslock", "redis-semaphore", "node-redlock"}
 BOUND_TO_A_CONNECTION = {"LOCK SESSION", "PostgreSQL"}
+FREE_TASKS = 64
 HOT_WORKERS = 50
 HOT_PHP_PROCESSES = 20
 
@@ -98,7 +99,12 @@ def commands() -> Columns:
 
 
 def free_lock(language: str, start: StartServer) -> Columns:
-    return {"free": alone(named(language, LIBRARIES[language], start))}
+    contestants = named(language, LIBRARIES[language], start)
+
+    columns = {"free": alone(contestants)}
+    if language == "rust":
+        columns["many tasks"] = alone(contestants, tasks=FREE_TASKS)
+    return columns
 
 
 def over_a_link(language: str) -> Columns:

@@ -61,7 +61,9 @@ def undisturbed_times(turns: dict[str, list[float]]) -> Column:
     return {name: {"typical": round(undisturbed(times), 2)} if times else {} for name, times in turns.items()}
 
 
-def alone(contestants: list[Contestant], fault: Callable[[list[Server]], None] | None = None) -> Measurement:
+def alone(
+    contestants: list[Contestant], fault: Callable[[list[Server]], None] | None = None, tasks: int = 1
+) -> Measurement:
     """How long it takes to take and release a free lock. The fault happens when all are connected.
 
     The programs stay connected between the passes, so that they warm up only once.
@@ -77,7 +79,8 @@ def alone(contestants: list[Contestant], fault: Callable[[list[Server]], None] |
             if each.starts not in servers:
                 servers[each.starts] = stack.enter_context(each.new_servers())
 
-            program = stack.enter_context(Program(each, servers[each.starts], "alone"))
+            what = "alone" if tasks == 1 else "many"
+            program = stack.enter_context(Program(each, servers[each.starts], what, tasks))
             program.ask(1 if SMOKE else 1_000_000, WARM_UP.get(each.language, 0.1))
             programs.append(program)
 
