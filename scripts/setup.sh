@@ -72,7 +72,7 @@ for_go() { :; }
 for_php() {
     local package
     for package in php-cli php-redis php-predis php-laravel-framework php-symfony-lock phpunit php-xml php-zip php-fpm \
-        libfcgi-bin composer php-codesniffer; do
+        php-symfony-framework-bundle php-symfony-yaml libfcgi-bin composer php-codesniffer openssl; do
         [[ $(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] || echo "$package"
     done
 }

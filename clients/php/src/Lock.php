@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Redislock;
 
 use Redislock\Internal\Acquisition;
+use Redislock\Internal\Call;
 use Redislock\Internal\Clock;
 use Redislock\Internal\Connection;
 use Redislock\Internal\Lease;
@@ -21,6 +22,7 @@ class Lock
     private ?Lease $lease = null;
     /** Nested holds are counted here, where no failover can lose one. */
     private int $holds = 0;
+    private bool $limitsOutages = false;
 
     /** @internal Call {@see Locks::lock()}. */
     public function __construct(
@@ -54,11 +56,12 @@ class Lock
             return true;
         }
 
+        $call = $this->limitsOutages && $wait > 0 ? Call::Blocking : Call::Request;
         $acquisition = new Acquisition($this->connection, $this->mailbox, $this->terms, $this->onEvent);
 
         try {
             $this->holds = 1;
-            $this->lease = $acquisition->run($timeout);
+            $this->lease = $acquisition->run($call, $timeout);
 
             return $this->lease !== null;
         } catch (\Throwable $error) {
@@ -82,7 +85,7 @@ class Lock
     public function run(callable $work, float $wait = 10): mixed
     {
         if (!$this->acquire($wait)) {
-            throw new LockNotGranted("Somebody else has the lock '{$this->terms->key}'");
+            throw new LockNotGranted("Somebody else has the lock '{$this->terms->key->name}'");
         }
         $lease = $this->lease;
 
@@ -178,7 +181,9 @@ class Lock
      */
     public function upgrade(float $wait = 10): bool
     {
-        return $this->lease()?->upgrade($this->mailbox, Clock::milliseconds('wait', $wait)) ?? false;
+        $call = $this->limitsOutages && $wait > 0 ? Call::Blocking : Call::Holder;
+
+        return $this->lease()?->upgrade($this->mailbox, $call, Clock::milliseconds('wait', $wait)) ?? false;
     }
 
     /** Makes an exclusive lock shared. Returns false if it is lost. */
@@ -209,12 +214,27 @@ class Lock
         }
 
         $lease = new Lease($this->connection, $this->terms, $owner, $this->onEvent);
-        $isHeld = $lease->adopt() && (!$renew || $lease->renew($this->terms->ttl));
+        $isHeld = $lease->takeOver() && (!$renew || $lease->renew($this->terms->ttl));
 
         $this->holds = 1;
         $this->lease = $isHeld ? $lease : null;
 
         return $isHeld;
+    }
+
+    /** @internal As takeOver(), for a caller who has asked the server already. */
+    public function adoptHolder(Holder $holder, int $askedAt): bool
+    {
+        $this->holds = 1;
+        $this->lease = new Lease($this->connection, $this->terms, $holder->owner, $this->onEvent);
+
+        return $this->lease->adopt($holder, $askedAt);
+    }
+
+    /** @internal Lets a long outage end this lock's waits. */
+    public function limitOutages(): void
+    {
+        $this->limitsOutages = true;
     }
 
     /** After a fork, the lease stays with the parent. */
@@ -260,6 +280,6 @@ class Lock
 
     private function loss(): LockLost
     {
-        return new LockLost("The lock '{$this->terms->key}' is lost");
+        return new LockLost("The lock '{$this->terms->key->name}' is lost");
     }
 }

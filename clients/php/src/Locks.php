@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Redislock;
 
+use Redislock\Internal\Call;
 use Redislock\Internal\Clock;
 use Redislock\Internal\Connection;
 use Redislock\Internal\Mailbox;
@@ -17,11 +18,10 @@ class Locks
 
     /**
      * @param \Closure(): (\Redis|\RedisCluster|\Predis\ClientInterface) $connect Returns a new client, with its login,
-     *     database and key prefix. It is called for the first command, and after a failure or a fork. The client
-     *     belongs to this package, which changes its options and closes it.
-     * @param ?float $retryFor How long a call waits for an unavailable server, unless it waits for a lock. With 0 it
-     *     makes one attempt. The default is 5, and 20 for a renewal. By default, a client whose read timeout is below
-     *     a second does not wait for an unreachable server; phpredis shows that timeout only once it has connected.
+     *     database and key prefix. It is called for the first command, after a failure or a fork, and while sessions
+     *     occupy all earlier clients. The client belongs to this package, which changes its options and closes it.
+     * @param ?float $retryFor How long a call waits for an unavailable server; 0 makes one attempt. The default is 5,
+     *     20 for a renewal, and 30 for Symfony's blocking acquire. Other waits go on until their own limit.
      * @param ?\Closure(Outcome, string, float, ?ServerError): mixed $onEvent For metrics. It gets the outcome, the key,
      *     the time waited or held, and the cause of a failure. The end of a lease is noticed at its next use.
      */
@@ -53,9 +53,11 @@ class Locks
         int $permits = 1,
         bool $session = false,
     ): Lock {
-        $terms = new Terms($key, Clock::ttl($ttl), $label, $shared || $limit !== null, $limit, $permits, $session);
+        $shared = $shared || $limit !== null;
 
-        return new Lock($this->connection, $this->mailbox, $terms, $this->onEvent);
+        return $this->lockWithTerms(
+            new Terms($this->connection->key($key), Clock::ttl($ttl), $label, $shared, $limit, $permits, $session),
+        );
     }
 
     /**
@@ -66,7 +68,7 @@ class Locks
      */
     public function holders(string $key): array
     {
-        return Holder::allIn($this->connection->retry(fn (): mixed => $this->connection->send('LOCK.INFO', $key, [])));
+        return $this->connection->holders($this->connection->key($key), Call::Request);
     }
 
     /**
@@ -76,11 +78,20 @@ class Locks
      */
     public function forceRelease(string $key): void
     {
-        // A LOCK.BREAK that is sent twice would end the next holder's lease, too.
-        foreach ($this->holders($key) as $holder) {
-            if ($holder->owner !== '') {
-                $this->connection->release($key, $holder->owner, (int) ($holder->timeLeft * 1000));
-            }
-        }
+        $target = $this->connection->key($key);
+
+        $this->connection->releaseAll($target, $this->connection->holders($target, Call::Request));
+    }
+
+    /** @internal */
+    public function lockWithTerms(Terms $terms): Lock
+    {
+        return new Lock($this->connection, $this->mailbox, $terms, $this->onEvent);
+    }
+
+    /** @internal */
+    public function sharedConnection(): Connection
+    {
+        return $this->connection;
     }
 }

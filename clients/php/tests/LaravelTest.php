@@ -5,11 +5,13 @@ declare(strict_types=1);
 namespace Redislock\Tests;
 
 use Illuminate\Console\Scheduling\Schedule;
+use Illuminate\Container\Container;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Queue\Middleware\WithoutOverlapping;
 use Illuminate\Support\Facades\Cache;
 use Illuminate\Support\Facades\Event;
 use Illuminate\Support\Facades\Queue;
+use Redislock\ConnectionError;
 use Redislock\ServerError;
 
 final class LaravelTest extends ServerTestCase
@@ -48,7 +50,7 @@ final class LaravelTest extends ServerTestCase
         Event::listen('redislock.failed', function (string $key) use (&$failed): void {
             $failed = $key;
         });
-        $this->assertThrows(ServerError::class, 'max-ttl', Cache::lock('k')->get(...));
+        $this->assertThrows(ServerError::class, 'raise max-ttl', Cache::lock('k')->get(...));
         $this->assertSame(Cache::getPrefix() . 'k', $failed);
 
         $this->boot();
@@ -74,7 +76,7 @@ final class LaravelTest extends ServerTestCase
 
     public function testWithoutOverlappingEndsWithItsWorker(): void
     {
-        $this->boot();
+        $this->boot(['sessions' => ['laravel-queue-overlap:*']]);
         $run = fn (\Closure $work) => (new WithoutOverlapping('k'))->dontRelease()->handle(new UniqueJob(), $work);
 
         $run(function () use ($run): void {
@@ -152,6 +154,132 @@ final class LaravelTest extends ServerTestCase
 
         UniqueJob::dispatch();
         $this->assertSame(1, Queue::size());
+    }
+
+    public function testAnotherLocksTimeoutLeavesAJobItsLock(): void
+    {
+        $run = fn (\Closure $work) => (new WithoutOverlapping('k'))->dontRelease()->handle(new UniqueJob(), $work);
+
+        foreach (['laravel-queue-overlap:*', '*'] as $sessions) {
+            $this->boot(['sessions' => $sessions, 'retry_for' => 1]);
+
+            $run(function () use ($run): void {
+                $this->server->rawCommand('CLIENT', 'PAUSE', 60_000, 'WRITE');
+                $this->assertThrows(ConnectionError::class, '', Cache::lock('second', 60)->get(...));
+                $this->server->rawCommand('CLIENT', 'UNPAUSE');
+
+                $run(fn () => $this->fail('the jobs overlap'));
+                Cache::increment('runs');
+            });
+        }
+
+        $this->assertEquals(2, Cache::get('runs'));
+    }
+
+    public function testLocksFollowATenantsPrefixAndKeepTheirKey(): void
+    {
+        $this->boot(['follow_prefix' => true]);
+        $locks = ['app:' => Cache::lock('k', 60, 'owner')];
+        $this->assertTrue($locks['app:']->get());
+
+        foreach (['ann:', 'ben:'] as $tenant) {
+            $this->setPrefix($tenant);
+            UniqueJob::dispatch();
+            UniqueJob::dispatch();
+            $this->assertSame(1, Queue::size());
+
+            $locks[$tenant] = Cache::lock('k', 60, 'owner');
+            $this->assertTrue($locks[$tenant]->get() && Cache::getStore()->locks()->lock('plain')->acquire(0));
+        }
+
+        foreach ($locks as $tenant => $lock) {
+            $this->assertTrue($lock->refresh(600));
+            $this->assertGreaterThan(60, $this->server->ttl($tenant . Cache::getPrefix() . 'k'));
+            $this->assertTrue($lock->release());
+            $this->assertFalse($lock->release() || $lock->isLocked());
+        }
+    }
+
+    public function testAnIgnoredPrefixWarnsOnce(): void
+    {
+        $this->boot();
+        $this->setPrefix('app:');
+        $this->assertSame('', $this->warningsOf(fn () => $this->assertTrue(Cache::lock('k')->get())));
+
+        $this->boot();
+        $this->setPrefix('ann:');
+        $try = fn () => $this->assertFalse(Cache::lock('k')->get());
+        $this->assertStringContainsString('follow_prefix', $this->warningsOf($try));
+        $this->assertSame('', $this->warningsOf($try));
+    }
+
+    /** Octane serves each request with a clone of the application, and then empties that. */
+    public function testTheStoreOutlivesTheContainerOfARequest(): void
+    {
+        $this->boot(['follow_prefix' => true]);
+        $app = app();
+        $cache = $app['cache'];
+        $grants = new \ArrayObject();
+        Event::listen('redislock.granted', fn (string $key) => $grants->append($key));
+
+        foreach (['ann:', 'ben:'] as $tenant) {
+            $sandbox = Container::setInstance(clone $app);
+            if (method_exists($cache, 'setApplication')) {
+                $cache->setApplication($sandbox);
+            }
+
+            $this->setPrefix($tenant);
+            $this->assertTrue($cache->store('redis')->lock('k', 60)->get());
+            $sandbox->flush();
+        }
+
+        $this->assertCount(2, $grants);
+    }
+
+    public function testEventsCanBeTurnedOff(): void
+    {
+        foreach ([true, false] as $hasEvents) {
+            $this->boot(['events' => $hasEvents]);
+            $events = new \ArrayObject();
+            Event::listen('redislock.*', fn (string $name) => $events->append($name));
+
+            $this->assertTrue(Cache::lock('k', 60)->get(fn () => true));
+            $this->assertCount($hasEvents ? 2 : 0, $events);
+        }
+    }
+
+    public function testTheSchedulersCheckTakesNothing(): void
+    {
+        $this->boot();
+        $task = (new Schedule())->call(fn () => null)->name('report')->withoutOverlapping();
+
+        $commands = $this->commandsOf(fn () => $this->assertTrue($task->filtersPass(app())));
+        $this->assertArrayNotHasKey('reenter', $commands);
+
+        $this->assertTrue($task->mutex->create($task));
+        $this->assertFalse($task->filtersPass(app()));
+    }
+
+    public function testAUniqueJobNeedsFourCommands(): void
+    {
+        $this->boot();
+
+        $commands = $this->commandsOf(function (): void {
+            UniqueJob::dispatch();
+            Queue::pop()->fire();
+        });
+
+        $this->assertEquals(['reenter' => 1, 'renew' => 1, 'info' => 1, 'release' => 1], $commands);
+    }
+
+    /** As tenancy packages do. */
+    private function setPrefix(string $prefix): void
+    {
+        $client = app('redis')->connection()->client();
+
+        $client instanceof \Redis
+            ? $client->setOption(\Redis::OPT_PREFIX, $prefix)
+            : $client->getOptions()->prefix->setPrefix($prefix);
     }
 
     /**

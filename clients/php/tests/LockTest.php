@@ -143,6 +143,43 @@ final class LockTest extends ServerTestCase
         $this->assertSame('granted refused released granted expired granted lost failed', implode(' ', $outcomes));
     }
 
+    public function testAFailedReleaseIsReportedWhenItsResultIsKnown(): void
+    {
+        $outcomes = new \ArrayObject();
+        $locks = new Locks(self::connect(...), 0, fn (Outcome $outcome) => $outcomes->append($outcome->value));
+        $meanwhile = [
+            'released' => fn () => null,
+            'lost' => fn () => $this->server->del('k'),
+            'expired' => fn () => sleep(2),
+        ];
+
+        foreach ($meanwhile as $expected => $step) {
+            $lock = $locks->lock('k', $expected === 'expired' ? 2 : 600);
+            $this->assertTrue($lock->acquire());
+            $outcomes->exchangeArray([]);
+
+            $this->server->config('SET', 'min-replicas-to-write', '1');
+            $this->warningsOf(fn () => $this->assertThrows(ServerError::class, 'NOREPLICAS', $lock->release(...)));
+            $this->server->config('SET', 'min-replicas-to-write', '0');
+
+            $step();
+            $this->assertSame([], $locks->holders('k'));
+            $this->assertSame([$expected], $outcomes->getArrayCopy());
+        }
+    }
+
+    public function testSessionsInTurnUseOneConnection(): void
+    {
+        $before = $this->server->info()['total_connections_received'];
+
+        foreach ([true, false, true] as $session) {
+            $lock = $this->locks->lock('k', shared: true, session: $session);
+            $this->assertTrue($lock->run(fn () => $lock->renew() && $lock->upgrade()));
+        }
+
+        $this->assertSame($before + 1, $this->server->info()['total_connections_received']);
+    }
+
     public function testALeaseIsTakenOver(): void
     {
         $first = $this->locks->lock('k');
@@ -204,7 +241,7 @@ final class LockTest extends ServerTestCase
 
         // After this error the client gives its connection up, and with it the session.
         $this->server->config('SET', 'min-replicas-to-write', '1');
-        $this->assertThrows(ServerError::class, 'NOREPLICAS', fn () => $locks->lock('other')->acquire(0));
+        $this->assertFalse($lock->renew());
         $this->server->config('SET', 'min-replicas-to-write', '0');
 
         $this->assertThrows(LockLost::class, 'lost', $lock->acquire(...));

@@ -33,6 +33,32 @@ abstract class ServerTestCase extends TestCase
         $this->server->rawCommand('CLIENT', 'KILL', 'TYPE', 'normal');
     }
 
+    /** @return array<string, int> How often the call sends each command of the module. */
+    protected function commandsOf(\Closure $call): array
+    {
+        $this->server->rawCommand('CONFIG', 'RESETSTAT');
+        $call();
+
+        $statistics = strtolower($this->server->rawCommand('INFO', 'commandstats'));
+        preg_match_all('/lock\.(?<name>\w+):calls=(?<calls>\d+)/', $statistics, $found);
+
+        return array_combine($found['name'], array_map(intval(...), $found['calls']));
+    }
+
+    protected function warningsOf(\Closure $call): string
+    {
+        $file = tempnam(getcwd(), 'log');
+        $usualFile = ini_set('error_log', $file);
+
+        try {
+            $call();
+        } finally {
+            ini_set('error_log', $usualFile);
+        }
+
+        return file_get_contents($file);
+    }
+
     /** @param class-string<\Throwable> $class */
     protected function assertThrows(string $class, string $words, \Closure $call): void
     {

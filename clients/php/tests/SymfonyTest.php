@@ -61,6 +61,23 @@ final class SymfonyTest extends ServerTestCase
         $this->assertThrows(UnserializableKeyException::class, '', fn () => serialize($key));
     }
 
+    public function testKeysFromAnEarlierReleaseStillWork(): void
+    {
+        $this->server->rawCommand('LOCK.ACQUIRE', 'k', 'ann', 600_000);
+        $store = new Store($this->locks);
+        $key = new Key('k');
+
+        // Its JSON names no owner, so that lock can only expire.
+        $key->setState(Store::class, json_decode('{"locks":{},"hasCopies":false}', true));
+        $store->delete($key);
+        $this->assertSame(1, $this->server->exists('k'));
+
+        $serialized = 'O:26:"Redislock\Symfony\KeyState":1:{s:6:"owners";a:1:{i:0;s:3:"ann";}}';
+        $key->setState(Store::class, unserialize($serialized));
+        $store->delete($key);
+        $this->assertSame(0, $this->server->exists('k'));
+    }
+
     public function testAKeyIsNotExclusiveAfterItsCopyWasDowngraded(): void
     {
         $key = new Key('k');

@@ -7,10 +7,9 @@ declare(strict_types=1);
 spl_autoload_register(function (string $class): void {
     $path = strtr($class, '\\', '/');
 
-    foreach (['Predis/', 'Illuminate/', 'Symfony/Component/Lock/'] as $library) {
-        if (str_starts_with($path, $library)) {
-            require_once "{$library}autoload.php";
-        }
+    $isInLibrary = preg_match('~^(?<library>Predis|Illuminate|Symfony/\w+/\w+)/~', $path, $parts);
+    if ($isInLibrary && stream_resolve_include_path("$parts[library]/autoload.php")) {
+        require_once "$parts[library]/autoload.php";
     }
 
     $file = strtr("$path.php", ['Redislock/Tests/' => __DIR__ . '/', 'Redislock/' => __DIR__ . '/../src/']);

@@ -9,13 +9,16 @@ cd "$(dirname "$0")/../../.."
 . scripts/debian.sh
 
 folder=$(realpath -m "${CARGO_TARGET_DIR:-target}")/php/$1
+packages=(
+    php-cli php-redis php-predis php-laravel-framework phpunit composer
+    php-symfony-{lock,framework-bundle,yaml,messenger,serializer,property-access,scheduler}
+)
 
 unpack() { # SUITE
     use_debian "$1" "$(dpkg --print-architecture)"
-    debian_apt install --yes --download-only --no-install-recommends \
-        php-cli php-redis php-predis php-symfony-lock php-laravel-framework phpunit
+    debian_apt install --yes --download-only --no-install-recommends "${packages[@]}"
 
-    for package in apt/archives/{php,lib,zlib}*.deb; do
+    for package in apt/archives/{php,composer,lib,zlib}*.deb; do
         [[ $package == */libperl* ]] || dpkg-deb --extract "$package" files
     done
     rm -r apt
@@ -31,7 +34,7 @@ write_launcher() {
     {
         echo "include_path=$folder/files/usr/share/php"
         printf 'extension_dir=%s\n' "$(dirname "$folder"/files/usr/lib/php/*/redis.so)"
-        printf 'extension=%s\n' ctype dom iconv mbstring phar posix tokenizer xml xmlwriter igbinary redis
+        printf 'extension=%s\n' ctype dom iconv intl mbstring phar posix tokenizer xml xmlwriter igbinary redis
     } >php.ini
 
     # The suite's programs need the suite's C library, and so its loader.
@@ -43,13 +46,14 @@ write_launcher() {
     chmod +x php
 }
 
-if [[ ! -x $folder/php ]]; then
+if [[ ! -f $folder/packages || $(<"$folder/packages") != "${packages[*]}" ]]; then
     rm -rf "$folder"
     mkdir -p "$folder"
     cd "$folder"
 
     unpack "$1" >&2
     write_launcher
+    echo "${packages[*]}" >packages
 fi
 
 echo "$folder/php"

@@ -37,10 +37,14 @@ def under_sentinel(stack: ExitStack, programs: list[str]) -> None:
         options = {"replication": "sentinel", "service": "locks"}
         worker = Worker(stack, php).boot({"client": "predis", "default": default, "options": options})
 
-        # The frameworks use predis, and the plain lock is the README's on phpredis.
+        # Laravel uses predis, and the plain lock is the README's on phpredis.
         login = ["default", "any"]
         worker.define(sentinels=[each.address for each in sentinels], sentinelPassword=login, password=login)
         worker.run(readme_blocks("php")[-1])
+
+        # Symfony's lock is that of an application, with a DSN that names the Sentinels.
+        hosts = "&".join(f"host[{each.address}]" for each in sentinels)
+        worker.boot_symfony(primary.folder, f"redis:?{hosts}&redis_sentinel=locks")
         return worker
 
     pairs = [(connect(php), connect(php)) for php in programs]

@@ -133,12 +133,13 @@ MUST_WORK = {"quarantine": QUERIES + HOLDERS, "full_memory": QUERIES + HOLDERS +
 MUST_FAIL = {"quarantine": GRANTS + HANDED_OVER}
 
 
-def every_method_in(stack: ExitStack, state: str) -> None:
+def every_method_in(stack: ExitStack, php: str, state: str) -> None:
     group = Group(stack)
     address = {"host": "127.0.0.1", "port": group.proxy.port}
-    workers = [Worker(stack).boot({"client": library, "default": address}, retry_for=0) for library in LIBRARIES]
+    workers = [Worker(stack, php).boot({"client": library, "default": address}, retry_for=0) for library in LIBRARIES]
 
     for worker in workers:
+        worker.run(f"ini_set('error_log', '{group.primary.folder}/warnings')")
         for number, (kind, _) in enumerate(CELLS):
             worker.run(f"$key = 'cell {worker.process.pid} {number}'; {SETUPS[kind]}; $cells[] = [$key, $lock]")
 

@@ -63,8 +63,8 @@ def under_fpm(stack: ExitStack) -> None:
     assert len(processes) == 1, "one process with one connection has served all requests"
 
 
-def holding_a_session(stack: ExitStack, server: Server, library: str) -> Worker:
-    worker = Worker(stack)
+def holding_a_session(stack: ExitStack, php: str, server: Server, library: str) -> Worker:
+    worker = Worker(stack, php)
     assert worker.run(rf"""
         $locks = new Redislock\Locks(fn () => Redislock\Tests\Clients::connect('{library}', [{server.port}]));
         $lock = $locks->lock('k', 600, session: true);
@@ -73,9 +73,9 @@ def holding_a_session(stack: ExitStack, server: Server, library: str) -> Worker:
     return worker
 
 
-def with_children(stack: ExitStack, library: str) -> None:
+def with_children(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
-    parent = holding_a_session(stack, server, library)
+    parent = holding_a_session(stack, php, server, library)
 
     assert parent.run("""
         if (pcntl_fork() === 0) {
@@ -91,7 +91,7 @@ def with_children(stack: ExitStack, library: str) -> None:
     stack.callback(os.kill, child, signal.SIGKILL)
     parent.send("exit")
 
-    holding_a_session(stack, server, library).process.kill()
+    holding_a_session(stack, php, server, library).process.kill()
     until(lambda: not server.call("EXISTS", "k"))
 
 
@@ -121,9 +121,9 @@ def with_a_child_and_a_persistent_connection(stack: ExitStack, php: str) -> None
         """), "each process has a socket of its own"
 
 
-def with_renewals_in_a_signal_handler(stack: ExitStack, library: str) -> None:
+def with_renewals_in_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
-    worker = holding_a_session(stack, server, library)
+    worker = holding_a_session(stack, php, server, library)
     worker.run("$plain = $locks->lock('plain', 600); $plain->acquire(); pcntl_async_signals(true)")
 
     for lock in ("$plain", "$lock"):
@@ -138,9 +138,9 @@ def with_renewals_in_a_signal_handler(stack: ExitStack, library: str) -> None:
         assert 0 < worker.run(f"return {lock}->timeLeft()") < 300
 
 
-def with_a_signal_handler(stack: ExitStack, library: str) -> None:
+def with_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
-    worker = holding_a_session(stack, server, library)
+    worker = holding_a_session(stack, php, server, library)
     server.call("LOCK.ACQUIRE", "wanted", "rival", 600_000)
 
     # The handler uses the package in the middle of a read.

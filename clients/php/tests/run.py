@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+import applications
 import failovers
 import matrix
 import processes
@@ -16,6 +17,20 @@ from support import HERE, LIBRARIES, readme_blocks
 
 from kit.paths import ROOT, VERSIONS
 from kit.server import Server
+
+FOR_EACH_LIBRARY = [
+    processes.with_children,
+    processes.with_a_signal_handler,
+    processes.with_renewals_in_a_signal_handler,
+]
+FOR_EACH_PHP = [
+    processes.with_a_child_and_a_persistent_connection,
+    applications.symfony_outlasts_a_restart,
+    applications.symfony_tells_an_outage_from_a_wrong_dsn,
+    applications.an_untrusted_certificate_is_named,
+    applications.pooled_sockets_keep_their_timeout,
+]
+FOR_THE_NEWEST_SYMFONY = [applications.messenger_deduplicates_with_json, applications.a_daily_schedule_says_what_to_set]
 
 
 def output_of(*command: object, folder: object = HERE, **variables: object) -> str:
@@ -79,18 +94,22 @@ def main() -> bool:
     parser.add_argument("text", nargs="?", default="", help="only tests with this in their name")
     options = parser.parse_args()
 
-    oldest_and_newest = ["php", *options.newer[-1:]]
+    is_thorough = os.environ.get("THOROUGH") == "yes"
+    *older, newest = ["php", *options.newer]
+    older = older if is_thorough else []
+    versions = VERSIONS if is_thorough else VERSIONS[:1]
+    programs = [*older[:1], newest]
+
     tests = [
-        (failovers.under_sentinel, oldest_and_newest),
-        (failovers.in_a_cluster, oldest_and_newest),
-        (failovers.while_a_slot_migrates, oldest_and_newest),
-        *((phpunit, "php", library, version) for library in LIBRARIES for version in VERSIONS),
-        *((phpunit, php, library, VERSIONS[0]) for library in LIBRARIES for php in options.newer),
-        *((matrix.every_method_in, state) for state in matrix.STATES),
-        *((processes.with_children, library) for library in LIBRARIES),
-        *((processes.with_a_signal_handler, library) for library in LIBRARIES),
-        *((processes.with_renewals_in_a_signal_handler, library) for library in LIBRARIES),
-        *((processes.with_a_child_and_a_persistent_connection, php) for php in oldest_and_newest),
+        (failovers.under_sentinel, programs),
+        (failovers.in_a_cluster, programs),
+        (failovers.while_a_slot_migrates, programs),
+        *((phpunit, newest, library, version) for library in LIBRARIES for version in versions),
+        *((phpunit, php, library, VERSIONS[0]) for library in LIBRARIES for php in older),
+        *((matrix.every_method_in, php, state) for state in matrix.STATES for php in programs),
+        *((test, php, library) for test in FOR_EACH_LIBRARY for library in LIBRARIES for php in programs),
+        *((test, php) for test in FOR_EACH_PHP for php in [*older, newest]),
+        *((test, php) for test in FOR_THE_NEWEST_SYMFONY for php in options.newer[-1:]),
         (processes.under_fpm,),
         (the_readme_installs_and_runs,),
     ]

@@ -13,17 +13,18 @@ from kit.server import Server
 from kit.waiting import until
 
 HERE = Path(__file__).resolve().parent
+README = (HERE.parent / "README.md").read_text()
 LIBRARIES = ["phpredis", "predis"]
 
 
 def readme_blocks(language: str) -> list[str]:
-    return re.findall(rf"```{language}\n(.*?)```", (HERE.parent / "README.md").read_text(), re.DOTALL)
+    return re.findall(rf"```{language}\n(.*?)```", README, re.DOTALL)
 
 
 class Worker:
     """An application process, which runs the code that it is sent."""
 
-    def __init__(self, stack: ExitStack, php: str = "php") -> None:
+    def __init__(self, stack: ExitStack, php: str) -> None:
         command = [php, "-d", "display_errors=stderr", str(HERE / "worker.php")]
         self.process = stack.enter_context(
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -47,7 +48,7 @@ class Worker:
         return self.value()
 
     def define(self, **variables: object) -> None:
-        self.run(f"extract(json_decode('{json.dumps(variables)}', true))")
+        self.run(f"extract(json_decode(hex2bin('{json.dumps(variables).encode().hex()}'), true))")
 
     def boot(self, redis: dict[str, Any], **store: object) -> "Worker":
         """Makes Laravel's `$cache`, and on its connection `$locks` and Symfony's `$factory`."""
@@ -57,6 +58,12 @@ class Worker:
             $locks = $cache->getStore()->locks();
             $factory = new Symfony\Component\Lock\LockFactory(new Redislock\Symfony\Store($locks, 30))
         """)
+        return self
+
+    def boot_symfony(self, folder: Path, url: str, yaml: str = "") -> "Worker":
+        """Makes Symfony's `$app`, and takes `$factory` from it."""
+        self.define(folder=str(folder), url=url, yaml=yaml)
+        self.run(r"chdir($folder); $app = new Redislock\Tests\SymfonyApp($url, $yaml); $factory = $app->get('factory')")
         return self
 
 

@@ -39,9 +39,9 @@ final class Acquisition
     }
 
     /** Returns null if somebody else has the lock. After any exception, call withdraw(). */
-    public function run(int $wait): ?Lease
+    public function run(Call $call, int $wait): ?Lease
     {
-        $isGranted = $this->connection->retry(fn (): bool => $this->attempt($this->began + $wait), $wait);
+        $isGranted = $this->connection->retry(fn (): bool => $this->attempt($this->began + $wait), $call, $wait);
         $this->report($isGranted ? Outcome::Granted : Outcome::Refused);
 
         return $isGranted ? $this->lease : null;
@@ -105,11 +105,13 @@ final class Acquisition
 
     private function abandonOwner(): void
     {
-        $this->connection->releaseLater($this->terms->key, $this->lease->owner, $this->terms->ttl + self::FIRST_TTL);
+        $until = Clock::now() + $this->terms->ttl + self::FIRST_TTL;
+
+        $this->connection->releaseLater(new Release($this->terms->key, $this->lease->owner, $until));
     }
 
     private function report(Outcome $outcome, ?ServerError $error = null): void
     {
-        $this->onEvent?->__invoke($outcome, $this->terms->key, (Clock::now() - $this->began) / 1000.0, $error);
+        $this->onEvent?->__invoke($outcome, $this->terms->key->name, (Clock::now() - $this->began) / 1000.0, $error);
     }
 }

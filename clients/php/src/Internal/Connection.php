@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Redislock\Internal;
 
 use Redislock\ConnectionError;
+use Redislock\Holder;
 use Redislock\ServerError;
 
 /** @internal The one place that sends commands, connects again, and repeats after transient errors. */
@@ -13,6 +14,10 @@ final class Connection
     private const RETRY_FOR = 5000;
     /** It outlasts a failover, since no renewal in the background would. */
     private const RETRY_RENEWALS_FOR = 20_000;
+    private const RETRY_BLOCKING_FOR = 30_000;
+    private const MOST_RESETS = 4;
+    /** A server that sends one of these errors is up. */
+    private const NO_OUTAGE = ['NOMAILBOX', 'QUARANTINE', 'QUEUEFULL', 'REPLACED', 'TRYAGAIN'];
     private const SHORTEST_TIMEOUT = 100;
     private const LONGEST_TIMEOUT = 3000;
 
@@ -21,9 +26,15 @@ final class Connection
     /** How many commands were sent, and how many of them got no reply. */
     public int $commands = 0;
     public int $unanswered = 0;
+    /** Whether the server has queued a request during the present attempt. */
+    public bool $hasQueued = false;
+    /** @var ?\Closure(): ?string Returns the prefix for a new key, or null for that of the client. */
+    public ?\Closure $currentPrefix = null;
 
     private ?Link $link = null;
-    /** @var array<string, array{key: string, owner: string, until: int}> */
+    /** The connection that this one was split from. */
+    private ?self $parent = null;
+    /** @var array<string, Release> */
     private array $unfinishedReleases = [];
 
     public function __construct(private readonly \Closure $connect, private readonly ?int $retryFor)
@@ -31,31 +42,46 @@ final class Connection
         $this->timeout = max(self::SHORTEST_TIMEOUT, min(self::LONGEST_TIMEOUT, $retryFor ?: PHP_INT_MAX));
     }
 
+    public function key(string $name): Key
+    {
+        return new Key($name, $this->currentPrefix === null ? null : ($this->currentPrefix)());
+    }
+
     /**
-     * Calls `$attempt` until it throws no transient error: for `$wait`, or for `retryFor` if that is 0.
+     * Calls `$attempt` until it throws no transient error, or until the time of patience() is over.
      *
      * @template Result
      * @param \Closure(): Result $attempt
      * @return Result
      */
-    public function retry(\Closure $attempt, int $wait = 0): mixed
+    public function retry(\Closure $attempt, Call $call, int $wait = 0): mixed
     {
         $began = Clock::now();
         $wasConnected = $this->link !== null;
 
         for ($failures = 0;; $failures++) {
             try {
-                $this->finishReleases();
+                ($this->parent ?? $this)->finishReleases();
+                $this->hasQueued = false;
 
                 return $attempt();
             } catch (ServerError $error) {
+                // Each outage of a blocking acquire counts from its own beginning.
+                if ($call === Call::Blocking && ($this->hasQueued || $error->is(...self::NO_OUTAGE))) {
+                    $began = Clock::now();
+                    $failures = $this->hasQueued ? 0 : $failures;
+                    $wasConnected = true;
+                }
+
                 $spent = Clock::now() - $began;
-                $left = ($wait ?: $this->patienceAfter($error)) - $spent;
+                $left = $this->patience($call, $wait, $error) - $spent;
 
                 // What we knew may just be out of date: the server has closed an idle connection, or a slot has moved.
-                $wasStale = $failures === 0 && $wasConnected && $spent < $this->timeout / 2
+                $wasStale = $failures === 0 && $wasConnected
                     && ($error instanceof ConnectionError || $error->is('MOVED', 'NOMAILBOX'));
-                if ($wasStale) {
+                $wasReset = $failures < self::MOST_RESETS && $this->retryFor === null && Library::mayBeReset($error);
+                $hasTimedOut = $spent >= 0.9 * $this->timeout;
+                if (($wasStale || $wasReset) && !$hasTimedOut) {
                     continue;
                 }
 
@@ -69,20 +95,17 @@ final class Connection
         }
     }
 
-    /** The argument `$wait` of retry() for a renewal. */
-    public function patienceOfRenewals(): int
-    {
-        return $this->retryFor ?? self::RETRY_RENEWALS_FOR;
-    }
-
     /**
      * Sends a command whose first argument is the key, once.
      *
      * @param list<string|int> $arguments
      */
-    public function send(string $command, string $key, array $arguments, int $blocksFor = 0): mixed
+    public function send(string $command, Key $key, array $arguments, int $blocksFor = 0): mixed
     {
-        return $this->exchange($key, [$command, $this->link()->prefixed($key), ...$arguments], $blocksFor);
+        $link = $this->link();
+        $fullKey = $link->prefixed($key);
+
+        return $this->exchange($link, $fullKey, [$command, $fullKey, ...$arguments], $blocksFor);
     }
 
     /**
@@ -90,7 +113,7 @@ final class Connection
      *
      * @param list<string|int> $arguments
      */
-    public function sendAsHolder(string $command, string $key, array $arguments): mixed
+    public function sendAsHolder(string $command, Key $key, array $arguments): mixed
     {
         try {
             return $this->send($command, $key, $arguments);
@@ -99,87 +122,160 @@ final class Connection
         }
     }
 
-    public function sendToServerOf(string $key, string|int ...$words): mixed
+    public function sendToServerOf(Key $key, string|int ...$words): mixed
     {
-        return $this->exchange($key, $words, 0);
+        $link = $this->link();
+
+        return $this->exchange($link, $link->prefixed($key), $words, 0);
     }
 
-    /** Ends an owner's lease and its wait. Returns false if it had no lease. */
-    public function release(string $key, string $owner, int $ttl): bool
+    /** @return list<Holder> */
+    public function holders(Key $key, Call $call): array
+    {
+        return Holder::allIn($this->retry(fn (): mixed => $this->send('LOCK.INFO', $key, []), $call));
+    }
+
+    /**
+     * A LOCK.BREAK that is sent twice would end the next holder's lease, too. So this names each holder.
+     *
+     * @param list<Holder> $holders
+     */
+    public function releaseAll(Key $key, array $holders): void
+    {
+        foreach ($holders as $holder) {
+            if ($holder->owner !== '') {
+                $this->release($key, $holder->owner, (int) ($holder->timeLeft * 1000));
+            }
+        }
+    }
+
+    /**
+     * Ends an owner's lease and its wait. Returns false if it had no lease.
+     *
+     * @param ?\Closure(bool): void $onEnd If this call throws, it gets the result later.
+     */
+    public function release(Key $key, string $owner, int $ttl, ?\Closure $onEnd = null): bool
     {
         $unansweredBefore = $this->unanswered;
 
         try {
-            $reply = $this->retry(fn (): mixed => $this->sendAsHolder('LOCK.RELEASE', $key, [$owner, 'ALL']));
+            $reply = $this->retry(fn () => $this->sendAsHolder('LOCK.RELEASE', $key, [$owner, 'ALL']), Call::Holder);
+
+            return match ($reply) {
+                0 => true,
+                // An attempt whose reply was lost may have released it.
+                null => $this->unanswered > $unansweredBefore,
+                default => throw ServerError::unexpected($reply),
+            };
         } catch (\Throwable $error) {
-            $this->releaseLater($key, $owner, $ttl);
+            $mayHaveRun = $this->unanswered > $unansweredBefore;
+            $this->releaseLater(new Release($key, $owner, Clock::now() + $ttl, $onEnd, $mayHaveRun));
+
+            $warning = "redislock: the release of '$key->name' failed, and will be sent again: {$error->getMessage()}";
+            error_log(addcslashes($warning, "\0..\37"));
 
             throw $error;
+        } finally {
+            // If the owner has a session in this process, that needs its socket no longer.
+            Shutdown::remove($owner);
         }
-
-        return match ($reply) {
-            0 => true,
-            // An attempt whose reply was lost may have released it.
-            null => $this->unanswered > $unansweredBefore,
-            default => throw ServerError::unexpected($reply),
-        };
     }
 
     /** PHP has no background tasks, so this release goes out with the next call, or at the end of the script. */
-    public function releaseLater(string $key, string $owner, int $ttl): void
+    public function releaseLater(Release $release): void
     {
-        $this->unfinishedReleases["$owner $key"] = ['key' => $key, 'owner' => $owner, 'until' => Clock::now() + $ttl];
+        $this->unfinishedReleases[spl_object_hash($release)] = $release;
 
-        Shutdown::add(spl_object_hash($this), Clock::CENTURY, $this->finishReleases(...));
+        Shutdown::add(spl_object_hash($this), Clock::CENTURY, function (): void {
+            $this->finishReleases();
+
+            while ($release = array_shift($this->unfinishedReleases)) {
+                $release->onEnd?->__invoke(false);
+            }
+        });
     }
 
     /** Stops at the first transient error, so that a dead server costs one timeout. */
     public function finishReleases(): void
     {
-        foreach ($this->unfinishedReleases as $name => $release) {
+        while ($this->unfinishedReleases !== []) {
+            $release = reset($this->unfinishedReleases);
+
             try {
-                if (Clock::now() < $release['until']) {
-                    $this->send('LOCK.RELEASE', $release['key'], [$release['owner'], 'ALL']);
-                }
+                $wasReleased = Clock::now() < $release->until && (
+                    $this->send('LOCK.RELEASE', $release->key, [$release->owner, 'ALL']) === 0 || $release->mayHaveRun
+                );
             } catch (ServerError $error) {
                 if ($error->isTransient()) {
                     return;
                 }
+
+                $wasReleased = false;
             }
 
-            unset($this->unfinishedReleases[$name]);
-        }
+            unset($this->unfinishedReleases[spl_object_hash($release)]);
+            if ($this->unfinishedReleases === []) {
+                Shutdown::remove(spl_object_hash($this));
+            }
 
-        Shutdown::remove(spl_object_hash($this));
+            $release->onEnd?->__invoke($wasReleased);
+        }
+    }
+
+    /** Moves the present link to a new connection, where no other lock's failure can close it. */
+    public function split(): self
+    {
+        $child = new self($this->connect, $this->retryFor);
+        $child->parent = $this;
+        $child->timeout = $this->timeout;
+        $child->link = $this->link;
+        $this->link = null;
+
+        return $child;
+    }
+
+    /** Gives the link back to the connection that this one was split from, and returns that. */
+    public function rejoin(): self
+    {
+        $this->parent->link = $this->link ?? $this->parent->link;
+        $this->link = null;
+
+        return $this->parent;
     }
 
     public function uses(Link $link): bool
     {
-        return $this->link === $link || $link->isBusy;
+        return ($this->link === $link || $link->isBusy) && $link->isUsable();
     }
 
     public function link(): Link
     {
-        // After a fork, parent and child would read each other's replies.
-        if ($this->link === null || $this->link->isInherited()) {
+        if (!$this->link?->isUsable()) {
             $this->link = null;
-            $link = Link::of($this->connect, $this->timeout);
-
-            $this->timeout = min($this->timeout, $link->readTimeout() ?? PHP_INT_MAX);
-            $link->open($this->timeout);
-
-            $this->link = $link;
+            $this->link = Link::open($this->connect, $this->timeout);
         }
 
         return $this->link;
     }
 
+    /** The rule for outages: for how long a call retries after this error. */
+    private function patience(Call $call, int $wait, ServerError $error): int
+    {
+        $failsFast = $error instanceof ConnectionError && $this->timeout < 1000;
+
+        return match ($call) {
+            Call::Request => $wait ?: $this->retryFor ?? ($failsFast ? 0 : self::RETRY_FOR),
+            Call::Blocking => $error->is(...self::NO_OUTAGE) ? $wait : $this->retryFor ?? self::RETRY_BLOCKING_FOR,
+            Call::Holder => $wait ?: $this->retryFor ?? self::RETRY_FOR,
+            Call::Renewal => $this->retryFor ?? self::RETRY_RENEWALS_FOR,
+        };
+    }
+
     /** @param list<string|int> $words */
-    private function exchange(string $key, array $words, int $blocksFor): mixed
+    private function exchange(Link $link, string $key, array $words, int $blocksFor): mixed
     {
         // The link is put back only after its reply. Otherwise another command could take that reply for its own: the
         // next one after a timeout, or one from a signal handler.
-        $link = $this->link();
         $link->isBusy = true;
         $this->link = null;
         $this->commands++;
@@ -204,12 +300,5 @@ final class Connection
         } finally {
             $link->isBusy = false;
         }
-    }
-
-    private function patienceAfter(ServerError $error): int
-    {
-        $failsFast = $error instanceof ConnectionError && $this->timeout < 1000;
-
-        return $this->retryFor ?? ($failsFast ? 0 : self::RETRY_FOR);
     }
 }

@@ -27,13 +27,14 @@ final class Lease
     private bool $mayReclaim;
     private bool $isRenewalFailing = false;
     private int $renewals = 0;
+    private bool $isReported = false;
 
     /** An unanswered command may reach the server at any time, and undo a later one. */
     private int $shortestUnansweredTtl = PHP_INT_MAX;
     private bool $hasUnansweredDowngrade = false;
 
     public function __construct(
-        private readonly Connection $connection,
+        private Connection $connection,
         private readonly Terms $terms,
         public readonly string $owner,
         private readonly ?\Closure $onEvent,
@@ -58,19 +59,28 @@ final class Lease
         }
 
         $this->deadline = $grant?->deadline ?? 0;
-
-        return $this->deadline > Clock::now();
-    }
-
-    /** Continues a lease that the server has on record. */
-    public function adopt(): bool
-    {
-        $this->began = Clock::now();
-        $holder = $this->connection->retry($this->lookUp(...));
-        if ($holder === null) {
+        if ($this->deadline <= Clock::now()) {
             return false;
         }
 
+        $this->connection = $this->session?->isolate() ?? $this->connection;
+
+        return true;
+    }
+
+    /** Continues a lease that the server has on record. */
+    public function takeOver(): bool
+    {
+        $askedAt = Clock::now();
+        $holder = $this->connection->retry($this->lookUp(...), Call::Holder);
+
+        return $holder !== null && $this->adopt($holder, $askedAt);
+    }
+
+    /** Continues a lease that LOCK.INFO has shown. */
+    public function adopt(Holder $holder, int $askedAt): bool
+    {
+        $this->began = $askedAt;
         $this->mayReclaim = false;
         $this->fence = $holder->fence;
         $this->holds = $holder->holds;
@@ -133,14 +143,14 @@ final class Lease
             $this->isRenewalFailing = false;
 
             return true;
-        }, $this->connection->patienceOfRenewals());
+        }, Call::Renewal);
     }
 
     /** @param list<string|int> $command */
     public function guard(array $command): mixed
     {
         // Only the connecting is repeated: a command whose reply is lost may have run.
-        $this->connection->retry($this->connection->link(...));
+        $this->connection->retry($this->connection->link(...), Call::Holder);
         if ($this->left() === 0) {
             throw new ServerError('NOTHELD the lease is over');
         }
@@ -156,13 +166,14 @@ final class Lease
         }
     }
 
-    public function upgrade(Mailbox $mailbox, int $wait): bool
+    public function upgrade(Mailbox $mailbox, Call $call, int $wait): bool
     {
         if ($this->hasUnansweredDowngrade) {
             throw new ServerError('A downgrade got no answer, and could undo the upgrade: release the lock first');
         }
 
         $waitUntil = Clock::now() + $wait;
+        $mailbox = $this->session === null ? $mailbox : new Mailbox($this->connection);
 
         $isValid = $this->whileValid(function () use ($mailbox, $waitUntil): bool {
             if (!$this->isShared) {
@@ -178,7 +189,7 @@ final class Lease
             }
 
             return true;
-        }, $wait);
+        }, $call, $wait);
 
         return $isValid && !$this->isShared;
     }
@@ -203,18 +214,21 @@ final class Lease
     /** Returns whether the lease was valid until now. */
     public function release(): bool
     {
-        $left = $this->left();
-        $wasOnRecord = true;
+        $ttl = max($this->left(), $this->terms->ttl);
+        $this->connection = $this->session?->leave() ?? $this->connection;
+        $onEnd = $this->onEvent === null ? null : $this->reportLateRelease(...);
 
         try {
-            $wasOnRecord = $this->connection->release($this->terms->key, $this->owner, max($left, $this->terms->ttl));
-        } finally {
-            // A connection that broke during the release may have been closed long before.
-            $isLost = !$wasOnRecord || $this->session?->hasEnded();
+            $wasOnRecord = $this->connection->release($this->terms->key, $this->owner, $ttl, $onEnd);
+        } catch (\Throwable $error) {
+            // The work is over, but the event waits until the release has reached the server.
+            $this->outcome ??= $this->session?->hasEnded() ? Outcome::Lost : Outcome::Released;
 
-            $this->session?->leave();
-            $this->end($isLost ? Outcome::Lost : Outcome::Released);
+            throw $error;
         }
+
+        // A connection that broke during the release may have been closed long before.
+        $this->end($wasOnRecord && !$this->session?->hasEnded() ? Outcome::Released : Outcome::Lost);
 
         return $this->outcome === Outcome::Released;
     }
@@ -224,9 +238,9 @@ final class Lease
      *
      * @param \Closure(): bool $attempt Returns false if the server does not have the lease.
      */
-    private function whileValid(\Closure $attempt, int $wait = 0): bool
+    private function whileValid(\Closure $attempt, Call $call = Call::Holder, int $wait = 0): bool
     {
-        if (!$this->connection->retry(fn (): bool => $this->left() > 0 && $attempt(), $wait)) {
+        if (!$this->connection->retry(fn (): bool => $this->left() > 0 && $attempt(), $call, $wait)) {
             $this->end(Outcome::Lost);
         }
 
@@ -301,7 +315,25 @@ final class Lease
     {
         if ($this->outcome === null) {
             $this->outcome = $outcome;
-            $this->onEvent?->__invoke($outcome, $this->terms->key, (Clock::now() - $this->began) / 1000.0, null);
+            $this->report($outcome);
+        }
+    }
+
+    private function reportLateRelease(bool $wasReleased): void
+    {
+        $this->report(match (true) {
+            $this->outcome === Outcome::Lost => Outcome::Lost,
+            $this->deadline <= Clock::now() => Outcome::Expired,
+            $wasReleased => Outcome::Released,
+            default => Outcome::Lost,
+        });
+    }
+
+    private function report(Outcome $outcome): void
+    {
+        if ($this->onEvent !== null && !$this->isReported) {
+            $this->isReported = true;
+            ($this->onEvent)($outcome, $this->terms->key->name, (Clock::now() - $this->began) / 1000.0, null);
         }
     }
 }

@@ -39,7 +39,7 @@ final class Mailbox
      * @param list<string|int> $options
      * @return ?Grant Null if somebody else has the lock at `$waitUntil`.
      */
-    public function request(string $key, string $owner, int $ttl, array $options, int $waitUntil): ?Grant
+    public function request(Key $key, string $owner, int $ttl, array $options, int $waitUntil): ?Grant
     {
         $request = [$owner, $ttl, ...$options];
 
@@ -74,7 +74,7 @@ final class Mailbox
         return Clock::now() < $this->usableUntil && $this->processId === getmypid();
     }
 
-    private function open(string $key): void
+    private function open(Key $key): void
     {
         try {
             $this->read($key, 'NEW', 0);
@@ -93,7 +93,7 @@ final class Mailbox
     }
 
     /** @param list<string|int> $request */
-    private function wait(string $key, array $request, int $ttl, int $waitUntil): ?Grant
+    private function wait(Key $key, array $request, int $ttl, int $waitUntil): ?Grant
     {
         $id = ++$this->lastId;
         $sentAt = Clock::now();
@@ -103,6 +103,8 @@ final class Mailbox
         if ($reply !== 'PENDING') {
             return self::grantIn($reply, $sentAt, $ttl);
         }
+
+        $this->connection->hasQueued = true;
 
         // The server ends the wait with an outcome, unless a signal handler has used the mailbox and read that.
         while ($id === $this->lastId) {
@@ -131,8 +133,10 @@ final class Mailbox
      *
      * @param list<string|int> $request
      */
-    private function block(string $key, array $request, int $ttl, int $waitUntil): ?Grant
+    private function block(Key $key, array $request, int $ttl, int $waitUntil): ?Grant
     {
+        $this->connection->hasQueued = true;
+
         do {
             $sentAt = Clock::now();
             $timeout = max(1, min(self::LONGEST_BLOCKING_WAIT, $waitUntil - $sentAt));
@@ -146,7 +150,7 @@ final class Mailbox
     }
 
     /** @return list<list<string|int>> The outcomes. The next read acknowledges them. */
-    private function read(string $key, string|int ...$arguments): array
+    private function read(Key $key, string|int ...$arguments): array
     {
         $reply = $this->connection->sendToServerOf($key, 'LOCK.NEXT', ...$arguments);
         if (!is_array($reply) || count($reply) !== 3) {

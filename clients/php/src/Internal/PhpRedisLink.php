@@ -4,48 +4,60 @@ declare(strict_types=1);
 
 namespace Redislock\Internal;
 
-/** @internal A `Redis` or a `RedisCluster`. */
-final class PhpRedisLink extends Link
+/**
+ * A `Redis`. It has our timeout only during a command: a persistent socket keeps its timeout for its next user, and
+ * after a fatal error no destructor could restore it.
+ *
+ * @internal
+ */
+class PhpRedisLink extends Link
 {
-    private string $prefix = '';
+    /** The timeout that the socket would have without us. */
+    protected readonly float $usualSeconds;
 
-    public function prefixed(string $key): string
+    public function __construct(\Redis|\RedisCluster $client, float $defaultSeconds)
     {
-        return $this->prefix . $key;
+        parent::__construct($client);
+
+        $this->usualSeconds = $this->readTimeout() ?: $defaultSeconds;
     }
 
-    public function readTimeout(): ?int
+    public function send(string $key, array $words, int $timeout): mixed
     {
-        $seconds = $this->client->getOption(\Redis::OPT_READ_TIMEOUT);
+        try {
+            $this->setTimeout($timeout / 1000);
+            // A broken socket also causes a warning, which frameworks would throw in place of the library's exception.
+            $reply = @$this->client->rawCommand(...$words);
+            $this->throwLastError();
+        } catch (\RedisException $error) {
+            throw Library::errorOf($error->getMessage(), $error);
+        } finally {
+            $this->client->clearLastError();
+            $this->setTimeout($this->usualSeconds);
+        }
 
-        return $seconds > 0 ? (int) ceil($seconds * 1000) : null;
+        return $reply === false ? null : $reply;
+    }
+
+    protected function readTimeout(): float
+    {
+        return (float) $this->client->getOption(\Redis::OPT_READ_TIMEOUT);
+    }
+
+    protected function setTimeout(float $seconds): void
+    {
+        $this->client->setOption(\Redis::OPT_READ_TIMEOUT, $seconds);
     }
 
     protected function prepare(): void
     {
+        $this->setTimeout($this->usualSeconds);
         // A SELECT that fails only returns false, and leaves the client in another database.
         $this->throwLastError();
 
-        $this->prefix = (string) $this->client->getOption(\Redis::OPT_PREFIX);
         $this->client->setOption(\Redis::OPT_REPLY_LITERAL, true);
         // It must not connect again unnoticed: that ends sessions, and the primary may have changed.
         $this->client->setOption(\Redis::OPT_MAX_RETRIES, 0);
-    }
-
-    protected function execute(string $key, array $words, int $timeout): mixed
-    {
-        $this->client->setOption(\Redis::OPT_READ_TIMEOUT, $timeout / 1000);
-
-        try {
-            $reply = $this->client instanceof \RedisCluster
-                ? $this->client->rawCommand($key, ...$words)
-                : $this->client->rawCommand(...$words);
-            $this->throwLastError();
-        } finally {
-            $this->client->clearLastError();
-        }
-
-        return $reply === false ? null : $reply;
     }
 
     protected function disconnect(): void
@@ -59,7 +71,7 @@ final class PhpRedisLink extends Link
         $message = $this->client->getLastError();
 
         if ($message !== null) {
-            throw self::errorOf($message);
+            throw Library::errorOf($message);
         }
     }
 }

@@ -22,20 +22,19 @@ final class PredisLink extends Link
     /** Null in a cluster. */
     private ?NodeConnectionInterface $primary = null;
 
-    public function prefixed(string $key): string
+    public function send(string $key, array $words, int $timeout): mixed
     {
-        return $this->client->getOptions()->prefix?->getPrefix() . $key;
+        return Library::call(fn (): mixed => $this->execute($key, $words, $timeout), $timeout);
     }
 
-    public function readTimeout(): ?int
+    protected function readTimeout(): float
     {
         $connection = $this->client->getConnection();
         $parameters = $connection instanceof NodeConnectionInterface
             ? $connection->getParameters()->toArray()
             : $this->client->getOptions()->parameters;
-        $seconds = (float) ($parameters['read_write_timeout'] ?? 0);
 
-        return $seconds > 0 ? (int) ceil($seconds * 1000) : null;
+        return (float) ($parameters['read_write_timeout'] ?? 0);
     }
 
     protected function prepare(): void
@@ -55,14 +54,15 @@ final class PredisLink extends Link
         }
     }
 
-    protected function execute(string $key, array $words, int $timeout): mixed
+    /** @param list<string|int> $words */
+    private function execute(string $key, array $words, int $timeout): mixed
     {
         $command = RawCommand::create(...array_map(strval(...), $words));
         $connection = $this->client->getConnection();
         $server = $this->primary;
 
         if ($server === null) {
-            $command->setSlot($connection->getClusterStrategy()->getSlotByKey($this->prefixed($key)));
+            $command->setSlot($connection->getClusterStrategy()->getSlotByKey($key));
             $server = $connection->getConnectionBySlot($command->getSlot());
             self::connect($server);
         }
@@ -117,7 +117,7 @@ final class PredisLink extends Link
     private static function plain(mixed $reply): mixed
     {
         return match (true) {
-            $reply instanceof ErrorInterface => throw self::errorOf($reply->getMessage()),
+            $reply instanceof ErrorInterface => throw Library::errorOf($reply->getMessage()),
             $reply instanceof Status => $reply->getPayload(),
             is_array($reply) => array_map(self::plain(...), $reply),
             default => $reply,

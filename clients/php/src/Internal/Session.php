@@ -16,8 +16,8 @@ final class Session
     private bool $isShutDown = false;
 
     public function __construct(
-        private readonly Connection $connection,
-        private readonly string $key,
+        private Connection $connection,
+        private readonly Key $key,
         private readonly string $owner,
     ) {
         try {
@@ -45,7 +45,7 @@ final class Session
         // The socket does not always close with the script: it may be persistent, or a child process may have it.
         Shutdown::add($this->owner, $ttl, function () use ($ttl): void {
             $this->isShutDown = true;
-            $this->connection->releaseLater($this->key, $this->owner, $ttl);
+            $this->connection->releaseLater(new Release($this->key, $this->owner, Clock::now() + $ttl));
         });
     }
 
@@ -54,8 +54,19 @@ final class Session
         return $this->isShutDown || !$this->connection->uses($this->link);
     }
 
-    public function leave(): void
+    /** Reserves the link for this lease, and returns the connection for its commands. */
+    public function isolate(): Connection
     {
-        Shutdown::remove($this->owner);
+        $this->connection = $this->connection->split();
+
+        return $this->connection;
+    }
+
+    /** Lets other locks use the link again, and returns their connection. */
+    public function leave(): Connection
+    {
+        $this->connection = $this->connection->rejoin();
+
+        return $this->connection;
     }
 }

@@ -9,14 +9,17 @@ final class Terms
 {
     private const LONGEST_LABEL = 256;
 
+    private static ?string $host = null;
+    private static ?string $program = null;
+
     public function __construct(
-        public readonly string $key,
+        public readonly Key $key,
         public readonly int $ttl,
         private readonly ?string $label,
-        public readonly bool $shared,
-        private readonly ?int $limit,
-        private readonly int $permits,
-        public readonly bool $session,
+        public readonly bool $shared = false,
+        private readonly ?int $limit = null,
+        private readonly int $permits = 1,
+        public readonly bool $session = false,
     ) {
         $problem = match (true) {
             !self::isLabel($label ?? '') => 'label must be UTF-8 text of at most ' . self::LONGEST_LABEL . ' bytes',
@@ -39,9 +42,9 @@ final class Terms
     /** Each acquisition has a new owner, so that a late release can't end a later lease. */
     public function newOwner(): string
     {
-        $host = self::readable((string) gethostname());
-        $program = self::readable(basename($_SERVER['SCRIPT_FILENAME'] ?? ''));
-        $owner = implode('/', [$host, getmypid(), $program, bin2hex(random_bytes(16))]);
+        self::$host ??= self::readable((string) gethostname());
+        self::$program ??= self::readable(basename($_SERVER['SCRIPT_FILENAME'] ?? ''));
+        $owner = implode('/', [self::$host, getmypid(), self::$program, bin2hex(random_bytes(16))]);
 
         return $this->label === null ? $owner : "$owner $this->label";
     }

@@ -6,6 +6,10 @@ namespace Redislock\Laravel;
 
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Redislock\Holder;
+use Redislock\Internal\Call;
+use Redislock\Internal\Clock;
+use Redislock\Internal\Key;
+use Redislock\Internal\Link;
 use Redislock\Internal\Terms;
 use Redislock\Lock;
 use Redislock\Locks;
@@ -21,6 +25,8 @@ class CacheLock extends \Illuminate\Cache\Lock
 {
     private readonly Locks $locks;
     private ?Lock $lock = null;
+    /** The key that `$lock` was taken with. */
+    private ?Key $key = null;
     /** Whether other processes may know the owner, and so may release the lock. */
     private bool $isOwnerKnown;
 
@@ -66,21 +72,25 @@ class CacheLock extends \Illuminate\Cache\Lock
     {
         $ttl = $this->ttl((float) ($seconds ?? $this->seconds));
 
-        return $this->lock?->renew($ttl) || $this->restore()?->renew($ttl);
+        if ($this->lock?->renew($ttl)) {
+            return true;
+        }
+
+        return $this->isOwnerKnown && $this->restore() instanceof Lock && $this->lock->renew($ttl);
     }
 
     public function release(): bool
     {
-        // Another process may have extended the lease beyond the end that we know.
-        if ($this->lock?->timeLeft() === 0.0) {
-            $this->restore();
+        if (!$this->isOwnerKnown) {
+            return $this->lock?->release() ?? false;
         }
 
-        if ($this->lock?->release() || $this->restore()?->release()) {
+        if ($this->lock?->timeLeft() > 0 && $this->lock->release()) {
             return true;
         }
 
-        return $this->isOwnerKnown && $this->oldLock()?->release();
+        // Another process may have taken the lease for our owner, or extended it beyond the end that we know.
+        return (bool) ($this->restore() ?? $this->lock)?->release();
     }
 
     public function forceRelease(): void
@@ -90,12 +100,12 @@ class CacheLock extends \Illuminate\Cache\Lock
             return;
         }
 
-        $oldLock = $this->oldLock();
-        if ($oldLock === null) {
-            $this->locks->forceRelease($this->name);
-        } else {
-            $oldLock->forceRelease();
-        }
+        // This is how Laravel releases the locks of unique jobs and scheduled tasks, so it counts as a holder's call.
+        $key = $this->key();
+        $holders = $this->holders($key, Call::Holder);
+
+        $this->oldLock($key, $holders[0] ?? null)?->forceRelease();
+        $this->locks->sharedConnection()->releaseAll($key, $holders);
     }
 
     /** After this call, the lease can't be refreshed in a quarantine. */
@@ -120,7 +130,7 @@ class CacheLock extends \Illuminate\Cache\Lock
 
     public function isLocked(): bool
     {
-        return $this->holder() !== null;
+        return $this->getCurrentOwner() !== null;
     }
 
     public function isOwnedBy(mixed $owner): bool
@@ -135,15 +145,18 @@ class CacheLock extends \Illuminate\Cache\Lock
 
     protected function getCurrentOwner(): ?string
     {
-        $holder = $this->holder();
+        $call = $this->lock?->fence() === null ? Call::Request : Call::Holder;
+        $holder = $this->holders($this->key(), $call)[0] ?? null;
 
         return $holder?->label ?? $holder?->owner;
     }
 
     private function take(float $wait): bool
     {
+        $key = $this->locks->sharedConnection()->key($this->name);
+        $ttl = Clock::ttl($this->ttl($this->seconds));
         $label = self::labelOf($this->owner);
-        $lock = $this->locks->lock($this->name, $this->ttl($this->seconds), $label, session: $this->session);
+        $lock = $this->locks->lockWithTerms(new Terms($key, $ttl, $label, session: $this->session));
 
         if (!$lock->acquire($wait)) {
             return false;
@@ -153,38 +166,54 @@ class CacheLock extends \Illuminate\Cache\Lock
             $lock->handOver();
         }
         $this->lock = $lock;
+        $this->key = $key;
 
         return true;
     }
 
-    /** Finds a lease that another object has taken for our owner. */
-    private function restore(): ?Lock
+    private function key(): Key
     {
-        $holder = $this->isOwnerKnown ? $this->holder() : null;
-        $lock = $this->locks->lock($this->name);
+        return $this->key ?? $this->locks->sharedConnection()->key($this->name);
+    }
 
-        if ($holder?->label !== self::labelOf($this->owner) || !$lock->takeOver($holder->owner, renew: false)) {
+    /** Finds a lease that another object has taken for our owner, or else a lock of Laravel's own driver. */
+    private function restore(): Lock|\Illuminate\Cache\Lock|null
+    {
+        $key = $this->key();
+        $askedAt = Clock::now();
+        $holder = $this->holders($key, Call::Holder)[0] ?? null;
+
+        if ($holder?->label !== self::labelOf($this->owner)) {
+            return $this->oldLock($key, $holder);
+        }
+
+        $lock = $this->locks->lockWithTerms(new Terms($key, Clock::ttl($this->ttl($this->seconds)), $holder->label));
+        if (!$lock->adoptHolder($holder, $askedAt)) {
             return null;
         }
 
         $this->lock = $lock;
+        $this->key = $key;
 
         return $lock;
     }
 
     /** During a migration, a new worker must release what an old application took, such as a unique job's lock. */
-    private function oldLock(): ?\Illuminate\Cache\Lock
+    private function oldLock(Key $key, ?Holder $holder): ?\Illuminate\Cache\Lock
     {
-        return $this->holder()?->owner === '' ? $this->store->oldLock($this->plainName, $this->owner) : null;
+        // Under another prefix, Laravel's driver would release another tenant's lock.
+        return $holder?->owner === '' && $key->prefix === Link::prefixOf($this->store->lockConnection()->client())
+            ? $this->store->oldLock($this->plainName, $this->owner)
+            : null;
     }
 
-    /** The owner is empty for a lock of Laravel's own driver. */
-    private function holder(): ?Holder
+    /** @return list<Holder> The owner is empty for a lock of Laravel's own driver. */
+    private function holders(Key $key, Call $call): array
     {
         try {
-            return $this->locks->holders($this->name)[0] ?? null;
+            return $this->locks->sharedConnection()->holders($key, $call);
         } catch (ServerError $error) {
-            return $error->is('WRONGTYPE') ? new Holder(owner: '', fence: 0, age: 0, timeLeft: INF) : throw $error;
+            return $error->is('WRONGTYPE') ? [new Holder(owner: '', fence: 0, age: 0, timeLeft: INF)] : throw $error;
         }
     }
 

@@ -38,7 +38,9 @@ class CacheStore extends RedisStore
 
     public function lock(mixed $name, mixed $seconds = 0, mixed $owner = null): CacheLock
     {
-        $session = Str::is($this->config['sessions'] ?? [], $name) && !Str::is(self::OUTLIVE_THEIR_PROCESS, $name);
+        $session = isset($this->config['sessions'])
+            && Str::is($this->config['sessions'], $name)
+            && !Str::is(self::OUTLIVE_THEIR_PROCESS, $name);
 
         if (!is_numeric($seconds ?? 0)) {
             throw new \InvalidArgumentException('seconds must be a number, not ' . get_debug_type($seconds));
@@ -56,13 +58,21 @@ class CacheStore extends RedisStore
     /** For semaphores and shared locks. Their keys don't get the cache's prefix. */
     public function locks(): Locks
     {
-        $redis = $this->redis;
         $name = $this->lockConnection ?? $this->connection;
 
-        // resolve() makes a new client. The application's own may be in a transaction, or be closed under a session.
-        $connect = static fn (): object => $redis->resolve($name)->client();
+        return $this->locks[$name] ??= $this->newLocks($name ?: 'default');
+    }
 
-        return $this->locks[$name] ??= new Locks($connect, $this->seconds('retry_for'), $this->onEvent);
+    private function newLocks(string $name): Locks
+    {
+        $follows = filter_var($this->config['follow_prefix'] ?? false, FILTER_VALIDATE_BOOL, FILTER_NULL_ON_FAILURE)
+            ?? throw new \InvalidArgumentException('follow_prefix must be true or false');
+        $connector = new Connector($this->redis, $name, $follows);
+
+        $locks = new Locks($connector->connect(...), $this->seconds('retry_for'), $this->onEvent);
+        $locks->sharedConnection()->currentPrefix = $connector->currentPrefix(...);
+
+        return $locks;
     }
 
     private function seconds(string $option): ?float

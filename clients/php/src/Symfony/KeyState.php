@@ -7,7 +7,7 @@ namespace Redislock\Symfony;
 use Redislock\Lock;
 
 /** @internal What a Key carries. Only when it is serialized do its leases give up the right to be reclaimed. */
-final class KeyState
+final class KeyState implements \JsonSerializable
 {
     /** @var \SplObjectStorage<Store, Lock> A CombinedStore gives one Key to several stores. */
     public \SplObjectStorage $locks;
@@ -41,11 +41,17 @@ final class KeyState
         return ['owners' => $this->handOver()];
     }
 
-    /** @param array{owners: list<string>} $data */
+    /** @return array{owners: list<string>} */
+    public function jsonSerialize(): array
+    {
+        return $this->__serialize();
+    }
+
+    /** @param array{owners?: list<string>|string} $data The JSON of 0.5.0 has no owners. XML unwraps a single one. */
     public function __unserialize(array $data): void
     {
         $this->locks = new \SplObjectStorage();
         $this->hasCopies = true;
-        $this->received = $data['owners'];
+        $this->received = (array) ($data['owners'] ?? []);
     }
 }

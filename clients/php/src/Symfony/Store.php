@@ -99,6 +99,7 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
             if (!$isGranted && !$lock?->isHeld(askServer: true)) {
                 $lock?->release();
                 $lock = $this->locks->lock((string) $key, $this->initialTtl, shared: $shared, session: $this->session);
+                $lock->limitOutages();
                 $this->stateOf($key)->locks[$this] = $lock;
                 $isGranted = $lock->acquire($wait);
             }
@@ -130,6 +131,7 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
 
         foreach ($state->handOver() as $owner) {
             $lock = $this->locks->lock((string) $key, $this->initialTtl);
+            $lock->limitOutages();
 
             if ($lock->takeOver($owner, renew: false)) {
                 $state->locks[$this] = $lock;
@@ -143,10 +145,17 @@ class Store implements BlockingStoreInterface, BlockingSharedLockStoreInterface
 
     private function stateOf(Key $key): KeyState
     {
-        if (!$key->hasState(self::class)) {
-            $key->setState(self::class, new KeyState());
+        $state = $key->hasState(self::class) ? $key->getState(self::class) : new KeyState();
+
+        // Symfony's Serializer gives the state back as plain data.
+        if (!$state instanceof KeyState) {
+            $data = (array) $state;
+            $state = new KeyState();
+            $state->__unserialize($data);
         }
 
-        return $key->getState(self::class);
+        $key->setState(self::class, $state);
+
+        return $state;
     }
 }

@@ -1,0 +1,82 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Redislock\Internal;
+
+use Predis\PredisException;
+use Redislock\ConnectionError;
+use Redislock\ServerError;
+use Symfony\Component\Cache\Exception\InvalidArgumentException as SymfonyException;
+
+/** @internal Turns the failures of the Redis libraries into the errors of this package. */
+final class Library
+{
+    private const ADVICE = [
+        "ERR unknown option 'PERMITS'" => 'permits need the module 0.5.0 or later on all servers',
+        'ERR unknown command' => 'is the redislock module loaded?',
+        'ERR ttl must be between' => "for a longer lock, raise max-ttl in each server's loadmodule line",
+    ];
+
+    /** Runs code that may open a socket. */
+    public static function call(\Closure $call, int $timeout): mixed
+    {
+        // New sockets take this timeout unless they have their own. PHP's 60 seconds would outlast a lease.
+        $default = ini_set('default_socket_timeout', (string) ceil($timeout / 1000));
+
+        // Some causes, such as an untrusted certificate, appear only in a warning.
+        $warning = null;
+        set_error_handler(function (int $level, string $message) use (&$warning): void {
+            $warning ??= $message;
+        }, E_WARNING);
+
+        try {
+            return @$call();
+        } catch (\RedisException | \RedisClusterException | PredisException $error) {
+            throw self::errorOf($error->getMessage(), $error, $warning);
+        } catch (SymfonyException $error) {
+            throw self::errorOf(self::failureIn($error) ?? throw $error, $error, $warning);
+        } finally {
+            restore_error_handler();
+            ini_set('default_socket_timeout', $default);
+        }
+    }
+
+    /** The libraries use one class for both kinds of error, so only the server's code tells them apart. */
+    public static function errorOf(string $message, ?\Throwable $cause = null, ?string $warning = null): ServerError
+    {
+        $message = preg_replace('/^`\w+` failed: /', '', trim($message));
+
+        if (!preg_match('/^(?!SSL|AUTH|SELECT|ERR max number of clients)[A-Z]{3,} /', $message)) {
+            return new ConnectionError($warning === null ? $message : "$message ($warning)", previous: $cause);
+        }
+
+        foreach (self::ADVICE as $beginning => $advice) {
+            if (str_starts_with($message, $beginning)) {
+                $message .= " ($advice)";
+            }
+        }
+
+        return new ServerError($message, previous: $cause);
+    }
+
+    /** Each library has its own words for a reset, but all quote the operating system when they can't connect. */
+    public static function mayBeReset(ServerError $error): bool
+    {
+        return $error instanceof ConnectionError
+            && !preg_match('/refused|timed out|unreachable|No route|No such file|getaddrinfo/', $error->getMessage());
+    }
+
+    /** `RedisAdapter::createConnection()` throws the same class for an outage and for a wrong DSN, which gives null. */
+    private static function failureIn(SymfonyException $error): ?string
+    {
+        $message = $error->getMessage();
+
+        return match (1) {
+            preg_match('/DB index/', $message) => null,
+            preg_match('/^Redis connection (?:".*" )?failed: (?<cause>\w.*)/s', $message, $parts) => $parts['cause'],
+            preg_match('/^Redis connection |^Failed to retrieve master/', $message) => $message,
+            default => null,
+        };
+    }
+}
