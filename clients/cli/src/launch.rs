@@ -1,12 +1,12 @@
 //! How the supervisor starts the command.
 //!
 //! The command runs in the process group of redislock: there it may use the terminal, and gets its keys. Its parent, the
-//! supervisor, is in another group.
+//! supervisor, is in another session.
 //!
-//! Under cron or systemd, the group of redislock leads its session and is orphaned: no member has its parent in another
-//! group of the session. The command would be such a member, so its end would orphan the group again. If any member is
-//! stopped then, the kernel sends SIGHUP and SIGCONT to the group. So the supervisor leaves such a session. It stays in
-//! all others, because job control needs the command's parent there.
+//! A process group is orphaned if no member has its parent in another group of the same session. That is so under cron and
+//! systemd, and for a background job from the moment that its shell exits. With the supervisor in the session, the command
+//! would be such a member, so its end would orphan the group again. If any member is stopped then, the kernel sends SIGHUP
+//! and SIGCONT to the whole group.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -18,7 +18,7 @@ use std::process::{self, Command};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, Pid, fork, getsid, setpgid, setsid};
+use nix::unistd::{ForkResult, Pid, fork, setpgid, setsid};
 
 use crate::exit::SOFTWARE;
 
@@ -36,8 +36,8 @@ pub(crate) fn launch(command: &[OsString], group: Pid) -> io::Result<Pid> {
             drop(child_end);
             setpgid(child, group)?;
 
-            // In a PID namespace, both ids are 0 if their leaders are outside of it.
-            if group.as_raw() != 0 && group == getsid(None)? {
+            // In a PID namespace, a group whose leader is outside has the id 0, and nobody can join it.
+            if group.as_raw() != 0 {
                 leave_session(group)?;
             }
             let_exec(child, parent_end)

@@ -37,13 +37,17 @@ impl Received {
 /// What the caller had set to be ignored, as `nohup` does, stays ignored, for the command as well.
 pub(crate) fn block() -> io::Result<SigSet> {
     let ignored = ignored();
-    let set: SigSet =
-        CAUGHT.into_iter().filter(|signal| ignored & (1 << (*signal as u32 - 1)) == 0).collect();
+    let set: SigSet = CAUGHT.into_iter().filter(|signal| !is_in_mask(*signal, ignored)).collect();
     set.thread_block()?;
 
     // `exec` reads this one apart from the others. Blocking it does not keep the process from going on.
     SigSet::from(SIGCONT).thread_block()?;
     Ok(set)
+}
+
+/// Whether a signal mask of `/proc` has this signal.
+pub(crate) fn is_in_mask(signal: Signal, mask: u64) -> bool {
+    mask & (1 << (signal as u32 - 1)) != 0
 }
 
 /// The signals that this process ignores, a bit each.

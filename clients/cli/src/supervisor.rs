@@ -274,6 +274,7 @@ impl Supervisor {
             (Signal::SIGUSR1 | Signal::SIGUSR2, None) => {}
             // Only a lost lock ends what the command left running: it may be a daemon that is to stay.
             (Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM, None) => self.let_go(),
+            (Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU, _) => tree::suspend(signal),
             _ => {
                 tree::signal(signal);
                 if matches!(signal, Signal::SIGTERM | Signal::SIGHUP) {

@@ -1,5 +1,6 @@
 //! The processes that descend from this one.
 
+use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::thread::sleep;
@@ -11,12 +12,19 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{Pid, getpgid, getpgrp};
 
+use crate::signals;
+
+/// The fields `blocked`, `sigignore` and `sigcatch` of `/proc/PID/stat`, counted from the state.
+const SIGNAL_MASKS: Range<usize> = 29..32;
+
 /// A process that has not ended.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) name: String,
     parent: Pid,
+    /// The signals that it blocks, ignores or catches, a bit each.
+    handled_signals: u64,
 }
 
 /// All that descends from this process: its children, theirs, and so on.
@@ -48,6 +56,17 @@ pub(crate) fn shares_group() -> bool {
 pub(crate) fn signal(signal: Signal) -> bool {
     let signalled = descendants().into_iter().filter(|process| kill(process.pid, signal).is_ok());
     signalled.count() > 0
+}
+
+/// Sends SIGTSTP, SIGTTIN or SIGTTOU to all descendants.
+///
+/// A process group that the command has created is orphaned, since the supervisor is in another session. There the kernel
+/// skips the default action of these signals, so a process that does not handle the signal gets SIGSTOP.
+pub(crate) fn suspend(signal: Signal) {
+    for process in descendants() {
+        let is_handled = signals::is_in_mask(signal, process.handled_signals);
+        let _ = kill(process.pid, if is_handled { signal } else { Signal::SIGSTOP });
+    }
 }
 
 /// Kills all descendants. What they start meanwhile becomes a child of this process when its parent dies, if this is a
@@ -105,5 +124,9 @@ fn process(pid: i32) -> Option<Process> {
     }
     let parent = Pid::from_raw(fields.get(1)?.parse().ok()?);
     let name = start.split_once('(')?.1.to_owned();
-    Some(Process { pid: Pid::from_raw(pid), name, parent })
+
+    let masks = fields.get(SIGNAL_MASKS)?.iter().flat_map(|mask| mask.parse::<u64>());
+    let handled_signals = masks.fold(0, |all, mask| all | mask);
+
+    Some(Process { pid: Pid::from_raw(pid), name, parent, handled_signals })
 }

@@ -24,6 +24,9 @@ pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
         Mutex::new(jobs)
     });
     if cfg!(target_os = "linux") {
+        // A SIGCONT to the group of the tests, as from `fg`, must not wake a server that a test has stopped.
+        command.process_group(0);
+
         // SAFETY: prctl and signal are async-signal-safe, touch no memory of ours, and the closure does nothing else.
         unsafe { command.pre_exec(prepare) };
     }

@@ -127,6 +127,22 @@ fn ctrl_z_and_fg_reach_a_command_that_has_its_own_process_group() {
 }
 
 #[test]
+fn a_command_that_has_its_own_process_group_can_catch_ctrl_z() {
+    let (dir, server) = (tempdir().unwrap(), server());
+    let terminal = Terminal::new(&server, dir.path());
+    terminal
+        .enter(&format!("redislock exec --key k -- setsid sh -c 'trap \"echo caught\" TSTP; {UNTIL_END}'"));
+    let command = number_in(dir.path(), "command");
+    wait_until("the command blocks", || state(command) == Some('S'));
+
+    terminal.press("\x1a");
+    terminal.wait_for("caught");
+
+    std::fs::write(dir.path().join("end"), "now\n").unwrap();
+    terminal.wait_for("finished");
+}
+
+#[test]
 fn the_exit_status_is_kept_when_the_caller_ignores_sigchld() {
     let server = server();
 
@@ -305,6 +321,48 @@ fn the_end_of_the_command_does_not_hang_up_a_stopped_process_of_an_orphaned_grou
 
     assert_eq!(state(other), Some('T'));
     signal(other, "KILL");
+}
+
+/// The group of `nohup script &` is orphaned when its shell exits, which may be before the command starts, or while it runs.
+#[test]
+fn the_end_of_the_command_does_not_hang_up_a_job_whose_shell_has_exited() {
+    for starts_before_the_exit in [false, true] {
+        let (dir, server) = (tempdir().unwrap(), server());
+        let send = |pipe: &str| std::fs::write(dir.path().join(pipe), "now\n").unwrap();
+        let start_command = || {
+            send("start");
+            number_in(dir.path(), "command");
+        };
+
+        let script = format!(
+            "mkfifo start; sleep 1000 & echo $! >other; read line <start
+             redislock exec --node-timeout 20s --key k -- sh -c '{UNTIL_END}'; echo $? >status"
+        );
+        std::fs::write(dir.path().join("script"), script).unwrap();
+
+        let terminal = Terminal::new(&server, dir.path());
+        terminal.enter("echo $$ >shell; nohup sh script &");
+        let other = number_in(dir.path(), "other");
+
+        if starts_before_the_exit {
+            start_command();
+        }
+        terminal.enter("exit");
+        all_end(&[number_in(dir.path(), "shell")]);
+        if !starts_before_the_exit {
+            start_command();
+        }
+
+        signal(other, "STOP");
+        wait_until("the other process is stopped", || state(other) == Some('T'));
+
+        send("end");
+        assert_eq!(number_in(dir.path(), "status"), 0);
+
+        let state = state(other);
+        signal(other, "KILL");
+        assert_eq!(state, Some('T'), "starts before the exit: {starts_before_the_exit}");
+    }
 }
 
 #[test]
