@@ -58,7 +58,7 @@ rust() {
 }
 
 # With the debug build, which asserts that the server calls it on the main thread.
-in_production() { MODULE='' step module SERVER="$1"; }
+in_production() { step module SERVER="$1" MODULE=; }
 
 languages() {
     for suite in python node java go php; do step "$suite"; done
@@ -96,7 +96,7 @@ servers() {
     [[ -z $production ]] || step worlds SERVER="$production" TEST="one_server_that_syncs failover promotion cluster"
 
     # With the debug build: optimized code branches on unused bytes, and valgrind reports that.
-    MODULE='' step valgrind
+    step valgrind MODULE=
 }
 
 variants() {
@@ -111,7 +111,7 @@ libraries() {
 
     # The part `languages` has repeated these suites with other libraries.
     for server in $further; do
-        for suite in python node java go php; do THOROUGH='' REDISLOCK_SCENES=no step "$suite" SERVER="$server"; done
+        for suite in python node java go php; do step "$suite" SERVER="$server" THOROUGH= REDISLOCK_SCENES=no; done
     done
 }
 
