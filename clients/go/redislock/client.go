@@ -50,8 +50,8 @@ type Config struct {
 	// RetryFor limits how long a call waits for a server that is unavailable. With -1 it makes one attempt. A call with
 	// [Options.Wait] or a strategy tries until that wait is over. Renewals and releases in the background go on regardless.
 	//
-	// The default is 5 seconds. But if the go-redis client is set to fail fast, the default is
-	// one attempt when the server can't be reached. Such a client has MaxRetries -1 (in a cluster MaxRedirects -1), or a
+	// The default is 5 seconds. But if the go-redis client is set to fail fast, Holders and a request without a wait
+	// end at the first refused connect or timeout. Such a client has MaxRetries -1 (in a cluster MaxRedirects -1), or a
 	// ReadTimeout or DialTimeout below a second.
 	RetryFor time.Duration
 	// Sentinel is the value that you gave to redis.NewFailoverClient, which does not disclose it. When a machine dies

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -35,6 +36,7 @@ var (
 	errWouldBlock       = errors.New("redislock: the request would block its connection until the replicas confirm it")
 	errUnexpectedReply  = errors.New("redislock: unexpected reply")
 	errExpired          = errors.New("it was not renewed in time")
+	errAlreadyGone      = errors.New("redislock: an unanswered release has run, or the lease has expired")
 	errNoMailboxes      = errors.New("redislock: LOCK.NEXT is not available")
 )
 
@@ -144,6 +146,14 @@ func explained(err error) error {
 
 func timedOut(err error) bool {
 	return errors.Is(err, errNoAnswer) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// wasReset says whether a connection broke after it was opened.
+func wasReset(err error) bool {
+	var failure *net.OpError
+	isBroken := errors.As(err, &failure) || isAny(err, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, errConnectionClosed)
+
+	return isBroken && !timedOut(err) && (!dialFailed(err) || errors.Is(err, syscall.ECONNRESET))
 }
 
 func dialFailed(err error) bool {

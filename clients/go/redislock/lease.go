@@ -118,6 +118,10 @@ func (l *lease) loss(why string) error {
 	return fmt.Errorf("%w: %q is lost: %s", ErrLockNotHeld, l.key, why)
 }
 
+func (l *lease) expiry() error {
+	return fmt.Errorf("%w: %q is lost: %w", ErrLockNotHeld, l.key, errExpired)
+}
+
 // endIfOver returns the time that is left. The caller holds the mutex.
 func (l *lease) endIfOver() time.Duration {
 	switch left := l.until - now(); {
@@ -127,7 +131,7 @@ func (l *lease) endIfOver() time.Duration {
 	case l.until == l.last:
 		l.tell(l.loss("MaxHold is reached"))
 	default:
-		l.tell(fmt.Errorf("%w: %q is lost: %w", ErrLockNotHeld, l.key, errExpired))
+		l.tell(l.expiry())
 	}
 	return 0
 }

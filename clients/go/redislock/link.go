@@ -111,6 +111,14 @@ func (l *link) failsFast() bool {
 	return options.MaxRetries == 0 || isShort(options.ReadTimeout) || isShort(options.DialTimeout)
 }
 
+func (l *link) idleConnections() int {
+	if client, ok := l.client.(interface{ PoolStats() *redis.PoolStats }); ok {
+		return int(client.PoolStats().IdleConns)
+	}
+
+	return 0
+}
+
 // sentOnce keeps go-redis from sending a command again. We must know of each lost reply.
 type sentOnce struct{ *redis.Cmd }
 

@@ -160,6 +160,7 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	}
 
 	patience := l.claim.client.patience(nil, 0)
+	patience.isHolder = l.Err() == nil
 
 	for _, key := range l.claim.keys {
 		err := patience.retry(ctx, func(ctx context.Context) error { return l.askIfHeld(ctx, key) })
@@ -214,8 +215,9 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, opt *Options) err
 	opt = cmp.Or(opt, &Options{})
 	ttl = min(ttl, Forever)
 	refresh := l.refreshes.Add(1)
+	patience := l.claim.client.patience(opt.RetryStrategy, min(opt.Wait, Forever)).ofHolder()
 
-	err := l.claim.client.patience(opt.RetryStrategy, min(opt.Wait, Forever)).retry(ctx, func(ctx context.Context) error {
+	err := patience.retry(ctx, func(ctx context.Context) error {
 		end := now() + ttl
 
 		isSure, err := l.renew(ctx, renewal{ttl: ttl})
@@ -240,7 +242,7 @@ func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 	var cmd *redis.Cmd
 	link := &l.claim.client.link
 
-	_ = l.claim.client.patience(nil, 0).retry(ctx, func(ctx context.Context) error {
+	_ = l.claim.client.patience(nil, 0).ofHolder().retry(ctx, func(ctx context.Context) error {
 		// Hooks may change the arguments, so each try has its own.
 		cmd = redis.NewCmd(ctx, append([]any{"LOCK.GUARD", l.Key(), l.Token()}, args...)...)
 		cmd.SetFirstKeyPos(1)
@@ -268,7 +270,7 @@ func (l *Lock) Guarded(ctx context.Context, args ...any) *redis.Cmd {
 }
 
 // Release gives the lock back, also if ctx has ended. The error is [ErrLockNotHeld] if the lock was lost or released
-// before. If the server is away, Release returns nil after [Config.RetryFor], and goes on in the background.
+// before. If the server is away, Release warns and returns nil after [Config.RetryFor], and goes on in the background.
 func (l *Lock) Release(ctx context.Context) error {
 	if l == nil {
 		return ErrLockNotHeld
@@ -281,18 +283,25 @@ func (l *Lock) Release(ctx context.Context) error {
 }
 
 func (l *Lock) release(ctx context.Context) error {
+	left, _ := l.lease.left()
+	deadline := now() + left
+
 	lost := l.lease.end(errReleased)
 	if lost == errReleased {
 		return errReleased
 	}
 
-	err := l.claim.giveBack(context.WithoutCancel(ctx), l.lease.length())
+	err := l.claim.giveBack(context.WithoutCancel(ctx), l.lease.length(), func(outcome error) {
+		if lost == nil {
+			l.reportRelease(outcome, deadline)
+		}
+	})
 	if l.leaveSession != nil {
 		l.leaveSession()
 	}
 	err = resumePanic(err)
 
-	switch reporter := &l.claim.client.reporter; {
+	switch {
 	case lost != nil:
 		if l.wasLeftToExpire(lost) {
 			// The program still counted on the lock.
@@ -301,11 +310,27 @@ func (l *Lock) release(ctx context.Context) error {
 
 		return lost
 	case saysNotHeld(err):
-		err = l.lease.loss(notHeld)
-		l.reportLoss(err)
-	case reporter.onEvent != nil:
-		reporter.event(Event{Kind: EventReleased, Keys: l.claim.keys, Held: now() - l.grantedAt})
+		return l.lease.loss(notHeld)
+	case err == nil || err == errAlreadyGone:
+		return nil
+	}
+
+	l.claim.client.reporter.warn("a release has not reached the server", "keys", l.claim.keys, "error", err)
+	if transient(err) {
+		return nil
 	}
 
 	return err
+}
+
+// reportRelease reports how the grant has ended. If the release has failed, the lease runs on until its deadline.
+func (l *Lock) reportRelease(outcome error, deadline time.Duration) {
+	switch reporter := &l.claim.client.reporter; {
+	case saysNotHeld(outcome):
+		l.reportLoss(l.lease.loss(notHeld))
+	case outcome == nil || outcome == errAlreadyGone && now() < deadline:
+		reporter.event(Event{Kind: EventReleased, Keys: l.claim.keys, Held: now() - l.grantedAt})
+	case reporter.onEvent != nil:
+		time.AfterFunc(deadline-now(), func() { l.reportLoss(l.lease.expiry()) })
+	}
 }

@@ -8,8 +8,12 @@ import (
 	"time"
 )
 
-// retryTime is the default of Config.RetryFor.
-const retryTime = 5 * time.Second
+const (
+	// retryTime is the default of Config.RetryFor.
+	retryTime = 5 * time.Second
+	// mostResets is how many new connections may break before that counts as an outage.
+	mostResets = 4
+)
 
 // patience is the time for which one call may wait.
 type patience struct {
@@ -20,7 +24,10 @@ type patience struct {
 	// A call that does not wait for other holders waits for the server until retryEnd.
 	retryEnd  time.Duration
 	hasFailed bool
-	client    *Client
+	isHolder  bool
+	// resets counts the connections that broke. When the first one did, the pool had this many idle ones.
+	resets, idle int
+	client       *Client
 }
 
 // patience is for a call that begins now.
@@ -29,6 +36,13 @@ func (c *Client) patience(strategy RetryStrategy, wait time.Duration) *patience 
 	retryEnd := began + cmp.Or(c.retryFor, retryTime)
 
 	return &patience{strategy: strategy, end: began + wait, waits: wait > 0, retryEnd: retryEnd, client: c}
+}
+
+// ofHolder marks the call of somebody who has the lock.
+func (p *patience) ofHolder() *patience {
+	p.isHolder = true
+
+	return p
 }
 
 // limit returns a context that ends with the cause errNoAnswer when a silent server has used up Config.RetryFor.
@@ -49,13 +63,14 @@ func (p *patience) answerTime() time.Duration {
 	return min(answerTime, p.client.retryFor)
 }
 
-// leftAfter returns for how long the caller still waits after a transient error.
+// leftAfter is the rule for outages. It returns for how long the caller still waits after a transient error.
 func (p *patience) leftAfter(err error) time.Duration {
 	if left := p.left(); p.waits {
 		return left
 	}
 
-	if p.client.retryFor == 0 && unreachable(err) && p.client.link.failsFast() {
+	isOutage := unreachable(err) && (!wasReset(err) || p.resets >= p.idle+mostResets)
+	if isOutage && !p.isHolder && p.client.retryFor == 0 && p.client.link.failsFast() {
 		return 0
 	}
 
@@ -87,9 +102,25 @@ func (p *patience) pause(ctx context.Context, err error, tries int) bool {
 	p.hasFailed = true
 
 	left := p.leftAfter(err)
-	backOff(ctx, tries, left)
+	p.backOff(ctx, err, tries, left)
 
 	return left > 0
+}
+
+// backOff does not pause for the pool's idle connections: a balancer may have dropped them all, and each takes a try.
+func (p *patience) backOff(ctx context.Context, err error, tries int, limit time.Duration) {
+	if wasReset(err) {
+		if p.resets == 0 {
+			p.idle = p.client.link.idleConnections()
+		}
+
+		p.resets++
+		if p.resets <= p.idle {
+			return
+		}
+	}
+
+	backOff(ctx, max(0, tries-min(p.resets, p.idle)), limit)
 }
 
 // retry calls attempt until its error is not transient, or the time is over.

@@ -6,8 +6,8 @@ import (
 )
 
 // giveBack ends the lease. It returns after Config.RetryFor at the latest, and goes on for as long as the lease may run.
-// The error is the server's reply, or says that the program has closed its go-redis client.
-func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
+// report gets the final outcome, which may come after giveBack has returned a transient error.
+func (c *claim) giveBack(ctx context.Context, ttl time.Duration, report func(error)) error {
 	tasks := &c.client.tasks
 	tasks.beginRelease()
 	defer tasks.endRelease()
@@ -16,19 +16,24 @@ func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	first := c.newCall(holderLane)
 	first.countsTimeAtGate = true
 
-	patience := c.client.patience(nil, 0)
+	patience := c.client.patience(nil, 0).ofHolder()
 	limited, cancel := patience.limit(ctx)
 	defer cancel()
 
 	err := c.send(ctx, first, c.releaseCommand(c.keys)).wait(limited).released(len(c.keys))
 	if !transient(err) && !c.isPartlyOverwritten(err) {
+		report(err)
 		c.repeatRelease(ctx, time.Second)
+
 		return err
 	}
 
 	outcome := make(chan error, 1)
 	tasks.releaseInBackground(func() {
-		outcome <- c.insist(ctx, c.finishRelease(ctx, first), began.Add(ttl), c.releaseOnce)
+		err := c.insist(ctx, c.finishRelease(ctx, first), began.Add(ttl), c.releaseOnce)
+		report(err)
+		outcome <- err
+
 		c.repeatRelease(ctx, time.Second)
 	})
 
@@ -36,11 +41,7 @@ func (c *claim) giveBack(ctx context.Context, ttl time.Duration) error {
 	case err := <-outcome:
 		return err
 	case <-time.After(patience.leftAfter(err)):
-		if saysNotHeld(err) {
-			return err
-		}
-
-		return nil
+		return err
 	}
 }
 
@@ -98,22 +99,19 @@ func (c *claim) withdrawOnce(ctx context.Context) error {
 
 // insist tries again after a release has ended with err, until that is no transient error or the end has come.
 func (c *claim) insist(ctx context.Context, err error, end time.Time, release func(context.Context) error) error {
+	patience := c.client.patience(nil, 0)
 	mayHaveRun := false
 
-	for tries := 0; transient(err); tries++ {
-		if time.Now().After(end) {
-			return nil
-		}
-
+	for tries := 0; transient(err) && time.Now().Before(end); tries++ {
 		c.client.reporter.warnSparingly("a release failed, and is tried again", "keys", c.keys, "error", err)
 		mayHaveRun = mayHaveRun || !answered(err)
 
-		backOff(ctx, tries, Forever)
+		patience.backOff(ctx, err, tries, Forever)
 		err = release(ctx)
 	}
 
 	if mayHaveRun && saysNotHeld(err) {
-		return nil
+		return errAlreadyGone
 	}
 
 	return err
