@@ -11,6 +11,7 @@ import {
   WaitInterrupted,
 } from "./errors.js";
 import type { Renewed, Request } from "./lease.js";
+import type { Attempt } from "./link.js";
 import type { Mailbox, Outcome, Ticket } from "./mailbox.js";
 import { callLimit, retryTime } from "./options.js";
 import { newOwner } from "./origin.js";
@@ -55,7 +56,8 @@ export class Acquisition {
   readonly #began = now();
   /** When the time to wait for other holders is over. */
   readonly #end: number;
-  /** When the time to wait for the server is over. A try has `retryFor` for that. */
+  /** When the time to wait for the server begins and ends. */
+  #retryStart = this.#began;
   #retryEnd: number;
   #lastError?: unknown;
   #outageAlarm?: NodeJS.Timeout;
@@ -104,8 +106,10 @@ export class Acquisition {
 
     try {
       for (;;) {
+        const server = this.#lease.link.serverOf(this.#lease.key);
+
         try {
-          const deadline = await (isTakeOver ? this.#renewHeld() : this.#attempt());
+          const deadline = await (isTakeOver ? this.#renewHeld() : this.#attempt(server));
           this.#accept(deadline);
           if (isTakeOver) return this.#lease;
 
@@ -114,7 +118,7 @@ export class Acquisition {
           return this.#lease;
         } catch (error) {
           if (!isTakeOver && this.#lease.session) this.#changeOwner();
-          await this.#prepareRetry(error);
+          await this.#prepareRetry(error, { server, isHolder: isTakeOver });
         }
       }
     } catch (error) {
@@ -164,10 +168,8 @@ export class Acquisition {
   }
 
   /** Resolves with the deadline of the lease. */
-  async #attempt(): Promise<number> {
+  async #attempt(server: Server): Promise<number> {
     const { terms } = this.#request;
-    const { link, key } = this.#lease;
-    const server = link.serverOf(key);
     const ttl = terms.session ? Math.min(terms.ttl, PROVISIONAL_TTL) : terms.ttl;
     if (!server.isConnected) this.#stopIfStillAway();
 
@@ -417,7 +419,7 @@ export class Acquisition {
   }
 
   /** Resolves when it is time for the next attempt. Rejects with the program's error if there is to be none. */
-  async #prepareRetry(error: unknown): Promise<void> {
+  async #prepareRetry(error: unknown, attempt: Attempt): Promise<void> {
     const { terms } = this.#request;
     const { link, key, name } = this.#lease;
 
@@ -425,8 +427,8 @@ export class Acquisition {
     if (!isTransient(error)) throw error;
 
     // The seconds of a try count from the server's first error, since a burst may have used them up at the gate.
-    const isTry = terms.wait === 0;
-    if (isTry && !this.#lastError && codeOf(error)) this.#retryEnd = now() + retryTime(terms);
+    if (!this.#lastError && codeOf(error)) this.#retryStart = now();
+    if (terms.wait === 0) this.#retryEnd = this.#retryStart + link.patience(terms, error, attempt);
     this.#lastError = error;
 
     if (error instanceof LateGrant) {
@@ -441,8 +443,6 @@ export class Acquisition {
     const isInterruption = error instanceof WaitInterrupted;
     if (!link.driver.isOpen())
       throw isInterruption ? new LocksClosedError("the client was closed during the wait") : error;
-
-    if (isTry && link.failsFast(terms, error)) throw error;
 
     // An interrupted wait says nothing about the lock. So even if the time is over, one last request asks for it.
     if (now() >= this.#retryEnd) {

@@ -4,7 +4,7 @@ import { countIn, isHeld, listIn, tokenIn } from "./contract.js";
 import { type Arg, ignore } from "./drivers/driver.js";
 import { codeOf, isTransient, type LockLostError, NoAnswerError, needsOneByOne } from "./errors.js";
 import { MOST_KEYS } from "./keys.js";
-import { type Keeper, Lease, type Renewed, type Request } from "./lease.js";
+import { type Freed, type Keeper, Lease, type Renewed, type Request } from "./lease.js";
 import type { Link } from "./link.js";
 import { callLimit, retryTime } from "./options.js";
 import { withPrefix } from "./prefix.js";
@@ -16,8 +16,8 @@ interface GiveBackOptions {
   endsWait?: boolean;
   /** If a request may come late, the release is repeated after this many milliseconds. */
   repeatAfter?: number;
-  /** It is told of each error after which the release is sent again. */
-  onRetry?: (error: unknown, failures: number) => void;
+  /** It is called before the release is sent for the second time. */
+  onRetry?: () => void;
 }
 
 /** A lease in a server: the commands that take, renew and release what one owner has. */
@@ -88,7 +88,7 @@ export class Claim extends Lease {
   renew(isWanted: () => boolean): Promise<Renewed> {
     const { terms } = this.request;
     const attempt = () => this.renewer.renew({ ttl: terms.ttl, due: this.deadline, isWanted });
-    return this.link.retry(terms, attempt, this.deadline);
+    return this.link.retry({ terms, key: this.key, heldUntil: this.deadline }, attempt);
   }
 
   renewInBackground(isWanted: () => boolean): Promise<Renewed> {
@@ -117,7 +117,7 @@ export class Claim extends Lease {
       words: await withPrefix(link, key, command),
       connection: await link.sessionConnection(key, this.#database),
     });
-    const { words, connection } = await link.retry(terms, prepare, this.deadline);
+    const { words, connection } = await link.retry({ terms, key, heldUntil: this.deadline }, prepare);
     this.#database = connection.database;
 
     return until(connection.ask(["LOCK.GUARD", key, owner, ...words]), end);
@@ -130,24 +130,25 @@ export class Claim extends Lease {
   }
 
   /** The caller waits for a short time only, and the release then goes on in the background. */
-  protected free(): Promise<boolean> {
+  protected free(): Promise<Freed> {
     const { terms } = this.request;
     const began = now();
 
-    return new Promise((resolve, reject) => {
-      const stopWaitingAfter = (ms: number) => until(done, began + ms).catch(() => resolve(true));
+    const freed = new Promise<Freed>((resolve, reject) => {
+      const stopWaiting = (): void => resolve({ pending });
+      const stopWaitingAfter = (ms: number) => until(pending, began + ms).catch(stopWaiting);
 
       // Each command has its own time limit, so by default the whole needs one only after an error.
-      const onRetry = (error: unknown, failures: number): void => {
-        if (this.link.failsFast(terms, error)) resolve(true);
-        else if (failures === 0) stopWaitingAfter(retryTime(terms));
-      };
-
-      const done = this.giveBack({ onRetry });
-      done.then(resolve, (error) => (error instanceof NoAnswerError ? resolve(true) : reject(error)));
+      const pending = this.giveBack({ onRetry: () => stopWaitingAfter(retryTime(terms)) });
+      pending.then(resolve, (error) => (this.#isOutage(error) ? stopWaiting() : reject(error)));
       if (terms.retryFor !== undefined) stopWaitingAfter(callLimit(terms));
-      if (this.#binding) done.catch(() => this.session?.unbind(this.#binding!));
     });
+
+    return this.#binding ? freed.finally(() => this.session?.unbind(this.#binding!)) : freed;
+  }
+
+  #isOutage(error: unknown): boolean {
+    return error instanceof NoAnswerError || (!codeOf(error) && isTransient(error) && this.link.driver.isOpen());
   }
 
   /**
@@ -177,7 +178,7 @@ export class Claim extends Lease {
           mayHaveRun ||= !codeOf(error);
           end ??= now() + Math.max(terms.ttl, this.#renewer?.longestTtl ?? 0);
           if (!isTransient(error) || !link.driver.isOpen() || now() > end) throw error;
-          onRetry?.(error, failures);
+          if (failures === 0) onRetry?.();
         }
 
         await backoff(failures);

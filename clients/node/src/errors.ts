@@ -111,6 +111,14 @@ export function isTransient(error: unknown): boolean {
   );
 }
 
+/** Whether the client's own command timeout is over. One error of node-redis has neither a message nor a name. */
+export const isTimeout = (error: unknown): boolean =>
+  messageOf(error).startsWith("Command timed out") || error?.constructor?.name === "TimeoutError";
+
+/** Whether the other side has ended a connection that it had accepted. An orderly close may have no error. */
+export const isReset = (error: unknown): boolean =>
+  !error || /ECONNRESET|EPIPE|Socket closed unexpectedly|socket disconnected/.test(messageOf(error));
+
 /** Whether the server refused a command for several keys, but would take one command for each. */
 export const needsOneByOne = (error: unknown): boolean => /^(NOPERM|CROSSSLOT)$/.test(codeOf(error) ?? "");
 

@@ -1,5 +1,5 @@
 import type { Arg } from "./drivers/driver.js";
-import { LockLostError, LockNotGrantedError, LocksClosedError, needsOneByOne } from "./errors.js";
+import { LockLostError, LockNotGrantedError, LocksClosedError, messageOf, needsOneByOne } from "./errors.js";
 import type { Terms } from "./options.js";
 import { emit, type LockEvent, warn } from "./reports.js";
 import type { Scope } from "./scope.js";
@@ -24,6 +24,9 @@ export interface Keeper {
 
 /** The new deadline after a renewal, or undefined if the owner does not hold the lock. */
 export type Renewed = number | undefined;
+
+/** Whether all was still held at its release. If the store has not answered yet, `pending` tells that later. */
+export type Freed = boolean | { pending: Promise<boolean> };
 
 /** What one owner has, or may have, in a store. This class keeps its times, and reports its outcomes. */
 export abstract class Lease {
@@ -55,8 +58,8 @@ export abstract class Lease {
   /** Runs a command, at most once, if the owner holds the lock. */
   abstract guard(command: Arg[]): Promise<unknown>;
 
-  /** Releases all that the owner holds. False if the store says that something was not held. */
-  protected abstract free(): Promise<boolean>;
+  /** Releases all that the owner holds. */
+  protected abstract free(): Promise<Freed>;
 
   /** Its name in messages. */
   get name(): string {
@@ -64,19 +67,51 @@ export abstract class Lease {
     return keys.length > 3 ? `${keys.slice(0, 3).join(", ")} and ${keys.length - 3} more` : keys.join(", ");
   }
 
-  /** Rejects with `lost`, or if the store says that nothing was held. */
-  async release(lost?: LockLostError): Promise<void> {
+  /**
+   * Rejects with `lost`, or if the store says that nothing was held.
+   * @param atDeadline How the grant ends if the release does not reach the store in time.
+   */
+  async release(lost?: LockLostError, atDeadline: "expired" | "lost" = "expired"): Promise<void> {
+    const { terms } = this.request;
     clearTimeout(this.#expiry);
 
     try {
-      if (!(await this.free())) lost ??= new LockLostError(`${this.name} was lost before its release`);
+      const freed = await this.free();
+
+      if (freed === false) {
+        lost ??= this.#lossBeforeRelease();
+      } else if (freed === true) {
+        this.end("released");
+      } else {
+        warn(terms, `the release of ${this.name} has not reached the server, and is tried again while the lease lasts`);
+        this.#endWhenAnswered(freed.pending, atDeadline);
+      }
     } catch (error) {
-      this.watchExpiry();
-      if (!lost) throw error;
+      if (!lost) {
+        warn(terms, `the release of ${this.name} failed: ${messageOf(error)}`);
+        this.watchExpiry(atDeadline);
+        throw error;
+      }
     }
 
-    this.end(lost ? "lost" : "released", lost);
-    if (lost) throw lost;
+    if (!lost) return;
+
+    this.end("lost", lost);
+    throw lost;
+  }
+
+  #endWhenAnswered(release: Promise<boolean>, atDeadline: "expired" | "lost"): void {
+    // A lock of node-redlock that was built from its data has no deadline.
+    if (this.deadline) this.watchExpiry(atDeadline);
+
+    release.then(
+      (wasHeld) => (wasHeld ? this.end("released") : this.end("lost", this.#lossBeforeRelease())),
+      () => this.watchExpiry(atDeadline),
+    );
+  }
+
+  #lossBeforeRelease(): LockLostError {
+    return new LockLostError(`${this.name} was lost before its release`);
   }
 
   /** Reports the end of the grant, unless it has ended before. An expiry is no reason for a warning. */
@@ -92,14 +127,14 @@ export abstract class Lease {
     this.hasEnded = true;
   }
 
-  /** Reports `expired` at the deadline, for a lease that no lock watches. */
-  watchExpiry(): void {
+  /** Reports the end at the deadline, for a lease that no lock watches. */
+  watchExpiry(type: "expired" | "lost" = "expired"): void {
     clearTimeout(this.#expiry);
     if (!this.request.terms.onEvent || this.hasEnded) return;
 
     const left = this.deadline - now();
-    if (left > 0) this.#expiry = later(left, () => this.watchExpiry());
-    else this.end("expired");
+    if (left > 0) this.#expiry = later(left, () => this.watchExpiry(type));
+    else this.end(type);
   }
 
   /** Reports a request that began at `began`, and has ended with `error`. The caller's own cancellation is no outcome. */

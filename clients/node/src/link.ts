@@ -3,13 +3,29 @@ import { Bypass } from "./bypass.js";
 import { type Client, driverOf, originOf } from "./clients.js";
 import type { SessionConnection } from "./connection.js";
 import type { Arg, Driver, Home } from "./drivers/driver.js";
-import { codeOf, explained, isTransient, messageOf, NoAnswerError, UnexpectedReplyError } from "./errors.js";
+import { codeOf, explained, isTimeout, isTransient, messageOf, NoAnswerError, UnexpectedReplyError } from "./errors.js";
 import { callLimit, retryTime, type Terms } from "./options.js";
 import { warn } from "./reports.js";
 import { Server } from "./server.js";
 import { ANSWER_TIME, backoff, now, SUSPICION_TIME, until, within } from "./time.js";
 
 const EXPLAINED = { explain: explained };
+/** In this many milliseconds, both libraries make a few attempts to replace a broken connection. */
+const RECONNECT_TIME = 1500;
+
+/** A call that does not wait for a lock. */
+interface Call {
+  terms: Terms;
+  key: Arg;
+  /** The deadline of the caller's lease, if it holds one. */
+  heldUntil?: number;
+}
+
+/** Where a command went, and whether its caller holds the lock. */
+export interface Attempt {
+  server: Server;
+  isHolder: boolean;
+}
 
 /** The way to the servers: the program's own client, and what is kept for each of its servers. */
 export class Link {
@@ -51,32 +67,39 @@ export class Link {
     return within(this.driver.isCluster ? this.#unlessReplaced(key, reply) : reply, ANSWER_TIME, EXPLAINED);
   }
 
-  /**
-   * Calls `attempt` again after transient errors, as `retryFor` says. It is for calls that don't wait for a lock.
-   * @param end The latest time for another attempt, if that is earlier.
-   */
-  async retry<T>(terms: Terms, attempt: () => Promise<T>, end = Infinity): Promise<T> {
-    const last = Math.min(end, now() + retryTime(terms));
-    const limit = now() + callLimit(terms);
+  /** Calls `attempt` again after transient errors, as `patience` says. */
+  async retry<T>({ terms, key, heldUntil }: Call, attempt: () => Promise<T>): Promise<T> {
+    const began = now();
+    const limit = began + callLimit(terms);
     let cause: unknown;
 
     for (let failures = 0; ; failures++) {
+      const server = this.serverOf(key);
+
       try {
         return await until(attempt(), limit);
       } catch (error) {
-        if (!isTransient(error) || !this.driver.isOpen() || this.failsFast(terms, error)) throw error;
+        if (!isTransient(error) || !this.driver.isOpen()) throw error;
 
         // An attempt that the limit has cut short says less than the one before.
         if (!cause || now() < limit) cause = error;
-        if (now() >= last) throw cause;
+
+        const patience = this.patience(terms, error, { server, isHolder: heldUntil !== undefined });
+        const left = Math.min(began + patience, heldUntil ?? Infinity) - now();
+        if (left <= 0) throw cause;
+
+        await backoff(failures, left);
       }
-      await backoff(failures, last - now());
     }
   }
 
-  /** Whether the client's settings ask for this error to reach the caller at once, and `retryFor` does not object. */
-  failsFast(terms: Terms, error: unknown): boolean {
-    return terms.retryFor === undefined && !(error instanceof NoAnswerError) && this.driver.hasGivenUp(error);
+  /** The rule for outages: for how long a call without a wait is repeated, if its last attempt got `error`. */
+  patience(terms: Terms, error: unknown, { server, isHolder }: Attempt): number {
+    if (isHolder || terms.retryFor !== undefined || error instanceof NoAnswerError) return retryTime(terms);
+    if (isTimeout(error)) return 0;
+    if (!this.driver.hasGivenUp(error)) return retryTime(terms);
+
+    return server.wasReset ? RECONNECT_TIME : 0;
   }
 
   /** The error for a call that ends while the client fails to connect to the server of `key`, if it does. */

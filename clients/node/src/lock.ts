@@ -157,7 +157,7 @@ export class Lock {
     this.#stopTimers();
 
     // A listener of the signal may have released it just now.
-    this.#released ??= this.#lease.release(lost);
+    this.#released ??= this.#lease.release(lost, this.#outcomeAtDeadline());
     return this.#released;
   }
 
@@ -227,10 +227,14 @@ export class Lock {
   #loseIfExpired(): LockLostError | undefined {
     if (this.#timeLeft() > 0) return this.#lost;
 
-    // To let a fixed lease expire is a common way to end it, as in a guard against double submits.
     if (now() >= this.#holdEnd) this.#lose("maxHold is reached");
-    else this.#lose("it was not renewed in time", this.#lease.request.terms.renew ? "lost" : "expired");
+    else this.#lose("it was not renewed in time", this.#outcomeAtDeadline());
     return this.#lost;
+  }
+
+  /** To let a fixed lease expire is a common way to end it, as in a guard against double submits. */
+  #outcomeAtDeadline(): "lost" | "expired" {
+    return this.#lease.request.terms.renew ? "lost" : "expired";
   }
 
   #lose(why: string, outcome: "lost" | "expired" = "lost"): void {

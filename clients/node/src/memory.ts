@@ -3,7 +3,7 @@ import type { Arg } from "./drivers/driver.js";
 import { NoAnswerError } from "./errors.js";
 import type { Holder } from "./holders.js";
 import { bytesOf } from "./keys.js";
-import { type Keeper, Lease, type Renewed, type Request } from "./lease.js";
+import { type Freed, type Keeper, Lease, type Renewed, type Request } from "./lease.js";
 import { partsOf } from "./origin.js";
 import { onAbort } from "./signals.js";
 import type { Store } from "./store.js";
@@ -36,6 +36,8 @@ export class MemoryStore implements Store<MemoryLease> {
   /** By key, and then by owner. */
   readonly #holds = new Map<string, Map<string, Hold>>();
   readonly #queue = new Set<Waiter>();
+  /** The releases that wait for the end of the outage. */
+  readonly #unanswered: (() => void)[] = [];
   #lastToken = 0;
   #isDown = false;
 
@@ -47,9 +49,9 @@ export class MemoryStore implements Store<MemoryLease> {
 
   set isDown(isDown: boolean) {
     this.#isDown = isDown;
-    if (!isDown) return;
 
-    for (const waiter of this.#queue) waiter.stop(outage());
+    if (isDown) for (const waiter of this.#queue) waiter.stop(outage());
+    else for (const answer of this.#unanswered.splice(0)) answer();
   }
 
   lease(request: Request, owner: string): MemoryLease {
@@ -121,13 +123,19 @@ export class MemoryStore implements Store<MemoryLease> {
     for (const hold of holds) {
       clearTimeout(hold.expiry);
       hold.end = now() + ttl;
-      hold.expiry = later(ttl, () => this.free(lease));
+      hold.expiry = later(ttl, () => this.#free(lease));
     }
     return now() + validity(ttl);
   }
 
-  /** It also works in an outage, as a release that goes on in the background does in the end. */
-  free(lease: MemoryLease): boolean {
+  release(lease: MemoryLease): Freed {
+    const wasHeld = this.#free(lease);
+    if (!this.#isDown) return wasHeld;
+
+    return { pending: new Promise((resolve) => this.#unanswered.push(() => resolve(wasHeld))) };
+  }
+
+  #free(lease: MemoryLease): boolean {
     const wasHeld = this.holdsOf(lease).length === lease.keys.length;
     for (const key of lease.keys) this.#remove(key, lease.owner);
 
@@ -258,7 +266,7 @@ class MemoryLease extends Lease {
     return this.#store.runGuarded(`${command}`, ...args);
   }
 
-  protected async free(): Promise<boolean> {
-    return this.#store.free(this);
+  protected async free(): Promise<Freed> {
+    return this.#store.release(this);
   }
 }

@@ -17,7 +17,7 @@ export interface LockOptions extends Reporting {
    * longer. With 0 there is one attempt, which may take a second. Work in the background goes on regardless.
    *
    * Default: 5,000, and the last attempt may take 5 seconds more. But if the client is set to fail fast (no offline
-   * queue, few retries, a command timeout), the call fails as soon as the client gives up.
+   * queue, few retries, a command timeout), a try and `holders` fail at the first refused connect or timeout.
    */
   retryFor?: number;
   /** Ends the wait, and leaves neither a lock nor a queued request behind. A lock that is held stays. */

@@ -1,7 +1,7 @@
 import { Connection, SessionConnection } from "./connection.js";
 import { outsideContext } from "./context.js";
 import { type Arg, type Driver, type Home, ignore } from "./drivers/driver.js";
-import { codeOf, messageOf } from "./errors.js";
+import { codeOf, isReset, messageOf } from "./errors.js";
 import { Gate } from "./gate.js";
 import { Mailbox, type Surroundings } from "./mailbox.js";
 import { Pacer, type Route } from "./pacer.js";
@@ -25,6 +25,8 @@ export class Server implements Route {
   hasReplicas = false;
   /** False once a reply has shown that the module is older than 0.3.0. */
   knowsVia = true;
+  /** Whether the client's last connection merely broke, and no attempt to connect has failed since. */
+  wasReset = false;
   readonly #driver: Driver;
   readonly #home: Home;
   #mailbox?: Mailbox;
@@ -42,7 +44,7 @@ export class Server implements Route {
     this.blockingRequests = new Gate(MOST_BLOCKING_REQUESTS, home, connect);
     this.#driver = driver;
     this.#home = home;
-    home.onInterruption(() => this.#interrupted());
+    home.onInterruption((error) => this.#interrupted(error));
   }
 
   get isConnected(): boolean {
@@ -139,12 +141,13 @@ export class Server implements Route {
    * The program's next connection may lead to a new primary, while ours still lead to the old one, which may go on
    * granting. So nothing that ours say counts any more: waiters ask again through the program's client.
    */
-  #interrupted(): void {
+  #interrupted(error: unknown): void {
     if (!this.#driver.isOpen()) {
       this.close();
       return;
     }
 
+    this.wasReset = isReset(error);
     this.#noMailboxUntil = 0;
     this.lacksGtUntil = 0;
     this.knowsVia = true;

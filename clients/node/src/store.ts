@@ -40,6 +40,6 @@ function storeInServers(link: Link): Store<Claim> {
     lease: (request, owner) => new Claim(link, request, owner),
     acquire: (claim) => new Acquisition(claim, claim.request).acquire(),
     takeOver: (claim, request) => new Acquisition(claim, request).takeOver(),
-    holders: async (key, terms) => holdersIn(await link.retry(terms, () => link.ask(key, ["LOCK.INFO", key]))),
+    holders: async (key, terms) => holdersIn(await link.retry({ terms, key }, () => link.ask(key, ["LOCK.INFO", key]))),
   };
 }

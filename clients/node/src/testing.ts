@@ -36,7 +36,7 @@ export class MemoryClient implements Client {
 
   /**
    * While this is true, requests, waits, renewals and queries reject at once with a `NoAnswerError`. A lock is lost when
-   * its lease expires. A release resolves, as it does in a real outage.
+   * its lease expires. As in a real outage, a release warns and resolves, and is reported when the outage ends.
    */
   get isDown(): boolean {
     return this[STORE].isDown;

@@ -23,8 +23,8 @@ export interface Home {
   database(): number | undefined;
   /** The way to the server that the connection leads to now. It leads there even after a Sentinel failover. */
   dialer(): Dial;
-  /** Calls `listener` whenever the connection ends. The next one may lead to another server. */
-  onInterruption(listener: () => void): void;
+  /** Calls `listener` whenever the connection ends or can't be opened. The next one may lead to another server. */
+  onInterruption(listener: (error?: unknown) => void): void;
 }
 
 /** The options of `createSentinel` of node-redis, as far as they say how to find the primary. */
@@ -59,7 +59,7 @@ export interface Driver {
   readonly prefix: Arg;
   readonly isCluster: boolean;
   readonly topology: Topology;
-  /** Whether the library fails a command with this error because the program has set it to fail fast. */
+  /** Whether the library fails a command with this error because it is set not to wait for a connection. */
   hasGivenUp(error: unknown): boolean;
   /** False once the program has closed its client. */
   isOpen(): boolean;

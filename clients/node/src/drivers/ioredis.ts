@@ -1,3 +1,4 @@
+import type { Socket as TcpSocket } from "node:net";
 import { codeOf, messageOf, NoAnswerError } from "../errors.js";
 import { type Address, type AddressMap, resolveAddress } from "./addresses.js";
 import { cachedSlotOf, discoveryIn, homesOf } from "./cluster.js";
@@ -35,7 +36,7 @@ export interface IoRedis {
   };
   slots: string[][];
   condition?: { select: number } | null;
-  stream?: { _host?: string | null; remoteAddress?: string; remotePort?: number; unref(): void; destroy(): void };
+  stream?: TcpSocket & { _host?: string | null };
   nodes(role: "master" | "all"): IoRedis[];
   refreshSlotsCache(): void;
   call(...command: Arg[]): Promise<unknown>;
@@ -73,7 +74,7 @@ function hasGivenUp({ options }: IoRedis, message: string): boolean {
   // The nodes of a cluster close like this whatever the settings are.
   if (message.startsWith("Connection is closed")) return options.enableOfflineQueue === false;
 
-  return /enableOfflineQueue|^Command timed out/.test(message);
+  return message.includes("enableOfflineQueue");
 }
 
 type Routing = Pick<Driver, "send" | "home" | "topology" | "refreshSlots">;
@@ -165,7 +166,7 @@ function homeOf(client: IoRedis): Home {
     // Version 5 forgets the database while it reconnects.
     database: () => (client.status === "ready" ? client.condition?.select : undefined),
     dialer: () => dialerOf(client, client.options.sentinels ? withoutSentinels(client, currentAddress(client)) : {}),
-    onInterruption: (listener) => client.on("close", listener),
+    onInterruption: (listener) => client.on("close", () => listener(client.stream?.errored)),
   };
 }
 

@@ -11,7 +11,7 @@ import { isReady, type Node, ownReply } from "./replies.js";
 export interface NodeRedis {
   isOpen: boolean;
   multi(): { get(key: Arg): unknown; addCommand(...args: unknown[]): unknown };
-  on(event: string | symbol, listener: () => void): void;
+  on<Event>(event: string | symbol, listener: (event: Event) => void): void;
 }
 
 /** What `createClient` makes. The other two kinds have one of these for each server. */
@@ -50,7 +50,7 @@ export function nodeRedisDriver(client: NodeRedis): Driver {
     isCluster: "nodeClient" in client,
     isOpen: () => client.isOpen,
     resends: () => 0,
-    hasGivenUp,
+    hasGivenUp: (error: unknown) => messageOf(error).startsWith("The client is offline"),
     onClose: (listener: () => void) => client.on("end", listener),
   };
 
@@ -58,10 +58,6 @@ export function nodeRedisDriver(client: NodeRedis): Driver {
   if ("getMasterNode" in client) return { ...driver, ...sentinelRouting(client as NodeRedis as Sentinel) };
   return { ...driver, ...singleRouting(client as Single) };
 }
-
-/** The errors of `disableOfflineQueue` and of a command's `timeout`. One of them has neither a message nor a name. */
-const hasGivenUp = (error: unknown): boolean =>
-  /^(The client is offline|Command timed out)/.test(messageOf(error)) || error?.constructor?.name === "TimeoutError";
 
 /** The error for a version of node-redis that lacks something without which locks would go wrong. */
 const unsupported = (what: string): TypeError => new TypeError(`this version of node-redis is not supported: ${what}`);
@@ -183,19 +179,21 @@ function clusterRouting(cluster: Cluster): Routing {
 function sentinelRouting(sentinel: Sentinel): Routing {
   if (typeof sentinel._execute !== "function") throw unsupported("its Sentinel client has no method _execute");
 
-  const listeners: (() => void)[] = [];
+  const listeners: ((error?: unknown) => void)[] = [];
   const watched = new WeakSet<Single>();
   let primary: Single | undefined;
   let resends = 0;
+
+  function interrupt(error?: unknown): void {
+    for (const listener of listeners) listener(error);
+  }
 
   function follow(node: Single): void {
     primary = node;
     if (watched.has(node)) return;
 
     watched.add(node);
-    homeOf(node).onInterruption(() => {
-      for (const listener of listeners) listener();
-    });
+    homeOf(node).onInterruption(interrupt);
   }
 
   const home: Home = {
@@ -204,6 +202,11 @@ function sentinelRouting(sentinel: Sentinel): Routing {
     dialer: () => dialerOf(primary!),
     onInterruption: (listener) => void listeners.push(listener),
   };
+
+  // Each attempt to reconnect has a new client, which `follow` never sees if it fails.
+  sentinel.on("client-error", ({ type, error }: { type: string; error: unknown }) => {
+    if (type === "MASTER" && !primary?.isReady) interrupt(error);
+  });
 
   // Only the primary's client shows the settings, which must be known before an outage. This sends nothing.
   const findPrimary = () => sentinel._execute(false, async (node) => follow(node)).catch(ignore);
