@@ -153,3 +153,21 @@ func TestALoggerThatBlocksAndAHookThatPanicsStopNoRenewal(t *testing.T) {
 			return nil
 		}))
 }
+
+func TestAReleaseThatNeverArrivesIsNotReportedAsReleased(t *testing.T) {
+	for kind, opt := range map[redislock.EventKind]*redislock.Options{"expired": nil, "lost": {AutoRefresh: true}} {
+		t.Run(string(kind), func(t *testing.T) {
+			s, _ := setUp(t)
+			events := make(chan redislock.EventKind, 10)
+			locker := redislock.NewWithConfig(s, redislock.Config{OnEvent: func(event redislock.Event) { events <- event.Kind }})
+
+			lock, err := locker.Obtain(background, "k", 4*time.Second, opt)
+			ok(t, err)
+			equal(t, receive(t, events), redislock.EventGranted)
+
+			ok(t, s.process.Kill())
+			ok(t, lock.Release(background))
+			equal(t, receive(t, events), kind)
+		})
+	}
+}

@@ -56,52 +56,37 @@ func TestATryFindsTheSuccessorOfADeadNode(t *testing.T) {
 	}
 }
 
-func TestTheProgramDecidesWhetherACallIsRepeated(t *testing.T) {
+func TestWhichSettingsFailFast(t *testing.T) {
 	s, _ := setUp(t)
-	loading := serverError("LOADING the data set")
+	address := s.Options().Addr
+	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 
-	for name, test := range map[string]struct {
-		options    *redis.Options
-		retryFor   time.Duration
-		failure    error
-		isRepeated bool
-	}{
-		"default":                 {options: &redis.Options{}, failure: io.EOF, isRepeated: true},
-		"no retries":              {options: &redis.Options{MaxRetries: -1}, failure: io.EOF},
-		"short timeout":           {options: &redis.Options{DialTimeout: 900 * time.Millisecond}, failure: io.EOF},
-		"no retries and a reply":  {options: &redis.Options{MaxRetries: -1}, failure: loading, isRepeated: true},
-		"no retries and RetryFor": {options: &redis.Options{MaxRetries: -1}, retryFor: bound, failure: io.EOF, isRepeated: true},
-		"one attempt":             {options: &redis.Options{}, retryFor: -1, failure: loading},
+	for _, client := range []redis.UniversalClient{
+		redis.NewClient(&redis.Options{Addr: address, MaxRetries: -1}),
+		redis.NewClient(&redis.Options{Addr: address, DialTimeout: 900 * time.Millisecond}),
+		redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: s.allSlots, MaxRedirects: -1}),
 	} {
-		t.Run(name, func(t *testing.T) {
-			var failsNext atomic.Bool
-
-			test.options.Addr = s.Options().Addr
-			client := closing(t, redis.NewClient(test.options))
-			client.AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				if failsNext.Swap(false) {
-					return test.failure
-				}
-
+		failures := make(chan error, 3)
+		closing(t, client).AddHook(processHook(func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			select {
+			case failure := <-failures:
+				return failure
+			default:
 				return next(ctx, cmd)
-			}))
-
-			locker := redislock.NewWithConfig(client, redislock.Config{RetryFor: test.retryFor})
-			calls := everyCall(locker, obtain(t, locker, "k", waiting))
-
-			for i, call := range calls {
-				failsNext.Store(true)
-
-				if isRelease := i == len(calls)-1; isRelease || test.isRepeated {
-					ok(t, call())
-				} else {
-					wraps(t, call(), test.failure)
-				}
 			}
+		}))
+		locker := redislock.New(client)
 
-			s.awaitFree(t, "k")
-			ok(t, s.Del(background, "free").Err())
-		})
+		failures <- io.EOF
+		failures <- serverError("LOADING the data set")
+		failures <- refused
+		wraps(t, <-visit(background, locker, "k", nil), refused)
+
+		token := obtain(t, locker, "k", nil).Token()
+		failures <- refused
+		lock, err := locker.TakeOver(background, "k", token, time.Hour, nil)
+		ok(t, err)
+		ok(t, lock.Release(background))
 	}
 }
 

@@ -10,14 +10,14 @@ import {
   NoAnswerError,
   WaitInterrupted,
 } from "./errors.js";
-import type { Renewed, Request } from "./lease.js";
+import { type Renewed, type Request, refusalOf } from "./lease.js";
 import type { Attempt } from "./link.js";
 import type { Mailbox, Outcome, Ticket } from "./mailbox.js";
 import { callLimit, retryTime } from "./options.js";
 import { newOwner } from "./origin.js";
 import type { Server } from "./server.js";
 import { onAbort } from "./signals.js";
-import { ANSWER_TIME, later, now, validity, within } from "./time.js";
+import { ANSWER_TIME, type Cancel, later, now, realTimers, validity, within } from "./time.js";
 
 /** The longest ttl that a waiter asks for, in milliseconds. It limits how long a dead waiter can block its key. */
 const LONGEST_WAITING_TTL = 30_000;
@@ -60,7 +60,7 @@ export class Acquisition {
   #retryStart = this.#began;
   #retryEnd: number;
   #lastError?: unknown;
-  #outageAlarm?: NodeJS.Timeout;
+  #cancelOutageAlarm?: Cancel;
   #lease: Claim;
   /** Whether the server may have a grant or a queued request of this owner. */
   #needsCleanUp = false;
@@ -102,7 +102,7 @@ export class Acquisition {
     signal?.throwIfAborted();
     scope.enter(this);
     const unwatch = signal && onAbort(signal, () => this.stop(signal.reason));
-    const limit = terms.retryFor === undefined ? undefined : this.#stopAfter(terms.wait + callLimit(terms));
+    const cancelLimit = terms.retryFor === undefined ? undefined : this.#stopAfter(terms.wait + callLimit(terms));
 
     try {
       for (;;) {
@@ -128,15 +128,15 @@ export class Acquisition {
       this.#withdraw().catch(ignore);
       throw error;
     } finally {
-      clearTimeout(limit);
-      clearTimeout(this.#outageAlarm);
+      cancelLimit?.();
+      this.#cancelOutageAlarm?.();
       unwatch?.();
       scope.leave(this);
     }
   }
 
   /** Ends the call after `ms`, even in the middle of an attempt. */
-  #stopAfter(ms: number): NodeJS.Timeout | undefined {
+  #stopAfter(ms: number): Cancel | undefined {
     if (ms === Infinity) return undefined;
 
     const { link, key } = this.#lease;
@@ -144,7 +144,7 @@ export class Acquisition {
     const stop = () => this.stop(this.#unavailable() ?? link.outage(key, message) ?? new NoAnswerError(message));
 
     // After the event loop was blocked, timers come before replies that have long arrived.
-    return later(ms, () => setImmediate(stop));
+    return later(ms, () => realTimers.setImmediate(stop));
   }
 
   /** The client's offline queue must not keep the caller beyond the time that it wants to wait. */
@@ -153,7 +153,7 @@ export class Acquisition {
     const { wait } = this.#request.terms;
     if (wait === 0 || wait === Infinity) return;
 
-    this.#outageAlarm ??= later(Math.max(0, this.#end - now()), () => {
+    this.#cancelOutageAlarm ??= later(Math.max(0, this.#end - now()), () => {
       const outage = link.outage(key, `no answer within ${wait} ms`);
       if (outage) this.stop(outage);
     });
@@ -180,15 +180,15 @@ export class Acquisition {
 
     if (mailbox && (waits || (server.hasReplicas && this.#mayTryWithMailbox()))) {
       grant = await this.#askWithMailbox(server, mailbox, ttl, waits);
-      if (!grant && (waits || now() >= this.#end)) throw this.#lease.refusal();
+      if (!grant && (waits || now() >= this.#end)) throw refusalOf(this.#request);
     } else if (!waits) {
       grant = await this.#ask(server, ttl);
-      if (!grant && now() >= this.#end) throw this.#lease.refusal();
+      if (!grant && now() >= this.#end) throw refusalOf(this.#request);
     }
 
     // 2. Wait in the server's queue.
     grant ??= await this.#wait(Math.min(ttl, LONGEST_WAITING_TTL));
-    if (!grant) throw this.#lease.refusal();
+    if (!grant) throw refusalOf(this.#request);
 
     // 3. Confirm a lease that is shorter than the program asked for, or is not bound to its session yet.
     return grant.deadline ?? this.#confirm();

@@ -3,7 +3,7 @@ import { outsideContext } from "./context.js";
 import { type Arg, ignore, type Topology } from "./drivers/driver.js";
 import { codeOf, NoAnswerError } from "./errors.js";
 import { Pacer, type Route } from "./pacer.js";
-import { ANSWER_TIME, later, now, SUSPICION_TIME, within } from "./time.js";
+import { ANSWER_TIME, type Cancel, later, now, SUSPICION_TIME, within } from "./time.js";
 
 /** After the first informant has answered, the others have this many milliseconds. */
 const STRAGGLER_TIME = 300;
@@ -14,7 +14,7 @@ const IDLE_TIME = 15_000;
 export class BypassConnection implements Route {
   readonly renewals = new Pacer();
   lacksGtUntil = 0;
-  #idle?: NodeJS.Timeout;
+  #cancelIdle?: Cancel;
 
   constructor(readonly connection: Connection) {
     this.#closeWhenIdle();
@@ -33,8 +33,8 @@ export class BypassConnection implements Route {
   }
 
   #closeWhenIdle(): void {
-    clearTimeout(this.#idle);
-    this.#idle = later(IDLE_TIME, () => this.connection.close());
+    this.#cancelIdle?.();
+    this.#cancelIdle = later(IDLE_TIME, () => this.connection.close());
   }
 }
 

@@ -9,7 +9,7 @@ import type { Link } from "./link.js";
 import { callLimit, retryTime } from "./options.js";
 import { withPrefix } from "./prefix.js";
 import { Renewer } from "./renewer.js";
-import { backoff, later, now, until } from "./time.js";
+import { backoff, later, now, realClock, until } from "./time.js";
 
 interface GiveBackOptions {
   /** The owner's queued request goes, too. */
@@ -22,6 +22,7 @@ interface GiveBackOptions {
 
 /** A lease in a server: the commands that take, renew and release what one owner has. */
 export class Claim extends Lease {
+  readonly clock = realClock;
   /** The first key. All commands go to its server. */
   readonly key: Arg;
   /** The connection that it is bound to, with `session`. */

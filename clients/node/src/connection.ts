@@ -2,7 +2,7 @@ import { type Arg, type Dial, ignore, type Socket } from "./drivers/driver.js";
 import { codeOf, explained, messageOf, NoAnswerError } from "./errors.js";
 import { origin } from "./origin.js";
 import { Pacer, type Route } from "./pacer.js";
-import { ANSWER_TIME, within } from "./time.js";
+import { ANSWER_TIME, realTimers, within } from "./time.js";
 
 /** This is transient whatever the server said, such as "max number of clients": the program's client may still work. */
 const notOpened = (cause: unknown): Error =>
@@ -73,16 +73,18 @@ export class SessionConnection implements Route {
   ) {
     this.#connection = new Connection(dial, database, () => {
       this.isRetired = true;
-      clearInterval(pings);
+      realTimers.clearInterval(pings);
       for (const holder of this.#leases) holder.lose();
       this.#leases.clear();
       onClose();
     });
     this.ready = this.#connection.ready.then(() => this);
 
-    const pings = setInterval(() => {
-      if (this.#leases.size > 0) this.#connection.send(["PING"]).catch(ignore);
-    }, PING_INTERVAL).unref();
+    const pings = realTimers
+      .setInterval(() => {
+        if (this.#leases.size > 0) this.#connection.send(["PING"]).catch(ignore);
+      }, PING_INTERVAL)
+      .unref();
   }
 
   async ask(command: Arg[]): Promise<unknown> {

@@ -3,7 +3,7 @@ import { LockLostError, LockNotGrantedError, LocksClosedError, messageOf, needsO
 import type { Terms } from "./options.js";
 import { emit, type LockEvent, warn } from "./reports.js";
 import type { Scope } from "./scope.js";
-import { later, now } from "./time.js";
+import type { Cancel, Clock } from "./time.js";
 
 /** What a program asks for. */
 export interface Request {
@@ -15,9 +15,17 @@ export interface Request {
   readonly hasFallback?: boolean;
 }
 
+function nameOf({ keys }: Request): string {
+  return keys.length > 3 ? `${keys.slice(0, 3).join(", ")} and ${keys.length - 3} more` : keys.join(", ");
+}
+
+export function refusalOf(request: Request): LockNotGrantedError {
+  return new LockNotGrantedError(`${nameOf(request)} was not granted within ${request.terms.wait} ms`);
+}
+
 /** The lock that relies on a lease. */
 export interface Keeper {
-  /** Whether it is released, handed over or lost. */
+  /** Whether it is released, handed over or lost. If its deadline has passed, this tells the holder. */
   isOver(): boolean;
   lose(why: string): void;
 }
@@ -30,15 +38,18 @@ export type Freed = boolean | { pending: Promise<boolean> };
 
 /** What one owner has, or may have, in a store. This class keeps its times, and reports its outcomes. */
 export abstract class Lease {
+  abstract readonly clock: Clock;
   fence = 0;
   /** The lease lasts until then at least, on our clock. */
   deadline = 0;
+  /** When `maxHold` is reached. */
+  holdEnd = Infinity;
   /** When it was granted, and how long that took. */
   grantedAt = 0;
   waited = 0;
   /** Whether its end is reported. */
   hasEnded = false;
-  #expiry?: NodeJS.Timeout;
+  #cancelExpiry?: Cancel;
   #hasWarnedOfLoss = false;
 
   constructor(
@@ -63,8 +74,7 @@ export abstract class Lease {
 
   /** Its name in messages. */
   get name(): string {
-    const { keys } = this.request;
-    return keys.length > 3 ? `${keys.slice(0, 3).join(", ")} and ${keys.length - 3} more` : keys.join(", ");
+    return nameOf(this.request);
   }
 
   /**
@@ -73,7 +83,7 @@ export abstract class Lease {
    */
   async release(lost?: LockLostError, atDeadline: "expired" | "lost" = "expired"): Promise<void> {
     const { terms } = this.request;
-    clearTimeout(this.#expiry);
+    this.#cancelExpiry?.();
 
     try {
       const freed = await this.free();
@@ -116,7 +126,7 @@ export abstract class Lease {
 
   /** Reports the end of the grant, unless it has ended before. An expiry is no reason for a warning. */
   end(type: "released" | "expired" | "lost", reason?: LockLostError): void {
-    clearTimeout(this.#expiry);
+    this.#cancelExpiry?.();
 
     if (type === "lost" && reason && !this.#hasWarnedOfLoss) {
       this.#hasWarnedOfLoss = true;
@@ -129,11 +139,11 @@ export abstract class Lease {
 
   /** Reports the end at the deadline, for a lease that no lock watches. */
   watchExpiry(type: "expired" | "lost" = "expired"): void {
-    clearTimeout(this.#expiry);
+    this.#cancelExpiry?.();
     if (!this.request.terms.onEvent || this.hasEnded) return;
 
-    const left = this.deadline - now();
-    if (left > 0) this.#expiry = later(left, () => this.watchExpiry(type));
+    const left = this.deadline - this.clock.now();
+    if (left > 0) this.#cancelExpiry = this.clock.later(left, () => this.watchExpiry(type));
     else this.end(type);
   }
 
@@ -143,7 +153,7 @@ export abstract class Lease {
     const isCancelled = error instanceof LocksClosedError || (terms.signal?.aborted && error === terms.signal.reason);
     if (isCancelled || (hasFallback && keys.length > 1 && needsOneByOne(error))) return;
 
-    this.waited = now() - began;
+    this.waited = this.clock.now() - began;
     if (error instanceof LockNotGrantedError) this.report("refused");
     else this.report("failed", { error });
   }
@@ -152,12 +162,8 @@ export abstract class Lease {
     const { keys, terms } = this.request;
     if (!terms.onEvent) return;
 
-    const held = type === "granted" || !this.grantedAt ? 0 : now() - this.grantedAt;
+    const held = type === "granted" || !this.deadline ? 0 : this.clock.now() - this.grantedAt;
     emit(terms, { type, keys: [...keys], waited: this.waited, held, ...details });
-  }
-
-  refusal(): LockNotGrantedError {
-    return new LockNotGrantedError(`${this.name} was not granted within ${this.request.terms.wait} ms`);
   }
 
   notHeld(): LockLostError {

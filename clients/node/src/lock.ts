@@ -3,7 +3,8 @@ import { codeOf, LockLostError, messageOf, wrongType } from "./errors.js";
 import type { Lease, Renewed } from "./lease.js";
 import { warn } from "./reports.js";
 import { checkedBeforeUse } from "./signals.js";
-import { later, now, validity } from "./time.js";
+import { type Cancel, validity } from "./time.js";
+import { Turns } from "./turns.js";
 
 function wordOf(arg: unknown): Arg {
   if (typeof arg === "string" || Buffer.isBuffer(arg)) return arg;
@@ -36,15 +37,14 @@ export class Lock {
   /** @internal */
   readonly [GET_SIGNAL] = (): AbortSignal => this.#controller?.signal ?? this.#makeSignal();
   #lease!: Lease;
-  /** When `maxHold` is reached. */
-  #holdEnd = 0;
-  #renewal?: NodeJS.Timeout;
+  #cancelRenewal?: Cancel;
   /** Counts the renewals that were due in the background. */
   #renewalsDue = 0;
   #isRenewalFailing = false;
   #controller?: AbortController;
-  #alarm?: NodeJS.Timeout;
+  #cancelAlarm?: Cancel;
   #isHandingOver = false;
+  #turns?: Turns;
   #lost?: LockLostError;
   #released?: Promise<void>;
 
@@ -61,7 +61,7 @@ export class Lock {
 
     // The lease began then at the earliest, however long its grant took to arrive.
     const began = lease.deadline - validity(ttl);
-    this.#holdEnd = began + maxHold;
+    lease.holdEnd = began + maxHold;
     if (renew) this.#renewAfter(began + ttl / 3 - lease.grantedAt);
 
     // Nothing else would notice the end of a fixed lease, report it, and let go of its session.
@@ -69,6 +69,14 @@ export class Lock {
 
     lease.attach({ isOver: () => this.#isOver(), lose: (why) => this.#lose(why) });
     return this;
+  }
+
+  /** @internal For a call that re-enters this lock. */
+  innerTurns(): Turns {
+    this.#check();
+    if (this.#isHandingOver) throw new LockLostError(`${this.#lease.name} is being handed over`);
+
+    return (this.#turns ??= new Turns(this.#lease, this.signal));
   }
 
   /**
@@ -135,10 +143,15 @@ export class Lock {
     if (this.#lease.request.terms.session) {
       throw new TypeError("a lock with session ends with this process, so it can't be handed over");
     }
+    if (this.#turns?.isTaken) throw new TypeError("a lock can't be handed over while a call has re-entered it");
 
     // This renewal must be the last one: a later one could shorten the lease that the other process relies on.
     this.#isHandingOver = true;
-    await this.renew().finally(() => (this.#isHandingOver = false));
+    try {
+      await this.renew();
+    } finally {
+      this.#isHandingOver = false;
+    }
     this.#check();
 
     this.#stopTimers();
@@ -150,9 +163,12 @@ export class Lock {
    * Releases the lock; the next waiter has it at once. Resolves when the server has answered; without an answer
    * after `retryFor`, and then it goes on trying in the background. Rejects with a {@link LockLostError} when the lock
    * had been lost before. Calling it again changes nothing.
+   * It first waits for the calls that have re-entered this lock, so they must not await it.
    */
   release(): Promise<void> {
     if (this.#released) return this.#released;
+    if (this.#turns?.isTaken) return this.#turns.close().then(() => this.release());
+
     const lost = this.#loseIfExpired();
     this.#stopTimers();
 
@@ -167,23 +183,23 @@ export class Lock {
   }
 
   #stopTimers(): void {
-    clearTimeout(this.#alarm);
-    clearTimeout(this.#renewal);
+    this.#cancelAlarm?.();
+    this.#cancelRenewal?.();
   }
 
   #renewAfter(ms: number): void {
-    this.#renewal = later(ms, () => this.#renewInBackground());
+    this.#cancelRenewal = this.#lease.clock.later(ms, () => this.#renewInBackground());
   }
 
   async #renewInBackground(): Promise<void> {
-    const { name, request } = this.#lease;
+    const { name, request, clock } = this.#lease;
     const { terms } = request;
     if (this.#loseIfExpired()) return;
 
     // The next renewal does not wait for this one, whose connection may be silent.
     this.#renewAfter(terms.ttl / 3);
 
-    const began = now();
+    const began = clock.now();
     const number = ++this.#renewalsDue;
     const isWanted = () => number === this.#renewalsDue && !this.#isHandingOver && !this.#isOver();
 
@@ -193,8 +209,8 @@ export class Lock {
     } catch (error) {
       if (!isWanted()) return;
 
-      clearTimeout(this.#renewal);
-      this.#renewAfter(Math.max(0, began + terms.ttl / 10 - now()));
+      this.#cancelRenewal?.();
+      this.#renewAfter(Math.max(0, began + terms.ttl / 10 - clock.now()));
 
       if (!this.#isRenewalFailing)
         warn(terms, `the renewal of ${name} failed, and is tried again: ${messageOf(error)}`);
@@ -211,8 +227,8 @@ export class Lock {
   }
 
   #watch(): void {
-    clearTimeout(this.#alarm);
-    if (!this.#isOver()) this.#alarm = later(this.#timeLeft(), () => this.#watch());
+    this.#cancelAlarm?.();
+    if (!this.#isOver()) this.#cancelAlarm = this.#lease.clock.later(this.#timeLeft(), () => this.#watch());
   }
 
   #isOver(): boolean {
@@ -220,14 +236,14 @@ export class Lock {
   }
 
   #timeLeft(): number {
-    return Math.min(this.#holdEnd, this.#lease.deadline) - now();
+    return Math.min(this.#lease.holdEnd, this.#lease.deadline) - this.#lease.clock.now();
   }
 
   /** Asks the clock, and returns the loss if there is one. */
   #loseIfExpired(): LockLostError | undefined {
     if (this.#timeLeft() > 0) return this.#lost;
 
-    if (now() >= this.#holdEnd) this.#lose("maxHold is reached");
+    if (this.#lease.clock.now() >= this.#lease.holdEnd) this.#lose("maxHold is reached");
     else this.#lose("it was not renewed in time", this.#outcomeAtDeadline());
     return this.#lost;
   }

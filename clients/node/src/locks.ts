@@ -5,13 +5,34 @@ import type { Holder } from "./holders.js";
 import { allPrefixed, MOST_KEYS, prefixed } from "./keys.js";
 import type { Lease, Request } from "./lease.js";
 import { Lock } from "./lock.js";
-import { callLimit, type LockOptions, type LocksOptions, termsOf, termsOfDefaults } from "./options.js";
+import {
+  callLimit,
+  type LockOptions,
+  type LocksOptions,
+  NAMES_OF_ACQUIRE,
+  termsOf,
+  termsOfDefaults,
+} from "./options.js";
 import { newOwner } from "./origin.js";
+import { reenter } from "./reentry.js";
 import { Scope } from "./scope.js";
 import { type Store, storeOf } from "./store.js";
 
 type Key = string | Buffer;
 type Work<T> = (lock: Lock) => Promise<T> | T;
+
+/** The options of one call that takes a lock. */
+export interface AcquireOptions extends LockOptions {
+  /**
+   * For a nested call: the lock that the caller holds. It must be from the same client, have all keys of this call, and
+   * be at least as exclusive. Calls that re-enter the same lock take turns, for which `wait` and `signal` count. Each gets
+   * a lock of its own, which it passes to deeper calls.
+   *
+   * That lock has the outer one's token, signal and lease, whatever its other options say, and causes no events. The outer
+   * release waits for the calls that were made before it. Later ones reject with a {@link LockLostError}.
+   */
+  reenter?: Lock;
+}
 
 /**
  * Locks in one Redis server, or in a cluster.
@@ -41,8 +62,11 @@ export class Locks {
    * gives a {@link LockUnavailableError}, a {@link NoAnswerError} or the client's own error, and an abort gives the
    * signal's reason. After any of them nothing is held.
    */
-  async acquire(key: Key, options?: LockOptions): Promise<Lock> {
-    const granted = this.#take(this.#request([prefixed(this.#store.prefix, key)], options));
+  async acquire(key: Key, options?: AcquireOptions): Promise<Lock> {
+    const request = this.#request([prefixed(this.#store.prefix, key)], options);
+    if (options?.reenter !== undefined) return reenter(options.reenter, request, this.#store);
+
+    const granted = this.#take(request);
     return new Lock().begin(await granted);
   }
 
@@ -50,11 +74,13 @@ export class Locks {
    * Takes exclusive locks on all `keys` at once, or on none, and holds nothing while it waits. The one lock that it
    * resolves with covers them all. In a cluster the keys must be in one slot. Rejects as {@link acquire} does.
    */
-  async acquireAll(keys: readonly Key[], options?: LockOptions): Promise<Lock> {
+  async acquireAll(keys: readonly Key[], options?: AcquireOptions): Promise<Lock> {
     const request = this.#request(this.#keysOf(keys), options);
     if (request.terms.shared || request.terms.limit) {
       throw new TypeError("acquireAll takes exclusive locks: it can't go with shared or limit");
     }
+    if (options?.reenter !== undefined) return reenter(options.reenter, request, this.#store);
+
     return new Lock().begin(await this.#take(request));
   }
 
@@ -67,6 +93,7 @@ export class Locks {
   async takeOver(key: Key | readonly Key[], owner: string, options?: LockOptions): Promise<Lock> {
     if (typeof owner !== "string") throw wrongType("owner", "the string from await lock.handOver()", owner);
     if (options?.label) throw new TypeError("takeOver takes no label: the owner has the label of its request");
+    if ((options as AcquireOptions)?.reenter) throw new TypeError("takeOver can't re-enter a lock: use acquire");
 
     const keys = Array.isArray(key) ? this.#keysOf(key) : [prefixed(this.#store.prefix, key as Key)];
     const request = this.#request(keys, options);
@@ -86,13 +113,13 @@ export class Locks {
    * `work`, and with a {@link LockLostError} when the lock was lost before `work` was done: then somebody else may have
    * held it, too. Pass `lock.signal` on to whatever can be aborted.
    */
-  async using<T>(key: Key, options: LockOptions, work: Work<T>): Promise<T> {
+  async using<T>(key: Key, options: AcquireOptions, work: Work<T>): Promise<T> {
     if (typeof work !== "function") throw wrongType("work", "a function, as in using(key, {}, work)", work);
     return workAndRelease(await this.acquire(key, options), work);
   }
 
   /** The same as {@link using}, for the locks of {@link acquireAll}. */
-  async usingAll<T>(keys: readonly Key[], options: LockOptions, work: Work<T>): Promise<T> {
+  async usingAll<T>(keys: readonly Key[], options: AcquireOptions, work: Work<T>): Promise<T> {
     if (typeof work !== "function") throw wrongType("work", "a function, as in usingAll(keys, {}, work)", work);
     return workAndRelease(await this.acquireAll(keys, options), work);
   }
@@ -121,7 +148,7 @@ export class Locks {
   }
 
   #request(keys: Arg[], options?: LockOptions): Request {
-    return { scope: this.#scope, keys, terms: termsOf(options, termsOfDefaults(this.#defaults)) };
+    return { scope: this.#scope, keys, terms: termsOf(options, termsOfDefaults(this.#defaults), NAMES_OF_ACQUIRE) };
   }
 }
 

@@ -5,24 +5,21 @@ import type { Holder } from "./holders.js";
 import { bytesOf } from "./keys.js";
 import { type Freed, type Keeper, Lease, type Renewed, type Request } from "./lease.js";
 import { partsOf } from "./origin.js";
-import { onAbort } from "./signals.js";
+import { Queue } from "./queue.js";
 import type { Store } from "./store.js";
-import { later, now, validity } from "./time.js";
+import { type Cancel, type Clock, laterBy, validity } from "./time.js";
+
+/** It looks up the globals at each call, since a test may replace them at any time. */
+const clock: Clock = { now: () => Date.now(), later: laterBy(globalThis) };
 
 /** One owner's hold on one key. */
 interface Hold {
   /** The lease that it was granted to, which has its mode and its token. */
   readonly granted: MemoryLease;
+  /** The same, or the lease that has taken it over. */
+  current: MemoryLease;
   end: number;
-  expiry?: NodeJS.Timeout;
-  keeper?: Keeper;
-}
-
-interface Waiter {
-  readonly lease: MemoryLease;
-  index: number;
-  admit(): void;
-  stop(reason: unknown): void;
+  cancelExpiry?: Cancel;
 }
 
 export type RunGuarded = (command: string, ...args: Arg[]) => unknown;
@@ -33,9 +30,10 @@ const permitsOf = ({ request: { terms } }: Lease): number => terms.permits ?? 1;
 
 export class MemoryStore implements Store<MemoryLease> {
   readonly prefix = "";
+  readonly clock = clock;
   /** By key, and then by owner. */
   readonly #holds = new Map<string, Map<string, Hold>>();
-  readonly #queue = new Set<Waiter>();
+  readonly #queue = new Queue<MemoryLease>(clock, () => this.#admitWaiters());
   /** The releases that wait for the end of the outage. */
   readonly #unanswered: (() => void)[] = [];
   #lastToken = 0;
@@ -48,10 +46,15 @@ export class MemoryStore implements Store<MemoryLease> {
   }
 
   set isDown(isDown: boolean) {
+    this.#catchUp();
     this.#isDown = isDown;
 
-    if (isDown) for (const waiter of this.#queue) waiter.stop(outage());
+    if (isDown) this.#queue.stopAll(outage());
     else for (const answer of this.#unanswered.splice(0)) answer();
+  }
+
+  owns(lease: Lease): boolean {
+    return lease instanceof MemoryLease && lease.store === this;
   }
 
   lease(request: Request, owner: string): MemoryLease {
@@ -59,16 +62,18 @@ export class MemoryStore implements Store<MemoryLease> {
   }
 
   async acquire(lease: MemoryLease): Promise<MemoryLease> {
-    const began = now();
+    const began = clock.now();
 
     try {
       this.#checkRequest(lease.request);
-      await this.#wait(lease);
+      await this.#queue.wait(lease.request, lease);
     } catch (error) {
       lease.reportRejection(error, began);
       throw error;
     }
 
+    // The lease begins only now: nobody could renew it while a test was advancing its clock past the grant.
+    lease.deadline = this.#extend(lease, lease.request.terms.ttl);
     lease.waited = lease.grantedAt - began;
     lease.report("granted");
     return lease;
@@ -80,21 +85,22 @@ export class MemoryStore implements Store<MemoryLease> {
     const deadline = this.renew(lease, request.terms.ttl);
     if (deadline === undefined) throw lease.notHeld();
 
+    if (!lease.deadline) lease.grantedAt = clock.now();
     lease.deadline = deadline;
     lease.fence = this.holdsOf(lease)[0]!.granted.fence;
-    lease.grantedAt ||= now();
     return lease;
   }
 
   async holders(key: Arg): Promise<Holder[]> {
     this.checkIsUp();
+    this.#catchUp([bytesOf(key)]);
 
     return this.#holdsAt(bytesOf(key)).map(({ granted, end }) => ({
       owner: granted.owner,
       ...partsOf(granted.owner),
       fence: granted.fence,
-      age: Math.floor(now() - granted.grantedAt),
-      timeLeft: Math.max(0, Math.floor(end - now())),
+      age: Math.floor(clock.now() - granted.grantedAt),
+      timeLeft: end === Infinity ? granted.request.terms.ttl : Math.max(0, end - clock.now()),
       shared: isShared(granted),
       permits: permitsOf(granted),
     }));
@@ -104,7 +110,7 @@ export class MemoryStore implements Store<MemoryLease> {
   lose(key: Arg): boolean {
     const holds = this.#holdsAt(bytesOf(key));
     for (const hold of holds) this.#remove(bytesOf(key), hold.granted.owner);
-    for (const hold of holds) hold.keeper?.lose("the test has called lose()");
+    for (const hold of holds) hold.current.keeper?.lose("the test has called lose()");
 
     this.#admitWaiters();
     return holds.length > 0;
@@ -117,18 +123,43 @@ export class MemoryStore implements Store<MemoryLease> {
   renew(lease: MemoryLease, ttl: number): Renewed {
     this.checkIsUp();
 
-    const holds = this.holdsOf(lease);
-    if (holds.length < lease.keys.length) return undefined;
+    return this.holdsOf(lease).length === lease.keys.length ? this.#extend(lease, ttl) : undefined;
+  }
 
-    for (const hold of holds) {
-      clearTimeout(hold.expiry);
-      hold.end = now() + ttl;
-      hold.expiry = later(ttl, () => this.#free(lease));
+  /** Returns the holder's deadline. */
+  #extend(lease: MemoryLease, ttl: number): number {
+    for (const hold of this.holdsOf(lease)) {
+      hold.cancelExpiry?.();
+      hold.current = lease;
+      hold.end = clock.now() + ttl;
+      hold.cancelExpiry = clock.later(ttl, () => this.#expireUnlessRenewed(lease));
     }
-    return now() + validity(ttl);
+    return clock.now() + validity(ttl);
+  }
+
+  /** A fake clock can jump over the renewals that were due. */
+  #expireUnlessRenewed(lease: MemoryLease): void {
+    if (lease.isRenewed && !this.#isDown) {
+      this.#extend(lease, lease.request.terms.ttl);
+    } else {
+      lease.expire();
+      this.#free(lease);
+    }
+  }
+
+  /** A test may set the date without running any timer. */
+  #catchUp(keys: Iterable<string> = this.#holds.keys()): void {
+    for (const key of keys) {
+      for (const { current, end } of this.#holds.get(key)?.values() ?? []) {
+        if (end <= clock.now()) this.#expireUnlessRenewed(current);
+      }
+    }
   }
 
   release(lease: MemoryLease): Freed {
+    this.#catchUp(lease.keys);
+    lease.deadline = Math.min(lease.deadline, ...this.holdsOf(lease).map(({ end }) => end));
+
     const wasHeld = this.#free(lease);
     if (!this.#isDown) return wasHeld;
 
@@ -147,55 +178,18 @@ export class MemoryStore implements Store<MemoryLease> {
     if (this.#isDown) throw outage();
   }
 
-  #checkRequest({ terms, scope }: Request): void {
+  #checkRequest({ terms, scope, keys }: Request): void {
     terms.signal?.throwIfAborted();
     scope.checkIsOpen();
     this.checkIsUp();
-  }
-
-  #wait(lease: MemoryLease): Promise<void> {
-    const { scope, terms } = lease.request;
-    const { signal, wait } = terms;
-
-    return new Promise((resolve, reject) => {
-      const waiter: Waiter = {
-        lease,
-        index: 0,
-        admit: () => {
-          leave();
-          resolve();
-        },
-        stop: (reason) => {
-          if (!this.#queue.has(waiter)) return;
-          leave();
-          reject(reason);
-
-          // Not at once: those behind it may be about to be stopped for the same reason.
-          queueMicrotask(() => this.#admitWaiters());
-        },
-      };
-
-      const timeout = later(wait, () => waiter.stop(lease.refusal())).ref();
-      const unwatch = signal && onAbort(signal, () => waiter.stop(signal.reason));
-      const leave = (): void => {
-        this.#queue.delete(waiter);
-        scope.leave(waiter);
-        clearTimeout(timeout);
-        unwatch?.();
-      };
-
-      scope.enter(waiter);
-      this.#queue.add(waiter);
-      this.#admitWaiters();
-      if (wait === 0) waiter.stop(lease.refusal());
-    });
+    this.#catchUp(keys.map(bytesOf));
   }
 
   /** Nobody overtakes an earlier waiter for the same key. */
   #admitWaiters(): void {
     const awaited = new Set<string>();
 
-    for (const { lease, admit } of this.#queue) {
+    for (const { entry: lease, admit } of this.#queue.waiters) {
       if (lease.keys.every((key) => !awaited.has(key) && this.#hasRoom(key, lease))) {
         this.#grant(lease);
         admit();
@@ -216,12 +210,11 @@ export class MemoryStore implements Store<MemoryLease> {
   #grant(lease: MemoryLease): void {
     for (const key of lease.keys) {
       const owners = this.#holds.get(key) ?? new Map<string, Hold>();
-      this.#holds.set(key, owners.set(lease.owner, { granted: lease, end: 0 }));
+      this.#holds.set(key, owners.set(lease.owner, { granted: lease, current: lease, end: Infinity }));
     }
 
     lease.fence = ++this.#lastToken;
-    lease.grantedAt = now();
-    lease.deadline = this.renew(lease, lease.request.terms.ttl)!;
+    lease.grantedAt = clock.now();
   }
 
   #holdsAt(key: string): Hold[] {
@@ -230,7 +223,7 @@ export class MemoryStore implements Store<MemoryLease> {
 
   #remove(key: string, owner: string): void {
     const owners = this.#holds.get(key);
-    clearTimeout(owners?.get(owner)?.expiry);
+    owners?.get(owner)?.cancelExpiry?.();
 
     owners?.delete(owner);
     if (owners?.size === 0) this.#holds.delete(key);
@@ -239,20 +232,44 @@ export class MemoryStore implements Store<MemoryLease> {
 
 class MemoryLease extends Lease {
   readonly keys: string[];
-  readonly #store: MemoryStore;
+  readonly clock = clock;
+  keeper?: Keeper;
+  #cancelMaxHold?: Cancel;
 
-  constructor(store: MemoryStore, request: Request, owner: string) {
+  constructor(
+    readonly store: MemoryStore,
+    request: Request,
+    owner: string,
+  ) {
     super(request, owner);
     this.keys = request.keys.map(bytesOf);
-    this.#store = store;
+  }
+
+  get isRenewed(): boolean {
+    return this.request.terms.renew && this.keeper?.isOver() === false;
   }
 
   attach(keeper: Keeper): void {
-    for (const hold of this.#store.holdsOf(this)) hold.keeper = keeper;
+    const { renew, maxHold } = this.request.terms;
+    this.keeper = keeper;
+
+    // Only a timer counts for this, so that a test can set the date to another year while it holds a lock.
+    this.holdEnd = Infinity;
+    if (maxHold < Infinity) this.#cancelMaxHold = clock.later(maxHold, () => keeper.lose("maxHold is reached"));
+
+    // However far the clock jumps, a renewed lease lasts until the store calls `expire`.
+    if (this.store.holdsOf(this).length < this.keys.length) this.expire();
+    else if (renew) this.deadline = Infinity;
+  }
+
+  /** Tells the holder, even if the test has faked only the timers and not the date. */
+  expire(): void {
+    this.deadline = Math.min(this.deadline, clock.now());
+    this.keeper?.isOver();
   }
 
   async renew(isWanted: () => boolean): Promise<Renewed> {
-    return isWanted() ? this.#store.renew(this, this.request.terms.ttl) : this.deadline;
+    return isWanted() ? this.store.renew(this, this.request.terms.ttl) : this.deadline;
   }
 
   renewInBackground(isWanted: () => boolean): Promise<Renewed> {
@@ -260,13 +277,14 @@ class MemoryLease extends Lease {
   }
 
   async guard([command, ...args]: Arg[]): Promise<unknown> {
-    this.#store.checkIsUp();
-    if (this.#store.holdsOf(this).length === 0) throw new Error("NOTHELD this owner does not hold the lock");
+    this.store.checkIsUp();
+    if (this.store.holdsOf(this).length === 0) throw new Error("NOTHELD this owner does not hold the lock");
 
-    return this.#store.runGuarded(`${command}`, ...args);
+    return this.store.runGuarded(`${command}`, ...args);
   }
 
   protected async free(): Promise<Freed> {
-    return this.#store.release(this);
+    this.#cancelMaxHold?.();
+    return this.store.release(this);
   }
 }

@@ -58,6 +58,7 @@ export type Terms = LockOptions & typeof DEFAULTS;
 
 export const DEFAULTS = { ttl: 30_000, wait: 10_000, shared: false, session: false, renew: true, maxHold: 86_400_000 };
 const NAMES = [...Object.keys(DEFAULTS), "limit", "permits", "retryFor", "label", "signal", "logger", "onEvent"];
+export const NAMES_OF_ACQUIRE = [...NAMES, "reenter"];
 const NAMES_OF_DEFAULTS = [...NAMES, "sentinel"];
 /** How long the only attempt of `retryFor: 0` may take, in milliseconds. */
 const SINGLE_ATTEMPT_TIME = 1000;

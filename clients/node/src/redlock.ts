@@ -22,7 +22,7 @@ import { newOwner } from "./origin.js";
 import { Scope } from "./scope.js";
 import { checkedBeforeUse } from "./signals.js";
 import { type Store, storeOf } from "./store.js";
-import { now, RETRY_TIME, validity } from "./time.js";
+import { type Clock, RETRY_TIME, validity } from "./time.js";
 
 const SETTINGS = {
   retryCount: 10,
@@ -109,7 +109,7 @@ export default class Redlock extends EventEmitter {
     const { leases } = await this.#take(request, false).catch(this.#fail);
 
     const { owner, deadline } = leases.at(-1)!;
-    const lock = new Lock(this, [...resources], owner, this.#attempts(), wallClockTime(deadline));
+    const lock = new Lock(this, [...resources], owner, this.#attempts(), wallClockTime(deadline, this.#store.clock));
     this.#granted.set(lock.resources, leases);
     for (const lease of leases) lease.watchExpiry();
     return lock;
@@ -124,7 +124,7 @@ export default class Redlock extends EventEmitter {
     if (lock.expiration < Date.now()) throw new ExecutionError(`the lock of ${lock.resources} has expired`);
 
     // A shorter duration may count in the server even if its reply is lost.
-    lock.expiration = Math.min(lock.expiration, wallClockTime(now() + validity(duration)));
+    lock.expiration = Math.min(lock.expiration, Math.floor(Date.now() + validity(duration)));
 
     const granted = this.#granted.get(lock.resources);
     const leases = granted ?? this.#rebuilt.get(lock) ?? [this.#store.lease(request, lock.value)];
@@ -134,7 +134,13 @@ export default class Redlock extends EventEmitter {
     for (const lease of granted ?? []) lease.watchExpiry();
 
     const deadline = leases.reduce((earliest, lease) => Math.min(earliest, lease.deadline), Infinity);
-    const extended = new Lock(this, lock.resources, lock.value, this.#attempts(), wallClockTime(deadline));
+    const extended = new Lock(
+      this,
+      lock.resources,
+      lock.value,
+      this.#attempts(),
+      wallClockTime(deadline, this.#store.clock),
+    );
     if (!granted) this.#rebuilt.set(extended, leases);
 
     lock.expiration = 0;
@@ -278,8 +284,8 @@ function settingsOf(base: Settings, settings: Partial<Settings> = {}): Settings 
   return { ...base, ...Object.fromEntries(given) };
 }
 
-/** A time of our clock as one of `Date.now()`. */
-const wallClockTime = (time: number): number => Math.floor(Date.now() + time - now());
+/** A time of the store's clock as one of `Date.now()`. */
+const wallClockTime = (time: number, clock: Clock): number => Math.floor(Date.now() + time - clock.now());
 
 const releaseAll = (locks: (Held | Lease)[]): Promise<unknown> => Promise.all(locks.map((lock) => lock.release()));
 

@@ -6,11 +6,15 @@ import { type Holder, holdersIn } from "./holders.js";
 import type { Lease, Request } from "./lease.js";
 import { Link } from "./link.js";
 import { checkSentinel, type SentinelOptions, type Terms } from "./options.js";
+import { type Clock, realClock } from "./time.js";
 
 /** Where locks are kept: in the servers of a client, or in memory for a test. */
 export interface Store<OwnLease extends Lease = Lease> {
   /** What the client puts before each key. */
   readonly prefix: Arg;
+  readonly clock: Clock;
+  /** Whether the lease was taken through the same client. */
+  owns(lease: Lease): boolean;
   /** Stands for whatever this owner has. It asks for nothing. */
   lease(request: Request, owner: string): OwnLease;
   /** Takes the lock, and resolves with the lease that has it. With a session, that may be another one. */
@@ -37,6 +41,8 @@ export function storeOf(client: Client, sentinel: SentinelOptions | undefined): 
 function storeInServers(link: Link): Store<Claim> {
   return {
     prefix: link.driver.prefix,
+    clock: realClock,
+    owns: (lease) => lease instanceof Claim && lease.link === link,
     lease: (request, owner) => new Claim(link, request, owner),
     acquire: (claim) => new Acquisition(claim, claim.request).acquire(),
     takeOver: (claim, request) => new Acquisition(claim, request).takeOver(),

@@ -14,15 +14,19 @@ export const RECHECK_TIME = 60_000;
 
 const LONGEST_TIMER = 2 ** 31 - 1;
 
+/** A test's fake clock does not replace these copies. The server's leases run in real time. */
+export const realTimers = { ...timers };
+const monotonic: () => number = (Object.getPrototypeOf(performance).now ?? performance.now).bind(performance);
+
 // Node's monotonic clock stands still while the machine sleeps, and the server's does not. The wall clock tells that
 // something happened. Somebody may just have set it, so the uptime has the say, which may count in whole seconds.
-const boot = (): number => uptime() * 1000 - performance.now();
+const boot = (): number => uptime() * 1000 - monotonic();
 const known = boot();
-let [seen, slept] = [Date.now() - performance.now(), 0];
+let [seen, slept] = [Date.now() - monotonic(), 0];
 
 /** Milliseconds on a clock that nobody can set, and that goes on while the process or the machine is stopped. */
 export function now(): number {
-  const steady = performance.now();
+  const steady = monotonic();
   const wall = Date.now() - steady;
   if (Math.abs(wall - seen) > 500) {
     seen = wall;
@@ -35,19 +39,37 @@ export function now(): number {
 /** What may be relied on of a lease: less a hundredth and 2 ms, for clocks that run at different rates. */
 export const validity = (ttl: number): number => ttl * 0.99 - 2;
 
-/** A timer that does not keep the process alive. */
-export const later = (ms: number, run: () => void): NodeJS.Timeout =>
-  setTimeout(run, Math.min(ms, LONGEST_TIMER)).unref();
+/** Stops a timer. */
+export type Cancel = () => void;
+
+/** The time by which a store's leases run. */
+export interface Clock {
+  now(): number;
+  /** Starts a timer. By default it does not keep the process alive. */
+  later(ms: number, run: () => void, options?: { keepsProcessAlive: boolean }): Cancel;
+}
+
+/** Makes `later` from the timers that `source` has at each call. */
+export function laterBy(source: Pick<typeof timers, "setTimeout" | "clearTimeout">): Clock["later"] {
+  return (ms, run, options) => {
+    const { setTimeout, clearTimeout } = source;
+    const timer = setTimeout(run, Math.min(ms, LONGEST_TIMER));
+
+    // A fake timer may be a number.
+    if (!options?.keepsProcessAlive) timer.unref?.();
+    return () => clearTimeout(timer);
+  };
+}
+
+export const later = laterBy(realTimers);
+export const realClock: Clock = { now, later };
 
 /** A pause before the next try: longer the more there were, and never the same for two clients. */
 export const backoff = (tries: number, longest = Infinity): Promise<void> =>
   new Promise((resolve) => void later(Math.min(longest, Math.random() * Math.min(1000, 50 * 2 ** tries)), resolve));
 
-// A test's fake clock must not replace these two: all locks of the process depend on them.
-const { setTimeout: realTimeout, setImmediate: realImmediate } = timers;
-
 /** Resolves after the promises that are settled now have run all their callbacks. */
-export const nextIteration = (): Promise<void> => new Promise((resolve) => realImmediate(resolve));
+export const nextIteration = (): Promise<void> => new Promise((resolve) => realTimers.setImmediate(resolve));
 
 interface Limit {
   /** Undefined once it has its answer. */
@@ -67,13 +89,12 @@ function startTimers(): void {
 
     // After the event loop was blocked, timers come before replies that have long arrived: those are read first.
     let last: NodeJS.Immediate;
-    const expire = () => (last = setImmediate(fail, new NoAnswerError(`no answer within ${ms} ms`)));
-    const timer = setTimeout(expire, Math.min(ms, LONGEST_TIMER));
-    if (!keepsProcessAlive) timer.unref();
+    const expire = () => (last = realTimers.setImmediate(fail, new NoAnswerError(`no answer within ${ms} ms`)));
+    const cancel = later(ms, expire, { keepsProcessAlive });
 
     const stop = (): void => {
-      clearTimeout(timer);
-      clearImmediate(last);
+      cancel();
+      realTimers.clearImmediate(last);
     };
     work.then(stop, stop);
   }
@@ -96,7 +117,7 @@ export function within<T>(work: Promise<T>, ms: number, options?: WithinOptions)
     const explain = options?.explain;
     const fail = (error: unknown): void => reject(explain ? explain(error) : error);
     const limit: Limit = { work, ms, keepsProcessAlive: options?.keepsProcessAlive ?? true, fail };
-    if (unstarted.push(limit) === 1) realTimeout(startTimers, 10);
+    if (unstarted.push(limit) === 1) realTimers.setTimeout(startTimers, 10);
 
     work.then((answer) => {
       // Nearly always it is the last one, and then nothing of it has to stay in memory.

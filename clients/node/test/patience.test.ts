@@ -1,11 +1,10 @@
-/** The program decides how long a call waits for a server that is away. */
+/** Which settings make a client fail fast. The shared suite tests the rule for outages itself. */
 import assert from "node:assert/strict";
 import type { EventEmitter } from "node:events";
 import { after, before, describe, type TestContext, test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 import { createClient, createSentinel } from "redis";
-import { type Client, type LockEvent, type LockOptions, Locks, LockUnavailableError } from "redislock-client";
+import { type Client, type LockOptions, Locks, LockUnavailableError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
@@ -40,15 +39,13 @@ const behindSentinel =
     return client.connect();
   };
 
-const IMPATIENT: Record<string, [Open, LockOptions]> = {
-  "ioredis without an offline queue": [ioredis({ enableOfflineQueue: false }), {}],
-  "ioredis without retries": [ioredis({ maxRetriesPerRequest: 0 }), {}],
-  "ioredis with a timeout": [ioredis({ commandTimeout: 1500 }), {}],
-  "node-redis without an offline queue": [nodeRedis({ disableOfflineQueue: true }), {}],
-  "createSentinel without an offline queue": [behindSentinel({ disableOfflineQueue: true }), {}],
-  "node-redis with a timeout": [nodeRedis({ commandOptions: { timeout: 1500 } }), {}],
-  "ioredis with a short retryFor": [ioredis({}), { retryFor: 200 }],
-  "node-redis with retryFor 0": [nodeRedis({}), { retryFor: 0 }],
+const IMPATIENT: Record<string, Open> = {
+  "ioredis without an offline queue": ioredis({ enableOfflineQueue: false }),
+  "ioredis without retries": ioredis({ maxRetriesPerRequest: 0 }),
+  "ioredis with a timeout": ioredis({ commandTimeout: 1500 }),
+  "node-redis without an offline queue": nodeRedis({ disableOfflineQueue: true }),
+  "createSentinel without an offline queue": behindSentinel({ disableOfflineQueue: true }),
+  "node-redis with a timeout": nodeRedis({ commandOptions: { timeout: 1500 } }),
 };
 
 describe("while the server is away", { concurrency: true }, () => {
@@ -59,8 +56,6 @@ describe("while the server is away", { concurrency: true }, () => {
   async function setUp(t: TestContext, open: Open, options: LockOptions = {}) {
     const relay = await Relay.to(server.port);
     const client = await open(t, relay.port);
-    const events: LockEvent[] = [];
-    const reporting = { logger: { warn() {} }, onEvent: (event: LockEvent) => events.push(event) };
 
     async function goDown(): Promise<void> {
       const event = "getMasterNode" in client ? "client-error" : "reconnecting";
@@ -68,53 +63,29 @@ describe("while the server is away", { concurrency: true }, () => {
       await new Promise((resolve) => (client as unknown as EventEmitter).once(event, resolve));
     }
 
-    const locks = new Locks(client, { wait: 0, ttl: 600_000, ...reporting, ...options });
-    return { relay, client, events, locks, goDown };
+    const locks = new Locks(client, { wait: 0, ttl: 600_000, logger: { warn() {} }, ...options });
+    return { relay, client, locks, goDown };
   }
 
-  for (const [name, [open, options]] of Object.entries(IMPATIENT)) {
-    test(`${name} gives up before a patient call does, and its release goes on`, async (t) => {
-      const { relay, client, events, locks, goDown } = await setUp(t, open, options);
-      const redlock = new Redlock([client], { retryCount: 0, ...options });
-      const kept = await locks.acquire(`${name} kept`, { wait: 60_000 });
-      const released = await locks.acquire(name, { wait: 60_000 });
+  for (const [name, open] of Object.entries(IMPATIENT)) {
+    test(`${name} fails fast, but not after a reset, and not for a holder`, async (t) => {
+      const { relay, client, locks, goDown } = await setUp(t, open);
+      const redlock = new Redlock([client], { retryCount: 0 });
       const fixed = await redlock.acquire([`${name} fixed`], 600_000, { retryCount: -1 });
+
+      relay.cut();
+      const [lock] = await Promise.all([locks.acquire(name), locks.holders(name)]);
+      const owner = await lock.handOver();
+
       await goDown();
-
-      const calls = [
-        locks.acquire(`${name} free`),
-        locks.acquire(`${name} free`, { wait: 300 }),
-        locks.holders(name),
-        locks.takeOver(name, "anna"),
-        locks.takeOver(name, "anna", { wait: 300 }),
-        kept.renew(),
-        kept.guarded("SET", "never", 1),
-        redlock.acquire([`${name} free`], 600_000),
-        fixed.extend(600_000),
-      ];
-      const impatient = Promise.all([...calls.map((call) => assert.rejects(call)), released.release()]);
-      const patient = locks.acquire(`${name} free`, { retryFor: 4800 }).catch(() => "the patient call");
-      assert.notEqual(await Promise.race([impatient, patient]), "the patient call");
-
-      const failures = events.filter(({ type, error }) => type === "failed" && error instanceof Error);
-      assert.equal(failures.length, 2);
+      const ofHolders = Promise.all([fixed.extend(600_000), locks.takeOver(name, owner)]);
+      const ofOthers = [locks.acquire(`${name} free`), locks.holders(name), redlock.acquire([`${name} free`], 600_000)];
+      await Promise.all(ofOthers.map((call) => assert.rejects(call)));
 
       await relay.listen();
-      await eventually(async () => (await server.info(name)) === null);
-      assert.equal(kept.signal.aborted, false);
+      await ofHolders;
     });
   }
-
-  test("a long retryFor outlasts more than five seconds, whatever the client's settings", async (t) => {
-    const { relay, locks, goDown } = await setUp(t, ioredis({ enableOfflineQueue: false }), { retryFor: 60_000 });
-    const lock = await locks.acquire(t.name);
-    await goDown();
-
-    const calls = Promise.all([locks.acquire(`${t.name} free`), lock.renew(), locks.holders(t.name)]);
-    await sleep(6000);
-    await relay.listen();
-    await calls;
-  });
 
   test("transient replies are retried for a client that fails fast, but not with retryFor 0", async (t) => {
     const { relay, locks } = await setUp(t, ioredis({ enableOfflineQueue: false }));

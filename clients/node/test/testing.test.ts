@@ -29,6 +29,7 @@ describe("a double and a server agree", { concurrency: true }, () => {
       client,
       lose: async (key: string) => client.lose(key),
       goDown: () => (client.isDown = true),
+      comeBack: () => (client.isDown = false),
       untilQueued: async () => {},
     };
   }
@@ -41,6 +42,7 @@ describe("a double and a server agree", { concurrency: true }, () => {
       client,
       lose: (key: string) => server.admin.call("LOCK.BREAK", key),
       goDown: () => relay.goDown(),
+      comeBack: () => (relay.isDown = false),
       untilQueued: (key: string) => server.until(key, (info) => Boolean(info?.waiters)),
     };
   }
@@ -119,14 +121,29 @@ describe("a double and a server agree", { concurrency: true }, () => {
     });
 
     test(`${open.name}: an outage is no refusal`, async (t) => {
-      const { locks, events, goDown, k } = await setUp(t);
+      const { locks, events, goDown, comeBack, k } = await setUp(t);
       const lock = await locks.acquire(k, { retryFor: 100 });
 
       goDown();
       await assert.rejects(locks.acquire(k, { wait: 0, retryFor: 100 }), NoAnswerError);
       await assert.rejects(lock.renew(), NoAnswerError);
       await lock.release();
-      assert.deepEqual(events, ["granted", "failed", "released"]);
+      assert.deepEqual(events, ["granted", "failed"]);
+
+      comeBack();
+      await eventually(async () => events.includes("released"));
+    });
+
+    test(`${open.name}: a release that never arrives is not reported as released`, async (t) => {
+      const { locks, events, goDown, k } = await setUp(t);
+      const held = await Promise.all(
+        [true, false].map((renew) => locks.acquire(`${k} ${renew}`, { ttl: 4000, renew })),
+      );
+
+      goDown();
+      await Promise.all(held.map((lock) => lock.release()));
+      await eventually(async () => events.length === 4);
+      assert.deepEqual(events.sort(), ["expired", "granted", "granted", "lost"]);
     });
 
     test(`${open.name}: node-redlock's calls`, async (t) => {
