@@ -12,7 +12,7 @@ use crate::ffi::filtered::Filtered;
 use crate::ffi::inner_call::{Route, route};
 use crate::ffi::key::Content;
 use crate::ffi::string::{OwnedStr, decimal};
-use crate::ffi::{Ctx, OpenKey, Str, command_filter, detached};
+use crate::ffi::{Ctx, OpenKey, Str, command_filter, detached, events, lock_names};
 use crate::inbox::submit;
 use crate::keyspace::restore::put_back;
 use crate::keyspace::slots::slot_of;
@@ -20,7 +20,7 @@ use crate::message::Message;
 use crate::server::cluster;
 use crate::shared::{clock, is_primary, timers, tracker};
 use crate::state;
-use redislock_core::{DeferredEvent, KeyBuf, Lock};
+use redislock_core::{DeferredEvent, Key, KeyBuf, Lock};
 
 /// What replicas and monitors send to an idle server. None of these needs a key.
 const IDLE_COMMANDS: [&str; 5] = ["PING", "REPLCONF", "INFO", "CONFIG", "CLIENT"];
@@ -48,6 +48,21 @@ pub(super) fn evicted(ctx: Ctx<'_>, key: &KeyBuf, name: Str<'_>, lock: Lock) {
     if must_put_back {
         put_back(ctx, key.as_key(), clock().read().offset, tracker());
     }
+}
+
+/// The server reports an eviction, and no lock has left that key. One may still be in it: while a newer node resumes a
+/// blocked command, it looks for every key in that command's slot. It deletes nothing then, but replicates the deletion.
+pub(super) fn maybe_not_evicted(ctx: Ctx<'_>, name: Str<'_>) {
+    if !cluster::is_enabled() || !lock_names::get().may_contain(name.as_bytes()) {
+        return;
+    }
+
+    let key = Key { db: ctx.db(), name: name.as_bytes() };
+    tracker().missing().mark_unreplicated(key);
+    events::follow_up(ctx);
+
+    // If the command blocks again, the follow-up can't find the key either. This makes the drain replicate the lock.
+    submit(Message::Deferred(DeferredEvent::TtlChanged(key.to_buf())));
 }
 
 fn watch_commands() {
@@ -199,7 +214,7 @@ fn note_announced(ctx: Ctx<'_>) {
     tracker().migrations().forget_old_announcements(clock().now());
 }
 
-/// Drops missing locks whose slot has moved in an atomic migration. They would come to life if it moved back.
+/// Has the drain drop missing locks whose slot has moved in an atomic migration. They would come to life if it moved back.
 fn forget_moved(ctx: Ctx<'_>) {
     for _ in 0..SLOTS_A_TICK {
         let cursor = std::mem::take(&mut tracker().migrations().cursor);
@@ -208,7 +223,7 @@ fn forget_moved(ctx: Ctx<'_>) {
 
         let may_be_migrating = tracker().migrations().may_be_migrating(slot);
         if !may_be_migrating && route_of_missing(ctx, slot) == Some(Route::Redirected) {
-            tracker().missing().forget_slot(slot);
+            tracker().missing().end_delay_in_slot(slot);
         }
     }
 }

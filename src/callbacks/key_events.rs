@@ -29,6 +29,7 @@ pub(super) fn key_event(ctx: Ctx<'_>, event: &[u8], key: Str<'_>) {
 
     match event {
         b"expire" | b"persist" | b"restore" => check_key(ctx, event, key),
+        b"evicted" if !was_lock => evictions::maybe_not_evicted(ctx, key),
         b"rename_from" | b"move_from" => lock_names::get().moved_from(key.as_bytes()),
         b"rename_to" | b"move_to" => {
             lock_names::get().moved_to(key.as_bytes());

@@ -212,9 +212,16 @@ impl<'a> Keys<'a> {
 
         let Some(missing) = tracker.missing().take(key) else { return };
         if is_free {
-            restore(ctx, open, missing, self.offset, &self.records, tracker);
-        } else {
-            self.replaced.push(key.to_buf());
+            return restore(ctx, open, missing, self.offset, &self.records, tracker);
+        }
+
+        self.replaced.push(key.to_buf());
+
+        // Replicas and the AOF have the lock in its key. Valkey deletes only those keys of the slot that it has here.
+        if has_moved && !Ctx::must_not_replicate() {
+            for (owner, _) in missing.lock.iter() {
+                self.records.send_change(open, owner.as_bytes(), Change::Removed);
+            }
         }
     }
 

@@ -197,7 +197,7 @@ impl MissingLocks {
     }
 
     /// Remembers that replicas and the AOF lack the lock of a key.
-    pub(super) fn mark_unreplicated(&mut self, key: Key<'_>) {
+    pub(crate) fn mark_unreplicated(&mut self, key: Key<'_>) {
         self.unreplicated.insert(key.to_buf());
     }
 
@@ -318,12 +318,9 @@ impl MissingLocks {
         self.delayed.range(SlotKey::start_of(slot)..).next().map(|(entry, _)| entry.slot)
     }
 
-    pub(crate) fn forget_slot(&mut self, slot: u16) {
-        let keys: Vec<KeyBuf> = self.keys_in_slot(slot).cloned().collect();
-
-        for key in keys {
-            self.take(key.as_key());
-        }
+    pub(crate) fn end_delay_in_slot(&mut self, slot: u16) {
+        let keys: Vec<SlotKey> = self.keys_in_slot(slot).cloned().map(SlotKey::new).collect();
+        self.due.extend(keys.iter().filter_map(|key| self.delayed.remove_entry(key)));
     }
 }
 

@@ -1,9 +1,11 @@
-//! A node of a cluster evicts locks. They still migrate with their slot, and survive its restart.
+//! A node of a cluster evicts locks. They still migrate with their slot, and survive its restart or failover.
 
 use super::full_memory::{for_each, until_at_rest};
-use crate::support::{SOON, number, say, send_at_once};
+use crate::group::{fail_over_in_cluster, until_field};
+use crate::support::{SOON, at_once, number, say, send_at_once};
 use redislock_testkit::{
-    Client, Cluster, Server, Version, cmd, eventually, every_server, holders, slot_of, wait_in_sync,
+    Client, Cluster, Server, Version, cmd, eventually, every_server, holders, slot_of, until_blocked,
+    wait_in_sync,
 };
 
 const LOCKS: usize = 20;
@@ -52,7 +54,58 @@ fn assert_all_held(node: &Server, tag: &str) {
     }
 }
 
+/// Lets a worker block, and sends commands that wake it.
+fn wake_worker(node: &Server, wait: &str, commands: &[&str]) {
+    let mut worker = node.connect();
+    send_at_once(&mut worker, &[wait]);
+    until_blocked(node, 1);
+
+    at_once(&mut node.connect(), commands);
+    worker.close();
+    until_blocked(node, 0);
+}
+
 every_server! {
+    /// While a node resumes a blocked command, it replicates evictions that it does not carry out.
+    fn a_full_node_with_a_worker_keeps_its_locks_in_a_failover(version) {
+        let cluster = cluster_with_locks(version, "allkeys-lru");
+        let replica = cluster.add_replica(0, |builder| builder);
+        say(&mut cluster.node(0).connect(), "CONFIG SET maxmemory-eviction-tenacity 0").ok();
+
+        let push = ["MULTI", "LPUSH {f}jobs job", "CONFIG SET maxmemory 1", "EXEC", "CONFIG SET maxmemory 0"];
+        wake_worker(cluster.node(0), "BLPOP {f}jobs 0", &push);
+
+        fail_over_in_cluster(&replica);
+        assert_all_held(&replica, "{bar}");
+        assert_all_held(&replica, "{b}");
+    }
+
+    /// The node evicts until it hits the large key, which is in the worker's slot.
+    fn replicas_keep_the_locks_if_the_worker_blocks_again_or_a_pause_follows(version) {
+        // Older servers don't evict when they resume a command.
+        if version.release() < (7, 2) {
+            return;
+        }
+
+        let cluster = cluster_with_locks(version, "volatile-random");
+        let replica = cluster.add_replica(0, |builder| builder);
+        let mut client = cluster.node(0).connect();
+        say(&mut client, "CONFIG SET maxmemory-eviction-tenacity 100").ok();
+        say(&mut client, "CONFIG SET lazyfree-lazy-eviction no maxmemory 20mb").ok();
+
+        for (wait, push, next) in [
+            ("XREAD BLOCK 0 STREAMS {f}events 9-0", "XADD {f}events 1-* a b", "PING"),
+            ("BLPOP {f}jobs 0", "LPUSH {f}jobs job", "CLIENT PAUSE 600000 WRITE"),
+        ].repeat(4) {
+            let commands = ["MULTI", push, "SETRANGE {f}large 30000000 x", "EXPIRE {f}large 900", "EXEC", next];
+            wake_worker(cluster.node(0), wait, &commands);
+
+            wait_in_sync(cluster.node(0), &replica);
+            until_field(&replica, "lock_held", &(2 * LOCKS).to_string());
+            say(&mut client, "CLIENT UNPAUSE").ok();
+        }
+    }
+
     fn locks_that_were_evicted_before_migrate_key_by_key(version) {
         let cluster = cluster_with_locks(version, "allkeys-lfu");
         let slot = slot_of("bar");
@@ -118,12 +171,20 @@ every_server! {
         }
 
         let cluster = cluster_with_locks(version, "allkeys-lru");
-        fill_until_empty(cluster.node(0));
+        let replica = cluster.add_replica(0, |builder| builder);
+        let mut old = fill_until_empty(cluster.node(0));
 
         cluster.migrate_atomically(slot_of("bar"), 0, 1);
-        eventually(SOON, || cluster.node(0).info("lock_held") == LOCKS.to_string());
+        until_field(cluster.node(0), "lock_held", &LOCKS.to_string());
+        until_field(&replica, "lock_held", &LOCKS.to_string());
         assert_all_held(cluster.node(1), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
+
+        // A replica that still had a key of the slot would abort now.
+        say(&mut old, "CONFIG SET maxmemory 0").ok();
+        cluster.migrate_atomically(slot_of("bar"), 1, 0);
+        until_field(&replica, "lock_held", &(2 * LOCKS).to_string());
+        assert_all_held(cluster.node(0), "{bar}");
     }
 
     /// For a node that has just started, the cluster is down.
