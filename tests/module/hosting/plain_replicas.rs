@@ -1,11 +1,13 @@
 //! A replica without the module acknowledges records that it skips, so it must not count for the majority.
 
-use crate::group::{MAX_TTL, open, point, settled, until_field, with_replicas};
+use crate::group::{Group, MAX_TTL, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, at_once, number, say};
 use redislock_testkit::{
     Builder, Fsync, Proxy, Server, Version, cmd, eventually, every_server, holders, promote, variant,
     wait_in_sync,
 };
+use std::thread;
+use std::time::Duration;
 
 const TAKE: &str = "LOCK.ACQUIRE k A 600000";
 
@@ -116,6 +118,26 @@ every_server! {
 
     fn a_promoted_server_counts_only_replicas_with_the_module(version) {
         promoted_among(version, with_replicas(Server::builder(version), 2));
+    }
+
+    fn a_distant_replica_counts_after_a_stall_of_its_link(version) {
+        let group = Group::start(version, 2);
+        let [new, other] = &group.replicas[..] else { unreachable!() };
+        group.wait_in_sync();
+        group.primary.kill9();
+        promote(new);
+
+        let link = Proxy::new(new.addr());
+        link.delay_replies(Duration::from_millis(350));
+        cmd!(other.connect(), "REPLICAOF", "127.0.0.1", link.port()).ok();
+        until_field(new, "connected_slaves", "1");
+
+        link.freeze(true);
+        thread::sleep(Duration::from_millis(7_500));
+        link.freeze(false);
+
+        assert_grants(new, other);
+        assert_eq!(new.info("sync_full"), "0");
     }
 
     #[ignore = "needs `make variants`"]

@@ -22,10 +22,8 @@ const WINDOW: u64 = 2_000;
 /// The server may put a SELECT of so many bytes before the transaction.
 const SELECT_LENGTH: u64 = 23;
 
-/// Unanswered challenges are repeated after the short pause at first, and then after the long one, since a replica
-/// without the module logs each. In milliseconds.
-const SHORT_PAUSE: u64 = 50;
-const LONG_PAUSE: u64 = 5_000;
+/// An unanswered challenge is repeated after so many milliseconds. On a slow link, several must be on their way at once.
+const PAUSE: u64 = 50;
 
 /// What a primary knows about the modules of its replicas. The default is that it knows nothing.
 #[derive(Debug, Default)]
@@ -37,7 +35,6 @@ pub struct Screening {
     /// The challenges of the last [`WINDOW`], oldest first.
     challenges: VecDeque<Challenge>,
     next_challenge: Millis,
-    short_pauses_end: Millis,
 }
 
 #[derive(Debug)]
@@ -85,9 +82,6 @@ impl Screening {
                 self.candidates.push(Candidate { address: link.address.into(), answered: Vec::new() });
                 self.next_challenge = now;
             }
-            if is_new || is_syncing {
-                self.short_pauses_end = now.plus(LONG_PAUSE);
-            }
             if !is_syncing {
                 link.state = LinkState::Unverified;
             }
@@ -133,7 +127,7 @@ impl Screening {
             self.challenges.push_back(Challenge { offset, at: now });
         }
 
-        self.next_challenge = now.plus(if now < self.short_pauses_end { SHORT_PAUSE } else { LONG_PAUSE });
+        self.next_challenge = now.plus(PAUSE);
     }
 }
 
@@ -176,6 +170,32 @@ mod tests {
 
         assert!(!passes(1_000, 0), "routine acknowledgements, with all luck");
         assert!(!passes(1, 90), "answers to the WAIT of other clients");
+    }
+
+    #[test]
+    fn a_replica_passes_soon_after_a_stall_of_its_link() {
+        const STALL: u64 = 7_500;
+
+        for round_trip in [1, 350] {
+            let mut screening = Screening::default();
+            let mut sent = VecDeque::new();
+            survey(&mut screening, b"a", LinkState::Online);
+
+            for now in 0..STALL + 500 {
+                if screening.is_challenge_due(Millis(now)) {
+                    screening.challenged(now * 100, Millis(now));
+                    sent.push_back(now);
+                }
+
+                // Of the answers that arrive together, the primary may see only the last.
+                let arrived = sent.partition_point(|at| now >= STALL.max(at + round_trip));
+                if let Some(at) = sent.drain(..arrived).next_back() {
+                    screening.hear(&[Ack { address: b"a", offset: at * 100 }], Millis(now));
+                }
+            }
+
+            assert!(screening.is_verified(b"a"), "at a round trip of {round_trip} ms");
+        }
     }
 
     #[test]
