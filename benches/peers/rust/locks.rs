@@ -29,31 +29,36 @@ impl Contestant {
     }
 
     pub(crate) async fn lock(&self) -> Lock {
+        self.lock_on(KEY.to_owned()).await
+    }
+
+    /// Only the libraries can take another key than [`KEY`].
+    pub(crate) async fn lock_on(&self, key: String) -> Lock {
         match self {
-            Self::Redislock(locker, lease) => Lock::Redislock(locker.clone(), *lease, None),
-            Self::Rslock(manager, lease) => Lock::Rslock(manager.clone(), *lease, None),
+            Self::Redislock(locker, lease) => Lock::Redislock(locker.clone(), key, *lease, None),
+            Self::Rslock(manager, lease) => Lock::Rslock(manager.clone(), key, *lease, None),
             Self::Commands(commands) => Lock::Commands(Box::new(commands.owner().await)),
         }
     }
 }
 
 pub(crate) enum Lock {
-    Redislock(Locker, Duration, Option<Guard>),
-    Rslock(LockManager, Duration, Option<LockGuard>),
+    Redislock(Locker, String, Duration, Option<Guard>),
+    Rslock(LockManager, String, Duration, Option<LockGuard>),
     Commands(Box<Owner>),
 }
 
 impl Lock {
     pub(crate) async fn acquire(&mut self) {
         match self {
-            Self::Redislock(locker, lease, guard) => {
-                let request = locker.lock(KEY).ttl(*lease).without_watchdog();
+            Self::Redislock(locker, key, lease, guard) => {
+                let request = locker.lock(key).ttl(*lease).without_watchdog();
                 *guard = Some(request.acquire().await.expect("a lock"));
             }
-            Self::Rslock(manager, lease, guard) => {
+            Self::Rslock(manager, key, lease, guard) => {
                 // It gives up after a few tries, and the program asks again.
                 while guard.is_none() {
-                    *guard = manager.acquire(KEY, *lease).await.ok();
+                    *guard = manager.acquire(key.as_str(), *lease).await.ok();
                 }
             }
             Self::Commands(owner) => owner.acquire().await,
@@ -62,10 +67,10 @@ impl Lock {
 
     pub(crate) async fn release(&mut self) {
         match self {
-            Self::Redislock(_, _, guard) => {
+            Self::Redislock(.., guard) => {
                 guard.take().expect("it is held").release().await.expect("it is held");
             }
-            Self::Rslock(_, _, guard) => guard.take().expect("it is held").release().await,
+            Self::Rslock(.., guard) => guard.take().expect("it is held").release().await,
             Self::Commands(owner) => owner.release().await,
         }
     }

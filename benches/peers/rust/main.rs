@@ -30,6 +30,8 @@ const WORK: Duration = Duration::from_millis(RETURN + 2);
 const STEP: Duration = Duration::from_millis(2);
 /// For how long a hot key is held.
 const HOT_WORK: Duration = Duration::from_millis(1);
+/// How many locks each of many tasks takes in one batch.
+const LOCKS_PER_TASK: u64 = 20;
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -52,6 +54,7 @@ async fn serve() {
         let contestant = Contestant::new(name, urls.clone(), lease).await;
         match what.as_str() {
             "alone" => alone(&contestant, &mut orders).await,
+            "many" => many(&contestant, number, &mut orders).await,
             "line" => line(async || contestant.lock().await, number, Pace::Slow, &mut orders).await,
             "quick" => line(async || contestant.lock().await, number, Pace::Quick, &mut orders).await,
             "apart" => {
@@ -95,6 +98,38 @@ async fn alone(contestant: &Contestant, orders: &mut Orders) {
             pairs.push(micros(start));
         }
         println!("{pairs:?}");
+    }
+}
+
+/// Lets each task take a free lock of its own again and again, and answers the time per lock of each batch.
+async fn many(contestant: &Contestant, tasks: u64, orders: &mut Orders) {
+    let mut locks = Vec::new();
+    for task in 0..tasks {
+        locks.push(contestant.lock_on(format!("free:{task}")).await);
+    }
+    println!("[]");
+
+    while let Some((count, seconds)) = orders.next().await {
+        let began = Instant::now();
+        let mut times = Vec::new();
+
+        while times.len() < count && began.elapsed().as_secs_f64() < seconds {
+            let start = Instant::now();
+            let mut running = JoinSet::new();
+            for mut lock in locks {
+                running.spawn_local(async move {
+                    for _ in 0..LOCKS_PER_TASK {
+                        lock.acquire().await;
+                        lock.release().await;
+                    }
+                    lock
+                });
+            }
+
+            locks = running.join_all().await;
+            times.push(micros(start) / (tasks * LOCKS_PER_TASK) as f64);
+        }
+        println!("{times:?}");
     }
 }
 
