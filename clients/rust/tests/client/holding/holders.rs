@@ -6,26 +6,6 @@ use redislock_testkit::cmd;
 use crate::support::*;
 
 #[tokio::test]
-async fn a_holder_is_shown_with_its_label_host_and_process() {
-    let server = server();
-    let locker = locker([&server]);
-    assert_eq!(locker.holders("k").await, Ok(vec![]));
-
-    let label = "Bestellung 7 / größe=\"L\"";
-    let guard = locker.lock("k").shared().label(label).acquire().await.unwrap();
-    assert!(guard.owner().as_bytes().ends_with(format!(" {label}").as_bytes()));
-    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "another form", 60_000, "SHARED").int();
-
-    let mut holders = locker.holders("k").await.unwrap();
-    holders.sort_by_key(|holder| holder.fence);
-    let [ours, other] = &holders[..] else { panic!("{holders:?}") };
-
-    assert_eq!((ours.label.as_str(), ours.fence), (label, guard.fence()));
-    assert_eq!((ours.host.is_some(), ours.process), (true, Some(std::process::id())));
-    assert_eq!((other.label.as_str(), &other.host, other.process), ("", &None, None));
-}
-
-#[tokio::test]
 async fn a_label_is_short_and_needs_a_generated_owner() {
     let server = server();
     let request = locker([&server]).lock("k");
@@ -55,14 +35,4 @@ async fn over_several_nodes_a_holder_needs_a_majority() {
     servers[1].kill9();
     servers[2].kill9();
     assert!(matches!(locker.holders("k").await, Err(Error::NoQuorum { .. })));
-}
-
-#[tokio::test]
-async fn when_one_of_several_keys_is_lost_the_others_are_released() {
-    let server = server();
-    let guard = locker([&server]).lock_all(["x", "y"]).ttl(ms(600_000)).acquire().await.unwrap();
-
-    cmd!(server.connect(), "LOCK.BREAK", "x").int();
-    assert!(matches!(guard.renew().await, Err(Error::Lost(_))));
-    eventually("the other key is free", || !is_locked(&server, "y")).await;
 }

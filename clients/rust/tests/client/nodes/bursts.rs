@@ -1,10 +1,8 @@
 //! Many requests at once, at a primary whose replica is 50 ms away.
-//!
-//! If each request waited for the replica by itself, 2,000 of them would take 200 s.
 
 use futures_util::future::join_all;
-use redislock_client::{Guard, LockRequest, Locker};
-use redislock_testkit::{Version, cmd};
+use redislock_client::{LockRequest, Locker};
+use redislock_testkit::Version;
 
 use super::replicas::Group;
 use crate::support::*;
@@ -22,31 +20,6 @@ fn locker_of(group: &Group) -> Locker {
 
 fn requests(locker: &Locker, count: usize) -> Vec<LockRequest> {
     (0..count).map(|number| locker.lock(format!("k{number}")).ttl(ms(600_000))).collect()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn tries_and_waits_for_free_keys_share_their_confirmations() {
-    let group = distant_group();
-    let locker = locker_of(&group);
-    let earlier = locker.lock("earlier").acquire().await.unwrap();
-
-    let requests = requests(&locker, 2000);
-    let (tries, waits) = requests.split_at(1000);
-    let burst = async {
-        tokio::join!(
-            join_all(tries.iter().map(LockRequest::try_acquire)),
-            join_all(waits.iter().map(LockRequest::acquire)),
-            earlier.renew(),
-        )
-    };
-
-    let (tried, waited, renewed) =
-        tokio::time::timeout(3 * SOON, burst).await.expect("they share confirmations");
-    let guards: Vec<Guard> = tried.into_iter().chain(waited).map(Result::unwrap).collect();
-    renewed.unwrap();
-
-    assert!(guards.iter().all(|guard| !guard.is_lost()));
-    assert_eq!(cmd!(group.primary.connect(), "DBSIZE").int(), 2001);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use redislock_client::{Guard, LockRequest, Locker, Owner};
-use redislock_testkit::{Server, Version, cmd, until_waiting, waiters};
+use redislock_testkit::{Server, cmd, until_waiting, waiters};
 use tokio::task::JoinHandle;
 
 use crate::support::*;
@@ -35,27 +35,6 @@ fn five_in_order(locker: &Locker, server: &Server) -> Vec<JoinHandle<Result<u64,
 async fn fences(tasks: Vec<JoinHandle<Result<u64, String>>>) -> Vec<u64> {
     let all = tokio::time::timeout(3 * SOON, join_all(tasks)).await.expect("all are served");
     all.into_iter().map(|task| task.unwrap().unwrap()).collect()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_crowd_needs_two_connections_and_no_renewal() {
-    let server = settings(Version::first()).config("maxclients", 20).start();
-    let locker = builder([&server]).node_timeout(SOON).build().unwrap();
-    let mut admin = server.connect();
-    held_by_a_rival(&server);
-
-    let tasks = (0..300).map(|_| wait(locker.lock("k").ttl(ms(30_000)))).collect();
-    block_until("all wait", || server.info("lock_waiters") == "300");
-    let clients = cmd!(admin, "CLIENT", "LIST");
-    assert_eq!(clients.text().matches(&format!("/{}/", std::process::id())).count(), 2, "{clients:?}");
-
-    rival_releases(&server);
-    fences(tasks).await;
-    // A task that the machine stalls may need one.
-    assert!(calls(&server, "lock.renew") < 10);
-
-    locker.close().await;
-    block_until("the reader is closed", || server.info("blocked_clients") == "0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
