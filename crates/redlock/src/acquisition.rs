@@ -90,7 +90,7 @@ enum State {
     Over,
 }
 
-/// Nodes that refuse a lock which is free at a majority. A request waits in their queues only if it has no other.
+/// Nodes with a lease that no majority has. A request waits in their queues only if it has no other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StaleNodes {
     pub(crate) nodes: Vec<usize>,

@@ -8,7 +8,7 @@ use redis::{Cmd, cmd};
 use crate::terms::{Ask, Mode, Terms};
 use crate::time::millis;
 
-/// For how long a probe holds the lock if its release gets lost.
+/// For how long a blind probe holds the lock if its release gets lost.
 const PROBE_TTL: Duration = Duration::from_millis(100);
 
 /// A mailbox, with the id of a request or the cursor of a read.
@@ -61,7 +61,7 @@ pub(crate) fn commands(terms: &Terms, ask: Ask, options: Options, via: Option<&V
         commands.push(raise(fence));
     }
     if checks_mode(terms, ask) {
-        commands.extend(terms.keys.iter().map(|key| cmd("LOCK.INFO").arg(key).take()));
+        commands.extend(info(terms));
     }
     if let Some(replicas) = terms.replicas_for(ask) {
         // WAIT covers only what its own connection has written. So only a reply that comes with a write counts as a
@@ -81,8 +81,12 @@ fn command(terms: &Terms, single: &str, several: &str) -> Cmd {
     command.arg(&*terms.owner).take()
 }
 
+pub(crate) fn info(terms: &Terms) -> Vec<Cmd> {
+    terms.keys.iter().map(|key| cmd("LOCK.INFO").arg(key).take()).collect()
+}
+
 /// Takes the lock if it is free, and releases it at once.
-pub(crate) fn probe(terms: &Terms) -> Vec<Cmd> {
+pub(crate) fn blind_probe(terms: &Terms) -> Vec<Cmd> {
     let mut commands = vec![take(terms, PROBE_TTL, Options::default())];
     commands.extend(release(terms));
     commands

@@ -11,6 +11,9 @@ use crate::terms::{Ask, OwnerId, Terms, generated_owner};
 use crate::time::Moment;
 use crate::votes::{Vote, Votes};
 
+/// For how long probes go without `LOCK.INFO` after a node has denied it. Then the user may have been given the right.
+const WITHOUT_INFO: Duration = Duration::from_secs(60);
+
 /// A number from [`Context::next_id`]. Zero is the number of nothing.
 pub type Id = u64;
 
@@ -94,6 +97,7 @@ pub struct Context {
     /// The driver takes these after each call, and sends them in this order.
     pub questions: Vec<Question>,
     pub(crate) proposals: Proposals,
+    blind_until: Moment,
     order: Vec<usize>,
     identities: Vec<Option<Identity>>,
     rng: SmallRng,
@@ -115,6 +119,7 @@ impl Context {
             round_trips: vec![RoundTrip::default(); names.len()],
             questions: Vec::new(),
             proposals: Proposals::new(names.len()),
+            blind_until: Moment::default(),
             order: (0..names.len()).collect(),
             identities: vec![None; names.len()],
             names,
@@ -148,6 +153,15 @@ impl Context {
     /// The nodes that come before this one.
     pub(crate) fn below(&self, node: usize) -> &[usize] {
         self.order.split(|other| *other == node).next().unwrap_or_default()
+    }
+
+    /// Whether probes can't see who holds a lock.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.now < self.blind_until
+    }
+
+    pub(crate) fn note_denied_info(&mut self) {
+        self.blind_until = self.now.after(WITHOUT_INFO);
     }
 
     /// A number that is higher than all before.

@@ -19,7 +19,7 @@ use self::cleanup::Cleanups;
 use self::contention::Contention;
 use self::node::Node;
 use self::owners::Owners;
-use self::probes::{Action, Probes};
+use self::probes::Probes;
 use crate::acquisition::At;
 use crate::commands::Options;
 use crate::config::Config;
@@ -28,7 +28,7 @@ use crate::error::{Error, LossReason};
 use crate::events::{Call, Event, LockId, Report, State};
 use crate::lock::context::LockContext;
 use crate::lock::{Input, Lock};
-use crate::replies::UNKNOWN_OPTION;
+use crate::replies::{self, Holders, UNKNOWN_OPTION};
 use crate::terms::{Ask, Terms, Wait};
 use crate::time::{Moment, millis};
 use crate::transmit::{Delivery, OwnerUse, Purpose, Transmit};
@@ -192,12 +192,13 @@ impl Coordinator {
             self.step(lock, Input::Time);
         }
         self.send_due_cleanups();
-        self.probe_due_keys();
+        self.transmits.extend(self.probes.take_due(&mut self.cx));
     }
 
     /// Takes the replies to a transmit: one for each command, with errors as [`Value::ServerError`].
     ///
-    /// They may come in any order, late, twice or never.
+    /// They may come in any order, late or twice. If they don't come within [`Transmit::timeout`], call
+    /// [`handle_failure`](Self::handle_failure).
     pub fn handle_replies(&mut self, transmit: &Transmit, replies: Vec<Value>, now: Moment) {
         self.handle_delivery(transmit, Delivery { replies: Ok(replies), sent: 1, lease_start: None }, now);
     }
@@ -410,6 +411,11 @@ impl Coordinator {
     pub fn handle_delivery(&mut self, transmit: &Transmit, delivery: Delivery, now: Moment) {
         self.set_time(now);
         let question = &transmit.question;
+        if let Purpose::Probe { is_blind } = transmit.purpose {
+            let reply = delivery.replies.iter().flatten().next();
+            return self.take_probe_reply(question, is_blind, reply);
+        }
+
         let has_replies = delivery.replies.is_ok();
         let mut vote = delivery.replies.map_or_else(|why| why, |replies| transmit.vote(&replies));
 
@@ -420,14 +426,10 @@ impl Coordinator {
             self.follow_up_release(transmit, &vote);
         }
 
-        match transmit.purpose {
-            Purpose::Vote { lock, .. } => {
-                let lease_start = delivery.lease_start.map(|start| start.min(self.cx.now));
-                let answer = Answer { sent: delivery.sent, lease_start, ..Answer::to(question, vote) };
-                self.count_answer(lock, transmit, answer);
-            }
-            Purpose::Probe => self.probes.answered(question, vote, self.cx.now),
-            Purpose::Cleanup { .. } => {}
+        if let Purpose::Vote { lock, .. } = transmit.purpose {
+            let lease_start = delivery.lease_start.map(|start| start.min(self.cx.now));
+            let answer = Answer { sent: delivery.sent, lease_start, ..Answer::to(question, vote) };
+            self.count_answer(lock, transmit, answer);
         }
     }
 }
@@ -524,7 +526,7 @@ impl Coordinator {
             match (was_queued, lock.queued().is_some()) {
                 (false, true) => self.probes.add_waiter(keys, id, &self.cx),
                 (true, false) => self.probes.remove_waiter(keys, id),
-                _ if lock.is_held() && !was_held => self.probes.note_grant(keys, self.cx.now),
+                _ if lock.is_held() && !was_held => self.probes.note_progress(keys, &self.cx),
                 _ => {}
             }
         }
@@ -651,30 +653,35 @@ impl Coordinator {
         }
     }
 
-    fn probe_due_keys(&mut self) {
-        loop {
-            let holds_at = |waiter: LockId, node: usize| {
-                let acquisition = self.locks[&waiter].lock.queued();
-                acquisition.is_some_and(|acquisition| acquisition.nodes[node].at == At::Held)
-            };
+    fn take_probe_reply(&mut self, probe: &Question, is_blind: bool, reply: Option<&Value>) {
+        let keys = &probe.terms.keys;
+        if !is_blind && reply.is_some_and(replies::is_denied) {
+            self.cx.note_denied_info();
+            self.probes.schedule(keys, self.cx.now);
+        }
 
-            match self.probes.pop_due(holds_at, &mut self.cx) {
-                Some(Action::Probe(questions)) => {
-                    let probes =
-                        questions.into_iter().map(|question| Transmit::new(question, Purpose::Probe));
-                    self.transmits.extend(probes);
-                }
-                Some(Action::Avoid { stale, waiters }) => {
-                    for node in &stale.nodes {
-                        let terms = self.locks[&waiters[0]].lock.terms.clone();
-                        self.cx.report(Report::StaleQueue { terms, node: self.cx.names[*node].clone() });
-                    }
-                    for waiter in waiters {
-                        self.step(waiter, Input::Avoid(stale.clone()));
-                    }
-                }
-                None => return,
-            }
+        // A grant that a waiter keeps during its wait is not in its way.
+        let holds_there = |waiter: LockId| {
+            let acquisition = self.locks[&waiter].lock.queued();
+            acquisition.is_some_and(|acquisition| acquisition.nodes[probe.node].at == At::Held)
+        };
+        let holders = if !is_blind {
+            reply.and_then(replies::holders)
+        } else if matches!(reply, Some(Value::Int(_))) || self.probes.waiters(keys).any(holds_there) {
+            Some(Holders::default())
+        } else {
+            Some(replies::unknown_holder())
+        };
+
+        let known = self.probes.stale_nodes(keys, self.cx.now).unwrap_or_default();
+        let Some(stale) = self.probes.answered(probe, holders, &mut self.cx) else { return };
+
+        for node in stale.nodes.iter().filter(|node| !known.nodes.contains(node)) {
+            let node = self.cx.names[*node].clone();
+            self.cx.report(Report::StaleQueue { terms: probe.terms.clone(), node });
+        }
+        for waiter in self.probes.waiters(keys).collect::<Vec<_>>() {
+            self.step(waiter, Input::Avoid(stale.clone()));
         }
     }
 }

@@ -14,8 +14,8 @@
 //!    subtracts an allowance for clock drift. A majority that leaves no validity is no grant.
 //! 4. **Waiting.** All clients take the nodes in one [order](Coordinator::handle_connect). A client that loses a round keeps its
 //!    grants from the nodes before the first one that refused, releases the others, and waits in that node's queue. So
-//!    clients never wait for each other in a cycle. The grant that ends the wait starts a new round. If a majority stays
-//!    free for a second, the queue is behind a stale lease, and its waiters leave it.
+//!    clients never wait for each other in a cycle. The grant that ends the wait starts a new round. If the queue stays
+//!    behind a lease that no majority has, its waiters leave it.
 //! 5. **Outages.** If too few nodes answer, the client releases everything, pauses for a random time, and starts again.
 //!    It releases at the silent nodes, too, since only their replies may have been lost.
 //! 6. **Split votes.** A *try* waits in no queue. If several tries meet, each may get a minority, and nobody has the lock.
@@ -47,7 +47,7 @@
 //! | a round | `LOCK.ACQUIRE key owner ttl`, or `LOCK.RENEW` at a node that has granted already |
 //! | proposing a token, or writing it back | `LOCK.FENCE key owner token` |
 //! | waiting | `LOCK.ACQUIRE ... WAIT timeout` at one node, and `PING` |
-//! | checking whether the lock is free | `LOCK.ACQUIRE` and `LOCK.RELEASE`, under a throwaway owner |
+//! | checking that the queue's holder has a majority | `LOCK.INFO key`; if that is denied, `LOCK.ACQUIRE` and `LOCK.RELEASE` under a throwaway owner |
 //! | a nested hold | `LOCK.REENTER key owner ttl HOLD n` |
 //! | renewing | `LOCK.RENEW key owner ttl`, in the background with `GT` |
 //! | downgrading | `LOCK.DOWNGRADE key owner` |
@@ -60,17 +60,6 @@
 //! | the error `HELD` | [`Vote::Held`] |
 //! | none, or a transient error such as `LOADING` or `QUARANTINE` | [`Vote::Unreachable`] |
 //! | anything else | [`Vote::Rejected`] |
-//!
-//! # The source, in the order for reading
-//!
-//! | file | what it has |
-//! |---|---|
-//! | `votes.rs`, `lease.rs` | majorities, validity and drift |
-//! | `acquisition.rs` and its folder | a round, its fencing token, the wait, and when a try asks again |
-//! | `renewal.rs` | a holder's rounds |
-//! | `lock.rs` | one lock, from its request to its release |
-//! | `coordinator.rs` and its folder | all locks of a client, their timers, and the search for stale queues |
-//! | `commands.rs`, `replies.rs` | the two tables above |
 //!
 //! The simulation in `redislock-client` runs this code against crashes, pauses and partitions, and tries every order of
 //! messages for two clients and three nodes.

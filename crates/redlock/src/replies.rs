@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redis::{ServerError, Value, from_redis_value_ref};
+use rustc_hash::FxHashMap;
 
 use crate::commands::checks_mode;
 use crate::terms::{Ask, Replicas, Terms};
@@ -10,6 +11,9 @@ use crate::votes::{UNACKNOWLEDGED, Vote};
 
 /// How an older module rejects an option.
 pub(crate) const UNKNOWN_OPTION: &str = "ERR unknown option";
+
+/// The tokens of the leases at one node, by their owners.
+pub(crate) type Holders = FxHashMap<Vec<u8>, u64>;
 
 /// The vote of a node, from the replies to the commands of a question.
 pub fn vote(terms: &Terms, ask: Ask, replies: &[Value]) -> Vote {
@@ -46,10 +50,46 @@ pub fn vote(terms: &Terms, ask: Ask, replies: &[Value]) -> Vote {
 
 /// Whether a reply of `LOCK.INFO` shows a shared lock.
 fn is_shared(info: &Value) -> bool {
-    let is =
-        |value: &Value, text: &str| from_redis_value_ref::<String>(value).is_ok_and(|value| value == text);
-    info.as_map_iter()
-        .is_some_and(|mut fields| fields.any(|(name, value)| is(name, "mode") && is(value, "shared")))
+    field(info, "mode").and_then(bytes) == Some(b"shared")
+}
+
+/// Reads a reply of `LOCK.INFO`.
+pub(crate) fn holders(info: &Value) -> Option<Holders> {
+    if matches!(info, Value::Nil) {
+        return Some(Holders::default());
+    }
+
+    let lease = |holder| {
+        let owner = bytes(field(holder, "owner")?)?;
+        let token = from_redis_value_ref(field(holder, "fence")?).ok()?;
+        Some((owner.to_vec(), token))
+    };
+    let holders: Holders = field(info, "holders")?.as_sequence()?.iter().filter_map(lease).collect();
+
+    // The queue is behind a foreign lock, or the node can't grant at present.
+    Some(if holders.is_empty() { unknown_holder() } else { holders })
+}
+
+/// Stands for whatever keeps a node from granting.
+pub(crate) fn unknown_holder() -> Holders {
+    Holders::from_iter([(Vec::new(), 0)])
+}
+
+/// Whether the user lacks an ACL right.
+pub(crate) fn is_denied(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error) if error.code() == "NOPERM")
+}
+
+fn field<'a>(map: &'a Value, wanted: &str) -> Option<&'a Value> {
+    map.as_map_iter()?.find(|(name, _)| bytes(name) == Some(wanted.as_bytes())).map(|(_, value)| value)
+}
+
+fn bytes(text: &Value) -> Option<&[u8]> {
+    match text {
+        Value::BulkString(bytes) => Some(bytes),
+        Value::SimpleString(text) => Some(text.as_bytes()),
+        _ => None,
+    }
 }
 
 /// Reads the reply to the first command of a question. A reply that this command never gives is an error.

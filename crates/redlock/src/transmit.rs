@@ -28,8 +28,8 @@ pub(crate) enum Purpose {
     Vote { lock: LockId, owner_use: OwnerUse, is_last_release: bool },
     /// A release that no lock waits for. If the server can't run it, it is repeated until this moment.
     Cleanup { until: Moment },
-    /// Finds out whether the key is free.
-    Probe,
+    /// Finds out who holds the key, or if it is blind, only whether anybody does.
+    Probe { is_blind: bool },
 }
 
 /// Whether a lock's generated owner has been passed on, to another request or another process.
@@ -106,7 +106,8 @@ impl Transmit {
     pub fn commands_via(&self, via: Option<&Via>) -> Vec<Cmd> {
         let Question { terms, ask, ends_wait, .. } = &self.question;
         match self.purpose {
-            Purpose::Probe => commands::probe(terms),
+            Purpose::Probe { is_blind: true } => commands::blind_probe(terms),
+            Purpose::Probe { is_blind: false } => commands::info(terms),
             _ if *ends_wait => commands::withdrawal(terms),
             _ => commands::commands(terms, *ask, self.options, via),
         }
@@ -116,7 +117,7 @@ impl Transmit {
     pub fn group(&self) -> Id {
         match self.purpose {
             Purpose::Vote { lock: LockId(id), .. } => id,
-            Purpose::Cleanup { .. } | Purpose::Probe => self.question.serial,
+            Purpose::Cleanup { .. } | Purpose::Probe { .. } => self.question.serial,
         }
     }
 
@@ -124,7 +125,7 @@ impl Transmit {
     pub fn has_private_owner(&self) -> bool {
         let is_passed_on = match &self.purpose {
             Purpose::Vote { owner_use, .. } => owner_use.is_passed_on.load(Ordering::Relaxed),
-            Purpose::Cleanup { .. } | Purpose::Probe => false,
+            Purpose::Cleanup { .. } | Purpose::Probe { .. } => false,
         };
         self.question.terms.own && !is_passed_on
     }

@@ -1,5 +1,6 @@
 //! A simulated server: the commands that the coordinator uses, on a clock of its own.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redis::{Arg, Cmd, Value};
@@ -26,7 +27,8 @@ pub(super) struct Command {
     is_shared: bool,
     binds: bool,
     has_gt: bool,
-    pub(super) is_probe: bool,
+    pub(super) is_blind_probe: bool,
+    pub(super) reads_holders: bool,
     downgrades: bool,
     reads_mailbox: bool,
     pub(super) via: Option<Via>,
@@ -47,7 +49,8 @@ impl Command {
             binds: false,
             has_gt: false,
             downgrades: ask == Ask::Downgrade || ask == Ask::Release && terms.upgrades,
-            is_probe: false,
+            is_blind_probe: false,
+            reads_holders: false,
             reads_mailbox: false,
             via: None,
         }
@@ -66,7 +69,8 @@ impl Command {
             |word: &[u8]| commands.iter().flat_map(Cmd::args_iter).any(|arg| arg == Arg::Simple(word));
         command.binds = sends(b"SESSION");
         command.has_gt = sends(b"GT");
-        command.is_probe = command.ask == Ask::Other && sends(b"LOCK.ACQUIRE");
+        command.reads_holders = command.ask == Ask::Other && sends(b"LOCK.INFO");
+        command.is_blind_probe = command.ask == Ask::Other && sends(b"LOCK.ACQUIRE");
         command.reads_mailbox = matches!(payload, Payload::ReadMailbox);
 
         if let Some(via) = via {
@@ -88,8 +92,14 @@ pub(super) enum Reply {
     Held(u64),
     Error(&'static str),
     Pending,
-    Mail { mailbox: u64, cursor: u64, letters: Vec<Letter> },
+    Mail {
+        mailbox: u64,
+        cursor: u64,
+        letters: Vec<Letter>,
+    },
     NoIdleLimit,
+    /// Their tokens, by their owners.
+    Holders(BTreeMap<u64, u64>),
 }
 
 impl Reply {
@@ -104,6 +114,13 @@ impl Reply {
             Self::Mail { mailbox, cursor, letters } => {
                 let letters = Value::Array(letters.iter().map(Letter::value).collect());
                 Value::Array(vec![bulk(&mailbox.to_string()), Value::Int(cursor as i64), letters])
+            }
+            Self::Holders(holders) => {
+                let holder = |(owner, fence): (u64, u64)| {
+                    let owner = (bulk("owner"), bulk(&owner.to_string()));
+                    Value::Map(vec![owner, (bulk("fence"), Value::Int(fence as i64))])
+                };
+                Value::Map(vec![(bulk("holders"), Value::Array(holders.into_iter().map(holder).collect()))])
             }
             Self::NoIdleLimit => Value::Map(vec![(bulk("timeout"), bulk("0"))]),
         }]
@@ -322,7 +339,8 @@ impl Node {
                 return Some(Reply::Error("ERR unknown command 'LOCK.NEXT'"));
             }
             Ask::Other if command.reads_mailbox => return self.read(now, sender, command.via),
-            Ask::Other if command.is_probe => {
+            Ask::Other if command.reads_holders => return Some(self.show_holders()),
+            Ask::Other if command.is_blind_probe => {
                 let reply = self.take(now, Waiter { owner, command, ends: None, sender });
                 self.release_all(owner);
                 return reply;
@@ -385,6 +403,15 @@ impl Node {
             None => self.queue.insert(0, waiter),
         }
         request.command.via.map(|_| Reply::Pending)
+    }
+
+    fn show_holders(&mut self) -> Reply {
+        if self.holders.is_empty() && self.queue.is_empty() {
+            return Reply::Null;
+        }
+
+        self.holders.iter_mut().for_each(|holder| holder.unshown_in = None);
+        Reply::Holders(self.holders.iter().map(|holder| (holder.owner, holder.fence)).collect())
     }
 
     fn release_all(&mut self, owner: u64) -> Reply {

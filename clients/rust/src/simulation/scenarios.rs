@@ -182,51 +182,77 @@ fn releases_that_overtake_their_requests_are_caught() {
     assert!((0..3).any(|seed| gap(true, seed) > ms(400)));
 }
 
-/// Six clients, and a lease that is left at one node from the first second on.
-fn with_stale_lease(nodes: usize, node: usize, older_clients: usize, length: Duration, seed: u64) -> History {
-    let world = World::new(nodes, 6, Habit::Steady { hold: ms(100) }, Faults::NONE, seed);
-    let world = world.with_older_clients(older_clients).with(ms(1000), Trouble::StaleLease { node, length });
+fn six_clients(nodes: usize, seed: u64) -> World {
+    World::new(nodes, 6, Habit::Steady { hold: ms(100) }, Faults::NONE, seed)
+}
 
-    let history = world.run(ms(15_000));
-    println!("{nodes} nodes, stale at {node}, {older_clients} older clients: {history:?}");
+/// Leaves a lease at one node from the first second on.
+fn with_stale_lease(world: World, node: usize, length: Duration) -> History {
+    let history = world.with(ms(1000), Trouble::StaleLease { node, length }).run(ms(15_000));
+    println!("stale at {node}: {history:?}");
+
     assert_eq!(history.violations, Vec::<String>::new());
     history
 }
 
 #[test]
-fn a_stale_lease_leaves_the_lock_free_for_about_two_seconds() {
+fn a_stale_lease_at_any_node_starves_nobody() {
     for seed in seeds(1) {
-        for nodes in [3, 5] {
-            let history = with_stale_lease(nodes, 0, 0, ms(600_000), seed);
-            assert!(history.longest_gap < ms(2200) && history.wins > 180, "seed {seed}: {history:?}");
+        for (nodes, node) in [(3, 0), (3, 1), (5, 0)] {
+            let history = with_stale_lease(six_clients(nodes, seed), node, ms(600_000));
+            assert!(history.longest_gap < ms(2200) && history.longest_wait < ms(3500), "seed {seed}");
+            assert!(history.turns.iter().all(|turns| *turns > 30), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_stale_lease_at_a_later_node_traps_no_waiter_of_a_busy_lock() {
+fn without_lock_info_a_stale_lease_leaves_the_lock_free_for_about_two_seconds() {
     for seed in seeds(1) {
-        let history = with_stale_lease(3, 1, 0, ms(600_000), seed);
-        assert!(history.starved.is_empty() && history.longest_gap < ms(2200), "seed {seed}: {history:?}");
+        for nodes in [3, 5] {
+            let history = with_stale_lease(six_clients(nodes, seed).with_info_denied(true), 0, ms(600_000));
+            assert!(history.longest_gap < ms(2200) && history.wins > 180, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn without_lock_info_a_stale_lease_at_a_later_node_traps_no_waiter_of_a_busy_lock() {
+    for seed in seeds(1) {
+        let history = with_stale_lease(six_clients(3, seed).with_info_denied(true), 1, ms(600_000));
+        assert!(history.starved.is_empty() && history.longest_gap < ms(2200), "seed {seed}");
     }
 }
 
 #[test]
 fn older_clients_wait_for_a_stale_lease_and_then_get_their_turn() {
     for seed in seeds(1) {
-        let only_older = with_stale_lease(3, 0, 6, ms(10_000), seed);
-        assert!(only_older.longest_gap > ms(9000), "seed {seed}: {only_older:?}");
+        let only_older = with_stale_lease(six_clients(3, seed).with_older_clients(6), 0, ms(10_000));
+        assert!(only_older.longest_gap > ms(9000), "seed {seed}");
 
-        let mixed = with_stale_lease(3, 0, 3, ms(10_000), seed);
-        assert!(mixed.longest_gap < ms(2200) && mixed.starved.is_empty(), "seed {seed}: {mixed:?}");
+        let mixed = with_stale_lease(six_clients(3, seed).with_older_clients(3), 0, ms(10_000));
+        assert!(mixed.longest_gap < ms(2200) && mixed.starved.is_empty(), "seed {seed}");
     }
 }
 
 #[test]
 fn nobody_leaves_a_long_queue_that_moves() {
     for seed in seeds(1) {
-        let history = World::new(3, 40, Habit::Steady { hold: ms(60) }, Faults::NONE, seed).run(ms(5000));
-        assert!(history.longest_wait > ms(2000) && history.stale_queues == 0, "seed {seed}: {history:?}");
+        // A hold of 745 ms is in step with the probes.
+        for (hold, is_denied) in [(60, false), (60, true), (745, false)] {
+            let world = World::new(3, 40, Habit::Steady { hold: ms(hold) }, Faults::NONE, seed);
+            let history = world.with_info_denied(is_denied).run(ms(3000));
+            assert!(history.longest_wait > ms(2000) && history.stale_queues == 0, "seed {seed}: {history:?}");
+        }
+    }
+}
+
+#[test]
+fn a_probe_that_shows_the_grant_of_a_dead_waiter_delays_the_queue_by_two_seconds_at_most() {
+    for seed in seeds(1) {
+        let world = World::new(3, 4, Habit::Steady { hold: ms(500) }, Faults::NONE, seed);
+        let history = world.with(ms(250), Trouble::Vanish { client: 2 }).run(ms(8000));
+        assert!(history.starved == [2] && history.longest_gap < ms(2100), "seed {seed}: {history:?}");
     }
 }
 

@@ -144,6 +144,7 @@ pub(super) struct World {
     owners: HashMap<OwnerId, u64>,
     cut: HashSet<(usize, usize)>,
     tells_identities: bool,
+    denies_info: bool,
     overtakes: bool,
     /// Who may hold a valid guard.
     holders: Vec<usize>,
@@ -186,6 +187,7 @@ impl World {
             owners: HashMap::new(),
             cut: HashSet::new(),
             tells_identities: true,
+            denies_info: faults.crashes && seed % 4 == 2,
             overtakes: false,
             holders: Vec::new(),
             idle_since: None,
@@ -214,6 +216,11 @@ impl World {
     pub(super) fn with_older_clients(mut self, count: usize) -> Self {
         self.clients.iter_mut().take(count).for_each(|client| client.probes = false);
         self
+    }
+
+    /// Has the clients' user lack the right for `LOCK.INFO`, or have it.
+    pub(super) fn with_info_denied(self, denies_info: bool) -> Self {
+        Self { denies_info, ..self }
     }
 
     pub(super) fn with_three_spellings(mut self) -> Self {
@@ -407,7 +414,10 @@ impl World {
         }
         match pipe.up.pop_front() {
             Some(Up::Hello) => self.send_down(end, Down::Hello),
-            Some(Up::Request(key, _, command)) if command.is_probe && !self.clients[end.0].probes => {
+            Some(Up::Request(key, _, command)) if command.reads_holders && self.denies_info => {
+                self.send_down(end, Down::Reply(key, Reply::Error("NOPERM no permissions")));
+            }
+            Some(Up::Request(key, _, command)) if command.reads_holders && !self.clients[end.0].probes => {
                 self.send_down(end, Down::Reply(key, Reply::Null));
             }
             Some(Up::Request(key, owner, command)) => {

@@ -1,6 +1,9 @@
 //! Redlock in routine operation: a minority of the nodes holds up nobody.
 
-use redislock_client::Locker;
+use std::cell::Cell;
+
+use futures_util::future::join_all;
+use redislock_client::{Locker, Owner};
 use redislock_testkit::{Builder, Clock, Fsync, LockInfo, Server, Version, cmd, until_waiting};
 
 use crate::support::*;
@@ -75,6 +78,76 @@ async fn a_waiter_passes_a_node_that_has_missed_a_release() {
         assert!(guard.fence() > fence && is_held_by(&servers[0], b"A"));
         guard.release().await.unwrap();
     }
+}
+
+/// A locker with the user of docs/access.md, and the further rights that docs/redlock.md names.
+fn locker_of_the_manual(servers: &[Server]) -> Locker {
+    let manual = include_str!("../../../../docs/access.md");
+    let rights = manual.lines().find_map(|line| line.strip_prefix("user orders ")).unwrap();
+
+    let user = format!("ACL SETUSER orders {rights} +lock.fence +info");
+    for server in servers {
+        server.connect().cmd(&user.split(' ').collect::<Vec<_>>()).ok();
+    }
+    builder(servers).login(Some("orders"), "a-long-password").build().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_lease_starves_no_worker_of_a_busy_lock() {
+    let servers = servers(3);
+    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "lock:k", "gone", LONG).int();
+
+    let grants = [(); 4].map(|()| Cell::new(0));
+    let workers = grants.iter().map(async |own| {
+        let locker = locker_of_the_manual(&servers);
+        while grants.iter().any(|count| count.get() < 10) {
+            locker.with("lock:k", async |_| tokio::time::sleep(ms(20)).await).await.unwrap();
+            own.set(own.get() + 1);
+        }
+    });
+
+    assert!(tokio::time::timeout(SOON, join_all(workers)).await.is_ok(), "{grants:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_also_ends_a_stale_lease_of_its_owner() {
+    let servers = servers(3);
+    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "worker", LONG).int();
+
+    // The first node answers before the majority.
+    let proxies = proxies(&servers);
+    let locker = locker_behind(&proxies);
+    caught_up(&locker).await;
+    proxies[1].delay_replies(ms(50));
+
+    locker.lock("k").owner(&Owner::new("worker").unwrap()).with(async |_| ()).await.unwrap();
+    eventually("the first node is free", || !is_locked(&servers[0], "k")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_behind_a_bare_majority_keep_their_order_and_make_no_further_requests() {
+    let servers = servers(3);
+    for server in &servers[1..] {
+        cmd!(server.connect(), "LOCK.ACQUIRE", "lock:k", "A", LONG).int();
+    }
+
+    let mut waiters = Vec::new();
+    for count in 1..=3 {
+        let locker = locker_of_the_manual(&servers);
+        waiters.push(tokio::spawn(async move { locker.with("lock:k", async |guard| guard.fence()).await }));
+        until_waiting(&servers[1], "lock:k", count);
+    }
+
+    let requests = || servers[..2].iter().map(|server| calls(server, "lock.acquire")).sum::<u64>();
+    let before = requests();
+    tokio::time::sleep(ms(4000)).await;
+    assert_eq!(requests(), before);
+
+    for server in servers[1..].iter().rev() {
+        cmd!(server.connect(), "LOCK.RELEASE", "lock:k", "A").int();
+    }
+    let fences: Vec<u64> = join_all(waiters).await.into_iter().map(|it| it.unwrap().unwrap()).collect();
+    assert!(fences.is_sorted(), "{fences:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

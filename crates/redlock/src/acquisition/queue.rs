@@ -223,12 +223,13 @@ impl Acquisition {
         }
 
         // The common queue is at an earlier node. If this one has a stale lease, others would pass the waiter for good.
+        // Blind probes don't show that while the lock is busy.
         let Queued { home, since, .. } = *queued;
         let was_released = |node: &usize| {
             matches!(self.votes.get(*node), Some(Vote::Granted(_))) && self.nodes[*node].at != At::Held
         };
         let stay = STAY_AT_LATER_NODE * 2_u32.saturating_pow(self.returns);
-        if cx.now.since(since) >= stay && cx.below(home).iter().any(was_released) {
+        if cx.is_blind() && cx.now.since(since) >= stay && cx.below(home).iter().any(was_released) {
             self.returns += 1;
             return self.leave_for_round(home, cx);
         }

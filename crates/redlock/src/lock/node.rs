@@ -97,6 +97,9 @@ impl NodeLease {
     /// The node has not granted a request. In a rolling restart the next node stops right after this one's quarantine,
     /// so the holder can't wait for its next renewal.
     pub(super) fn not_granted(&mut self, vote: &Vote, now: Moment) {
+        // An earlier lock of this owner is left there. Probes can't tell it from the new one, so the release ends both.
+        self.may_exist |= matches!(vote, Vote::Held(_));
+
         let pause = match quarantine_left(vote) {
             Some(left) => {
                 self.attempts = 0;
