@@ -65,7 +65,6 @@ pub(crate) struct Core {
     pub(crate) explains: AtomicBool,
     /// For each node with Sentinels: what they say, from its first connection on.
     primaries: Vec<OnceLock<Arc<Primary>>>,
-    reporter: Reporter,
     thread: Handle,
     /// Tells the thread that it has to wake up sooner.
     sooner: Notify,
@@ -74,12 +73,15 @@ pub(crate) struct Core {
 
 struct State {
     engine: Engine,
+    reporter: Reporter,
     /// Each connection's task on the thread, and the connection once it is open.
     tasks: FxHashMap<ConnectionId, JoinHandle<()>>,
     connections: FxHashMap<ConnectionId, Box<dyn Connection>>,
     waiting: FxHashMap<Operation, Waker>,
     outcomes: FxHashMap<Operation, Outcome>,
     sleeps_until: Moment,
+    /// The connections whose commands wait for a batch. [`Core::call`] explains that.
+    unflushed: Vec<ConnectionId>,
 }
 
 /// An operation that a caller waits for. Dropping it cancels the operation.
@@ -92,20 +94,26 @@ impl Driver {
     pub(crate) fn start(addresses: Vec<Address>, settings: Settings) -> std::io::Result<Self> {
         let engine = new_engine(&addresses, &settings);
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (tasks, connections, waiting, outcomes, sleeps_until, sooner, explains) = Default::default();
-        let state = Mutex::new(State { engine, tasks, connections, waiting, outcomes, sleeps_until });
+        let state = Mutex::new(State {
+            engine,
+            reporter: Reporter::default(),
+            tasks: FxHashMap::default(),
+            connections: FxHashMap::default(),
+            waiting: FxHashMap::default(),
+            outcomes: FxHashMap::default(),
+            sleeps_until: Moment::default(),
+            unflushed: Vec::new(),
+        });
         let thread = runtime.handle().clone();
         let primaries = addresses.iter().map(|_| OnceLock::new()).collect();
-        let reporter = Reporter::default();
         let core = Arc::new(Core {
             addresses,
             primaries,
-            reporter,
-            explains,
+            explains: AtomicBool::new(false),
             settings,
             process: std::process::id(),
             thread,
-            sooner,
+            sooner: Notify::new(),
             state,
         });
         let ((end, ended), there) = (oneshot::channel(), core.clone());
@@ -113,7 +121,8 @@ impl Driver {
             reporter::protect_this_thread();
             runtime.spawn(there.clone().keep_time());
             let _ = runtime.block_on(ended);
-            runtime.block_on(there.settled());
+            runtime.block_on(there.call(Engine::flush));
+            there.step(|state| state.engine.give_up_releases(Moment::NEVER));
             there.state().connections.clear();
         })?;
         Ok(Self { core, _end: Arc::new(end), successor: Arc::default() })
@@ -166,6 +175,9 @@ impl Core {
     }
 
     /// Starts an operation, and waits for its outcome. The engine goes on whether or not this future is polled again.
+    ///
+    /// A write costs more than all the rest. So on a busy connection the caller yields once, and then writes for all tasks
+    /// that have asked meanwhile. If it is not polled again, the next reply sets off the write.
     pub(crate) async fn call(self: &Arc<Self>, start: impl FnOnce(&mut Engine) -> Operation) -> Outcome {
         let mut start = Some(start);
         let mut pending = Pending { core: self, operation: None };
@@ -174,11 +186,18 @@ impl Core {
             let waker = context.waker().clone();
             let Some(start) = start.take() else { return pending.poll(waker) };
 
-            self.step(|state| {
+            let has_batch = self.step(|state| {
                 let operation = start(&mut state.engine);
                 state.waiting.insert(operation, waker);
                 pending.operation = Some(operation);
+
+                state.engine.settle();
+                self.carry_out(state, true);
+                !state.unflushed.is_empty()
             });
+            if has_batch {
+                context.waker().wake_by_ref();
+            }
             Poll::Pending
         })
         .await
@@ -232,9 +251,12 @@ impl Core {
         }
     }
 
-    /// Waits until no release is under way.
-    pub(crate) async fn settled(self: &Arc<Self>) {
-        self.call(Engine::flush).await;
+    /// Waits for a flush of the engine, and then for the logger and the recorder: for each no longer than the node timeout.
+    pub(crate) async fn finish(self: &Arc<Self>, flush: fn(&mut Engine) -> Operation) {
+        self.within(self.settings.node_timeout, self.call(flush)).await;
+
+        let told = self.state().reporter.caught_up();
+        self.within(self.settings.node_timeout, told).await;
     }
 
     /// The timer is the thread's, so the caller needs no runtime.
@@ -271,7 +293,7 @@ impl Core {
 
         let result = input(&mut state);
         state.engine.settle();
-        self.carry_out(&mut state);
+        self.carry_out(&mut state, false);
 
         let timeout = state.engine.poll_timeout();
         if timeout < state.sleeps_until {
@@ -281,15 +303,17 @@ impl Core {
 
         // Loggers and wakers run a caller's code, which may use the locker.
         let wakers = state.store_outcomes();
-        let reports = take(&mut state.engine.reports);
+        let reports = state.take_reports();
         drop(state);
 
         wakers.into_iter().for_each(Waker::wake);
-        self.reporter.tell(reports);
+        for report in reports {
+            reporter::contained(|| report.tell());
+        }
         result
     }
 
-    fn carry_out(self: &Arc<Self>, state: &mut State) {
+    fn carry_out(self: &Arc<Self>, state: &mut State, may_batch: bool) {
         let mut written = Vec::new();
         while let Some((id, io)) = state.engine.router.poll_io() {
             match (io, state.connections.get_mut(&id)) {
@@ -310,8 +334,11 @@ impl Core {
 
         written.dedup();
         for id in written {
-            if let Some(connection) = state.connections.get_mut(&id) {
+            let Some(connection) = state.connections.get_mut(&id) else { continue };
+            if !may_batch || !connection.awaits_reply() {
                 connection.flush();
+            } else if !state.unflushed.contains(&id) {
+                state.unflushed.push(id);
             }
         }
     }
@@ -406,6 +433,20 @@ impl State {
         self.engine.settle();
     }
 
+    fn write_batch(&mut self) {
+        for id in self.unflushed.drain(..) {
+            if let Some(connection) = self.connections.get_mut(&id) {
+                connection.flush();
+            }
+        }
+    }
+
+    /// The reports that the calling thread has to tell.
+    fn take_reports(&mut self) -> Vec<Report> {
+        self.reporter.relieve(&mut self.engine.reports);
+        take(&mut self.engine.reports)
+    }
+
     /// Keeps the new outcomes that somebody waits for. Returns whom to wake.
     fn store_outcomes(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
@@ -425,6 +466,8 @@ impl Pending<'_> {
         let mut state = self.core.state();
 
         let Some(outcome) = state.outcomes.remove(&operation) else {
+            state.write_batch();
+
             // Dropping a waker may run a caller's code, so the mutex is released first.
             let _old_waker = state.waiting.insert(operation, waker);
             drop(state);
@@ -442,6 +485,7 @@ impl Drop for Pending<'_> {
 
         let _waker = self.core.step(|state| {
             state.outcomes.remove(&operation);
+            state.write_batch();
             state.engine.cancel(operation);
             state.waiting.remove(&operation)
         });

@@ -7,8 +7,11 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redislock_redlock::{Call, Config, Coordinator, Error, Event, Identity, Moment, Terms, Votes};
+use redislock_redlock::{
+    Call, Config, Coordinator, Ending, Error, Event, Identity, Moment, Report as LockReport, Terms, Votes,
+};
 
+use crate::late_releases::LateReleases;
 use crate::report::Report;
 use crate::router::connections::ConnectionId;
 use crate::router::message::RequestId;
@@ -17,12 +20,15 @@ use crate::router::{self, Replies, Router};
 /// How often the connections of sessions are used. A server's shortest `timeout` for idle connections is a second.
 const KEEP_SESSIONS: Duration = Duration::from_millis(500);
 
+/// A call ends with a majority. A flush gives the other nodes half the node timeout to follow, but no more than this.
+const LONGEST_GRACE: Duration = Duration::from_secs(1);
+
 /// Something that a caller can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Operation {
     Lock(Call),
     Commands(RequestId),
-    /// Ends when no release is under way.
+    /// Ends when no release is under way, and the nodes that answer in time have all leases.
     Flush(u64),
 }
 
@@ -45,6 +51,10 @@ pub(crate) struct Engine {
     now: Moment,
     flushes: Vec<Operation>,
     last_flush: u64,
+    grace: Duration,
+    /// Until when a flush waits for the nodes that the last call has not needed.
+    grace_ends: Moment,
+    late_releases: LateReleases,
     keep_alive_at: Moment,
 }
 
@@ -52,6 +62,9 @@ impl Engine {
     pub(crate) fn new(config: Config, router: Router) -> Self {
         Self {
             names: config.nodes.clone().into(),
+            grace: LONGEST_GRACE.min(config.node_timeout / 2),
+            grace_ends: Moment::default(),
+            late_releases: LateReleases::default(),
             coordinator: Coordinator::new(config),
             router,
             outcomes: Vec::new(),
@@ -146,12 +159,22 @@ impl Engine {
     }
 
     pub(crate) fn poll_timeout(&self) -> Moment {
-        self.coordinator.poll_timeout().min(self.router.poll_timeout()).min(self.keep_alive_at)
+        let is_in_grace = !self.flushes.is_empty() && self.now < self.grace_ends;
+        let flush = if is_in_grace { self.grace_ends } else { Moment::NEVER };
+
+        let own = flush.min(self.keep_alive_at).min(self.late_releases.wake_at());
+        self.coordinator.poll_timeout().min(self.router.poll_timeout()).min(own)
+    }
+
+    /// Stops waiting for the releases of leases that end by this moment.
+    pub(crate) fn give_up_releases(&mut self, until: Moment) {
+        self.reports.extend(self.late_releases.expire(until).map(ended));
     }
 
     pub(crate) fn handle_timeout(&mut self) {
         self.router.handle_timeout();
         self.coordinator.handle_timeout(self.now);
+        self.give_up_releases(self.now);
 
         if self.keep_alive_at <= self.now {
             self.keep_alive_at = Moment::NEVER;
@@ -170,24 +193,40 @@ impl Engine {
             while let Some(transmit) = self.coordinator.poll_transmit() {
                 self.router.submit(transmit);
             }
+            while let Some(event) = self.coordinator.poll_event() {
+                self.take_event(event);
+            }
             let Some(event) = self.router.poll_event() else { break };
             self.pass_on(event);
         }
 
         self.reports.extend(self.router.take_reports());
-        while let Some(event) = self.coordinator.poll_event() {
-            match event {
-                Event::Done(call, result) => {
-                    self.outcomes.push((Operation::Lock(call), Outcome::Done(call, result)))
-                }
-                Event::Retry(call) => self.outcomes.push((Operation::Lock(call), Outcome::Retry)),
-                Event::Report(report) => self.reports.push(Report::Lock(report)),
-                _ => {}
-            }
-        }
-
-        if !self.flushes.is_empty() && !self.router.has_releases() {
+        if !self.flushes.is_empty() && self.is_flushed() {
             self.outcomes.extend(take(&mut self.flushes).into_iter().map(|flush| (flush, Outcome::Flushed)));
+        }
+    }
+
+    /// A lock that outlives its process should be at all nodes. On a bare majority it would not survive a restart.
+    fn is_flushed(&self) -> bool {
+        !self.router.has_releases() && (self.grace_ends <= self.now || !self.router.has_lease_requests())
+    }
+
+    fn take_event(&mut self, event: Event) {
+        match event {
+            Event::Done(call, result) => {
+                if result.is_ok() && self.names.len() > 1 {
+                    self.grace_ends = self.now.after(self.grace);
+                }
+                self.outcomes.push((Operation::Lock(call), Outcome::Done(call, result)));
+            }
+            Event::Retry(call) => self.outcomes.push((Operation::Lock(call), Outcome::Retry)),
+            Event::Report(report) => {
+                if let LockReport::NotReleased { terms, votes, lease_ends } = &report {
+                    self.late_releases.add(terms.clone(), votes, *lease_ends);
+                }
+                self.reports.push(Report::Lock(report));
+            }
+            _ => {}
         }
     }
 
@@ -198,7 +237,10 @@ impl Engine {
             Replied(request, replies) => {
                 self.outcomes.push((Operation::Commands(request), Outcome::Replies(replies)))
             }
-            Delivered(transmit, delivery) => self.coordinator.handle_delivery(&transmit, delivery, self.now),
+            Delivered(transmit, delivery) => {
+                self.reports.extend(self.late_releases.answered(transmit.question(), &delivery).map(ended));
+                self.coordinator.handle_delivery(&transmit, delivery, self.now);
+            }
             Waiting(transmit, vote) => self.coordinator.handle_waiting(&transmit, vote, self.now),
             Stray(transmit) => self.coordinator.handle_stray(&transmit, self.now),
             Disconnected { node } => self.coordinator.handle_disconnect(node, self.now),
@@ -206,4 +248,8 @@ impl Engine {
             Pong { node, sent } => self.coordinator.handle_pong(node, sent, self.now),
         }
     }
+}
+
+fn ended(ending: Ending) -> Report {
+    Report::Lock(LockReport::Ended(ending))
 }

@@ -81,7 +81,7 @@
 //!
 //! Fences rise from grant to grant. If nodes lose their data, fences fall back on the servers' clocks. A holder takes its
 //! lock again at a node that has forgotten it. A node that hangs costs a few node timeouts, once. Waiters queue at
-//! one node, and leave its queue if the lock stays free at a majority for a second.
+//! one node, and leave its queue if it stays behind a lease that no majority has.
 //!
 //! The usual objections to Redlock are answered like this:
 //!
@@ -105,7 +105,7 @@
 //!
 //! # Logs and metrics
 //!
-//! The crate logs through [`tracing`](https://docs.rs/tracing). It warns of a lost lock, a failed renewal, a server that
+//! The crate logs through [`tracing`](https://docs.rs/tracing). It warns of a lost lock, a failed renewal or release, a server that
 //! can't be reached, and a request that waits for a server. A lease without a watchdog that expires is no warning. A
 //! logger or recorder that blocks or panics stops no renewal.
 //!
@@ -114,7 +114,7 @@
 //! | metric | meaning | label |
 //! |---|---|---|
 //! | `redislock_requests_total` | how requests have ended, unless they were cancelled | `outcome`: `granted`, `refused`, `failed` |
-//! | `redislock_grants_total` | how locks have ended. Only a lease without a watchdog expires | `outcome`: `released`, `expired`, `lost` |
+//! | `redislock_grants_total` | how locks have ended. Only a lease without a watchdog expires. A release counts when it has arrived | `outcome`: `released`, `expired`, `lost` |
 //! | `redislock_acquisitions_total`, `redislock_acquire_seconds` | requests in more detail, and how long they waited | `outcome`: `granted`, `refused`, `timed_out`, `no_quorum`, `too_slow`, `deadlock`, `error` |
 //! | `redislock_held`, `redislock_held_seconds` | the locks that are held, and how long each was held | |
 //! | `redislock_renewals_total` | renewals | `outcome`: `renewed`, `expired`, `lost`, `failed` |
@@ -137,6 +137,7 @@ mod endpoint;
 mod engine;
 mod guard;
 mod inspect;
+mod late_releases;
 mod locker;
 mod net;
 mod origin;

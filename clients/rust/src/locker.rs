@@ -123,6 +123,7 @@ impl Locker {
 
     /// Ends the waits of this locker and all its clones with [`Error::Closed`]. Then waits until all releases that are
     /// under way are answered, no longer than the node timeout. Guards that are still held stay held.
+    /// It also lets the last grants reach the slower nodes, and brings logs and metrics up to date.
     ///
     /// A guard that is dropped is released in the background, and a program that ends right afterwards may end before
     /// that: then the lock stays locked for the rest of its ttl. So this is the last line of `main`.
@@ -136,15 +137,13 @@ impl Locker {
     /// # Ok(()) });
     /// ```
     pub async fn close(self) {
-        let driver = self.driver.here();
-        driver.within(driver.settings.node_timeout, driver.call(Engine::close)).await;
+        self.driver.here().finish(Engine::close).await;
     }
 
     /// Waits for the releases that are under way, no longer than the node timeout.
     #[cfg(feature = "blocking")]
     pub(crate) async fn flush(&self) {
-        let driver = self.driver.here();
-        driver.within(driver.settings.node_timeout, driver.settled()).await;
+        self.driver.here().finish(Engine::flush).await;
     }
 
     /// The addresses of the configured nodes, without logins, sorted by host and port.

@@ -25,7 +25,12 @@ pub(crate) trait Connection: Send {
     /// Writes the queue.
     fn flush(&mut self) {}
 
-    /// Hands over the replies that have come. An error means that the connection has ended.
+    /// Whether a request has been written, and is not answered yet.
+    fn awaits_reply(&self) -> bool {
+        false
+    }
+
+    /// Writes the queue, and hands over the replies that have come. An error means that the connection has ended.
     fn receive(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()>;
 }
 

@@ -113,11 +113,14 @@ fn record_lock(report: LockReport) {
         LockReport::NotRenewed { terms, error } => {
             warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), %error, "a renewal failed");
         }
+        LockReport::NotReleased { terms, votes, .. } => {
+            warn!(key = terms.name(), owner = %terms.owner.escape_ascii(), %votes, "a release failed");
+        }
         LockReport::Outage { terms, votes } => {
             warn!(key = terms.name(), %votes, "a request waits for a server")
         }
         LockReport::StaleQueue { terms, node } => {
-            info!(key = terms.name(), node, "the lock is free at a majority, so waiters avoid this node");
+            info!(key = terms.name(), node, "this node has a lease without a majority, so waiters avoid it");
         }
     }
 }

@@ -1,14 +1,17 @@
 //! Takes reports to the program's logger and metrics recorder, which may block or panic.
 //!
 //! A caller's thread tells its reports itself. The locker's thread must go on renewing, so it leaves them to a further
-//! thread, which runs only while there is something to tell.
+//! thread, which starts with the first of them.
 
 use std::cell::Cell;
-use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, Thread};
 use std::time::Duration;
+
+use tokio::sync::oneshot;
 
 use crate::report::Report;
 
@@ -24,13 +27,19 @@ thread_local! {
 
 #[derive(Default)]
 pub(crate) struct Reporter {
-    backlog: Arc<Mutex<Backlog>>,
+    worker: Option<Worker>,
 }
 
-#[derive(Default)]
-struct Backlog {
-    reports: Vec<Report>,
-    has_thread: bool,
+/// The further thread. It ends when this is dropped.
+struct Worker {
+    jobs: Sender<Job>,
+    backlog: Arc<AtomicUsize>,
+    thread: Thread,
+}
+
+enum Job {
+    Tell(Report),
+    Confirm(oneshot::Sender<()>),
 }
 
 /// From here on, the calling thread runs no logger.
@@ -44,46 +53,60 @@ pub(crate) fn contained(tell: impl FnOnce()) {
 }
 
 impl Reporter {
-    pub(crate) fn tell(&self, reports: Vec<Report>) {
-        if reports.is_empty() {
-            return;
-        } else if !IS_PROTECTED.get() {
-            return tell_all(reports);
-        }
-
-        let mut backlog = locked(&self.backlog);
-        if backlog.reports.len() < BACKLOG {
-            backlog.reports.extend(reports);
-        }
-        if !backlog.has_thread {
-            let shared = self.backlog.clone();
-            let thread = thread::Builder::new().name("redislock-log".into());
-            backlog.has_thread = thread.spawn(move || work_off(&shared)).is_ok();
-        }
-    }
-}
-
-fn work_off(backlog: &Mutex<Backlog>) {
-    loop {
-        let mut open = locked(backlog);
-        let reports = take(&mut open.reports);
-        if reports.is_empty() {
-            open.has_thread = false;
+    /// Takes the reports away if the calling thread must not tell them.
+    pub(crate) fn relieve(&mut self, reports: &mut Vec<Report>) {
+        if reports.is_empty() || !IS_PROTECTED.get() {
             return;
         }
-        drop(open);
+        if self.worker.is_none() {
+            self.worker = Worker::start();
+        }
 
-        tell_all(reports);
-        thread::sleep(BATCH);
+        match &self.worker {
+            Some(worker) if worker.backlog.load(Ordering::Relaxed) < BACKLOG => {
+                worker.backlog.fetch_add(reports.len(), Ordering::Relaxed);
+                for report in reports.drain(..) {
+                    let _ = worker.jobs.send(Job::Tell(report));
+                }
+            }
+            _ => reports.clear(),
+        }
+    }
+
+    /// Ends when all reports that were taken so far are told.
+    pub(crate) fn caught_up(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        if let Some(worker) = &self.worker {
+            let _ = worker.jobs.send(Job::Confirm(sender));
+            worker.thread.unpark();
+        }
+        receiver
     }
 }
 
-fn tell_all(reports: Vec<Report>) {
-    for report in reports {
-        contained(|| report.tell());
+impl Worker {
+    fn start() -> Option<Self> {
+        let (jobs, receiver) = channel();
+        let backlog = Arc::new(AtomicUsize::new(0));
+
+        let shared = backlog.clone();
+        let builder = thread::Builder::new().name("redislock-log".into());
+        let handle = builder.spawn(move || work_off(&receiver, &shared)).ok()?;
+        Some(Self { jobs, backlog, thread: handle.thread().clone() })
     }
 }
 
-fn locked(backlog: &Mutex<Backlog>) -> MutexGuard<'_, Backlog> {
-    backlog.lock().unwrap_or_else(PoisonError::into_inner)
+fn work_off(jobs: &Receiver<Job>, backlog: &AtomicUsize) {
+    for first in jobs {
+        for job in [first].into_iter().chain(jobs.try_iter()) {
+            match job {
+                Job::Tell(report) => {
+                    contained(|| report.tell());
+                    backlog.fetch_sub(1, Ordering::Relaxed);
+                }
+                Job::Confirm(sender) => _ = sender.send(()),
+            }
+        }
+        thread::park_timeout(BATCH);
+    }
 }

@@ -116,6 +116,11 @@ impl Router {
         self.requests.has_releases()
     }
 
+    /// Whether a request that gives a lease or changes it is under way. Waits don't count.
+    pub(crate) fn has_lease_requests(&self) -> bool {
+        self.requests.iter().any(|it| !matches!(it.question.ask, Ask::Queue { .. } | Ask::Ping | Ask::Other))
+    }
+
     pub(crate) fn is_shared(&self, id: ConnectionId) -> bool {
         self.cx.connections.get(id).is_some_and(|it| matches!(it.role, Role::Shared | Role::Spare))
     }
@@ -487,8 +492,8 @@ impl Router {
             return self.retry_later(id);
         }
 
-        // The coordinator repeats such a release. It has to hear of it even if it has been told of a timeout before.
-        request.is_answered &= !has_not_run;
+        // The reply to a release matters even after a timeout: it ends the lock, or the coordinator repeats the release.
+        request.is_answered &= request.question.ask != Ask::Release;
 
         let leaves_wait = has_not_run && self.may_leave_wait(&self.requests[id]);
         self.finish(id, Ok(replies));

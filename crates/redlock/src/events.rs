@@ -68,8 +68,14 @@ pub enum Report {
         terms: Arc<Terms>,
         held_for: Duration,
     },
-    /// Each accepted lock has exactly one of these.
+    /// Each accepted lock has exactly one of these, or else a `NotReleased`.
     Ended(Ending),
+    /// The release of an accepted lock has reached no majority so far.
+    NotReleased {
+        terms: Arc<Terms>,
+        votes: Votes,
+        lease_ends: Moment,
+    },
     Lost {
         terms: Arc<Terms>,
         fence: u64,
@@ -91,7 +97,7 @@ pub enum Report {
         terms: Arc<Terms>,
         votes: Votes,
     },
-    /// This node refuses a lock that has stayed free at a majority.
+    /// This node has a lease that no majority has.
     StaleQueue {
         terms: Arc<Terms>,
         node: String,

@@ -18,7 +18,7 @@ use crate::lease::{Lease, validity};
 use crate::renewal::HolderRound;
 use crate::terms::{Ask, Mode, Terms, Wait};
 use crate::time::Moment;
-use crate::votes::Vote;
+use crate::votes::{Vote, Votes};
 
 /// After a reconnection, the renewals of all locks are spread over this time.
 const RECONNECT_SPREAD: Duration = Duration::from_millis(250);
@@ -566,6 +566,9 @@ impl Lock {
         let result = self.lost.clone().map_or(result, |reason| Err(Error::Lost(reason)));
         match (ask, &result) {
             (Ask::Release, Err(Error::Lost(_))) if self.holds == 0 => self.report_ending(Ending::Lost, cx),
+            (Ask::Release, Err(Error::NoQuorum { votes } | Error::Rejected { votes })) if self.holds == 0 => {
+                self.report_failed_release(votes, cx);
+            }
             (Ask::Release, _) if self.holds == 0 => self.report_ending(Ending::Released, cx),
             (_, Err(Error::Lost(reason))) => self.lose(reason.clone(), cx),
             (Ask::Renew { ttl, .. }, Ok(())) => {
@@ -700,6 +703,13 @@ impl Lock {
     fn stop_counting(&mut self, cx: &mut LockContext) {
         if take(&mut self.is_counted) {
             cx.report(Report::NotHeld { terms: self.terms.clone(), held_for: cx.now.since(self.since) });
+        }
+    }
+
+    fn report_failed_release(&mut self, votes: &Votes, cx: &mut LockContext) {
+        if take(&mut self.owes_ending) {
+            let lease_ends = self.lease.valid_until;
+            cx.report(Report::NotReleased { terms: self.terms.clone(), votes: votes.clone(), lease_ends });
         }
     }
 

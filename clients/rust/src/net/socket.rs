@@ -2,7 +2,8 @@
 //!
 //! A caller writes its request itself, and the locker's thread reads the reply. With the redis crate's connection
 //! (`relay.rs`), each request passes through two more tasks and a thread switch, so a free lock takes about a third more
-//! processor time. That is why this file finds the ends of replies by itself. The redis crate logs in, and parses them.
+//! processor time. That is why this file finds the ends of replies by itself. The redis crate logs in, and parses
+//! unusual replies.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -24,11 +25,16 @@ use crate::router::message::RequestId;
 /// The pause before another attempt to write to a socket whose buffer is full.
 const WRITE_RETRY: Duration = Duration::from_millis(5);
 
+/// The levels in a reply of `LOCK.INFO`.
+const USUAL_DEPTH: u32 = 4;
+
 struct Socket {
     stream: Arc<TcpStream>,
     /// Tells the locker's thread that there is output which could not be written.
     write_failed: Arc<Notify>,
     output: Vec<u8>,
+    /// How many requests have been added since the last flush.
+    unflushed: usize,
     input: Vec<u8>,
     unanswered: VecDeque<Unanswered>,
 }
@@ -69,6 +75,7 @@ pub(super) async fn open(
         stream: Arc::new(stream),
         write_failed: Arc::default(),
         output: Vec::new(),
+        unflushed: 0,
         input: Vec::new(),
         unanswered: VecDeque::new(),
     };
@@ -104,11 +111,10 @@ impl Socket {
     fn parse(&mut self, each: &mut dyn FnMut(RequestId, Vec<Value>)) -> RedisResult<()> {
         let mut rest = &self.input[..];
         while let Some(reply) = reply_length(rest).and_then(|length| rest.split_off(..length)) {
-            let reply = match (reply[0], number(reply)) {
-                // Nearly all replies are numbers, and the general parser is slow.
-                (b':', Some(number)) => Value::Int(number),
-                (b'>', _) => continue,
-                _ => redis::parse_redis_value(reply)?,
+            let reply = match usual_reply(&mut &*reply, USUAL_DEPTH) {
+                Some(reply) => reply,
+                None if reply[0] == b'>' => continue,
+                None => redis::parse_redis_value(reply)?,
             };
 
             let oldest = self.unanswered.front_mut().ok_or_else(ended)?;
@@ -128,9 +134,15 @@ impl Connection for Socket {
     fn send(&mut self, request: RequestId, commands: Vec<Cmd>) {
         commands.iter().for_each(|command| command.write_packed_command(&mut self.output));
         self.unanswered.push_back(Unanswered { request, commands: commands.len(), replies: Vec::new() });
+        self.unflushed += 1;
+    }
+
+    fn awaits_reply(&self) -> bool {
+        self.unanswered.len() > self.unflushed
     }
 
     fn flush(&mut self) {
+        self.unflushed = 0;
         while !self.output.is_empty() {
             match (&*self.stream).write(&self.output) {
                 Ok(length) => drop(self.output.drain(..length)),
@@ -172,9 +184,31 @@ impl Drop for Socket {
     }
 }
 
-/// The number in a line of the protocol.
+/// The content of a line of the protocol.
+fn text(line: &[u8]) -> Option<&str> {
+    str::from_utf8(line.get(1..)?.strip_suffix(b"\r\n")?).ok()
+}
+
 fn number(line: &[u8]) -> Option<i64> {
-    str::from_utf8(line.get(1..)?.strip_suffix(b"\r\n")?).ok()?.parse().ok()
+    text(line)?.parse().ok()
+}
+
+/// Takes a complete reply from `rest`, if it has only the types of the lock commands. The general parser is slow.
+fn usual_reply(rest: &mut &[u8], depth: u32) -> Option<Value> {
+    let depth = depth.checked_sub(1)?;
+    let line = rest.split_off(..=rest.iter().position(|byte| *byte == b'\n')?)?;
+    let size = || usize::try_from(number(line)?).ok();
+    let mut part = || usual_reply(rest, depth);
+
+    Some(match line[0] {
+        b':' => Value::Int(number(line)?),
+        b'_' => Value::Nil,
+        b'*' => Value::Array((0..size()?).map(|_| part()).collect::<Option<_>>()?),
+        b'%' => Value::Map((0..size()?).map(|_| Some((part()?, part()?))).collect::<Option<_>>()?),
+        b'$' => Value::BulkString(rest.split_off(..size()? + 2)?.strip_suffix(b"\r\n")?.to_vec()),
+        b'+' if line != b"+OK\r\n" => Value::SimpleString(text(line)?.to_owned()),
+        _ => return None,
+    })
 }
 
 /// The length of the first reply, if all of it has come.
@@ -200,6 +234,19 @@ fn reply_length(bytes: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn usual_replies_are_read_as_the_redis_crate_reads_them() {
+        let read = |reply: &str| usual_reply(&mut reply.as_bytes(), USUAL_DEPTH);
+        let info = "%1\r\n+holders\r\n*1\r\n%2\r\n+owner\r\n$2\r\n\r\n\r\n$0\r\n\r\n:7\r\n";
+
+        for reply in [":-12\r\n", "_\r\n", "*0\r\n", "+PENDING\r\n", info] {
+            assert_eq!(read(reply), Some(redis::parse_redis_value(reply.as_bytes()).unwrap()));
+        }
+        for reply in ["+OK\r\n", "$-1\r\n", "*-1\r\n", "*1\r\n-ERR no\r\n", &format!("*1\r\n{info}")] {
+            assert_eq!(read(reply), None, "{reply:?}");
+        }
+    }
 
     #[test]
     fn a_reply_is_complete_with_its_last_byte_and_not_before() {

@@ -1,7 +1,8 @@
 //! What is told to the `metrics` facade.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::thread::{self, ThreadId};
 
 use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
@@ -10,6 +11,9 @@ use metrics::{
 use redislock_testkit::cmd;
 
 use crate::support::*;
+
+/// The threads that have told a figure.
+static THREADS: LazyLock<Mutex<HashSet<ThreadId>>> = LazyLock::new(Mutex::default);
 
 /// Keeps the sum of what each figure was told, and how often a histogram was told something.
 #[derive(Clone, Default)]
@@ -34,6 +38,7 @@ struct Figure {
 
 impl Figure {
     fn add(&self, change: f64) {
+        THREADS.lock().unwrap().insert(thread::current().id());
         *self.figures.0.lock().unwrap().entry(self.name.clone()).or_default() += change;
     }
 
@@ -93,16 +98,83 @@ impl Recorder for Figures {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_figure_of_the_front_page_is_told() {
-    // The recorder is that of the whole process.
+/// The recorder is that of the whole process. So this runs the test in another one, and returns the figures only there.
+fn figures_of(test: &str) -> Option<Figures> {
     if std::env::var("REDISLOCK_TEST_URL").is_err() {
-        let output = alone("metrics::every_figure_of_the_front_page_is_told", "").output().unwrap();
-        return assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+        let output = alone(&format!("metrics::{test}"), "").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+        return None;
     }
 
     let figures = Figures::default();
     assert!(metrics::set_global_recorder(figures.clone()).is_ok(), "the only recorder");
+    Some(figures)
+}
+
+#[tokio::test]
+async fn figures_are_complete_after_close() {
+    let Some(figures) = figures_of("figures_are_complete_after_close") else { return };
+    let server = server();
+    let locker = locker([&server]);
+
+    for count in 1..=20 {
+        drop(locker.lock("k").acquire().await.unwrap());
+        locker.clone().close().await;
+        assert_eq!(figures.of("redislock_grants_total outcome=released"), f64::from(count));
+    }
+}
+
+#[tokio::test]
+async fn locks_that_are_apart_start_no_threads() {
+    let Some(_figures) = figures_of("locks_that_are_apart_start_no_threads") else { return };
+    let server = server();
+    let locker = locker([&server]);
+
+    for _ in 0..10 {
+        locker.with("k", async |_| tokio::time::sleep(ms(30)).await).await.unwrap();
+    }
+    locker.close().await;
+    assert_eq!(THREADS.lock().unwrap().len(), 2, "this one, and one of the locker");
+}
+
+#[tokio::test]
+async fn a_failed_release_counts_only_when_it_has_arrived() {
+    let Some(figures) = figures_of("a_failed_release_counts_only_when_it_has_arrived") else { return };
+    let endings = |outcome| figures.of(&format!("redislock_grants_total outcome={outcome}"));
+    let servers = servers(1);
+    let proxies = proxies(&servers);
+    let locker = locker_behind(&proxies);
+
+    let unreachable = |is_on: bool| {
+        proxies[0].refuse(is_on);
+        proxies[0].cut();
+    };
+    let without_writes = |is_on: bool| {
+        cmd!(servers[0].connect(), "CONFIG", "SET", "min-replicas-to-write", u64::from(is_on)).ok();
+    };
+
+    for (fault, before) in [(&unreachable as &dyn Fn(bool), 0.0), (&without_writes, 1.0)] {
+        let guard = locker.lock("k").acquire().await.unwrap();
+        fault(true);
+        assert!(guard.release().await.is_err());
+        eventually("it is told", || figures.of("redislock_releases_total outcome=failed") > before).await;
+        assert_eq!(endings("released"), before);
+
+        fault(false);
+        eventually("it arrives", || endings("released") > before).await;
+        assert!(!is_locked(&servers[0], "k"));
+    }
+
+    let renewed = short_lease(locker.lock("renewed").ttl(ms(3000))).await;
+    let fixed = short_lease(locker.lock("fixed").ttl(ms(3000)).without_watchdog()).await;
+    unreachable(true);
+    drop([renewed, fixed]);
+    eventually("the leases end", || ["released", "lost", "expired"].map(endings) == [2.0, 1.0, 1.0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_figure_of_the_front_page_is_told() {
+    let Some(figures) = figures_of("every_figure_of_the_front_page_is_told") else { return };
     let server = server();
     forbid_mailboxes(&server);
     let locker = builder([&server]).max_waits(1).build().unwrap();

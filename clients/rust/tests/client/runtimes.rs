@@ -265,3 +265,34 @@ fn handles_and_futures_may_go_to_other_threads(locker: Locker, guard: redislock_
         locker.close().await;
     });
 }
+
+#[tokio::test]
+async fn tasks_share_a_write_and_none_depends_on_being_polled_again() {
+    let server = server();
+    let locker = locker([&server]);
+    caught_up(&locker).await;
+
+    server.stop_signal();
+    let requests = ["a", "b", "c"].map(|key| locker.lock(key));
+    let mut tries = requests.each_ref().map(|request| Box::pin(request.try_acquire()));
+    let unread = tries.each_mut().map(|attempt| {
+        assert!(futures_util::FutureExt::now_or_never(attempt).is_none());
+        unread_bytes(server.port())
+    });
+    server.resume();
+
+    assert!(unread[0] > 0 && unread[1..] != [2 * unread[0], 3 * unread[0]], "{unread:?}");
+    block_until("all are granted", || is_locked(&server, "c"));
+}
+
+/// How much has arrived for the server at this port, as Linux shows it.
+fn unread_bytes(port: u16) -> u64 {
+    let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let unread = |line: &str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let (_, bytes) =
+            fields[4].split_once(':').filter(|_| fields[1].ends_with(&format!(":{port:04X}")))?;
+        u64::from_str_radix(bytes, 16).ok()
+    };
+    connections.lines().filter_map(unread).max().unwrap_or(0)
+}
