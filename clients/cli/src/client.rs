@@ -72,7 +72,7 @@ impl Client {
         };
         let keys: Vec<_> = asked.keys.iter().map(|key| key.as_bytes().escape_ascii().to_string()).collect();
         match guard.map_err(Failure::from) {
-            Ok(guard) => Ok(Lock { guard, keys }),
+            Ok(guard) => Ok(Lock { guard, keys, locker: self.locker.clone() }),
             Err(Failure { code: NOT_GRANTED, message }) => {
                 Err(Failure::new(asked.conflict_exit_code, format!("{}: {message}", keys.join(" "))))
             }
@@ -144,6 +144,7 @@ impl Client {
 pub(crate) struct Lock {
     guard: Guard,
     keys: Vec<String>,
+    locker: Locker,
 }
 
 impl Lock {
@@ -173,6 +174,15 @@ impl Lock {
     /// Ends when the lock is lost, with the reason.
     pub(crate) async fn lost(&self) -> String {
         self.guard.lost().await.to_string()
+    }
+
+    /// Takes the lock at the nodes beyond its majority, too. One may have refused because a rival had it for a moment.
+    pub(crate) async fn spread(&self) {
+        if self.locker.nodes().count() > 1 {
+            // A renewal asks such nodes again, and `close` waits for that. A loss shows in the next call.
+            let _ = self.guard.renew().await;
+            self.locker.clone().close().await;
+        }
     }
 
     /// Stops the renewals, and leaves the lock held.

@@ -68,7 +68,8 @@ fn run(args: &Args) -> Result<End, Failure> {
             wait::with_lock(args, &exec.request, signals, hold).await
         }),
         Command::Acquire(request) => with_signals(async |signals| {
-            wait::with_lock(args, request, signals, async |lock| detached::leave_held(lock, args.json)).await
+            let leave_held = async |lock| detached::leave_held(lock, args.json).await;
+            wait::with_lock(args, request, signals, leave_held).await
         }),
         Command::Release { keys, more_keys, owner } => {
             block_on(detached::release(args, &[&keys[..], more_keys].concat(), owner))

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Command;
 use std::time::Instant;
 
-use redislock_testkit::{Server, cmd};
+use redislock_testkit::{Proxy, Server, cmd};
 
 use crate::support::*;
 
@@ -371,4 +371,38 @@ fn release_needs_a_quorum() {
     assert_eq!(["acquire", "release", "release", "acquire"].map(run), [0, 0, 76, 0]);
     servers[1].kill9();
     assert_eq!(run("release"), 69);
+}
+
+#[test]
+fn acquire_leaves_its_lease_at_a_distant_node_and_does_not_wait_for_a_hung_one() {
+    let servers = servers(3);
+    let distant = Proxy::new(servers[2].addr());
+    distant.delay(ms(20));
+
+    let acquire = |key: &str| {
+        let nodes = format!("{},{},{}", servers[0].url(), servers[1].url(), distant.url());
+        let call = format!("--node-timeout 10m -u {nodes} acquire -k {key} -t 1h");
+        end(&mut redislock(&[]).args(call.split(' ')).spawn().unwrap())
+    };
+
+    assert_eq!(acquire("a"), 0);
+    assert!(servers.iter().all(|server| is_locked(server, "a")));
+
+    servers[2].stop_signal();
+    assert_eq!(acquire("b"), 0);
+}
+
+#[test]
+fn acquire_leaves_its_lease_at_a_node_that_a_rival_had_for_a_moment() {
+    let servers = servers(3);
+    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "rival", 600_000).int();
+    servers[2].stop_signal();
+
+    let mut program = redislock(&Vec::from_iter(&servers)).args(["acquire", "-k", "k"]).spawn().unwrap();
+    wait_until("the node refuses", || servers[0].info("lock_refusals") != "0");
+    cmd!(servers[0].connect(), "LOCK.RELEASE", "k", "rival").int();
+    servers[2].resume();
+
+    assert_eq!(end(&mut program), 0);
+    assert!(servers.iter().all(|server| is_locked(server, "k")));
 }
