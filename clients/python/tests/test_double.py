@@ -1,5 +1,8 @@
 """`redislock.testing`. The tests with a `world` run on it and on a real server."""
 
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from unittest import mock
@@ -117,6 +120,76 @@ def test_an_outage_is_an_error_and_a_release_outlasts_it(front, lock, world):
 
     world.down = False
     assert front.do(lock("held", timeout=600).acquire(blocking=True, blocking_timeout=60))
+
+
+@one_of_each
+def test_a_nested_wait_is_a_deadlock_unless_somebody_else_can_make_room(front, lock):
+    waiting = partial(lock, blocking=True, thread_local=True)
+    with pytest.raises(front.errors.exceptions.LockError, match="DEADLOCK"):
+        front.result(front.start(partial(front.inside, waiting("a"), waiting("a").acquire)))
+
+    other = front.enter(lock("b", limit=2))
+    nested = front.start(partial(front.inside, waiting("b", limit=2), waiting("b", limit=2, timeout=600).acquire))
+    front.until(lambda: len(front.do(other.holders())) == 2)
+    front.sleep(0.05)
+    front.leave(other)
+    assert front.result(nested)
+
+
+def test_one_wait_of_a_cycle_ends(world, one_server):
+    both_hold = threading.Barrier(2)
+
+    def eat(first, second):
+        with redislock.Lock(one_server.admin, first):
+            both_hold.wait()
+            with redislock.Lock(one_server.admin, second, blocking_timeout=20):
+                pass
+
+    with ThreadPoolExecutor() as threads:
+        meals = [threads.submit(eat, "fork", "knife"), threads.submit(eat, "knife", "fork")]
+    assert ["DEADLOCK" in str(meal.exception()) for meal in meals if meal.exception()] == [True]
+
+
+@pytest.fixture(params=["freezegun", "time-machine"])
+def advance(request):
+    """Stops the test's clock in the past, and gives a function that moves it by so many seconds."""
+    import freezegun
+    import time_machine
+
+    if request.param == "freezegun":
+        with freezegun.freeze_time("2020-01-01", real_asyncio=True) as clock:
+            yield clock.tick
+    else:
+        with time_machine.travel(1_000_000_000, tick=False) as clock:
+            yield clock.shift
+
+
+@one_of_each
+def test_a_fake_clock_ends_only_the_fixed_leases_of_the_double(front, lock, world, advance):
+    told = []
+    fixed = front.enter(lock("fixed", timeout=600))
+    watched = front.enter(lock("watched", timeout=600, on_lost=lambda: told.append("watched")))
+    renewed = front.enter(lock("renewed", on_lost=lambda: told.append("renewed")))
+    is_double = isinstance(world, InMemoryLocks)
+
+    advance(500)
+    front.do(fixed.extend(200))
+    advance(200)
+    assert (fixed.lost, watched.lost) == (False, is_double)
+    front.until(lambda: told == ["watched"] * is_double)
+    assert not front.do(lock("fixed", timeout=600).acquire())
+
+    advance(100)
+    assert fixed.lost == is_double
+    assert front.do(lock("fixed", timeout=600).acquire()) == is_double
+    assert not front.do(lock("renewed").acquire(blocking=True, blocking_timeout=0.02))
+    front.leave(renewed)
+
+
+def test_nothing_expires_while_a_fake_clock_stands(advance):
+    with InMemoryLocks(), redislock.Lock(mock.Mock(), "short", timeout=0.5, on_lost=list) as lock:
+        time.sleep(0.6)
+        assert not lock.lost
 
 
 @pytest.mark.parametrize("options", [{"permits": 2}, *({"limit": 3, "permits": it} for it in (0, 4, 1.0, "2", True))])

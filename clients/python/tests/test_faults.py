@@ -7,7 +7,8 @@ import pytest
 from conftest import one_of_each
 
 import redislock
-from redislock import _release
+from redislock import _lock
+from redislock._connecting import link
 
 
 @pytest.mark.parametrize("waits", [False, True])
@@ -67,7 +68,8 @@ def test_a_try_asks_again_if_its_first_lease_has_expired(front, proxy, one_serve
 @pytest.fixture
 def lock(front, proxy, monkeypatch):
     """It is held. Its client would wait for ever."""
-    monkeypatch.setattr(_release, "STALL", 0.2)
+    monkeypatch.setattr(_lock, "STALL", 0.2)
+    monkeypatch.setattr(link, "STALL", 0.2)
     return front.enter(redislock.Lock(front.client(proxy.port, socket_timeout=None), "orders:42", timeout=600))
 
 

@@ -6,7 +6,8 @@ import time
 from functools import partial
 
 # Seconds on a clock that never steps, and on Linux goes on while the machine is suspended.
-now = partial(time.clock_gettime, time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic
+# freezegun replaces the clocks that it finds in modules, but none inside a `partial`.
+now = partial(time.clock_gettime, time.CLOCK_BOOTTIME) if sys.platform == "linux" else partial(time.monotonic)
 
 # How long to wait for something that a healthy server does at once, in seconds.
 STALL = 5.0

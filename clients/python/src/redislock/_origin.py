@@ -47,7 +47,7 @@ def origin() -> str:
 
 def new_owner(label: str | None) -> bytes:
     """An owner that says where it is, and is like no other."""
-    owner = f"{origin()}/{os.urandom(16).hex()}"
+    owner = f"{_origin_of(os.getpid())}/{os.urandom(16).hex()}"
     return (f"{owner} {label}" if label else owner).encode()
 
 

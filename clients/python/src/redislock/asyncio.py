@@ -101,7 +101,12 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc_value: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self._leave(exc_value)
+        if hold := self._end_block():
+            try:
+                await self.release()
+            except Exception as error:
+                if not self._tolerates(error, hold, exc_value):
+                    raise
 
     async def acquire(
         self,

@@ -11,8 +11,8 @@ True
 
 import asyncio
 import math
+import threading
 import weakref
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, ClassVar, TypeVar
@@ -20,22 +20,28 @@ from unittest import mock
 
 from redis import ConnectionPool
 
+from ._clock import now
 from ._connecting.client_library import CommandName
-from ._connecting.link import Call
+from ._connecting.gate import Gate, Priority
+from ._connecting.link import Call, Job
 from ._connecting.runtime_interface import Address, Command, Connection, Runtime
 from ._connecting.server_state import Server
-from ._holding.background_schedule import LinkWithKeeper
+from ._holding.background_schedule import EXPIRED, LinkWithKeeper
 from ._holding.lease import Lease
 from ._lock import Key, MakesLocks
 from ._memory_table import Refusal, Table
+from ._report import is_measured
 from ._runtimes.tasks import TaskLink
-from ._runtimes.threads import ThreadLink
+from ._runtimes.threads import ThreadLink, spawn
 from ._sync import Lock
 from .asyncio import Lock as AsyncLock
 
 __all__ = ["InMemoryLocks", "add_locks"]
 
 Client = TypeVar("Client")
+
+# How often waiters look at the table, and the double at the clock, in seconds.
+_POLL = 0.01
 
 _encoder = ConnectionPool().get_encoder()
 
@@ -47,8 +53,10 @@ class InMemoryLocks:
     across the threads and tasks of this process, and fencing tokens count from 1. `guarded` passes its command to the
     lock's client, which may be a mock.
 
-    It is no server: all clients share one database, waiters are served in no order, deadlocks are not detected,
-    `session` has no effect, and a replaced Lua script is an error.
+    A lock with a `timeout` follows the clock of freezegun or time-machine. Renewed locks and waits follow real time.
+
+    It is no server: all clients share one database, waiters are served in no order, `session` has no effect, and a
+    replaced Lua script is an error.
     """
 
     def __init__(self) -> None:
@@ -57,14 +65,18 @@ class InMemoryLocks:
 
         self._table = Table()
         self._servers: dict[Runtime, Server] = {}
-        # Each lease, with a function that tells its holder of a loss.
-        self._leases: weakref.WeakKeyDictionary[Lease, Callable[[Lease, str], object]] = weakref.WeakKeyDictionary()
+        self._leases: weakref.WeakSet[_MemoryLease] = weakref.WeakSet()
         self._patches = ExitStack()
 
     def __enter__(self) -> "InMemoryLocks":
+        lease_class = type("MemoryLease", (_MemoryLease,), {"locks": self})
         for lock_class, link_class in ((Lock, ThreadLink), (AsyncLock, TaskLink)):
-            replacement = type("MemoryLink", (_MemoryLink, link_class), {"locks": self})
+            replacement = type("MemoryLink", (_MemoryLink, link_class), {"locks": self, "lease_class": lease_class})
             self._patches.enter_context(mock.patch.object(lock_class, "_link_class", replacement))
+
+        has_ended = threading.Event()
+        self._patches.callback(spawn("test-clock", partial(self._watch_clock, has_ended)).join)
+        self._patches.callback(has_ended.set)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -82,15 +94,25 @@ class InMemoryLocks:
             if not holders:
                 raise ValueError(f"Nobody holds the lock {name!r}")
 
-            leases = [(lease, tell) for lease, tell in self._leases.items() if lease.owner in holders]
+            leases = [lease for lease in self._leases if lease.tenure and lease.owner in holders]
             holders.clear()
 
-        for lease, tell in leases:
+        for lease in leases:
             if not lease.released and key in map(_encode, lease.link.keys):
-                lease.lost = True
-                # The holder's event loop may be closed.
-                with suppress(RuntimeError):
-                    tell(lease, "the test has taken it")
+                lease.end("the test has taken it")
+
+    def _watch_clock(self, has_ended: threading.Event) -> None:
+        """A fake clock tells nobody when it moves."""
+        while not has_ended.wait(_POLL):
+            self._tell_of_expiry()
+
+    def _tell_of_expiry(self) -> None:
+        with self._table.mutex:
+            leases = [lease for lease in self._leases if lease.tenure and not lease.renews and not lease.released]
+
+        for lease in leases:
+            if (lease.on_lost or is_measured()) and now() >= lease.until:
+                lease.end(EXPIRED)
 
 
 def add_locks(client: Client) -> Client:
@@ -109,6 +131,57 @@ def add_locks(client: Client) -> Client:
 
 def _encode(word: object) -> bytes:
     return bytes(_encoder.encode(word))  # type: ignore[no-untyped-call]
+
+
+class _Deadline:
+    """A moment of the real clock, which comes nearer as the test's clock moves."""
+
+    def __get__(self, lease: "_MemoryLease", kind: type) -> float:
+        return lease.deadlines[self] - lease.lead() if self in lease.deadlines else 0.0
+
+    def __set__(self, lease: "_MemoryLease", moment: float) -> None:
+        lease.deadlines[self] = moment + lease.lead()
+
+
+class _MemoryLease(Lease):
+    """A lease that the test can end: by hand, or by its clock."""
+
+    locks: ClassVar[InMemoryLocks]
+    ends: Any = _Deadline()
+    until: Any = _Deadline()
+    promised_until: Any = _Deadline()
+
+    def __init__(self, link: LinkWithKeeper, *arguments: Any):
+        self.deadlines: dict[_Deadline, float] = {}
+        super().__init__(link, *arguments)
+
+        self._keeper = link.keeper
+        self._loop = asyncio.get_running_loop() if link.is_async else None
+
+        with self.locks._table.mutex:
+            self.locks._leases.add(self)
+            self.locks._table.renews[self.owner] = self.renews
+
+    def lead(self) -> float:
+        """How far this lease's clock is ahead of the real one."""
+        return 0.0 if self.renews else self.locks._table.clock() - now()
+
+    def needs_renewal(self) -> bool:
+        # No renewal arrives late here.
+        return self.renews
+
+    def end(self, reason: str) -> None:
+        """Tells the holder, from any thread."""
+        self.lost = True
+        with self.locks._table.mutex:
+            self.locks._leases.discard(self)
+
+        # The holder's event loop may be closed.
+        with suppress(RuntimeError):
+            if self._loop is None:
+                self._keeper.lose(self, reason)
+            else:
+                self._loop.call_soon_threadsafe(self._keeper.lose, self, reason)
 
 
 class _MemoryLink(LinkWithKeeper):
@@ -140,33 +213,36 @@ class _MemoryLink(LinkWithKeeper):
     def may_have_run(self, name: CommandName, error: BaseException) -> bool:
         return not isinstance(error, self.errors.ConnectionError | self.errors.ResponseError)
 
-    def keep(self, lease: Lease) -> None:
-        super().keep(lease)
-
-        tell: Callable[..., object] = self.keeper.lose
-        if isinstance(self, TaskLink):
-            tell = partial(asyncio.get_running_loop().call_soon_threadsafe, tell)
-
-        with self.locks._table.mutex:
-            self.locks._leases[lease] = tell
-
     async def connect(
         self, database: int | None = None, source: Any = None, address: Address | None = None
     ) -> Connection:
         raise self.errors.ConnectionError("Error connecting to the server: the test has taken it down")
 
+    async def send(
+        self, gate: Gate, job: Job, limit: float | None, priority: Priority = Priority.HOLDER, deadline: float = 0.0
+    ) -> Any:
+        return await (job() if callable(job) else self.execute(job))
+
     async def execute(self, command: Command, **options: object) -> Any:
-        if self.locks.down:
-            await self.connect()
-
-        name, *words = command
+        name, *arguments = command
         if name == "LOCK.GUARD":
-            return await self._guard(*words)
+            return await self._guard(*arguments)
 
+        words = [_encode(word) for word in arguments]
         try:
-            return self.locks._table.run(str(name), [_encode(word) for word in words])
+            with self.locks._table.waiting(str(name), words) as seconds:
+                end = now() + seconds
+                while (reply := await self._run(str(name), words)) is None and now() < end:
+                    await self.runtime.sleep(_POLL)
+                return reply
         except Refusal as refusal:
             raise self.errors.ResponseError(str(refusal)) from None
+
+    async def _run(self, name: str, words: list[bytes]) -> Any:
+        self.locks._tell_of_expiry()
+        if self.locks.down:
+            await self.connect()
+        return self.locks._table.run(name, words)
 
     async def _guard(self, key: object, owner: object, *command: object) -> Any:
         if await self.execute(("LOCK.FENCE", key, owner, 0)) is None:

@@ -1,8 +1,8 @@
-"""How a lock is acquired.
+"""How an acquisition goes on when its first request, in `_lock.py`, is not enough.
 
-1. Ask through the program's client. A free lock is granted, and that is all. When requests pile up, they name the
-   server's mailbox: with the setting `replicas` they then share one confirmation, and block no connection.
-2. Otherwise ask again with the server's mailbox, and sleep until its reader brings the outcome.
+1. Ask through the program's client. When requests pile up, they name the server's mailbox: with the setting `replicas`
+   they then share one confirmation, and block no connection.
+2. If the lock is held, ask again with the mailbox, and sleep until its reader brings the outcome.
 3. If the grant is for a shorter lease than the program wants, or for an unknown one, renew it.
 
 After a transient error the steps begin again, with the same owner, so nothing counts twice. An acquisition that fails
@@ -19,13 +19,13 @@ from .._clock import STALL, jitter, now
 from .._connecting.client_library import CommandName, code_of, interruption_behind
 from .._connecting.gate import Priority
 from .._connecting.link import FIRST_PAUSE, ONE_ATTEMPT, Call, time_left
-from .._connecting.replies import fence_of_grant
+from .._connecting.replies import fence_of_grant, reject
 from .._connecting.runtime_interface import Connection, Signal
 from .._connecting.server_state import Server
 from .._holding.background_schedule import Keeper
 from .._holding.lease import Lease
 from .._holding.session import bind
-from .._origin import new_owner
+from .._origin import new_owner, parse_owner
 from .deadlocks import owners_in_blocks
 from .mailbox import AskAgain, Grant, Waiter, has_open_mailbox, join_mailbox
 
@@ -39,8 +39,6 @@ PAUSE = 1.0
 PAUSE_IN_MEMORY = 0.01
 # So many grants that are over when they arrive end an acquisition with an error.
 LATE = 5
-# How long an acquisition waits to hear from Sentinel, in seconds.
-SENTINEL_PATIENCE = 0.25
 # What is longer than the server can count is a wait without limit, in seconds.
 _ENDLESS = 1e12
 _PENDING = ("PENDING", b"PENDING")
@@ -50,13 +48,12 @@ class Deadlock(Exception):
     """The wait would have closed a cycle through the caller's `with` blocks. The text names the cycle."""
 
 
-class Terms(NamedTuple):
-    """What a lock asks for, beside its keys and its lease."""
+class Answer(NamedTuple):
+    """The reply to a request."""
 
-    # The options of a shared lock.
-    mode: tuple[object, ...]
-    session: bool
-    label: str | None
+    name: CommandName
+    began: float
+    reply: Any
 
 
 class Acquisition:
@@ -67,8 +64,10 @@ class Acquisition:
     grant whose reply is lost is left to expire.
     """
 
+    # What the first request got, until `run` has looked at it.
+    first: Answer | Exception | None = None
     # How many requests may have left a grant or a queue position in the server.
-    _open_requests = 0
+    open_requests = 0
     # Whether a grant has arrived that is not confirmed yet.
     _has_grant = False
     _late_grants = 0
@@ -92,44 +91,40 @@ class Acquisition:
     # A request for a free lock never sleeps, and needs no signal.
     _signal: Signal | None = None
 
-    def __init__(self, lease: Lease, keeper: Keeper, terms: Terms, began: float, deadline: float):
-        self._lease = lease
+    def __init__(self, lease: Lease, keeper: Keeper, server: Server, has_session: bool, wait: float):
+        self.lease = lease
+        self.server = server
+        self.caller = lease.link.task()
+        self.began = now()
+        self.deadline = self.began + wait
+
         self._link = lease.link
         self._keeper = keeper
-        self._terms = terms
-        self._deadline = deadline
+        self._has_session = has_session
         # The start of the call, or the last moment at which the server was known to keep the caller waiting.
-        self._waited_until = began
-        self._call = Call.TRY
-        if deadline > began:
-            self._call = Call.LIMITED_WAIT if deadline < math.inf else Call.UNLIMITED_WAIT
+        self._waited_until = self.began
 
-        self._first_server = self._link.server(keeper)
-        self._calls = self._first_server.calls
-        self.caller = self._link.task()
+    @property
+    def _call(self) -> Call:
+        if self.deadline <= self.began:
+            return Call.TRY
+        if self.deadline < math.inf:
+            return Call.LIMITED_WAIT
+        return Call.QUEUED_UNLIMITED_WAIT if self.lease.has_queued else Call.UNLIMITED_WAIT
 
-        # These leases are short until a renewal has confirmed them.
-        self._first_ttl = min(lease.ttl, SHORT_TTL) if terms.session or lease.chosen else lease.ttl
+    @property
+    def _first_ttl(self) -> int:
+        """Some leases are short until a renewal has confirmed them."""
+        return min(self.lease.ttl, SHORT_TTL) if self._has_session or self.lease.chosen else self.lease.ttl
 
-    async def run(self, pause: float, keep: Callable[[Lease], None]) -> bool:
-        """Acquires the lock before the deadline and calls `keep`, or leaves nothing behind in the server."""
-        is_kept = False
+    async def run(self, pause: float) -> bool:
+        """False only if the server's last word was that somebody else has the lock. Unless True, call `withdraw`."""
         try:
-            self._calls.add(self._link.client, self)
-            if await self._acquire(pause):
-                keep(self._lease)
-                is_kept = True
-            return is_kept
+            return await self._acquire(pause)
         finally:
-            try:
-                self._admit_next()
-                if not is_kept and self._open_requests:
-                    await self._withdraw()
-            finally:
-                self._calls.remove(self)
+            self._admit_next()
 
     async def _acquire(self, pause: float) -> bool:
-        """False only if the server's last word was that somebody else has the lock."""
         cause = ""
         if self._call is Call.TRY:
             pause = min(pause, FIRST_PAUSE)
@@ -139,7 +134,7 @@ class Acquisition:
                 grant = await self._get_grant()
                 if grant is not None and await self._confirm(grant):
                     return True
-                if grant is None and now() >= self._deadline:
+                if grant is None and now() >= self.deadline:
                     return False
                 if grant is None:
                     self._waited_until = now()
@@ -168,15 +163,15 @@ class Acquisition:
         # A quarantine outlasts the few seconds of a try, but it does end.
         if code_of(error) == "QUARANTINE":
             self._waited_until = now()
-            return now() < self._deadline
+            return now() < self.deadline
         # A token that the program chose can't tell its own unheard grant from a refusal.
-        if self._call is Call.TRY and self._lease.chosen and self._open_requests and not self._has_grant:
+        if self._call is Call.TRY and self.lease.chosen and self.open_requests and not self._has_grant:
             return False
 
         self._outages = self._link.count_outages(error, self._outages)
         return now() < min(self._waited_until + self._link.retry_time(self._call, error, self._outages), self._end())
 
-    def _attempt_limit(self) -> float | None:
+    def attempt_limit(self) -> float | None:
         """For how many seconds the next request may stay without a reply. None leaves that to the client."""
         if self._call is Call.QUEUED_UNLIMITED_WAIT and self._link.retry_for is None:
             return STALL
@@ -186,48 +181,63 @@ class Acquisition:
 
         if limit is None:
             # After trouble the client may hang, and a wait with a limit must end all the same.
-            is_bounded = self._is_retry and self._deadline < math.inf and self._link.has_connections
-            return max(0.0, self._deadline - now()) + self._link.grace() if is_bounded else None
+            is_bounded = self._is_retry and self.deadline < math.inf and self._link.has_connections
+            return max(0.0, self.deadline - now()) + self._link.grace() if is_bounded else None
 
         if self._call is Call.LIMITED_WAIT:
-            return max(self._deadline - now(), min(limit, ONE_ATTEMPT))
+            return max(self.deadline - now(), min(limit, ONE_ATTEMPT))
         return time_left(limit, self._waited_until) if self._outages else limit
 
     def _end(self) -> float:
         """When the caller's time is over. A try has `retry_for`."""
-        return self._waited_until + self._link.patience() if self._call is Call.TRY else self._deadline
+        return self._waited_until + self._link.patience() if self._call is Call.TRY else self.deadline
 
     async def _get_grant(self) -> Grant | None:
         """Asks, and waits if need be. None is a refusal."""
-        server = self._link.server() if self._is_retry else self._first_server
-        if server.gate.is_full() and not self._is_retry and self._link.has_connections:
-            # A burst needs the mailbox of the key's node.
-            server = await self._link.find_server()
-        if server.sentinel_due < math.inf:
-            await self._link.move_to_primary(server, min(SENTINEL_PATIENCE, (self._link.attempt_limit or STALL) / 10))
-
         try:
-            queues_at_once = self._may_queue_at_once(server)
-            if not queues_at_once:
+            if self.first is not None:
+                grant = await self._read_first()
+            else:
+                server = await self._find_server()
+                if self._may_queue_at_once(server):
+                    return await self._wait(was_refused=False)
                 grant = await self._try(server)
-                if grant is not None or now() >= self._deadline or not self._link.has_connections:
-                    return grant
-            return await self._wait(was_refused=not queues_at_once)
+
+            if grant is not None or now() >= self.deadline:
+                return grant
+            return await self._wait(was_refused=True)
         except self._link.errors.ResponseError as error:
             return self._interpret(error)
 
+    async def _read_first(self) -> Grant | None:
+        try:
+            if isinstance(self.first, Exception):
+                raise self.first
+            return self.first and await self._read(self.first, self.lease.ttl)
+        finally:
+            self.first = None
+
+    async def _find_server(self) -> Server:
+        server = self._link.server() if self._is_retry else self.server
+        if server.gate.is_full() and not self._is_retry and self._link.has_connections:
+            # A burst needs the mailbox of the key's node.
+            server = await self._link.find_server()
+        if server.has_sentinel:
+            await self._link.move_to_primary(server)
+        return server
+
     def _may_queue_at_once(self, server: Server) -> bool:
         """With an open mailbox, one request does for a free lock and for a held one."""
-        return has_open_mailbox(server) and self._lease.ttl <= WAITING_TTL and now() < self._deadline
+        return has_open_mailbox(server) and self.lease.ttl <= WAITING_TTL and now() < self.deadline
 
     def _interpret(self, error: Exception) -> Grant | None:
         """Raises the error, unless it stands for a grant or a refusal."""
         code = code_of(error)
         if code == "HELD":
             self._admit_next()
-            if self._lease.chosen and not self._has_grant:
+            if self.lease.chosen and not self._has_grant:
                 return None
-            self._open_requests += 1
+            self.open_requests += 1
             return Grant(fence=int(str(error).split()[1]))
 
         if code == "DEADLOCK":
@@ -238,18 +248,8 @@ class Acquisition:
 
     # Asking.
 
-    def _command(self, ttl: int) -> list[Any]:
-        keys = self._link.keys
-        owner = self._lease.owner
-        if len(keys) > 1:
-            return [CommandName("LOCK.MACQUIRE"), len(keys), *keys, owner, ttl]
-        if self._lease.chosen:
-            return [CommandName("LOCK.ACQUIRE"), keys[0], owner, ttl, *self._terms.mode]
-        # With HOLD 1, a request that is sent twice counts once.
-        return [CommandName("LOCK.REENTER"), keys[0], owner, ttl, *self._terms.mode, b"HOLD", b"1"]
-
     def _wait_option(self) -> list[object]:
-        seconds = self._deadline - now()
+        seconds = self.deadline - now()
         # 0 means without limit, so a short wait is never rounded down to it.
         return ["WAIT", 0 if seconds > _ENDLESS else max(1, math.ceil(seconds * 1000))]
 
@@ -272,7 +272,7 @@ class Acquisition:
 
     def _should_try_via_mailbox(self, server: Server) -> bool:
         # A token that the program chose needs a renewal after the grant, which shares no confirmation.
-        if self._lease.chosen:
+        if self.lease.chosen:
             return False
         # Mailboxes may keep failing. A request without one gets an answer, or shows the client's error.
         if self._restarts >= 2:
@@ -283,7 +283,7 @@ class Acquisition:
         self, server: Server, ttl: int, waiter: Waiter | None = None, queues: bool = False
     ) -> Grant | Waiter | None:
         """Sends one request through the client. Returns the waiter if the outcome will be in its mailbox."""
-        command = self._command(ttl)
+        command = self.lease.request(ttl)
         holding = self._holding_option() if queues else []
         began = 0.0
 
@@ -303,55 +303,70 @@ class Acquisition:
             began = now()
             return self._link.execute(command)
 
-        self._asked_ttl = ttl
-        reply = await self._send(server, command[0], execute)
-        self._outages = 0
+        try:
+            self.open_requests += 1
+            reply = await self._link.send(server.gate, execute, self.attempt_limit(), Priority.REQUEST, self.deadline)
+        except BaseException as error:
+            self.note_error(command[0], error)
+            raise
 
+        self._outages = 0
         if waiter is not None and reply in _PENDING:
+            self._asked_ttl = ttl
+            self._note_resends(command[0])
             return waiter
+        return await self._read(Answer(command[0], began, reply), ttl)
+
+    async def _read(self, answer: Answer, ttl: int) -> Grant | None:
+        """The grant or the refusal in the reply to a request with this ttl."""
+        name, began, reply = answer
+        self._asked_ttl = ttl
+        self._note_resends(name)
+
         if reply is None:
-            self._open_requests -= 1
+            self.open_requests -= 1
             return None
 
-        try:
-            return Grant(fence_of_grant(self._link, str(command[0]), reply), began, ttl)
-        except self._link.errors.InvalidResponse as error:
-            if await self._link.drop_leftovers(reply) and not self._is_retry and not self._lease.chosen:
-                raise AskAgain(str(error)) from None
-            raise
+        if fence := fence_of_grant(name, reply):
+            return Grant(fence, began, ttl)
+
+        if await self._link.drop_leftovers(reply) and not self._is_retry and not self.lease.chosen:
+            raise AskAgain("the reply was that of an earlier command")
+        reject(self._link, name, reply)
 
     def _holding_option(self) -> list[object]:
         owners = owners_in_blocks(self._link)
         self._names_blocks |= bool(owners)
         return ["HOLDING", len(owners), *owners] if owners else []
 
-    async def _send(self, server: Server, name: CommandName, execute: Callable[[], Awaitable[Any]]) -> Any:
-        """Runs a request, and keeps track of what may have reached the server."""
-        self._open_requests += 1
-        try:
-            return await self._link.send(server.gate, execute, self._attempt_limit(), Priority.REQUEST, self._deadline)
-        except BaseException as error:
-            name.cancel()
-            if self._link.may_have_run(name, error):
-                self._note_lost_reply()
-            else:
-                self._open_requests -= 1
-            raise
-        finally:
-            if name.sent > 1:
-                self._open_requests += 1
-                self._note_lost_reply()
+    def note_error(self, name: CommandName, error: BaseException) -> None:
+        """Keeps track of what a request that has failed may have left in the server."""
+        name.cancel()
+        self._note_resends(name)
+
+        if self._link.may_have_run(name, error):
+            self._note_lost_reply()
+        else:
+            self.open_requests -= 1
+
+    def _note_resends(self, name: CommandName) -> None:
+        if name.sent > 1:
+            self.open_requests += 1
+            self._note_lost_reply()
 
     def _note_lost_reply(self) -> None:
         # A repeated release could end the next lease of an owner that the program chose.
-        if not self._lease.chosen:
-            self._lease.gave_up = now()
+        if not self.lease.chosen:
+            self.lease.gave_up = now()
 
     # Waiting.
 
     async def _wait(self, was_refused: bool) -> Grant | None:
         """Waits in the server's queue."""
         self._raise_if_stopped()
+        if not self._link.has_connections:
+            return await self._wait_in_memory()
+
         waiter = join_mailbox(self._link, self._own_signal())
         if waiter is None:
             return await self._wait_blocking()
@@ -382,7 +397,7 @@ class Acquisition:
 
     async def _wait_in_mailbox(self, waiter: Waiter, was_refused: bool) -> Grant | None:
         mailbox = waiter.mailbox
-        if not await self._sleep_until(lambda: mailbox.name is not None or waiter.is_decided, self._deadline):
+        if not await self._sleep_until(lambda: mailbox.name is not None or waiter.is_decided, self.deadline):
             # The time is over before the mailbox is open, so the refusal of the first request stands.
             if was_refused:
                 return None
@@ -401,14 +416,12 @@ class Acquisition:
 
         self._note_queued()
         try:
-            return await self._outcome(waiter, max(self._deadline, now()))
+            return await self._outcome(waiter, max(self.deadline, now()))
         finally:
             self._waited_until = now()
 
     def _note_queued(self) -> None:
-        self._lease.has_queued = True
-        if self._call is Call.UNLIMITED_WAIT:
-            self._call = Call.QUEUED_UNLIMITED_WAIT
+        self.lease.has_queued = True
         self._admit_next()
 
     async def _outcome(self, waiter: Waiter, due: float) -> Grant | None:
@@ -418,7 +431,7 @@ class Acquisition:
 
         outcome = waiter.outcome
         if outcome is None or isinstance(outcome, self._link.errors.ResponseError):
-            self._open_requests -= 1
+            self.open_requests -= 1
         if isinstance(outcome, Exception):
             if "the lease ended before" in str(outcome):
                 self._note_late_grant()
@@ -428,7 +441,7 @@ class Acquisition:
     async def _wait_blocking(self) -> Grant | None:
         """The fallback without a mailbox: a blocking request on a connection of its own."""
         link = self._link
-        command = self._command(min(self._first_ttl, SHORT_TTL))
+        command = self.lease.request(min(self._first_ttl, SHORT_TTL))
         database = await link.database()
         try:
             self._blocked = connection = await link.connect(database)
@@ -438,8 +451,8 @@ class Acquisition:
         try:
             self._raise_if_stopped()
             self._note_queued()
-            limit = None if self._deadline > _ENDLESS else max(0.0, self._deadline - now()) + link.grace()
-            self._open_requests += 1
+            limit = None if self.deadline > _ENDLESS else max(0.0, self.deadline - now()) + link.grace()
+            self.open_requests += 1
             reply = await connection.call_patiently([*command, *self._wait_option()], limit)
         except Exception as error:
             self._raise_if_stopped()
@@ -454,16 +467,25 @@ class Acquisition:
             await connection.close()
 
         if reply is None:
-            self._open_requests -= 1
+            self.open_requests -= 1
             return None
         # Nobody knows when this lease began. The renewal through the client also shows that it is the right lock.
-        return Grant(fence_of_grant(link, str(command[0]), reply))
+        return Grant(fence_of_grant(command[0], reply) or reject(link, command[0], reply))
+
+    async def _wait_in_memory(self) -> Grant | None:
+        """In `redislock.testing`, a request can block, since it ties up no connection."""
+        self._note_queued()
+        try:
+            grant = await self._request(self.server, self._first_ttl, queues=True)
+        finally:
+            self._waited_until = now()
+        return Grant(grant.fence) if isinstance(grant, Grant) else None
 
     async def _pause(self, seconds: float) -> None:
         """Waits before asking again. Those who lost their mailbox together ask in the order in which they queued."""
         displaced = self._displaced
         if displaced is not None and not displaced.is_next():
-            await self._sleep_until(displaced.is_next, self._deadline)
+            await self._sleep_until(displaced.is_next, self.deadline)
         else:
             await self._sleep_until(lambda: False, min(now() + seconds, self._end()))
 
@@ -491,7 +513,7 @@ class Acquisition:
 
     async def _confirm(self, grant: Grant) -> bool:
         """Makes a lease of a grant. False if it was over by the time it arrived."""
-        lease = self._lease
+        lease = self.lease
         lease.fence = grant.fence
         self._has_grant = True
         if getattr(self._link.client, "connection", None) is not None and not self._link.shares_client():
@@ -499,13 +521,13 @@ class Acquisition:
             await self._link.database()
 
         # The ttl of an outcome includes the time for which its read was blocked, so only that of the request counts.
-        is_complete = grant.ttl > 0 and not self._terms.session and self._asked_ttl == lease.ttl
+        is_complete = grant.ttl > 0 and not self._has_session and self._asked_ttl == lease.ttl
         if is_complete and lease.confirm(grant.began, grant.ttl):
             return True
 
         began = now()
         send = partial(lease.with_accounting, self._link.ask, lease.ttl)
-        held = await self._bind() if self._terms.session else await lease.ask(lease.renewal(), send)
+        held = await self._bind() if self._has_session else await lease.ask(lease.renewal(), send)
         if held and lease.confirm(began, lease.ttl):
             return True
 
@@ -518,7 +540,7 @@ class Acquisition:
 
     async def _bind(self) -> bool:
         try:
-            return await bind(self._lease, self._keeper)
+            return await bind(self.lease, self._keeper)
         except self._link.trouble as error:
             # The request may still arrive, and would bind this owner's next lease to a connection that is gone.
             await self._begin_anew()
@@ -530,19 +552,21 @@ class Acquisition:
 
     async def _begin_anew(self) -> None:
         """Goes on with a new owner, so that no late command for the old one can touch the next grant."""
-        old = self._lease
+        old = self.lease
         if old.chosen:
             return
-        await self._withdraw()
-        self._lease = Lease(self._link, new_owner(self._terms.label), old.ttl, old.renews, old.on_lost)
-        self._open_requests = 0
+        await self.withdraw()
+        owner = new_owner(parse_owner(old.owner.decode()).label)
+        self.lease = type(old)(self._link, owner, old.ttl, old.renews, old.mode)
+        self.lease.has_queued = old.has_queued
+        self.open_requests = 0
         self._has_grant = False
 
     def _note_late_grant(self) -> None:
         self._late_grants += 1
         # A short outage makes a grant late, too, so a try does not give up at the first one.
         if self._late_grants >= LATE or now() >= self._end():
-            self._link.fail(f"The timeout is too short: {self._lease.ttl} ms were over before the grant arrived")
+            self._link.fail(f"The timeout is too short: {self.lease.ttl} ms were over before the grant arrived")
 
     # Leaving.
 
@@ -555,15 +579,17 @@ class Acquisition:
             blocked.hang_up()
         # A signal handler that closes the client can't wait for the thread that it has interrupted.
         if self.caller == self._link.task():
-            self._calls.remove(self)
+            self.server.calls.pop(self, None)
 
     def _raise_if_stopped(self) -> None:
         if self._is_stopped:
             raise self._link.errors.ConnectionError(f"The client was closed during the wait for {self._link.name!r}")
 
-    async def _withdraw(self) -> None:
+    async def withdraw(self) -> None:
         """Gives up the queue position, and releases a grant that crossed that; in the background if need be."""
-        lease = self._lease
+        lease = self.lease
+        if not self.open_requests:
+            return
         if lease.chosen and not self._has_grant:
             await self._leave_queue()
             return
@@ -598,5 +624,5 @@ class Acquisition:
         waiter = self._waiter
         if waiter is None or waiter.is_decided or waiter.mailbox.name is None:
             return
-        command = [*self._command(1), "WAIT", 1, "VIA", waiter.mailbox.name, waiter.mailbox.new_number()]
+        command = [*self.lease.request(1), "WAIT", 1, "VIA", waiter.mailbox.name, waiter.mailbox.new_number()]
         await self._briefly(self._link.ask(command))

@@ -6,7 +6,6 @@ A waiting request names their owners, and so the server can find a deadlock.
 import os
 import weakref
 from contextvars import ContextVar
-from typing import NamedTuple
 
 from .._connecting.link import Link
 from .._holding.lease import Lease
@@ -15,21 +14,14 @@ from .._holding.lease import Lease
 MOST = 64
 
 
-class _Blocks(NamedTuple):
-    # A new task gets a copy of its parent's context, but not its blocks.
-    task: object
-    leases: list[weakref.ref[Lease]]
+# A new task gets a copy of its parent's context, so these may be the leases of other tasks.
+_blocks: ContextVar[tuple[weakref.ref[Lease], ...]] = ContextVar("redislock.blocks", default=())
 
 
-_NO_BLOCKS = _Blocks(None, [])
-_blocks: ContextVar[_Blocks] = ContextVar("redislock.blocks", default=_NO_BLOCKS)
-
-
-def enter_block(lease: Lease) -> None:
-    """Notes that the caller holds this lease until the end of a block, where it is released."""
-    task = lease.link.task()
-    leases = [*_held_by(task), lease]
-    _blocks.set(_Blocks(task, list(map(weakref.ref, leases))))
+def enter_block(lease: Lease, task: object) -> None:
+    """Notes that a thread or task holds this lease until the end of a block, where it is released."""
+    lease.block_of = task
+    _blocks.set((*map(weakref.ref, _held_by(task)), weakref.ref(lease)))
 
 
 def owners_in_blocks(link: Link) -> list[bytes]:
@@ -49,9 +41,10 @@ def owners_in_blocks(link: Link) -> list[bytes]:
 
 
 def _held_by(task: object) -> list[Lease]:
-    blocks = _blocks.get()
-    if blocks.task != task:
-        return []
-
-    # A forked child goes on in its parent's blocks, but the parent releases their locks.
-    return [lease for it in blocks.leases if (lease := it()) and not lease.released and lease.pid == os.getpid()]
+    leases = []
+    for reference in _blocks.get():
+        lease = reference()
+        # A forked child goes on in its parent's blocks, but the parent releases their locks.
+        if lease and not lease.released and lease.block_of == task and lease.pid == os.getpid():
+            leases.append(lease)
+    return leases

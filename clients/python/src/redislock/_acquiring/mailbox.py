@@ -114,7 +114,7 @@ class Mailbox:
         self._used_at = now()
         self._has_ended = False
 
-        server.connections.add(link.client, self)
+        server.connections[self] = link.client
         server.runtime.start(self._run())
 
     def new_number(self) -> int:
@@ -155,7 +155,7 @@ class Mailbox:
         """The client that opened the mailbox closes. Other clients of the same pool may still wait in it."""
         with self.mutex:
             if self._waiters:
-                self.server.connections.remove(self)
+                self.server.connections.pop(self, None)
             else:
                 self.end("the client was closed")
 
@@ -172,7 +172,7 @@ class Mailbox:
         finally:
             self.end(reason)
             await self._disconnect()
-            self.server.connections.remove(self)
+            self.server.connections.pop(self, None)
 
     def _fail(self, error: Exception) -> None:
         """Ends all waits with an error that asking again would not cure."""

@@ -57,6 +57,11 @@ def code_of(error: BaseException) -> str:
     return str(error).partition(" ")[0]
 
 
+def is_overwritten(error: BaseException) -> bool:
+    """Whether another value has replaced the lock."""
+    return code_of(error) == "WRONGTYPE"
+
+
 def is_transient(error: BaseException, errors: Any) -> bool:
     """Whether the same request may work a little later.
 

@@ -5,12 +5,17 @@ import math
 from collections.abc import Mapping
 from functools import cache
 from inspect import signature
-from typing import Any
+from typing import Any, NamedTuple
 
 from .client_library import is_hooked
 
 # A client with a socket timeout below so many seconds is meant to fail fast.
 SHORT_TIMEOUT = 1.0
+
+
+class _Silence(NamedTuple):
+    settings: dict[str, Any]
+    seconds: float
 
 
 def fails_fast(client: Any) -> bool:
@@ -34,13 +39,20 @@ def forbids_retries(pool: Any) -> bool:
 def longest_silence(client: Any, pool: Any) -> float:
     """After how many seconds the client itself gives up on a silent server. Infinite unless that is certain."""
     # Other pools wait for a free connection, or for Sentinel.
-    if not _is_plain(pool.__class__) or _has_retries(client):
-        return math.inf
-    if client.connection is not None or is_hooked(client):
+    if not _is_plain(pool.__class__) or client.connection is not None or is_hooked(client):
         return math.inf
 
+    # Each release asks, and comparing the settings is quicker than judging them.
     settings = pool.connection_kwargs
-    if settings.get("credential_provider") or _needs_lookup(settings.get("host", "localhost")):
+    known: _Silence | None = getattr(pool, "_redislock_silence", None)
+    if known is None or known.settings != settings:
+        known = pool._redislock_silence = _Silence(dict(settings), _silence_by_settings(client, pool))
+    return known.seconds
+
+
+def _silence_by_settings(client: Any, pool: Any) -> float:
+    settings = pool.connection_kwargs
+    if _has_retries(client) or settings.get("credential_provider") or _needs_lookup(settings.get("host", "localhost")):
         return math.inf
 
     read = settings.get("socket_timeout", _default(pool.connection_class, "socket_timeout")) or math.inf

@@ -42,13 +42,14 @@ class Gate:
 
     def try_enter(self) -> object | None:
         """Returns a permit for `leave`, if one is free."""
-        with self._runtime.mutex:
-            if len(self._permits) >= self.width:
-                return None
-
-            permit = object()
-            self._permits[permit] = now()
+        # Taking comes before counting, so no mutex is needed.
+        permit = object()
+        self._permits[permit] = now()
+        if len(self._permits) <= self.width:
             return permit
+
+        self.leave(permit)
+        return None
 
     async def enter(self, priority: Priority, deadline: float, silence: float) -> object:
         """Waits for a permit. Raises after `deadline`, but only when nothing was answered for `silence` seconds."""
@@ -63,17 +64,15 @@ class Gate:
         except BaseException:
             with self._runtime.mutex:
                 queue.pop(permit, None)
-                self.leave(permit, answered=False)
+                self.leave(permit)
             raise
         return permit
 
-    def leave(self, permit: object, answered: bool) -> None:
+    def leave(self, permit: object) -> None:
         """Gives a permit back."""
-        with self._runtime.mutex:
-            if answered:
-                self.answered_at = now()
-            self._permits.pop(permit, None)
-            if any(self._queues):
+        self._permits.pop(permit, None)
+        if any(self._queues):
+            with self._runtime.mutex:
                 self._admit()
 
     async def _wait(self, permit: object, signal: Signal, deadline: float, silence: float) -> None:
@@ -97,11 +96,10 @@ class Gate:
         Only one permit is written off at a time, since it may be this process that stood still.
         """
         long_ago = now() - STALL
-        oldest = next(iter(self._permits), None)
-        if oldest is not None and max(self._permits[oldest], self._forgot_at) < long_ago:
+        oldest, given_at = next(iter(self._permits.copy().items()), (None, now()))
+        if max(given_at, self._forgot_at) < long_ago:
             self._forgot_at = now()
-            del self._permits[oldest]
-            self._admit()
+            self.leave(oldest)
 
     def _admit(self) -> None:
         while len(self._permits) < self.width and (queue := next(filter(None, self._queues), None)):

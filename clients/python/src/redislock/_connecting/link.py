@@ -35,8 +35,13 @@ from .server_state import ATTRIBUTE, Primary, Server
 
 T = TypeVar("T")
 
+# A command for the client, or a function that uses one of the client's connections.
+Job = Command | Callable[[], Awaitable[Any]]
+
 # While locks are in use, Sentinel is asked for the primary so often, in seconds.
 SENTINEL_INTERVAL = 1.0
+# How long an acquisition waits to hear from Sentinel, in seconds.
+SENTINEL_PATIENCE = 0.25
 # The pauses before a call is repeated double from the first to the longest, in seconds.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.5
@@ -75,6 +80,8 @@ class Link(abc.ABC):
 
     # False in `redislock.testing`, which has no mailboxes, sessions or pools.
     has_connections = True
+    # Whether calls of the client are awaited.
+    is_async = False
 
     def __init__(self, client: Any, name: Any, retry_for: float | None):
         self.client = client
@@ -95,9 +102,9 @@ class Link(abc.ABC):
     def runtime(self) -> Runtime:
         """The threads of this process, or the caller's event loop."""
 
-    @abc.abstractmethod
     async def result(self, call: Any) -> Any:
         """The result of a call of the client or the lock: with asyncio it is awaited."""
+        return await call if self.is_async else call
 
     @abc.abstractmethod
     def task(self) -> object:
@@ -193,37 +200,20 @@ class Link(abc.ABC):
 
         Each attempt gets its time limit for `send`. `default_limit` is that of the first, unless `retry_for` is set.
         """
-        began = now()
-        pause = FIRST_PAUSE
-        outages = 0
-        cause = ""
-        limit = left = self.attempt_limit or default_limit
+        retries = Retries(self, call, now(), deadline)
+        limit = self.attempt_limit or default_limit
 
         while True:
             try:
-                return await attempt(left)
+                return await attempt(limit)
             except Exception as error:
-                if not self.is_transient(error):
+                if not retries.allow(error, is_safe=may_repeat is None or may_repeat(error)):
                     raise
+            limit = await retries.pause(limit)
 
-                outages = self.count_outages(error, outages)
-                is_over = now() + pause >= min(began + self.retry_time(call, error, outages), deadline)
-
-                if is_over or (may_repeat and not may_repeat(error)):
-                    self.raise_earlier_cause(error, cause)
-                    raise
-                cause = self.cause_of(error)
-
-            await self.follow_sentinel(self.server())
-            await self.runtime.sleep(jitter(pause))
-            pause = min(2 * pause, LONGEST_PAUSE)
-
-            # The client's own resends may take seconds, and must not double the caller's time.
-            left = time_left(limit or STALL, began) if limit or outages else None
-
-    async def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> T:
+    def within(self, seconds: float, work: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         """Waits for `work`, and raises the library's TimeoutError after `seconds`."""
-        return await self.runtime.within(seconds, work, self.errors.TimeoutError)
+        return self.runtime.within(seconds, work, self.errors.TimeoutError)
 
     # Which server has the lock.
 
@@ -326,9 +316,9 @@ class Link(abc.ABC):
         if patience:
             await answered.wait(patience)
 
-    async def move_to_primary(self, server: Server, patience: float) -> None:
+    async def move_to_primary(self, server: Server) -> None:
         """As `follow_sentinel`, in the caller's thread, which may be the only one that can use the pool."""
-        await self.follow_sentinel(server, patience)
+        await self.follow_sentinel(server, min(SENTINEL_PATIENCE, (self.attempt_limit or STALL) / 10))
 
         if not self.shares_sockets() and server.primary.address not in ((), self.pool.master_address):
             await self.result(self.pool.disconnect(inuse_connections=False))
@@ -345,22 +335,17 @@ class Link(abc.ABC):
         self, command: Command, limit: float | None = None, priority: Priority = Priority.HOLDER
     ) -> Coroutine[Any, Any, Any]:
         """Runs a command through the client. `send` explains the arguments."""
-        return self.send(self.server().gate, partial(self.execute, command), limit, priority)
+        return self.send(self.server().gate, command, limit, priority)
 
     async def query(self, call: Call, *command: object, **options: object) -> Any:
         """Runs a command that changes nothing, and repeats it after a transient error."""
         work = partial(self.execute, command, **options)
         return await self.repeat(lambda limit: self.send(self.server().gate, work, limit), call=call)
 
-    async def send(
-        self,
-        gate: Gate,
-        work: Callable[[], Awaitable[T]],
-        limit: float | None,
-        priority: Priority = Priority.HOLDER,
-        deadline: float = 0.0,
-    ) -> T:
-        """Runs `work`, which uses a connection of the client, as soon as the gate allows.
+    def send(
+        self, gate: Gate, job: Job, limit: float | None, priority: Priority = Priority.HOLDER, deadline: float = 0.0
+    ) -> Coroutine[Any, Any, Any]:
+        """Runs a job as soon as the gate allows. Await the result at once.
 
         Raises the library's TimeoutError when the server has been silent for `limit` seconds. Without a limit, only
         the wait at the gate ends in that way, and not before `deadline`.
@@ -370,27 +355,24 @@ class Link(abc.ABC):
 
         permit = gate.try_enter()
         if permit is None:
-            began = now()
-            permit = await gate.enter(priority, 0.0 if limit else deadline, limit or STALL)
-            silent_since = max(began, gate.answered_at)
-            limit = limit and time_left(limit, silent_since)
+            return self._queue_at_gate(gate, job, limit, priority, deadline)
 
-            # Otherwise a crowd would wait for the client's timeout many times in a row.
-            if gate.timed_out_at > silent_since:
-                gate.leave(permit, answered=False)
-                raise self.errors.TimeoutError("The server has not answered the lock commands before this one")
+        call = self._call_client(gate, permit, job)
+        return call if limit is None or self.ends_within(limit) else self.within(limit, call)
 
-        if limit is None or self.ends_within(limit):
-            return await self._use_permit(gate, permit, work)
-        return await self.within(limit, self._use_permit(gate, permit, work))
-
-    async def _use_permit(self, gate: Gate, permit: object, work: Callable[[], Awaitable[T]]) -> T:
+    async def _call_client(self, gate: Gate, permit: object, job: Job) -> Any:
         """A thread that hangs keeps its permit after the caller has left, so a dead server ties up few threads."""
-        answered = False
-
         try:
-            reply = await work()
-            answered = True
+            if callable(job):
+                reply = await job()
+            else:
+                if isinstance(job[0], CommandName):
+                    job[0].submit()
+                reply = self.client.execute_command(*job)
+                if self.is_async:
+                    reply = await reply
+
+            gate.answered_at = now()
             return reply
         except Exception as error:
             if (better := self.explained(error)) is not error:
@@ -399,10 +381,26 @@ class Link(abc.ABC):
                 gate.timed_out_at = now()
             raise
         finally:
-            gate.leave(permit, answered)
+            gate.leave(permit)
+
+    async def _queue_at_gate(
+        self, gate: Gate, job: Job, limit: float | None, priority: Priority, deadline: float
+    ) -> Any:
+        began = now()
+        permit = await gate.enter(priority, 0.0 if limit else deadline, limit or STALL)
+        silent_since = max(began, gate.answered_at)
+
+        # Otherwise a crowd would wait for the client's timeout many times in a row.
+        if gate.timed_out_at > silent_since:
+            gate.leave(permit)
+            raise self.errors.TimeoutError("The server has not answered the lock commands before this one")
+
+        limit = limit and time_left(limit, silent_since)
+        call = self._call_client(gate, permit, job)
+        return await (call if limit is None or self.ends_within(limit) else self.within(limit, call))
 
     def execute(self, command: Command, **options: object) -> Coroutine[Any, Any, Any]:
-        """The usual work of `send`: gives a command to the client, which may send it several times."""
+        """For a job that is a function: gives a command to the client, which may send it several times."""
         name = command[0]
         if isinstance(name, CommandName):
             name.submit()
@@ -452,3 +450,41 @@ class Link(abc.ABC):
             await connection.close()
             raise
         return connection
+
+
+class Retries:
+    """The attempts of one call after its first."""
+
+    def __init__(self, link: Link, call: Call, began: float, deadline: float = math.inf):
+        self._link = link
+        self._call = call
+        self._began = began
+        self._deadline = deadline
+        self._pause = FIRST_PAUSE
+        self._outages = 0
+        self._cause = ""
+
+    def allow(self, error: Exception, is_safe: bool = True) -> bool:
+        """Whether another attempt follows this error. `is_safe` says whether the command may be sent again."""
+        link = self._link
+        if not link.is_transient(error):
+            return False
+
+        self._outages = link.count_outages(error, self._outages)
+        end = min(self._began + link.retry_time(self._call, error, self._outages), self._deadline)
+        if not is_safe or now() + self._pause >= end:
+            link.raise_earlier_cause(error, self._cause)
+            return False
+
+        self._cause = link.cause_of(error)
+        return True
+
+    async def pause(self, last_limit: float | None) -> float | None:
+        """Waits until the next attempt is due, and returns its time limit."""
+        link = self._link
+        await link.follow_sentinel(link.server())
+        await link.runtime.sleep(jitter(self._pause))
+        self._pause = min(2 * self._pause, LONGEST_PAUSE)
+
+        # The client's own resends may take seconds, and must not double the caller's time.
+        return time_left(link.patience(), self._began) if last_limit or self._outages else None

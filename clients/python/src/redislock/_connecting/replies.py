@@ -27,14 +27,15 @@ def integer_of(link: Link, command: str, reply: object) -> int:
     return reply
 
 
-def fence_of_grant(link: Link, command: str, reply: Any) -> int:
-    """LOCK.REENTER replies with the number of holds and the token, the other commands with the token."""
+def fence_of_grant(command: str, reply: Any) -> int:
+    """The token in a grant, or 0 for any other reply. LOCK.REENTER replies with the number of holds before it."""
+    if command != "LOCK.REENTER":
+        return reply if is_token(reply) else 0
+
     match reply:
-        case [holds, fence] if command == "LOCK.REENTER" and is_token(holds) and is_token(fence):
+        case [holds, fence] if is_token(holds) and is_token(fence):
             return fence
-        case fence if command != "LOCK.REENTER" and is_token(fence):
-            return fence
-    reject(link, command, reply)
+    return 0
 
 
 def confirms(link: Link, command: str, reply: Any, fence: int) -> bool:
@@ -42,6 +43,9 @@ def confirms(link: Link, command: str, reply: Any, fence: int) -> bool:
 
     A token below `fence` is that of an earlier grant, so the server has lost the later one.
     """
+    if command == "LOCK.RELEASE" and type(reply) is int and reply == 0:
+        return True
+
     is_for_all_keys = command.startswith("LOCK.M")
     if is_for_all_keys and not (isinstance(reply, list) and len(reply) == len(link.keys)):
         reject(link, command, reply)

@@ -26,24 +26,21 @@ class Work(Protocol):
         """Begins to end the work. The work leaves its `Unfinished` when it is over."""
 
 
-class Unfinished:
-    """Work that is under way, by the client that started it."""
+class CommandInFlight:
+    """A renewal or a release."""
+
+    def stop(self) -> None:
+        """The client closes. It waits for this command, which ends by itself."""
+
+
+class Unfinished(dict[Work, object]):
+    """Work that is under way, with the client that started it. Each change is one step, so it needs no mutex."""
 
     def __init__(self, runtime: Runtime):
         self._runtime = runtime
-        # Each change is one step, so it needs no mutex.
-        self._clients: dict[Work, object] = {}
-
-    def add(self, client: object, work: Work) -> None:
-        """Notes that work has begun."""
-        self._clients[work] = client
-
-    def remove(self, work: Work) -> None:
-        """Notes that work is over, if it was added."""
-        self._clients.pop(work, None)
 
     def _of(self, client: object) -> set[Work]:
-        return {work for work, starter in self._clients.copy().items() if starter is client}
+        return {work for work, starter in self.copy().items() if starter is client}
 
     async def finish(self, client: object) -> None:
         """Stops the client's work, and waits for its end. Gives up when nothing has ended for a few seconds."""
@@ -92,7 +89,8 @@ class Server:
         self.database: int | None = None
         self.tells_database = True
 
-        self.sentinel_due = 0.0 if hasattr(pool, "get_master_address") and pool.is_master else math.inf
+        self.has_sentinel = hasattr(pool, "get_master_address") and pool.is_master
+        self.sentinel_due = 0.0 if self.has_sentinel else math.inf
         self.primary = Primary(address=(), asked_at=-math.inf)
         # The Sentinels, members and primaries that a search for the primary is busy with.
         self.searching: set[object] = set()

@@ -20,7 +20,7 @@ from .._clock import STALL, now
 from .._connecting.gate import Priority
 from .._connecting.primary_search import Answer, Question, questions_for
 from .._connecting.runtime_interface import Address, Command, Connection, Runtime, Signal
-from .._connecting.server_state import Server
+from .._connecting.server_state import CommandInFlight, Server
 from .lease import Lease, Sender
 
 # Each so many leases that are due together get a connection, up to the width of the gate.
@@ -43,13 +43,6 @@ class Schedule(Runtime):
     @abc.abstractmethod
     def try_again(self, lease: Lease) -> None:
         """Has the lease tended again after a pause."""
-
-
-class _CommandInFlight:
-    """A renewal or release of the background."""
-
-    def stop(self) -> None:
-        """The client closes. It waits for this command, which ends by itself."""
 
 
 class Upkeep:
@@ -159,12 +152,12 @@ class Upkeep:
             await link.follow_sentinel(self._server)
 
             # A command that the closing of the client interrupts would open its pool again.
-            command = _CommandInFlight()
-            self._server.calls.add(link.client, command)
+            command = CommandInFlight()
+            self._server.calls[command] = link.client
             try:
                 await self._schedule.in_context(lease.context, self._tend(lease, send, is_certain=True))
             finally:
-                self._server.calls.remove(command)
+                self._server.calls.pop(command, None)
 
     async def _renew_elsewhere(self, connect: Callable[[], Awaitable[Connection]], leases: Iterator[Lease]) -> None:
         await self._tend_privately(connect, (lease for lease in leases if not lease.released), is_certain=False)

@@ -5,6 +5,7 @@ import math
 import os
 import sys
 import weakref
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
@@ -23,8 +24,8 @@ REST = 1.0
 # For so many seconds the network may still deliver a request that the client has given up.
 STRAY = 60.0
 # The end of a lease with a timeout. Programs let such leases expire on purpose, so that is not logged.
-_EXPIRED = "its timeout is over"
-ENDED_EARLIER = "it had ended before its release"
+EXPIRED = "its timeout is over"
+GONE = "the server no longer has it"
 
 
 class _Debt:
@@ -36,11 +37,11 @@ class _Debt:
         self.is_client_closed = False
         self._keeper = keeper
         self._calls = lease.link.server().calls
-        self._calls.add(lease.link.client, self)
+        self._calls[self] = lease.link.client
 
     def let_client_close(self) -> None:
         """Closing the client does not wait for this release any longer."""
-        self._calls.remove(self)
+        self._calls.pop(self, None)
 
     def stop(self) -> None:
         """The client closes, so this is the last chance to send the release through it."""
@@ -57,8 +58,8 @@ class Keeper(Schedule):
 
     def __init__(self) -> None:
         super().__init__()
-        # Each lease with what warns if the program drops it.
-        self._held: weakref.WeakKeyDictionary[Lease, weakref.finalize[Any, Lease] | None] = weakref.WeakKeyDictionary()
+        # Each lease with what warns if the program drops it. The garbage collector removes entries at any time.
+        self._held: dict[weakref.ref[Lease], Callable[[], None] | None] = {}
         self._owed: dict[Lease, _Debt] = {}
         # For the metrics hook: the grants whose end is still to be reported, and when to look for those that are over.
         self._tenures: set[Tenure] = set()
@@ -75,13 +76,18 @@ class Keeper(Schedule):
         lease.was_tended = True
         lease.context = copy_context()
         warns = lease.renews and lease.session is None
+        warning = partial(_warn_of_drop, lease.link.name, lease.ttl, lease.pid) if warns else None
         with self.mutex:
-            self._held[lease] = _warn_when_dropped(lease) if warns else None
+            self._held[weakref.ref(lease, self._note_dropped)] = warning
 
         if lease.lost:
             self.lose(lease, "its session has ended")
         else:
             self.wake(lease.look_at)
+
+    def _note_dropped(self, lease: weakref.ref[Lease]) -> None:
+        if warning := self._held.pop(lease, None):
+            warning()
 
     def note_length(self, lease: Lease, began: float, ttl: int) -> None:
         """Acts on a renewal by hand that the server has confirmed."""
@@ -93,18 +99,22 @@ class Keeper(Schedule):
 
             lease.confirm(began, ttl)
             if lease.needs_renewal() and not lease.lost:
-                if lease not in self._held:
+                if weakref.ref(lease) not in self._held:
                     self.watch(lease)
                 self.wake(lease.look_at)
 
-    def await_end(self, tenure: Tenure) -> None:
+    def await_end(self, lease: Lease) -> None:
         """Reports the end of a grant even if the program never looks at its lock again. Call it after each change."""
+        tenure = lease.tenure
+        if tenure is None or not is_measured():
+            return
+
         with self.mutex:
             self._tenures.add(tenure)
             self._sweep_at = min(self._sweep_at, max(tenure.ends, now() + REST))
         self.wake(self._sweep_at)
 
-    def report_end(self, lease: Lease, reason: str, is_over: bool) -> None:
+    def _report_end(self, lease: Lease, reason: str, is_over: bool) -> None:
         """Reports once that a lease was released, or that it is over for this reason."""
         with self.mutex:
             tenure, lease.tenure = lease.tenure, None
@@ -116,7 +126,7 @@ class Keeper(Schedule):
             tenure.report("released")
             return
 
-        if reason != _EXPIRED:
+        if reason != EXPIRED:
             warn("The lock %r is lost: %s", lease.link.name, reason)
         tenure.report("lost" if lease.needs_renewal() or now() < lease.until else "expired")
 
@@ -139,8 +149,7 @@ class Keeper(Schedule):
         with self.mutex:
             # A context keeps its lock's earlier leases alive.
             lease.context = Context()
-            if warning := self._held.pop(lease, None):
-                warning.detach()
+            self._held.pop(weakref.ref(lease), None)
             if debt := self._owed.pop(lease, None):
                 debt.let_client_close()
         if lease.session is not None:
@@ -152,6 +161,10 @@ class Keeper(Schedule):
         A request that the network delivers after that would take the lock for nobody. So the release is sent again for
         a while if there may be one. The pauses double, as they do between the network's own attempts.
         """
+        if lease.lost or is_measured():
+            self._report_end(lease, "it had ended before its release", is_over=lease.lost)
+        lease.tenure = None
+
         age = now() - lease.gave_up
         if age < STRAY:
             self.owe(lease, age)
@@ -161,15 +174,15 @@ class Keeper(Schedule):
     def lose(self, lease: Lease, reason: str) -> None:
         """Notes that a lease is over, and tells its holder once. A holder that has released it has lost nothing."""
         with self.mutex:
-            was_watched = lease in self._held
+            was_watched = weakref.ref(lease) in self._held
             if lease in self._owed:
-                self.report_end(lease, "its release has not reached the server", is_over=True)
+                self._report_end(lease, "its release has not reached the server", is_over=True)
 
             self.forget(lease)
             if lease.released:
                 return
             lease.lost = True
-            self.report_end(lease, reason, is_over=True)
+            self._report_end(lease, reason, is_over=True)
 
         if was_watched and lease.on_lost is not None:
             self.call(lease.on_lost)
@@ -183,10 +196,11 @@ class Keeper(Schedule):
         with self.mutex:
             following = self._sweep(moment)
 
-            for lease in [*self._held, *self._owed]:
+            held = [lease for reference in self._held.copy() if (lease := reference())]
+            for lease in [*held, *self._owed]:
                 until = max(lease.until, lease.ends, lease.gave_up + STRAY) if lease.released else lease.until
                 if moment >= until:
-                    self.lose(lease, "no renewal got through in time" if lease.needs_renewal() else _EXPIRED)
+                    self.lose(lease, "no renewal got through in time" if lease.needs_renewal() else EXPIRED)
                     continue
                 following = min(following, until)
 
@@ -236,7 +250,7 @@ class Keeper(Schedule):
                 debt.let_client_close()
 
     def is_tended(self, lease: Lease) -> bool:
-        return lease in self._owed or lease in self._held
+        return lease in self._owed or weakref.ref(lease) in self._held
 
     def try_again(self, lease: Lease) -> None:
         lease.look_at = now() + 2 * lease.pace
@@ -245,12 +259,13 @@ class Keeper(Schedule):
     def note_reply(self, lease: Lease, is_release: bool, held: bool, began: float, ttl: int) -> None:
         if is_release:
             # An earlier attempt may have released it, although its reply was lost.
-            self.report_end(lease, ENDED_EARLIER, is_over=lease.lost or (not held and began >= lease.until))
+            if lease.tenure is not None and not held and began >= lease.until:
+                lease.lost = True
             self.settle(lease)
         elif lease.released or (held and began < lease.confirmed_at):
             return
         elif not held:
-            self.lose(lease, "the server no longer has it")
+            self.lose(lease, GONE)
         elif lease.is_lost() or not self._prolong(lease, began, ttl):
             self.lose(lease, "no renewal got through in time")
 
@@ -262,6 +277,9 @@ class Keeper(Schedule):
 class LinkWithKeeper(Link):
     """The link of a lock. Its runtime also looks after leases, which the layers below need not know."""
 
+    # `redislock.testing` has leases of its own.
+    lease_class = Lease
+
     @property
     @abc.abstractmethod
     def keeper(self) -> Keeper:
@@ -271,26 +289,9 @@ class LinkWithKeeper(Link):
     def runtime(self) -> Runtime:
         return self.keeper
 
-    def keep(self, lease: Lease) -> None:
-        """Has the keeper look after a new lease, as far as that is needed."""
-        self.note_end(lease)
-        if lease.needs_renewal() or lease.on_lost or lease.session:
-            self.keeper.watch(lease)
-
-    def note_end(self, lease: Lease) -> None:
-        """Sees to it that the metrics hook hears of the lease's end, which the holder has just set."""
-        if is_measured() and (tenure := lease.tenure) is not None:
-            self.keeper.await_end(tenure)
-
-
-def _warn_when_dropped(lease: Lease) -> "weakref.finalize[Any, Lease]":
-    """redis-py holds a lock without a timeout for ever, so a program may never have kept the object."""
-    finalizer = weakref.finalize(lease, partial(_warn_of_drop, lease.link.name, lease.ttl, lease.pid))
-    finalizer.atexit = False
-    return finalizer
-
 
 def _warn_of_drop(name: Any, ttl: int, pid: int) -> None:
+    """redis-py holds a lock without a timeout for ever, so a program may never have kept the object."""
     # This runs in the garbage collector, where a queue for another thread could deadlock.
     if pid == os.getpid() and not sys.is_finalizing():
         with suppress(Exception):

@@ -18,9 +18,10 @@ class Hold:
 
     token: Any = None
     lease: Lease | None = None
-    in_block: bool = False
     # The thread or task that called `acquire`.
     caller: object = None
+    in_block: bool = False
+    was_lost_in_block: bool = False
     # If a child task has taken the lock again on the same object: the child's hold.
     successor: "Hold | None" = None
     # In that child's hold: the parent's hold.
@@ -66,6 +67,13 @@ def _is_running(caller: object) -> bool:
 class Ticket:
     """Stands for a hold in a context. The hold itself would outlive a dropped lock there, and stay renewed."""
 
+    # Where the hold is kept, under this ticket's id. A WeakKeyDictionary for each lock would be much slower.
+    local: "weakref.ref[Local] | None" = None
+
+    def __del__(self) -> None:
+        if self.local and (local := self.local()):
+            local._holds.pop(id(self), None)
+
 
 _NO_TICKET = Ticket()
 
@@ -81,7 +89,7 @@ class Local:
             self._ticket = self._spare.pop()
         except IndexError:
             self._ticket = ContextVar("redislock", default=_NO_TICKET)
-        self._holds: weakref.WeakKeyDictionary[Ticket, Hold] = weakref.WeakKeyDictionary()
+        self._holds: dict[int, Hold] = {}
         self._latest: Any = threading.local() if per_thread else SimpleNamespace()
         self._of_any_thread: weakref.ref[Lease] | None = None
 
@@ -92,27 +100,35 @@ class Local:
         """The caller's ticket for a grant that another task may get. Until then the caller keeps what it holds."""
         ticket = Ticket()
         if own := self.own():
-            self._holds[ticket] = own
+            self._assign(ticket, own)
         self._ticket.set(ticket)
         return ticket
 
     def keep(self, ticket: Ticket, hold: Hold) -> None:
         """Notes a grant, for the caller and for each context that has this ticket."""
-        self._ticket.set(ticket)
-        self._holds[ticket] = self._latest.hold = hold
+        self._assign(ticket, hold)
+        self._latest.hold = hold
         if hold.lease is not None:
             self._of_any_thread = weakref.ref(hold.lease)
 
+    def _assign(self, ticket: Ticket, hold: Hold) -> None:
+        ticket.local = weakref.ref(self)
+        self._holds[id(ticket)] = hold
+        self._ticket.set(ticket)
+
     def own(self) -> Hold | None:
         """The caller's last acquisition, also after its release."""
-        hold = self._holds.get(self._ticket.get())
+        hold = self._holds.get(id(self._ticket.get()))
         return hold.current() if hold and hold.successor else hold
 
     def hold(self) -> Hold:
         """What the caller may renew and release."""
         latest: Hold | None = getattr(self._latest, "hold", None)
-        own = latest and self.own()
-        return own if own and own.is_open() else latest or Hold()
+        if latest is None:
+            return Hold()
+
+        own = self.own()
+        return own if own and (own is latest or own.is_open()) else latest
 
     def catch_up(self, is_exclusive: bool) -> None:
         """Has a task that inherited a lease go on with the next one of the same caller, once the first is over.
@@ -125,18 +141,16 @@ class Local:
             return
         # A later exclusive grant proves that the earlier lease is over, even if nobody has noticed yet.
         if is_exclusive or (own.lease is not None and own.lease.is_lost()):
-            ticket = Ticket()
-            self._holds[ticket] = latest
-            self._ticket.set(ticket)
+            self._assign(Ticket(), latest)
 
     def clear(self, hold: Hold) -> None:
         """Notes a release."""
         hold.token = None
 
         # A task that has released the successor of its own hold has nothing left to release.
-        own = self._holds.get(self._ticket.get()) if hold.replaced else None
+        own = self._holds.get(id(self._ticket.get())) if hold.replaced else None
         if own is not None and own.successor is hold:
-            self._holds[self._ticket.get()] = hold
+            self._holds[id(self._ticket.get())] = hold
 
     @property
     def lease(self) -> Lease | None:

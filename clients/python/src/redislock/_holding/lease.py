@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from .._clock import now
-from .._connecting.client_library import CommandName, code_of
+from .._connecting.client_library import CommandName, code_of, is_overwritten
 from .._connecting.link import Link
 from .._connecting.replies import confirms
 from .._connecting.runtime_interface import Command
@@ -28,6 +28,8 @@ NO_SUCH_HOLD = 2**31 - 1
 _SURE_SECONDS = 0.00099
 # They also count whole milliseconds.
 _ROUNDING = 0.002
+# The shortest ttl that is longer than its drift allowance.
+SHORTEST = math.ceil(_ROUNDING / _SURE_SECONDS)
 
 # Takes a command to the server, and returns its reply.
 Sender = Callable[[Command], Awaitable[Any]]
@@ -66,6 +68,7 @@ class Lease:
     search_at = math.inf
     # The connection that the lease is bound to.
     session: Binding | None = None
+    on_lost: Callable[[], object] | None = None
     lost = False
     released = False
     # Whether a release was sent whose reply was lost.
@@ -78,17 +81,18 @@ class Lease:
     context = Context()
     # Whether the acquisition had to wait in the server's queue.
     has_queued = False
+    # The thread or task that holds it in a `with` block.
+    block_of: object = None
     # None before the grant, and again once the end of the lease was reported.
     tenure: Tenure | None = None
 
-    def __init__(
-        self, link: Link, owner: bytes, ttl: int, renews: bool = False, on_lost: Callable[[], object] | None = None
-    ):
+    def __init__(self, link: Link, owner: bytes, ttl: int, renews: bool = False, mode: tuple[object, ...] = ()):
         self.link = link
         self.owner = owner
         self.ttl = ttl
         self.renews = renews
-        self.on_lost = on_lost
+        # The options of a shared lock.
+        self.mode = mode
         self.pid = os.getpid()
         # The unit of the background's intervals, in seconds: a thirtieth of the lease, and one second at most.
         self.pace = min(ttl, RENEWED) / 30_000
@@ -111,8 +115,7 @@ class Lease:
 
         reliable = self.renewals.reliable(began, ttl) if self.renewals else ttl
         self.confirmed_at = began
-        self.until = min(self.promised_until, sure_end(began, reliable))
-        self.look_at = self.until
+        self.look_at = self.until = min(self.promised_until, sure_end(began, reliable))
 
         if self.needs_renewal():
             length = reliable if reliable < ttl else self.ttl
@@ -167,11 +170,11 @@ class Lease:
 
     def allow_reclaim(self) -> None:
         """Notes that this object sees every release of its owner, until somebody takes the lock over."""
-        _reclaimable[self.owner] = self
+        _reclaimable[self.owner] = weakref.ref(self, partial(_reclaimable.pop, self.owner))
 
     def is_certain(self) -> bool:
         """Whether the holder is sure that its lease has not ended, which a server in quarantine can't know."""
-        return _reclaimable.get(self.owner) is self and not self.released and not self.is_lost()
+        return _reclaimable.get(self.owner) == weakref.ref(self) and not self.released and not self.is_lost()
 
     async def renew(self, renewal: Command, send: Sender) -> bool:
         """Sends a renewal, and reclaims in a quarantine. Returns whether the lock is held."""
@@ -253,14 +256,23 @@ class Lease:
         try:
             return self.is_held(command, await (send or self.link.ask)(command))
         except self.link.errors.ResponseError as error:
-            # Another value has replaced the lock.
-            if code_of(error) == "WRONGTYPE":
+            if is_overwritten(error):
                 return False
             raise
 
     def is_held(self, command: Command, reply: Any) -> bool:
         """Whether the reply to such a command says that the owner held each key. Raises if it is malformed."""
         return confirms(self.link, str(command[0]), reply, self.fence)
+
+    def request(self, ttl: int) -> list[Any]:
+        """The command that asks for the lock."""
+        keys = self.link.keys
+        if len(keys) > 1:
+            return [CommandName("LOCK.MACQUIRE"), len(keys), *keys, self.owner, ttl]
+        if self.chosen:
+            return [CommandName("LOCK.ACQUIRE"), keys[0], self.owner, ttl, *self.mode]
+        # With HOLD 1, a request that is sent twice counts once.
+        return [CommandName("LOCK.REENTER"), keys[0], self.owner, ttl, *self.mode, b"HOLD", b"1"]
 
     def renewal(self, ttl: int | None = None) -> Command:
         """The command that gives the lease its full length, or another one."""
@@ -293,5 +305,5 @@ def take_over(link: Link, owner: bytes) -> Lease:
     return lease
 
 
-# The leases that may be reclaimed in a quarantine, by their owners.
-_reclaimable: weakref.WeakValueDictionary[bytes, Lease] = weakref.WeakValueDictionary()
+# The leases that may be reclaimed in a quarantine, by their owners. A WeakValueDictionary is slower.
+_reclaimable: dict[bytes, weakref.ref[Lease]] = {}

@@ -65,7 +65,7 @@ class Session:
         self._database = 0
         self._idle_until = now() + LINGER
 
-        server.connections.add(link.client, self)
+        server.connections[self] = link.client
         keeper.start(self._run())
 
     def submit(self, request: _Request) -> None:
@@ -85,7 +85,7 @@ class Session:
             self._idle_until = 0.0
             self._alarm.set()
             if self._leases:
-                self._server.connections.remove(self)
+                self._server.connections.pop(self, None)
 
     async def _run(self) -> None:
         connection = None
@@ -102,7 +102,7 @@ class Session:
             if connection is not None:
                 await connection.close()
             self._alarm.close()
-            self._server.connections.remove(self)
+            self._server.connections.pop(self, None)
 
     async def _serve(self, connection: Connection) -> None:
         beat_at = now() + BEAT

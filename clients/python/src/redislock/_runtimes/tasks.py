@@ -199,12 +199,11 @@ def keeper_of_loop() -> TaskKeeper:
 class TaskLink(LinkWithKeeper):
     """A client for asyncio."""
 
+    is_async = True
+
     @property
     def keeper(self) -> Keeper:
         return keeper_of_loop()
-
-    async def result(self, call: Any) -> Any:
-        return await call
 
     async def drop_leftovers(self, reply: object) -> bool:
         # A pipeline that fails in a response callback leaves replies unread, and not every asyncio pool notices that.

@@ -259,7 +259,7 @@ class ThreadKeeper(Keeper):
         return results.pop()
 
     def wake(self, moment: float) -> None:
-        with self._changed:
+        with self.mutex:
             if moment < self._following:
                 self._following = moment
                 self._changed.notify()
@@ -303,9 +303,6 @@ class ThreadLink(LinkWithKeeper):
     @property
     def keeper(self) -> Keeper:
         return keeper_of_process()
-
-    async def result(self, call: Any) -> Any:
-        return call
 
     def task(self) -> object:
         return current_greenlet() if binds_sockets_to_threads() else threading.get_ident()

@@ -1,0 +1,90 @@
+"""What a holder does by hand: extend its lease, and ask whether the server still has it."""
+
+from functools import partial
+
+from .._clock import now
+from .._connecting.client_library import code_of
+from .._connecting.link import Call, Link
+from .._connecting.replies import integer_of
+from .background_schedule import GONE, Keeper
+from .lease import Lease
+from .lua_scripts import Replacement
+
+
+async def extend(lease: Lease, keeper: Keeper, ttl: int, script: Replacement | None = None, adds: bool = False) -> bool:
+    """Gives the lease a new length, if it is still held. One that isn't positive changes nothing, as in redis-py."""
+    if script and not lease.lost:
+        _expect(lease, keeper, ttl)
+        ttl = await _run_renewal_script(lease, keeper, script, ttl if ttl > 0 else lease.ttl)
+    elif adds:
+        ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await _time_left(lease.link))
+
+    return not lease.lost and await (_set_length(lease, keeper, ttl) if ttl > 0 else is_held(lease, keeper))
+
+
+async def _set_length(lease: Lease, keeper: Keeper, ttl: int) -> bool:
+    """Renews by hand, and returns whether the server knows this holder."""
+    link = lease.link
+    shortens = lease.ends > now() + ttl / 1000 + 0.001
+    _expect(lease, keeper, ttl)
+
+    unanswered = lease.unanswered_renewals()
+
+    async def attempt(limit: float | None) -> bool:
+        began = now()
+        send = partial(lease.with_accounting, partial(link.ask, limit=limit), ttl)
+
+        if held := await lease.renew(lease.renewal(ttl), send):
+            keeper.note_length(lease, began, ttl)
+            keeper.await_end(lease)
+        return held
+
+    def may_repeat(error: Exception) -> bool:
+        # The shorter lease may have begun already, and a repeat would make it last longer than was asked for.
+        return not shortens or lease.unanswered_renewals() == unanswered
+
+    if await link.repeat(attempt, may_repeat, deadline=lease.until):
+        return True
+
+    keeper.lose(lease, GONE)
+    return False
+
+
+async def _run_renewal_script(lease: Lease, keeper: Keeper, script: Replacement, expected_ttl: int) -> int:
+    """Returns the ttl that a script of the program's has given the lease, or wants to give it."""
+    link = lease.link
+    renewals = lease.begin_renewal(expected_ttl)
+
+    try:
+        if not await script.run(link, lease.is_certain()):
+            keeper.lose(lease, GONE)
+    except link.errors.ResponseError as error:
+        if code_of(error) != "DEFERRED":
+            raise
+        return int(str(error).split()[1])
+    finally:
+        renewals.end(expected_ttl, script.is_answered)
+
+    return await _time_left(link)
+
+
+def _expect(lease: Lease, keeper: Keeper, ttl: int) -> None:
+    """The server may make the lease as short as `ttl` although its reply is lost."""
+    if ttl > 0:
+        with keeper.mutex:
+            lease.expect(ttl)
+        if lease.on_lost or lease.session:
+            keeper.wake(lease.until)
+
+
+async def is_held(lease: Lease, keeper: Keeper) -> bool:
+    """Whether the server knows this holder."""
+    for key in lease.link.keys:
+        if not await lease.link.repeat(partial(lease.holds, key)):
+            keeper.lose(lease, GONE)
+            return False
+    return True
+
+
+async def _time_left(link: Link) -> int:
+    return integer_of(link, "PTTL", await link.query(Call.HOLDER, link.uncached("PTTL"), link.keys[0]))
