@@ -7,14 +7,16 @@
 True
 """
 
+from asyncio import current_task
 from collections.abc import Callable, Coroutine
 from functools import update_wrapper, wraps
-from inspect import iscoroutinefunction
-from types import FunctionType, MethodType, TracebackType
+from inspect import currentframe, iscoroutinefunction
+from types import FrameType, FunctionType, MethodType, TracebackType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast
 
 import redis.asyncio.lock
 
+from ._acquiring.reentry import allow_reentry, current_holder
 from ._connecting.server_state import finish
 from ._holders import Holder, holders_of
 from ._holding.holds_by_caller import Ticket
@@ -25,6 +27,11 @@ __all__ = ["Lock", "Redis"]
 
 T = TypeVar("T")
 P = ParamSpec("P")
+
+
+def _is_whole_task(frame: FrameType | None) -> bool:
+    task = current_task()
+    return task is not None and getattr(task.get_coro(), "cr_frame", None) is frame
 
 
 class _ForCaller:
@@ -49,6 +56,7 @@ class _ForCaller:
         local = lock._local
         inherited = local.own()
         was_over = inherited is not None and inherited.is_lost()
+        holder = current_holder() if lock._is_reentrant else None
 
         async def acquire(ticket: Ticket, caller: object) -> bool:
             if granted := await self._acquire(lock, *args, **options):
@@ -56,8 +64,12 @@ class _ForCaller:
                 hold.caller = caller
                 local.keep(ticket, hold)
 
+                # A task that runs nothing but this call, as that of `wait_for`, acquires for the caller.
+                if holder is not None and _is_whole_task(currentframe()):
+                    allow_reentry(lock._lease(), holder)
+
                 # An exclusive grant proves that the earlier lease is over, even if nobody has noticed yet.
-                if inherited is not None and (was_over or not lock._mode):
+                if inherited is not None and inherited is not hold and (was_over or not lock._mode):
                     hold.replace(inherited, was_over)
             return granted
 
@@ -72,6 +84,9 @@ class Lock(LockLogic, redis.asyncio.lock.Lock):
     A task inherits the lease of the task that started it. If that lease is lost and the parent acquires the lock again,
     the child's next `reacquire`, `extend` or `owned` moves it to the new lease. If the child acquires it again, the
     parent goes on with that lease, unless the child took it with `async with`, or had queued and is still running.
+
+    A child task never re-enters its parent's lock. `shield` starts such a task, and before Python 3.12 so does
+    `wait_for`: limit a nested `acquire` with `blocking_timeout`.
 
     >>> lock = redislock.asyncio.Lock(client, "printers", timeout=10, limit=2)
     >>> await lock.acquire()

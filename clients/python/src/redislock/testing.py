@@ -211,7 +211,7 @@ class _MemoryLink(LinkWithKeeper):
         return math.inf if call is Call.LIMITED_WAIT else self.retry_for or 0.0
 
     def may_have_run(self, name: CommandName, error: BaseException) -> bool:
-        return not isinstance(error, self.errors.ConnectionError | self.errors.ResponseError)
+        return not isinstance(error, self.errors.ConnectionError | self.errors.ResponseError | asyncio.CancelledError)
 
     async def connect(
         self, database: int | None = None, source: Any = None, address: Address | None = None

@@ -82,7 +82,7 @@ class Keeper(Schedule):
 
         if lease.lost:
             self.lose(lease, "its session has ended")
-        else:
+        elif lease.look_at < self._following:
             self.wake(lease.look_at)
 
     def _note_dropped(self, lease: weakref.ref[Lease]) -> None:
@@ -184,8 +184,11 @@ class Keeper(Schedule):
             lease.lost = True
             self._report_end(lease, reason, is_over=True)
 
-        if was_watched and lease.on_lost is not None:
-            self.call(lease.on_lost)
+        # Several holds may have the same function.
+        notices = lease.on_lost if was_watched else ()
+        for position, notice in enumerate(notices):
+            if notice not in notices[:position]:
+                self.call(notice)
 
     def look(self) -> float:
         """Does what is due, and returns when to look again."""

@@ -19,6 +19,10 @@ async def extend(lease: Lease, keeper: Keeper, ttl: int, script: Replacement | N
     elif adds:
         ttl += max(0, int((lease.ends - now()) * 1000) if lease.ends else await _time_left(lease.link))
 
+    # The other holds of a reentrant lock rely on the lease as it is.
+    if lease.reentries and not script and (lease.renews or now() + ttl / 1000 < lease.ends):
+        ttl = 0
+
     return not lease.lost and await (_set_length(lease, keeper, ttl) if ttl > 0 else is_held(lease, keeper))
 
 
@@ -80,7 +84,7 @@ def _expect(lease: Lease, keeper: Keeper, ttl: int) -> None:
 async def is_held(lease: Lease, keeper: Keeper) -> bool:
     """Whether the server knows this holder."""
     for key in lease.link.keys:
-        if not await lease.link.repeat(partial(lease.holds, key)):
+        if not await lease.link.repeat(partial(lease.holds, lease.link, key)):
             keeper.lose(lease, GONE)
             return False
     return True

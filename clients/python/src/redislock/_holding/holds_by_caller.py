@@ -22,6 +22,8 @@ class Hold:
     caller: object = None
     in_block: bool = False
     was_lost_in_block: bool = False
+    # How often the caller has entered it again through the same lock object.
+    reentries: int = 0
     # If a child task has taken the lock again on the same object: the child's hold.
     successor: "Hold | None" = None
     # In that child's hold: the parent's hold.

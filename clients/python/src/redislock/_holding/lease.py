@@ -68,7 +68,9 @@ class Lease:
     search_at = math.inf
     # The connection that the lease is bound to.
     session: Binding | None = None
-    on_lost: Callable[[], object] | None = None
+    # How many further holds of a reentrant lock share it, and the `on_lost` of each hold that has one.
+    reentries = 0
+    on_lost: tuple[Callable[[], object], ...] = ()
     lost = False
     released = False
     # Whether a release was sent whose reply was lost.
@@ -224,9 +226,9 @@ class Lease:
             # The client hides why it has sent a command again, so an earlier copy may be unanswered.
             renewals.end(ttl, is_answered and name.sent <= 1)
 
-    async def holds(self, key: Any, limit: float | None) -> bool:
-        """Asks the server whether the owner holds one of the keys."""
-        send = partial(self.link.ask, limit=limit)
+    async def holds(self, link: Link, key: Any, limit: float | None) -> bool:
+        """Asks the link's server whether the owner holds one of the keys."""
+        send = partial(link.ask, limit=limit)
 
         try:
             # A fencing token is never lowered, so 0 is just a look.

@@ -260,11 +260,11 @@ class ThreadKeeper(Keeper):
 
     def wake(self, moment: float) -> None:
         with self.mutex:
+            if self._thread is None:
+                self._thread = spawn("keeper", self._run)
             if moment < self._following:
                 self._following = moment
                 self._changed.notify()
-            if self._thread is None:
-                self._thread = spawn("keeper", self._run)
 
     def _run(self) -> None:
         while True:
