@@ -1,118 +1,26 @@
 """Each method in each state of the server. The result is right or a transient error, and no lock is stranded."""
 
 import inspect
-import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, NamedTuple
 
 import pytest
 import redis
 from conftest import Front, one_of_each
-from kit.paths import VERSIONS
-from kit.proxy import Proxy
-from kit.resp import ServerError
+from kit.server import Server
+from kit.states import Group
 from kit.waiting import until
-from servers import Server
 
 import redislock
 
-SETTINGS = ("replicas", 1, "max-ttl", 3_600_000)
 CHECK = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end "
 # As redbeat's.
 EXTEND = CHECK + "if redis.call('PTTL', KEYS[1]) < 0 then return 0 end return redis.call('PEXPIRE', KEYS[1], ARGV[2])"
 RELEASE = CHECK + "return redis.call('DEL', KEYS[1])"
-
-
-class Group:
-    """A primary and its replica. Clients reach the primary through a proxy. Each state lasts for a `with` block."""
-
-    def __init__(self, stack: ExitStack):
-        self.primary = stack.enter_context(Server(VERSIONS[0], settings=SETTINGS))
-        self.replication = stack.enter_context(Proxy(self.primary.port))
-        follows = f"replicaof 127.0.0.1 {self.replication.port}"
-        self.replica = stack.enter_context(Server(VERSIONS[0], config=follows, settings=SETTINGS))
-        self.proxy = stack.enter_context(Proxy(self.primary.port))
-        self.recover()
-
-    def refusal(self) -> str | None:
-        """The code of the error that a request for a free lock gets, if any."""
-        try:
-            self.primary.call("LOCK.ACQUIRE", os.urandom(8).hex(), "probe", 5000)
-        except (ServerError, OSError) as error:
-            return str(error).split()[0]
-        return None
-
-    def recover(self) -> None:
-        def grants() -> bool:
-            with suppress(ServerError):
-                self.primary.call("LOCK.QUARANTINE", "END")
-            return self.refusal() is None
-
-        until(grants)
-
-    @contextmanager
-    def quarantine(self) -> Iterator[None]:
-        self.replica.kill()
-        self.replica.start()
-        until(lambda: self.refusal() == "QUARANTINE")
-        yield
-
-    @contextmanager
-    def no_majority(self) -> Iterator[None]:
-        self.replication.rejections = 10**9
-        self.replication.cut()
-        until(lambda: self.refusal() == "NOREPLICAS")
-        yield
-        self.replication.rejections = 0
-
-    @contextmanager
-    def loading(self) -> Iterator[None]:
-        # A server that loads answers its clients after so many bytes. Redis 6.2 has no setting for that.
-        interval = "loading-process-events-interval-bytes"
-        is_adjustable = bool(self.primary.call("CONFIG", "GET", interval))
-        size, count = (1024, 300) if is_adjustable else (2**21, 40)
-
-        self.primary.call("CONFIG", "SET", "rdbcompression", "no")
-        for number in range(count):
-            self.primary.admin.setrange(f"data:{number}", size, "x")
-
-        self.primary.call("SAVE")
-        self.primary.admin.close()
-        self.primary.kill()
-
-        self.primary.configure("key-load-delay 100000\n" + (f"{interval} {size}" if is_adjustable else ""))
-        self.primary.spawn()
-        until(lambda: self.refusal() == "LOADING")
-        yield
-        if is_adjustable:
-            self.primary.call("CONFIG", "SET", "key-load-delay", 0)
-
-    @contextmanager
-    def maxclients(self) -> Iterator[None]:
-        self.primary.admin.config_set("maxclients", 1)
-        self.proxy.cut()
-        yield
-        self.primary.admin.config_set("maxclients", 500)
-
-    @contextmanager
-    def full_memory(self) -> Iterator[None]:
-        self.primary.admin.config_set("maxmemory", 1)
-        until(lambda: self.refusal() == "OOM")
-        yield
-        self.primary.admin.config_set("maxmemory", 0)
-
-    @contextmanager
-    def switch(self) -> Iterator[None]:
-        self.replica.call("REPLICAOF", "NO", "ONE")
-        self.primary.call("REPLICAOF", "127.0.0.1", self.replica.port)
-        self.primary, self.replica = self.replica, self.primary
-        yield
-        self.proxy.target = self.primary.port
-        self.proxy.cut()
 
 
 class Method(NamedTuple):
@@ -162,7 +70,7 @@ RENEWALS = {"reacquire", "extend", "extend several", "extend by script"}
 STATES = {
     "quarantine": QUERIES_AND_RELEASES | RENEWALS | {"release by script"},
     "no_majority": QUERIES_AND_RELEASES,
-    "loading": set(),
+    "restart": set(),
     "maxclients": set(),
     "full_memory": QUERIES_AND_RELEASES | RENEWALS,
     "switch": set(),
@@ -206,7 +114,7 @@ class Cell:
         else:
             result = self.outcome.result()
             assert ([it.mode for it in result] if self.name == "holders" else result) == self.method.result, self.name
-            assert not self.method.extends or min(map(server.admin.pttl, self.keys)) > 600_000, self.name
+            assert not self.method.extends or min(server.call("PTTL", key) for key in self.keys) > 600_000, self.name
 
         if self.method.is_held_after and (self.method.is_held_before or not error):
             assert not self.lock.lost, self.name
@@ -219,6 +127,12 @@ def group() -> Iterator[Group]:
         yield Group(stack)
 
 
+@pytest.fixture
+def client(group: Group) -> Iterator[redis.Redis]:
+    with redis.Redis(port=group.primary.port, retry=None, socket_timeout=60) as client:
+        yield client
+
+
 @one_of_each
 @pytest.mark.parametrize("state", STATES)
 def test_every_method_works_in_every_state(front, group, state):
@@ -227,32 +141,31 @@ def test_every_method_works_in_every_state(front, group, state):
     rights = [f"+lock.{name}" for name in commands.split()]
     rights += ["+ping", "+exists", "+pttl", "+evalsha", "+script|load", "+incr"]
     login = {}
-    if state != "loading":
+    if state != "restart":
         login = {"username": "orders", "password": "secret"}
         for server in (group.primary, group.replica):
             server.call("ACL", "SETUSER", "orders", "on", ">secret", "~*", *rights)
 
     client = front.client(group.proxy.port, **login)
-    names = [name for name in METHODS if name != "guarded" or group.primary.guards]
+    names = [name for name in METHODS if name != "guarded" or not group.is_redis_6]
     cells = [Cell(front, client, name, retry_for) for name in names for retry_for in (None, 60)]
 
-    with getattr(group, state)():
+    with group.state(state):
         for cell in cells:
             cell.start()
 
         front.sleep(1)
         front.until(lambda: all(cell.outcome.done() for cell in cells if cell.name in STATES[state]))
 
-    group.recover()
     front.until(lambda: all(cell.outcome.done() for cell in cells))
 
     for cell in cells:
         cell.judge(state, group.primary)
-    front.until(lambda: not group.primary.admin.keys("lock:*"))
+    front.until(lambda: not group.primary.call("KEYS", "lock:*"))
 
 
-def test_a_quarantine_makes_nobody_a_holder(group):
-    lock = partial(redislock.Lock, group.primary.admin, timeout=600, blocking_timeout=60)
+def test_a_quarantine_makes_nobody_a_holder(group, client):
+    lock = partial(redislock.Lock, client, timeout=600, blocking_timeout=60)
     kept, broken, scripted, chosen = (with_scripts(lock(name)) for name in ("kept", "broken", "scripted", "chosen"))
     assert all([kept.acquire(), broken.acquire(), scripted.acquire(), chosen.acquire(token="job-7")])
 
@@ -260,7 +173,7 @@ def test_a_quarantine_makes_nobody_a_holder(group):
         group.primary.call("LOCK.BREAK", name)
         assert lock(name).acquire()
 
-    with group.quarantine():
+    with group.state("quarantine"):
         assert kept.owned()
         assert kept.extend(600)
 
@@ -275,18 +188,18 @@ def test_a_quarantine_makes_nobody_a_holder(group):
                 call()
 
 
-def test_a_script_that_has_written_is_not_repeated(group):
-    lock = redislock.Lock(group.primary.admin, "orders:42", timeout=600, blocking_timeout=60)
+def test_a_script_that_has_written_is_not_repeated(group, client):
+    lock = redislock.Lock(client, "orders:42", timeout=600, blocking_timeout=60)
     lock.lua_extend = lock.redis.register_script("redis.call('INCR', 'runs') " + EXTEND)
     assert lock.acquire()
     assert lock.extend(600)
 
-    with group.no_majority(), pytest.raises(redis.ResponseError, match=r"^NOREPLICAS.*has begun"):
+    with group.state("no_majority"), pytest.raises(redis.ResponseError, match=r"^NOREPLICAS.*has begun"):
         lock.extend(600)
     assert group.primary.call("GET", "runs") == "2"
 
 
-def test_redbeat_ticks_without_a_majority_and_in_a_quarantine(group):
+def test_redbeat_ticks_without_a_majority_and_in_a_quarantine(group, client):
     from celery import Celery
     from celery.beat import Service
     from celery.signals import beat_init
@@ -302,9 +215,9 @@ def test_redbeat_ticks_without_a_majority_and_in_a_quarantine(group):
     scheduler.lock.retry_for = 60
 
     def lose_majority() -> None:
-        with group.no_majority():
+        with group.state("no_majority"):
             is_away.set()
-            until(lambda: group.primary.calls("evalsha") >= 3)
+            until(lambda: client.info("commandstats").get("cmdstat_evalsha", {}).get("calls", 0) >= 3)
 
     is_away = threading.Event()
     with ThreadPoolExecutor() as threads:
@@ -313,7 +226,7 @@ def test_redbeat_ticks_without_a_majority_and_in_a_quarantine(group):
         scheduler.tick()
         outage.result()
 
-    with group.quarantine():
+    with group.state("quarantine"):
         scheduler.tick()
         scheduler.close()
-    assert not group.primary.holders(scheduler.lock_key)
+    assert not client.exists(scheduler.lock_key)
