@@ -48,7 +48,7 @@ class Lock
      */
     public function acquire(float $wait = 10): bool
     {
-        $timeout = Clock::milliseconds('wait', $wait);
+        $timeout = $wait === 0.0 ? 0 : Clock::milliseconds('wait', $wait);
 
         if ($this->lease() !== null) {
             $this->reenter();
@@ -240,7 +240,7 @@ class Lock
     /** After a fork, the lease stays with the parent. */
     private function lease(): ?Lease
     {
-        return $this->lease?->processId === getmypid() ? $this->lease : null;
+        return $this->lease !== null && $this->lease->processId === getmypid() ? $this->lease : null;
     }
 
     private function reenter(): void

@@ -53,11 +53,14 @@ class Locks
         int $permits = 1,
         bool $session = false,
     ): Lock {
-        $shared = $shared || $limit !== null;
+        $terms = new Terms($this->connection->key($key), Clock::ttl($ttl), $label, $session);
+        Terms::check($label, $limit, $permits);
 
-        return $this->lockWithTerms(
-            new Terms($this->connection->key($key), Clock::ttl($ttl), $label, $shared, $limit, $permits, $session),
-        );
+        if ($shared || $limit !== null) {
+            $terms->share($limit, $permits);
+        }
+
+        return $this->lockWithTerms($terms);
     }
 
     /**

@@ -1,15 +1,10 @@
 """Each method that talks to the server, in each state of the server."""
 
-import signal
-import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack
 
-from support import LIBRARIES, Worker, refusal, start_group
+from support import LIBRARIES, Worker, address_of
 
-from kit.paths import VERSIONS, server_program
-from kit.proxy import Proxy
-from kit.resp import Connection, ServerError
+from kit.states import Group
 from kit.waiting import until
 
 # How each cell takes its lock before the state begins.
@@ -60,75 +55,7 @@ OTHERS = [
 ]
 CELLS = QUERIES + HOLDERS + GRANTS + HANDED_OVER + OTHERS
 
-
-class Group:
-    """The workers connect through the proxy, as through a name that follows the primary."""
-
-    def __init__(self, stack: ExitStack) -> None:
-        config = "appendonly yes\nappendfsync no"
-        if b" v=6." not in subprocess.check_output([server_program(VERSIONS[0]), "--version"]):
-            config += "\nenable-debug-command yes"
-
-        self.primary, self.replica = start_group(stack, 1, config)
-        self.proxy = stack.enter_context(Proxy(self.primary.port))
-        self.operator = stack.enter_context(closing(Connection(self.primary.port, timeout=600)))
-
-    def await_error(self, code: str) -> None:
-        until(lambda: refusal(self.primary) == code, code, pause=0.1)
-
-
-def quarantine(group: Group) -> Iterator[None]:
-    group.replica.kill()
-    group.replica.start()
-    group.await_error("QUARANTINE")
-    yield
-    group.primary.call("LOCK.QUARANTINE", "END")
-
-
-def no_majority(group: Group) -> Iterator[None]:
-    group.replica.process.send_signal(signal.SIGSTOP)
-    group.await_error("NOREPLICAS")
-    yield
-    group.replica.process.send_signal(signal.SIGCONT)
-
-
-def loading(group: Group) -> Iterator[None]:
-    # The server answers after each thousand commands that it loads.
-    group.primary.call("EVAL", "for _ = 1, 400000 do redis.call('INCR', 'filler') end", 0)
-    group.primary.call("CONFIG", "SET", "key-load-delay", 20)
-    group.operator.send("DEBUG", "LOADAOF")
-    group.await_error("LOADING")
-    yield
-
-    # Redis 6.2 refuses this, and loads the rest slowly.
-    with suppress(ServerError):
-        group.primary.call("CONFIG", "SET", "key-load-delay", 0)
-    group.operator.read()
-
-
-def maxclients(group: Group) -> Iterator[None]:
-    group.operator.call("CONFIG", "SET", "maxclients", 1)
-    group.proxy.cut()
-    yield
-    group.operator.call("CONFIG", "SET", "maxclients", 100)
-
-
-def full_memory(group: Group) -> Iterator[None]:
-    group.primary.call("CONFIG", "SET", "maxmemory", 1)
-    yield
-    group.primary.call("CONFIG", "SET", "maxmemory", 0)
-
-
-def switch(group: Group) -> Iterator[None]:
-    group.primary.call("FAILOVER")
-    group.await_error("READONLY")
-    yield
-    group.primary = group.replica
-    group.proxy.target = group.primary.port
-    group.proxy.cut()
-
-
-STATES = {state.__name__: state for state in (quarantine, no_majority, loading, maxclients, full_memory, switch)}
+STATES = ["quarantine", "no_majority", "loading", "maxclients", "full_memory", "switch"]
 MUST_WORK = {"quarantine": QUERIES + HOLDERS, "full_memory": QUERIES + HOLDERS + HANDED_OVER, "no_majority": QUERIES}
 MUST_FAIL = {"quarantine": GRANTS + HANDED_OVER}
 
@@ -136,14 +63,15 @@ MUST_FAIL = {"quarantine": GRANTS + HANDED_OVER}
 def every_method_in(stack: ExitStack, php: str, state: str) -> None:
     group = Group(stack)
     address = {"host": "127.0.0.1", "port": group.proxy.port}
-    workers = [Worker(stack, php).boot({"client": library, "default": address}, retry_for=0) for library in LIBRARIES]
+    store = {"retry_for": 0, "default_ttl": 600}
+    workers = [Worker(stack, php).boot({"client": library, "default": address}, **store) for library in LIBRARIES]
 
     for worker in workers:
         worker.run(f"ini_set('error_log', '{group.primary.folder}/warnings')")
         for number, (kind, _) in enumerate(CELLS):
             worker.run(f"$key = 'cell {worker.process.pid} {number}'; {SETUPS[kind]}; $cells[] = [$key, $lock]")
 
-    with contextmanager(STATES[state])(group):
+    with group.state(state):
         for worker in workers:
             call_all(worker, state)
 
@@ -165,3 +93,15 @@ def call_all(worker: Worker, state: str) -> None:
         else:
             assert answer == {"value": True}, (cell, answer)
             assert cell not in MUST_FAIL.get(state, GRANTS), cell
+
+
+def a_lost_majority_ends_symfonys_wait(stack: ExitStack, php: str) -> None:
+    group = Group(stack)
+    worker = Worker(stack, php).boot({"client": "phpredis", "default": address_of(group.primary)}, retry_for=2)
+    group.primary.call("LOCK.ACQUIRE", "k", "rival", 600_000)
+
+    worker.send("$factory->createLock('k')->acquire(true)")
+    until(lambda: group.primary.call("LOCK.WAITERS", "k"))
+
+    with group.state("no_majority"):
+        assert "NOREPLICAS" in worker.answer()["error"]

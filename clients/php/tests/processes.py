@@ -155,3 +155,19 @@ def with_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
 
     server.call("LOCK.RELEASE", "wanted", "rival")
     assert worker.value()
+
+
+def with_a_release_that_never_arrives(stack: ExitStack, php: str, library: str) -> None:
+    server = stack.enter_context(Server())
+    worker = Worker(stack, php)
+    assert worker.run(rf"""
+        ini_set('error_log', '{server.folder}/warnings');
+        $onEvent = fn ($outcome) => file_put_contents('{server.folder}/events', "$outcome->value ", FILE_APPEND);
+        $connect = fn () => Redislock\Tests\Clients::connect('{library}', [{server.port}]);
+        $locks = new Redislock\Locks($connect, 0, $onEvent);
+        return $locks->lock('k', 600)->run(fn () => posix_kill({server.process.pid}, SIGKILL))
+    """)
+
+    worker.send("exit")
+    worker.process.wait(60)
+    assert (server.folder / "events").read_text().split() == ["granted", "lost"]

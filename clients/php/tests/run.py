@@ -20,6 +20,7 @@ from kit.server import Server
 
 FOR_EACH_LIBRARY = [
     processes.with_children,
+    processes.with_a_release_that_never_arrives,
     processes.with_a_signal_handler,
     processes.with_renewals_in_a_signal_handler,
 ]
@@ -110,6 +111,7 @@ def main() -> bool:
         *((test, php, library) for test in FOR_EACH_LIBRARY for library in LIBRARIES for php in programs),
         *((test, php) for test in FOR_EACH_PHP for php in [*older, newest]),
         *((test, php) for test in FOR_THE_NEWEST_SYMFONY for php in options.newer[-1:]),
+        (matrix.a_lost_majority_ends_symfonys_wait, newest),
         (processes.under_fpm,),
         (the_readme_installs_and_runs,),
     ]

@@ -71,11 +71,11 @@ def address_of(server: Server) -> dict[str, Any]:
     return {"host": server.host, "port": server.port}
 
 
-def start_group(stack: ExitStack, replicas: int, config: str = "") -> list[Server]:
+def start_group(stack: ExitStack, replicas: int) -> list[Server]:
     """A primary that grants, and its replicas."""
     settings = ["replicas", replicas, "quarantine-time", 600_000]
-    primary = stack.enter_context(Server(settings=settings, config=config))
-    follows = f"{config}\nreplicaof {primary.host} {primary.port}"
+    primary = stack.enter_context(Server(settings=settings))
+    follows = f"replicaof {primary.host} {primary.port}"
     others = [stack.enter_context(Server(settings=settings, config=follows)) for _ in range(replicas)]
 
     end_quarantine(primary, replicas)

@@ -24,8 +24,8 @@ final class Acquisition
 
     private Lease $lease;
     private int $lateGrants = 0;
-    private readonly int $began;
-    private readonly int $commandsBefore;
+    private int $began = 0;
+    private int $commandsBefore = 0;
 
     public function __construct(
         private readonly Connection $connection,
@@ -69,9 +69,7 @@ final class Acquisition
         $terms = $this->terms;
         $ttl = min($terms->ttl, $terms->session ? self::FIRST_TTL_OF_SESSION : self::FIRST_TTL);
 
-        // With HOLD 1, a request that is sent twice counts once.
-        $options = [...$terms->mode(), 'HOLD', 1];
-        $grant = $this->mailbox->request($terms->key, $this->lease->owner, $ttl, $options, $waitUntil);
+        $grant = $this->mailbox->request($terms->key, $this->lease->owner, $ttl, $terms->options, $waitUntil);
         if ($grant === null) {
             return false;
         }

@@ -12,13 +12,13 @@ final class Clock
 
     public static function now(): int
     {
-        return intdiv(hrtime(true), 1_000_000);
+        return (int) (hrtime(true) / 1e6);
     }
 
     /** The part of a lease that its holder may rely on. The rest is for clocks that run at different speeds. */
     public static function validity(int $ttl): int
     {
-        return $ttl - intdiv($ttl, 100) - 2;
+        return $ttl - (int) ($ttl / 100) - 2;
     }
 
     public static function milliseconds(string $name, float $seconds): int
@@ -36,6 +36,6 @@ final class Clock
             throw new \InvalidArgumentException(sprintf('ttl is %g, but must be finite and above 0', $seconds));
         }
 
-        return self::milliseconds('ttl', $seconds);
+        return (int) min(ceil($seconds * 1000), self::CENTURY);
     }
 }

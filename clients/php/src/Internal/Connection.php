@@ -58,10 +58,13 @@ final class Connection
     {
         $began = Clock::now();
         $wasConnected = $this->link !== null;
+        $shared = $this->parent ?? $this;
 
         for ($failures = 0;; $failures++) {
             try {
-                ($this->parent ?? $this)->finishReleases();
+                if ($shared->unfinishedReleases !== []) {
+                    $shared->finishReleases();
+                }
                 $this->hasQueued = false;
 
                 return $attempt();

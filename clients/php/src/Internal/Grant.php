@@ -9,8 +9,8 @@ use Redislock\ServerError;
 /** @internal A token, and until when its lease may be relied on. */
 final class Grant
 {
-    public readonly int $fence;
-    public readonly int $deadline;
+    public int $fence = 0;
+    public int $deadline = 0;
 
     /** We don't know when the server began the lease, so it counts from before the command was sent. */
     public function __construct(mixed $token, int $sentAt, int $ttl)

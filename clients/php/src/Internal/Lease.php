@@ -12,7 +12,7 @@ use Redislock\ServerError;
 /** @internal One owner's lease on one key: until when it is valid, and the commands that change it. */
 final class Lease
 {
-    public readonly int $processId;
+    public int $processId = 0;
     public int $fence = 0;
     /** How the lease has ended. Nothing revives it. */
     public ?Outcome $outcome = null;
@@ -21,10 +21,10 @@ final class Lease
     private int $deadline = 0;
     /** The hold count in the server. Each upgrade adds one. */
     private int $holds = 1;
-    private bool $isShared;
+    private bool $isShared = false;
     private ?Session $session = null;
     /** False if the lease can end without our knowledge: by a session, or by a release in another process. */
-    private bool $mayReclaim;
+    private bool $mayReclaim = false;
     private bool $isRenewalFailing = false;
     private int $renewals = 0;
     private bool $isReported = false;
@@ -49,13 +49,15 @@ final class Lease
     {
         $this->began = Clock::now();
         $this->fence = $grant->fence;
-        $left = $grant->deadline - $this->began;
+        $this->deadline = $grant->deadline;
 
         if ($this->terms->session) {
             $this->session = new Session($this->connection, $this->terms->key, $this->owner);
             $grant = $this->sendRenewal($this->terms->ttl, 'SESSION');
-        } elseif ($ttl < $this->terms->ttl || $left < $ttl * 2 / 3) {
+        } elseif ($ttl < $this->terms->ttl || $this->deadline - $this->began < $ttl * 2 / 3) {
             $grant = $this->sendRenewal($this->terms->ttl);
+        } else {
+            return true;
         }
 
         $this->deadline = $grant?->deadline ?? 0;

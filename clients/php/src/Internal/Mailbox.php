@@ -42,10 +42,10 @@ final class Mailbox
     public function request(Key $key, string $owner, int $ttl, array $options, int $waitUntil): ?Grant
     {
         $request = [$owner, $ttl, ...$options];
+        $sentAt = Clock::now();
 
         // A free lock needs no mailbox.
-        if (!$this->isOpen() || $waitUntil <= Clock::now()) {
-            $sentAt = Clock::now();
+        if ($waitUntil <= $sentAt || !$this->isOpen()) {
             $reply = $this->connection->send('LOCK.REENTER', $key, $request);
 
             if ($reply !== null || $waitUntil <= Clock::now()) {

@@ -28,12 +28,17 @@ class PhpRedisLink extends Link
             $this->setTimeout($timeout / 1000);
             // A broken socket also causes a warning, which frameworks would throw in place of the library's exception.
             $reply = @$this->client->rawCommand(...$words);
-            $this->throwLastError();
+            $message = $this->client->getLastError();
         } catch (\RedisException $error) {
             throw Library::errorOf($error->getMessage(), $error);
         } finally {
             $this->client->clearLastError();
             $this->setTimeout($this->usualSeconds);
+        }
+
+        // phpredis throws only some error replies. For the others it returns false, as it does for Null.
+        if ($message !== null) {
+            throw Library::errorOf($message);
         }
 
         return $reply === false ? null : $reply;
@@ -52,8 +57,12 @@ class PhpRedisLink extends Link
     protected function prepare(): void
     {
         $this->setTimeout($this->usualSeconds);
+
         // A SELECT that fails only returns false, and leaves the client in another database.
-        $this->throwLastError();
+        $message = $this->client->getLastError();
+        if ($message !== null) {
+            throw new \RedisException($message);
+        }
 
         $this->client->setOption(\Redis::OPT_REPLY_LITERAL, true);
         // It must not connect again unnoticed: that ends sessions, and the primary may have changed.
@@ -63,15 +72,5 @@ class PhpRedisLink extends Link
     protected function disconnect(): void
     {
         $this->client->close();
-    }
-
-    /** phpredis throws only some error replies. For the others it returns false, as it does for Null. */
-    private function throwLastError(): void
-    {
-        $message = $this->client->getLastError();
-
-        if ($message !== null) {
-            throw Library::errorOf($message);
-        }
     }
 }

@@ -12,15 +12,31 @@ final class Terms
     private static ?string $host = null;
     private static ?string $program = null;
 
+    /** @var list<string|int> The options of a request. With HOLD 1, one that is sent twice counts once. */
+    public array $options = ['HOLD', 1];
+    public bool $shared = false;
+
     public function __construct(
         public readonly Key $key,
         public readonly int $ttl,
         private readonly ?string $label,
-        public readonly bool $shared = false,
-        private readonly ?int $limit = null,
-        private readonly int $permits = 1,
-        public readonly bool $session = false,
+        public readonly bool $session,
     ) {
+    }
+
+    /** Asks for a read lock, or with a limit for a semaphore. */
+    public function share(?int $limit, int $permits): void
+    {
+        $this->shared = true;
+        $this->options = match (true) {
+            $permits > 1 => ['SHARED', 'LIMIT', $limit, 'PERMITS', $permits, ...$this->options],
+            $limit !== null => ['SHARED', 'LIMIT', $limit, ...$this->options],
+            default => ['SHARED', ...$this->options],
+        };
+    }
+
+    public static function check(?string $label, ?int $limit, int $permits): void
+    {
         $problem = match (true) {
             !self::isLabel($label ?? '') => 'label must be UTF-8 text of at most ' . self::LONGEST_LABEL . ' bytes',
             $limit === null => $permits === 1 ? null : 'permits needs a limit',
@@ -44,20 +60,9 @@ final class Terms
     {
         self::$host ??= self::readable((string) gethostname());
         self::$program ??= self::readable(basename($_SERVER['SCRIPT_FILENAME'] ?? ''));
-        $owner = implode('/', [self::$host, getmypid(), self::$program, bin2hex(random_bytes(16))]);
+        $owner = self::$host . '/' . getmypid() . '/' . self::$program . '/' . bin2hex(random_bytes(16));
 
         return $this->label === null ? $owner : "$owner $this->label";
-    }
-
-    /** @return list<string|int> The options of a request. */
-    public function mode(): array
-    {
-        return match (true) {
-            $this->permits > 1 => ['SHARED', 'LIMIT', $this->limit, 'PERMITS', $this->permits],
-            $this->limit !== null => ['SHARED', 'LIMIT', $this->limit],
-            $this->shared => ['SHARED'],
-            default => [],
-        };
     }
 
     private static function readable(string $name): string

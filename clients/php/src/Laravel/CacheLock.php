@@ -28,7 +28,7 @@ class CacheLock extends \Illuminate\Cache\Lock
     /** The key that `$lock` was taken with. */
     private ?Key $key = null;
     /** Whether other processes may know the owner, and so may release the lock. */
-    private bool $isOwnerKnown;
+    private bool $isOwnerKnown = false;
 
     /** @internal */
     public function __construct(
@@ -38,7 +38,7 @@ class CacheLock extends \Illuminate\Cache\Lock
         mixed $owner,
         private readonly bool $session,
     ) {
-        parent::__construct($store->getPrefix() . $plainName, $seconds, $owner);
+        parent::__construct($store->getPrefix() . $plainName, $seconds, $owner ?? bin2hex(random_bytes(8)));
 
         $this->locks = $store->locks();
         $this->isOwnerKnown = $owner !== null;
@@ -155,8 +155,8 @@ class CacheLock extends \Illuminate\Cache\Lock
     {
         $key = $this->locks->sharedConnection()->key($this->name);
         $ttl = Clock::ttl($this->ttl($this->seconds));
-        $label = self::labelOf($this->owner);
-        $lock = $this->locks->lockWithTerms(new Terms($key, $ttl, $label, session: $this->session));
+        $label = $this->isOwnerKnown ? self::labelOf($this->owner) : $this->owner;
+        $lock = $this->locks->lockWithTerms(new Terms($key, $ttl, $label, $this->session));
 
         if (!$lock->acquire($wait)) {
             return false;
@@ -187,7 +187,8 @@ class CacheLock extends \Illuminate\Cache\Lock
             return $this->oldLock($key, $holder);
         }
 
-        $lock = $this->locks->lockWithTerms(new Terms($key, Clock::ttl($this->ttl($this->seconds)), $holder->label));
+        $ttl = Clock::ttl($this->ttl($this->seconds));
+        $lock = $this->locks->lockWithTerms(new Terms($key, $ttl, $holder->label, session: false));
         if (!$lock->adoptHolder($holder, $askedAt)) {
             return null;
         }
