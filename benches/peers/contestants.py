@@ -30,6 +30,7 @@ from typing import Any, NamedTuple, Self
 from servers import CLIENT_CORES, NODE, PACKAGES, Server, StartServer, on
 
 HERE = Path(__file__).resolve().parent
+LARAVEL_CASES = {"short": "a lock of 10 s", "long": "a lock of 60 s", "job": "a unique job"}
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
     "python": [sys.executable, HERE / "locks.py"],
@@ -37,6 +38,7 @@ PROGRAMS: dict[str, list[str | Path]] = {
     "go": [PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],
     "php": ["php", HERE / "php/locks.php"],
+    **{f"php-{case}": ["env", f"APPLICATION={case}", "php", HERE / "php/locks.php"] for case in LARAVEL_CASES},
 }
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import costs
-from contestants import Contestant
+from contestants import LARAVEL_CASES, Contestant
 from servers import (
     CORES,
     PACKAGES,
@@ -107,6 +107,10 @@ def free_lock(language: str, start: StartServer) -> Columns:
     return columns
 
 
+def laravel() -> Columns:
+    return {head: alone(named(f"php-{case}", LIBRARIES["php"], redis_server)) for case, head in LARAVEL_CASES.items()}
+
+
 def over_a_link(language: str) -> Columns:
     """What an application sees: a network, waiters in other processes, and a key that is always wanted."""
     contestants = named(language, LIBRARIES[language], distant_redis_server)
@@ -192,6 +196,7 @@ TABLES: dict[str, SampledTable | WholeTable] = {
     "pipelined": SampledTable(pipelined, []),
     "commands": SampledTable(commands, ["rust"]),
     **{name: SampledTable(partial(free_lock, name, redis_server), [name]) for name in LIBRARIES},
+    "laravel": SampledTable(laravel, ["php"]),
     "distant": SampledTable(partial(free_lock, "python", distant_redis_server), ["python", "delay"]),
     **{f"{name}-link": SampledTable(partial(over_a_link, name), [name, "delay"]) for name in LIBRARIES},
     "redlock": SampledTable(redlock, ["rust", "node"]),

@@ -2,13 +2,16 @@
 
 // The contestants that are written in PHP: `locks.php alone|hot NAME URL NUMBER`. contestants.py describes the orders.
 // Both are Laravel's `Cache::lock()` on phpredis, and each worker is a process.
+// With the variable APPLICATION, `alone` runs that case in an application with its defaults.
 
 declare(strict_types=1);
 
 use Illuminate\Cache\RedisStore;
 use Illuminate\Container\Container;
 use Illuminate\Redis\RedisManager;
+use Illuminate\Support\Facades\Cache;
 use Redislock\Laravel\CacheStore;
+use Redislock\Tests\LaravelApp;
 
 require __DIR__ . '/../../../clients/php/tests/autoload.php';
 
@@ -32,14 +35,33 @@ function store(string $name, string $url): RedisStore
     };
 }
 
+/** @return Closure(): bool Takes and releases a lock. */
+function inApplication(string $case, string $name, string $url): Closure
+{
+    $redis = ['client' => 'phpredis', 'options' => ['prefix' => 'app:'], 'default' => ['url' => $url]];
+    LaravelApp::boot($redis, ['driver' => $name === 'Laravel' ? 'redis' : $name]);
+
+    return match ($case) {
+        'short' => fn (): bool => Cache::lock('bench', 10)->get(fn () => true),
+        'long' => fn (): bool => Cache::lock('bench', 60)->get(fn () => true),
+        // What the dispatcher and the worker do with the lock, without the queue.
+        'job' => function (): bool {
+            $isUnique = Cache::lock('laravel_unique_job:bench')->get();
+            Cache::lock('laravel_unique_job:bench')->forceRelease();
+
+            return $isUnique;
+        },
+    };
+}
+
 /** @return list<float> */
-function alone(RedisStore $store, int $count, float $end): array
+function alone(Closure $pair, int $count, float $end): array
 {
     $pairs = [];
 
     while (count($pairs) < $count && microseconds() < $end) {
         $start = microseconds();
-        $store->lock('bench', LEASE_SECONDS)->get(fn () => true) || throw new RuntimeException('the lock is taken');
+        $pair() || throw new RuntimeException('the lock is taken');
         $pairs[] = microseconds() - $start;
     }
 
@@ -86,13 +108,16 @@ function hot(RedisStore $store, int $workers, float $end): array
 // The workers inherit the classes that this loads.
 store($name, $url)->lock('warm-up', LEASE_SECONDS)->block(WAIT_SECONDS, fn () => true);
 $store = store($name, $url);
+$pair = getenv('APPLICATION')
+    ? inApplication(getenv('APPLICATION'), $name, $url)
+    : fn (): bool => $store->lock('bench', LEASE_SECONDS)->get(fn () => true);
 echo "[]\n";
 
 while (fscanf(STDIN, '%d %f', $count, $seconds) === 2) {
     $end = microseconds() + $seconds * 1e6;
 
     echo json_encode(match ($what) {
-        'alone' => alone($store, $count, $end),
+        'alone' => alone($pair, $count, $end),
         'hot' => hot($store, (int) $number, $end),
     }), "\n";
 }
