@@ -98,4 +98,7 @@ def refusal(server: Server) -> str:
         server.call("LOCK.REENTER", "{a}probe", "test", 5000)
     except ServerError as error:
         return str(error).split()[0]
+    except ConnectionError:
+        # Sentinel closes the connections of a server whose role it changes.
+        return "closed"
     return ""
