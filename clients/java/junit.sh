@@ -3,6 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
+export REDISLOCK_SERVERS=$1
 
 # The tests cause trouble on purpose. Those that expect a log line add a handler of their own.
 # shellcheck disable=SC2016 # the $ is part of a class's name

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Tests the jars on each server of REDISLOCK_SERVERS. A word after the command selects the classes whose name has it.
+# Tests the jars on the first server of REDISLOCK_SERVERS. A word after the command selects the classes whose name has it.
 # Without one, it also installs the jars as the README says, and runs installed.sh.
+# THOROUGH=yes adds the other servers and the oldest libraries.
 # REDISLOCK_LATEST=yes takes the newest releases of the libraries.
 # With a JAVA_HOME of Java 21 or later, the tests' other threads are virtual threads.
 set -euo pipefail
@@ -15,6 +16,9 @@ fi
 
 classpath=$(./build.sh)
 IFS=, read -ra servers <<<"${REDISLOCK_SERVERS:-default}"
+if [[ ${THOROUGH:-} != yes ]]; then
+    servers=("${servers[0]}")
+fi
 
 if [[ $# != 0 ]]; then
     for server in "${servers[@]}"; do ./junit.sh "$server" "$classpath" ".*$1.*"; done
@@ -24,9 +28,12 @@ fi
 read -ra versions <<<"${LATEST_VERSIONS:-}"
 mvn --batch-mode --quiet "${versions[@]}" install
 
-# The tests wait most of their time, so two groups run side by side, each on its own ports.
-log=../../target/clients-java/installed.log
-FIRST_PORT=10700 ./installed.sh "${servers[0]}" "$classpath" >"$log" 2>&1 &
+# The tests wait most of their time, so three groups run side by side, each on its own ports.
+logs=../../target/clients-java
+faults='.*(Failover|Matrix|Outage|Quarantine)Test'
+FIRST_PORT=10660 ./junit.sh "${servers[0]}" "$classpath" "$faults" >"$logs/faults.log" 2>&1 &
+with_faults=$!
+FIRST_PORT=10720 ./installed.sh "${servers[0]}" "$classpath" >"$logs/installed.log" 2>&1 &
 installed=$!
 
 status=0
@@ -38,12 +45,13 @@ run_classes() { # SERVER PATTERN
 }
 
 # installed.sh runs ReadmeTest.
-run_classes "${servers[0]}" '(?!.*ReadmeTest).*'
+run_classes "${servers[0]}" "(?!.*ReadmeTest|$faults).*"
 for server in "${servers[@]:1}"; do
     # What these classes test does not depend on the server's version.
     run_classes "$server" '(?!.*(Burst|Cost|Double|FailFast|Failover|Listener|Matrix|OldLibrary|Outage|Readme|Reply|Scope|Stub|Shutdown)Test).*'
 done
 
+wait "$with_faults" || status=$?
 wait "$installed" || status=$?
-cat "$log"
+cat "$logs/faults.log" "$logs/installed.log"
 exit "$status"

@@ -80,7 +80,10 @@ junit() { # NAME CLASSPATH
 
 test_java() {
     cd clients/java
-    take_from_release tests/src shop/src README.md junit.sh
+    take_from_release tests/src shop README.md junit.sh
+    # The shop of the release must use the jars of this checkout.
+    version=$(grep -m 1 "<version>" pom.xml)
+    sed -i "/redislock-spring/{n;s#.*#$version#}" shop/pom.xml
     sed -i 's/--disable-banner/& --reports-dir ./' junit.sh
     export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 

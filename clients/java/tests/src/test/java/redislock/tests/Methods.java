@@ -52,7 +52,7 @@ final class Methods {
         void run(Cell cell, T subject) throws Exception;
     }
 
-    private static final Duration LONGER = Duration.ofHours(2);
+    private static final Duration LONGER = Duration.ofHours(1);
 
     final Map<String, Row> rows = new LinkedHashMap<>();
 
@@ -113,7 +113,7 @@ final class Methods {
     private void addLeases(boolean hasGuard) {
         held("renew", (cell, lease) -> {
             lease.renew(LONGER);
-            assertTrue(lease.remaining().toMinutes() > 60);
+            assertTrue(lease.remaining().toMinutes() > 30);
         });
         held(
                 "holders",
@@ -164,7 +164,7 @@ final class Methods {
         addForceUnlock("writeLock.forceUnlock", cell -> halves(cell).writeLock());
 
         rows.put("longerNestedLock", cell -> {
-            lock(cell).lock(30, MINUTES);
+            lock(cell).lock(15, MINUTES);
             cell.mayFail(() -> tryAndUnlock(lock(cell)));
             lock(cell).unlock();
         });

@@ -40,7 +40,7 @@ final class Server implements AutoCloseable {
     private boolean launch(String settings) throws Exception {
         // Each suite has its own ports. Another one may need a port again on which nothing listens now.
         int first = Integer.parseInt(System.getenv().getOrDefault("FIRST_PORT", "10600"));
-        port = ThreadLocalRandom.current().nextInt(first, first + 100);
+        port = ThreadLocalRandom.current().nextInt(first, first + 60);
         Files.writeString(folder.resolve("conf"), "bind 127.0.0.1\nsave \"\"\nport " + port + "\n" + settings + "\n");
         return run();
     }
