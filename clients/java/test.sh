@@ -30,7 +30,7 @@ mvn --batch-mode --quiet "${versions[@]}" install
 
 # The tests wait most of their time, so three groups run side by side, each on its own ports.
 logs=../../target/clients-java
-faults='.*(Failover|Matrix|Outage|Quarantine)Test'
+faults='.*(Connection|FailFast|Failover|Matrix|Outage|Quarantine)Test'
 FIRST_PORT=10660 ./junit.sh "${servers[0]}" "$classpath" "$faults" >"$logs/faults.log" 2>&1 &
 with_faults=$!
 FIRST_PORT=10720 ./installed.sh "${servers[0]}" "$classpath" >"$logs/installed.log" 2>&1 &
