@@ -26,7 +26,8 @@ from nodes import (
 from kit.paths import MODULE, ROOT, TOOL, released_module
 
 MANUAL = "".join((ROOT / f"docs/{page}.md").read_text() for page in ("setups", "cluster", "access"))
-NEW_MODULE = f"{MODULE} replicas 2 quarantine-time 30000"
+ADVISED_SETTINGS = re.findall(r"# redis.conf of every server\nloadmodule \S+ (.*)", MANUAL)[0]
+NEW_MODULE = f"{MODULE} {ADVISED_SETTINGS}"
 OLD_MODULE = f"{released_module('ba12e22')} replicas 2 max-ttl 60000"
 """Version 0.3.0 with the settings that its manual gave. `make variants` builds it."""
 UPGRADED_MODULE = f"{MODULE} replicas 2 max-ttl 60000"
@@ -85,7 +86,7 @@ class Deployment(ABC):
 
     def common_configuration(self) -> str:
         text = block("redis.conf of every server")
-        advised = "/usr/lib/redis/modules/libredislock.so replicas 2 quarantine-time 30000"
+        advised = f"/usr/lib/redis/modules/libredislock.so {ADVISED_SETTINGS}"
         assert advised in text
 
         return text.replace(advised, self.module).replace("bind *\n", "")

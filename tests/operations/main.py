@@ -46,7 +46,7 @@ async def passes(procedure: Procedure, server: str) -> bool:
 
 async def main(word: str = "") -> bool:
     procedures = [procedure for procedure in PROCEDURES if word in procedure.__name__]
-    assert procedures, f"no procedure has '{word}' in its name"
+    assert procedures, f"no procedure has '{word}' in its name; some need THOROUGH=yes"
 
     runs = [
         passes(procedure, server)

@@ -7,7 +7,7 @@ from contextlib import closing
 from groups import OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup
 from load import under_load
 from nodes import PASSWORD, Node, Site, fields, succeeds, until
-from registry import on_every_server, procedure
+from registry import on_every_server, procedure, thorough_procedure
 
 from kit.aio import read
 from kit.paths import MODULE
@@ -69,14 +69,14 @@ async def sentinel_rolling_restart_over_tls(site: Site) -> None:
     await restart_replicas_first(group)
 
 
-@procedure
+@thorough_procedure
 async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
     group = SentinelGroup(site, OLD_MODULE)
     await group.start()
     await upgrade_primaries_first(group)
 
 
-@procedure
+@thorough_procedure
 async def max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
     """Redis 6.2 can't change the module's settings while it runs, so the default server stands in for it."""
     if site.server == "redis-6.2":
@@ -127,7 +127,7 @@ async def cluster_rolling_restart(site: Site) -> None:
     await restart_replicas_first(cluster)
 
 
-@procedure
+@thorough_procedure
 async def cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
     cluster = Cluster(site, OLD_MODULE)
     await cluster.start()

@@ -1,5 +1,6 @@
 """The list of all procedures."""
 
+import os
 from collections.abc import Awaitable, Callable
 
 from nodes import Site
@@ -7,6 +8,7 @@ from nodes import Site
 Procedure = Callable[[Site], Awaitable[None]]
 PROCEDURES: list[Procedure] = []
 ON_EVERY_SERVER: list[Procedure] = []
+IS_THOROUGH = os.environ.get("THOROUGH") == "yes"
 
 
 def procedure(test: Procedure) -> Procedure:
@@ -14,7 +16,13 @@ def procedure(test: Procedure) -> Procedure:
     return test
 
 
+def thorough_procedure(test: Procedure) -> Procedure:
+    """For a procedure that needs an earlier release, or repeats another one in a further deployment."""
+    return procedure(test) if IS_THOROUGH else test
+
+
 def on_every_server(test: Procedure) -> Procedure:
-    """For a procedure in which servers behave differently. The others run on the first server."""
-    ON_EVERY_SERVER.append(test)
+    """For a procedure in which servers behave differently. Only a thorough run uses more than the first server."""
+    if IS_THOROUGH:
+        ON_EVERY_SERVER.append(test)
     return test

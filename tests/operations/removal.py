@@ -3,16 +3,19 @@
 import asyncio
 import re
 import shlex
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Container
 from contextlib import asynccontextmanager, suppress
 
 from groups import Cluster, Deployment, SentinelGroup, SingleServer, key_in
 from load import LongHolder, Sender
 from nodes import PASSWORD, Node, Site, run, succeeds, until
-from registry import on_every_server, procedure
+from registry import IS_THOROUGH, on_every_server, procedure, thorough_procedure
 
 from kit.paths import MODULE, ROOT, server_program
 
+PAGE = (ROOT / "docs/maintenance.md").read_text().partition("## Removing the module")[2]
+STEPS = [1, 2, 3, 4, 5]
+"""The steps of the page that prepare the servers."""
 MODULE_LINES = re.compile(r"^(loadmodule |lock\.).*\n", re.MULTILINE)
 
 
@@ -75,15 +78,16 @@ async def resolve(deployment: Deployment, *rules: str) -> None:
     await until(f"{rules} are resolved", are_resolved, pause=1)
 
 
-async def restart_all(deployment: Deployment, module_line: str, *probe_options: str) -> None:
-    """A rolling restart, replicas first. The line takes the place of all that the files say of the module."""
+async def restart_all(deployment: Deployment, module_line: str | None, *probe_options: str) -> None:
+    """A rolling restart, replicas first. A line takes the place of all that the files say of the module."""
 
     async def restart(server: Node) -> None:
         hook = await server.script("stop-hook.sh")
         assert hook.status == 0, hook
 
         await server.stop()
-        server.file.write_text(f"{module_line}\n{MODULE_LINES.sub('', server.file.read_text())}")
+        if module_line is not None:
+            server.file.write_text(f"{module_line}\n{MODULE_LINES.sub('', server.file.read_text())}")
         await server.start()
         await server.becomes_ready(*probe_options)
 
@@ -91,28 +95,68 @@ async def restart_all(deployment: Deployment, module_line: str, *probe_options: 
         await restart(server)
 
 
-async def retire(deployment: Deployment) -> None:
-    if deployment.site.server == "redis-6.2":
-        await restart_all(deployment, f"loadmodule {deployment.module} retire yes")
-        return
+async def take_step(deployment: Deployment, number: int) -> None:
+    """Sends the commands that the page has in this step, and waits for the fields of INFO that it names."""
+    text = " ".join(re.findall(rf"^{number}\. (.*\n(?:   .*\n)*)", PAGE, re.MULTILINE)[0].split())
+    commands = re.findall(r"`((?:CONFIG|BG)[^`]*)`(?: only if `(\w+):0`)?", text)
+
+    match number, deployment.site.server:
+        case 1, "redis-6.2":
+            commands = []
+            await restart_all(deployment, f"loadmodule {deployment.module} retire yes")
+        case 3, "redis-6.2" | "redis-7.0":
+            commands = []
+            await restart_all(deployment, f"loadmodule {MODULE} retire yes")
+        case 5, _:
+            commands.insert(0, ("ACL SETUSER shop -@all +get", ""))
 
     for server in deployment.servers:
-        await server.ask("CONFIG", "SET", "lock.retire", "yes")
-        await server.ask("CONFIG", "REWRITE")
+        for command, field in commands:
+            if not field or (await server.info())[field] == "0":
+                await server.ask(*command.split())
 
-    assert "retire-config" in await obstacles(deployment)
+    for server in deployment.servers:
+        await server.shows(**dict(re.findall(r"`(lock_\w+):(\d)`", text.partition("Wait")[2])))
 
 
-async def remove_the_module(deployment: Deployment) -> None:
+async def add_user(deployment: Deployment) -> None:
     for server in deployment.servers:
         await server.ask("ACL", "SETUSER", "shop", "on", ">secret", "~*", "+get", "+lock.acquire")
         await server.ask("CONFIG", "REWRITE")
+
+
+async def unload(deployment: Deployment) -> None:
+    """Steps 6 and 7."""
+    await restart_all(deployment, "", "--without-module")
+
+    for server in deployment.servers:
+        assert "lock_held" not in await server.info()
+        assert "-@all +get" in await server.ask("ACL", "GETUSER", "shop")
+
+
+async def follow_the_page(deployment: Deployment, restarts_after: Container[int]) -> None:
+    await add_user(deployment)
+    for slot in deployment.slots:
+        holder = await LongHolder.start(deployment, key_in(slot, "long"))
+        await holder.finishes()
+
+    for number in STEPS:
+        await take_step(deployment, number)
+        if number in restarts_after:
+            await restart_all(deployment, None)
+
+
+async def follow_the_doctor(deployment: Deployment) -> None:
+    await add_user(deployment)
+    for server in deployment.servers:
         await server.ask("BGSAVE", "SCHEDULE")
 
     holders = [await LongHolder.start(deployment, key_in(slot, "long")) for slot in deployment.slots]
 
     async with beside_other_applications(deployment):
-        await retire(deployment)
+        await take_step(deployment, 1)
+        assert deployment.site.server == "redis-6.2" or "retire-config" in await obstacles(deployment)
+
         request = ("--node-timeout", "30s", "acquire", "--key", "new")
         refused = await run(*deployment.tool(), *request, REDISCLI_AUTH=PASSWORD)
         assert "RETIRED" in refused.output, refused
@@ -129,27 +173,66 @@ async def remove_the_module(deployment: Deployment) -> None:
         await resolve(deployment, "retire-acl")
         assert await obstacles(deployment) <= {"retired", "retire-config"}
 
-        await restart_all(deployment, "", "--without-module")
+        await unload(deployment)
 
-    for server in deployment.servers:
-        assert "lock_held" not in await server.info()
-        assert "-@all +get" in await server.ask("ACL", "GETUSER", "shop")
+
+async def one_server(site: Site) -> SingleServer:
+    single = SingleServer(site, f"{MODULE} quarantine yes quarantine-time 1000")
+    await single.add_server()
+    return single
+
+
+@procedure
+@on_every_server
+async def removal_from_a_sentinel_group_with_restarts(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+
+    async with beside_other_applications(group):
+        await follow_the_page(group, restarts_after=STEPS if IS_THOROUGH else [4])
+        await unload(group)
+
+
+@procedure
+@on_every_server
+async def removal_from_one_server_with_a_restart_after_any_step(site: Site) -> None:
+    for number in STEPS:
+        single = await one_server(site)
+
+        async with beside_other_applications(single):
+            await follow_the_page(single, restarts_after=[number])
+            await unload(single)
+
+
+@procedure
+@on_every_server
+async def removal_without_persistence(site: Site) -> None:
+    for restarts_after in ([], STEPS):
+        single = await one_server(site)
+        (server,) = single.servers
+        await server.ask("CONFIG", "SET", "save", "")
+        await server.ask("CONFIG", "SET", "appendonly", "no")
+        await server.ask("SET", "session", 1)
+
+        await follow_the_page(single, restarts_after)
+        await server.ask("DEL", "session")
+        await unload(single)
+
+        assert await server.ask("KEYS", "*") == []
 
 
 @procedure
 @on_every_server
 async def removal_from_one_server(site: Site) -> None:
-    server = SingleServer(site, f"{MODULE} quarantine yes quarantine-time 1000")
-    await server.add_server()
-    await remove_the_module(server)
+    await follow_the_doctor(await one_server(site))
 
 
-@procedure
+@thorough_procedure
 @on_every_server
 async def removal_from_a_sentinel_group(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
-    await remove_the_module(group)
+    await follow_the_doctor(group)
 
 
 @procedure
@@ -157,7 +240,7 @@ async def removal_from_a_sentinel_group(site: Site) -> None:
 async def removal_from_a_cluster(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
-    await remove_the_module(cluster)
+    await follow_the_doctor(cluster)
 
 
 @procedure
@@ -177,7 +260,7 @@ async def removal_from_an_old_backup(site: Site) -> None:
         await node.start()
     assert "AUX module data I can't load" in node.server.log()
 
-    *_, script = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/maintenance.md").read_text(), re.DOTALL)
+    *_, script = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
     script = script.replace("/usr/lib/redis/modules/libredislock.so", shlex.quote(str(MODULE)))
     script = script.replace("redis-server", shlex.quote(str(server_program(site.server))))
     await succeeds("timeout", 300, "sh", "-c", f'cd "$0"\n{script}\nwait', node.server.folder)

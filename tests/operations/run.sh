@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs the procedures of the manual on real servers. An argument chooses those that have it in their name.
+# THOROUGH=yes adds further servers and deployments, and the upgrades from earlier releases, which need `make variants`.
 # It needs Python 3.11 or later, openssl, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
