@@ -15,7 +15,7 @@ import (
 
 const notHeld = "the server says that it is not held"
 
-// Lock is a lock that was granted. Many goroutines may use it at once.
+// Lock is a lock that was granted. Like a [sync.Mutex], it is not reentrant. Many goroutines may use it at once.
 type Lock struct {
 	claim     *claim
 	fence     int64
