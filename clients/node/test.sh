@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Builds and packs the package in a fresh folder, installs it into another one, and runs the tests against that.
 # REDISLOCK_MODULE is the module that the servers load; a word after the command runs the tests whose file has it.
-# REDISLOCK_LIBRARIES=all adds the oldest supported versions of ioredis and node-redis to the newest.
+# It uses the first of REDISLOCK_SERVERS. THOROUGH=yes adds the others, and the oldest ioredis and node-redis.
 # REDISLOCK_LATEST=yes takes the registry's newest versions in place of the pinned ones.
-# The slow tests, *.scene.ts, run on the first server only, and not with REDISLOCK_SCENES=no.
+# The slow tests, *.scene.ts, do not run with REDISLOCK_SCENES=no.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
@@ -40,10 +40,14 @@ scenes=(test/dist/*"${1:-}"*.scene.js)
 ((${#tests[@]} + ${#scenes[@]})) || { echo "no test file has '${1:-}' in its name" >&2 && exit 1; }
 
 servers=${REDISLOCK_SERVERS:-default}
+[[ ${THOROUGH:-} == yes ]] || servers=${servers%%,*}
+
 for server in ${servers//,/ }; do
     REDISLOCK_SERVERS=$server node --test --test-reporter=spec --test-force-exit --test-timeout=300000 \
         --test-concurrency=3 "${scenes[@]}" "${tests[@]}"
 
+    # The slow tests and the oldest libraries run on the first server only.
     scenes=()
+    unset THOROUGH
     ((${#tests[@]})) || break
 done

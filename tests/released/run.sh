@@ -70,7 +70,14 @@ test_go() {
     . ./versions.sh
 
     with_oldest go test -vet off -list "${ONLY:-.}" . >"$reports/tests.go-test"
-    with_oldest go test -vet off -run "$ONLY" -v -count 1 -timeout 30m -parallel 12 . >>"$reports/tests.go-test" || true
+    local command=(with_oldest go test -vet off -v -count 1 -timeout 30m -parallel 12)
+
+    # Two subtests fail while they hold a key, for which the next one would wait for ever. So each runs alone.
+    local parent=TestTheProgramDecidesWhetherACallIsRepeated
+    "${command[@]}" -run "$ONLY" -skip "$parent/^(no_retries|short_timeout)$" . >>"$reports/tests.go-test" || true
+    for subtest in no_retries short_timeout; do
+        "${command[@]}" -run "$parent/^$subtest$" . | grep "$parent/" >>"$reports/tests.go-test" || true
+    done
 }
 
 junit() { # NAME CLASSPATH

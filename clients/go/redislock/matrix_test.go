@@ -6,12 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -19,93 +17,36 @@ import (
 	"redislock"
 )
 
-// group is a primary with one replica. The client under test connects to whichever server is current.
-type group struct {
-	primary, replica *server
-	current          atomic.Pointer[server]
+// working has the states of tests/kit/states.py, each with the calls that must succeed in it.
+var working = map[string][]string{
+	"quarantine":  {"Holders", "TTL", "Refresh"},
+	"no_majority": {"Holders", "TTL"},
+	"full_memory": {"Holders", "TTL", "Refresh", "TakeOver"},
+	"loading":     nil,
+	"maxclients":  nil,
+	"switch":      nil,
 }
 
-type state struct {
-	// enter returns the function that ends the state.
-	enter func(t *testing.T, g *group) func()
-	// working are the calls that must succeed in it.
-	working []string
-}
+// startState returns a client of new servers, and a function that takes the orders "begin" and "end".
+func startState(t *testing.T, state string) (*redis.Client, func(order string)) {
+	command := exec.Command("python3", "-B", "-m", "kit.states", state)
+	command.Dir = "../../../tests"
+	command.Stderr = os.Stderr
 
-var states = map[string]state{
-	"quarantine":  {enter: enterQuarantine, working: []string{"Holders", "TTL", "Refresh"}},
-	"no majority": {enter: loseMajority, working: []string{"Holders", "TTL"}},
-	"full memory": {enter: fillMemory, working: []string{"Holders", "TTL", "Refresh", "TakeOver"}},
-	"loading":     {enter: reload},
-	"maxclients":  {enter: refuseConnections},
-	"switch":      {enter: switchPrimary},
-}
+	orders, err := command.StdinPipe()
+	ok(t, err)
+	answers, err := command.StdoutPipe()
+	ok(t, err)
+	ok(t, command.Start())
+	t.Cleanup(func() { ok(t, errors.Join(orders.Close(), command.Wait())) })
 
-func (s *server) awaitError(t *testing.T, code string) {
-	t.Helper()
-	until(t, func() bool {
-		return redis.HasErrorPrefix(s.Do(background, "LOCK.REENTER", "probe", "x", 5000).Err(), code)
-	})
-}
+	var port, primary, replica string
+	readPorts := func() { ok(t, errorOf(fmt.Fscanln(answers, &port, &primary, &replica))) }
+	readPorts()
 
-func enterQuarantine(t *testing.T, g *group) func() {
-	ok(t, g.replica.process.Kill())
-	startReplica(t, g.primary)
-	until(t, func() bool {
-		return redis.HasErrorPrefix(g.primary.Do(background, "LOCK.RENEW", "probe", "x", 1).Err(), "QUARANTINE")
-	})
-
-	return func() { ok(t, g.primary.Do(background, "LOCK.QUARANTINE", "END").Err()) }
-}
-
-func loseMajority(t *testing.T, g *group) func() {
-	ok(t, g.replica.process.Signal(syscall.SIGSTOP))
-	g.primary.awaitError(t, "NOREPLICAS")
-
-	return func() { ok(t, g.replica.process.Signal(syscall.SIGCONT)) }
-}
-
-func fillMemory(t *testing.T, g *group) func() {
-	ok(t, g.primary.ConfigSet(background, "maxmemory", "1").Err())
-
-	return func() { ok(t, g.primary.ConfigSet(background, "maxmemory", "0").Err()) }
-}
-
-func reload(t *testing.T, g *group) func() {
-	patient := closing(t, redis.NewClient(&redis.Options{Addr: g.primary.Options().Addr, ReadTimeout: -1}))
-
-	// The server answers after each thousand commands that it loads.
-	ok(t, patient.Eval(background, "for _ = 1, 200000 do redis.call('INCR', 'filler') end return 1", nil).Err())
-	ok(t, patient.ConfigSet(background, "key-load-delay", "100").Err())
-
-	reloaded := make(chan error, 1)
-	go func() { reloaded <- patient.Do(background, "DEBUG", "LOADAOF").Err() }()
-	until(t, func() bool { return g.primary.info("Persistence", "loading") == "1" })
-
-	return func() {
-		// Redis 6.2 refuses this, and loads the rest slowly.
-		g.primary.ConfigSet(background, "key-load-delay", "0")
-		ok(t, <-reloaded)
-	}
-}
-
-func refuseConnections(t *testing.T, g *group) func() {
-	operator := g.primary.Conn()
-	ok(t, operator.ConfigSet(background, "maxclients", "1").Err())
-	ok(t, operator.ClientKillByFilter(background, "TYPE", "normal").Err())
-
-	return func() {
-		ok(t, errors.Join(operator.ConfigSet(background, "maxclients", "1000").Err(), operator.Close()))
-	}
-}
-
-func switchPrimary(t *testing.T, g *group) func() {
-	ok(t, g.primary.Do(background, "FAILOVER").Err())
-	g.primary.awaitError(t, "READONLY")
-
-	return func() {
-		g.current.Store(g.replica)
-		ok(t, g.primary.ClientKillByFilter(background, "TYPE", "normal").Err())
+	return closing(t, redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port})), func(order string) {
+		ok(t, errorOf(fmt.Fprintln(orders, order)))
+		readPorts()
 	}
 }
 
@@ -174,33 +115,16 @@ func rightIf(isRight bool, err error) error {
 func TestMatrix(t *testing.T) {
 	t.Parallel()
 
-	version, err := exec.Command(serverProgram(), "--version").Output()
-	ok(t, err)
-
-	settings := "appendonly yes\nappendfsync no\n"
-	if !strings.Contains(string(version), " v=6.") {
-		settings += "enable-debug-command yes\n"
-	}
-
-	for name, state := range states {
-		t.Run(name, func(t *testing.T) {
+	for state := range working {
+		t.Run(state, func(t *testing.T) {
 			t.Parallel()
-
-			g := &group{}
-			g.primary, g.replica = startGroup(t, settings)
-			g.current.Store(g.primary)
-
-			callAllIn(t, state, g)
+			callAllIn(t, state)
 		})
 	}
 }
 
-func callAllIn(t *testing.T, state state, g *group) {
-	client := closing(t, redis.NewClient(&redis.Options{
-		Dialer: func(context.Context, string, string) (net.Conn, error) {
-			return net.Dial("tcp", g.current.Load().Options().Addr)
-		},
-	}))
+func callAllIn(t *testing.T, state string) {
+	client, order := startState(t, state)
 	locker := redislock.New(client)
 	calls := callsOf(locker)
 
@@ -209,7 +133,7 @@ func callAllIn(t *testing.T, state state, g *group) {
 		held[name] = obtain(t, locker, "cell held "+name, waiting)
 	}
 
-	leave := state.enter(t, g)
+	order("begin")
 
 	outcomes := map[string]chan error{}
 	for name, call := range calls {
@@ -220,14 +144,14 @@ func callAllIn(t *testing.T, state state, g *group) {
 
 	for name, outcome := range outcomes {
 		err := receive(t, outcome)
-		mayFail := redislock.IsTransient(err) && !slices.Contains(state.working, name)
+		mayFail := redislock.IsTransient(err) && !slices.Contains(working[state], name)
 
 		if err != nil && !mayFail || err == nil && name == "Obtain" {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 
-	leave()
+	order("end")
 
 	for name, lock := range held {
 		if name != "Release" {
@@ -236,7 +160,7 @@ func callAllIn(t *testing.T, state state, g *group) {
 	}
 
 	until(t, func() bool {
-		stranded, err := g.current.Load().Keys(background, "cell *").Result()
+		stranded, err := client.Keys(background, "cell *").Result()
 		return err == nil && len(stranded) == 0
 	})
 }

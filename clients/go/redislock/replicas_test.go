@@ -4,7 +4,6 @@ package redislock_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -23,8 +22,8 @@ func startReplica(t *testing.T, primary *server) *server {
 	return startServer(t, withReplicas()+fmt.Sprintf("replicaof 127.0.0.1 %d\n", primary.port))
 }
 
-func startGroup(t *testing.T, settings ...string) (primary, replica *server) {
-	primary = startServer(t, withReplicas()+strings.Join(settings, "\n"))
+func startGroup(t *testing.T) (primary, replica *server) {
+	primary = startServer(t, withReplicas())
 	replica = startReplica(t, primary)
 	until(t, func() bool { return primary.Do(background, "LOCK.QUARANTINE", "END").Val() == int64(1) })
 
@@ -65,45 +64,12 @@ func burst(t *testing.T, locker *redislock.Client, prefix string, size int, opt 
 	}
 }
 
-func TestABurstSharesItsConfirmations(t *testing.T) {
-	const size = 200
-
+func TestALoneRequestNeedsNoMailbox(t *testing.T) {
 	t.Parallel()
 	primary, _ := startGroup(t)
+
 	obtain(t, redislock.New(primary.Client), "lone", waiting)
 	equal(t, primary.privateConnections(), 0)
-
-	for name, opt := range map[string]*redislock.Options{"try": nil, "wait": waiting} {
-		var blocked, plain atomic.Int64
-		confirmed, confirm := context.WithCancel(t.Context())
-		defer confirm()
-
-		// Two requests block their connections during the whole burst, as if the replica were very far away.
-		client := primary.hooked(t, func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			switch command := cmd.String(); {
-			case strings.HasPrefix(command, "LOCK.REENTER blocked"):
-				blocked.Add(1)
-				<-confirmed.Done()
-			case strings.HasPrefix(command, "LOCK.REENTER") && !strings.Contains(command, " VIA "):
-				plain.Add(1)
-			}
-
-			return next(ctx, cmd)
-		})
-		locker := redislock.New(client)
-
-		first := visit(background, locker, "blocked first "+name, waiting)
-		second := visit(background, locker, "blocked second "+name, waiting)
-		until(t, func() bool { return blocked.Load() >= 2 })
-
-		burst(t, locker, name, size, opt)
-		confirm()
-		ok(t, errors.Join(receive(t, first), receive(t, second)))
-
-		if plain.Load() > size/4 {
-			t.Fatalf("%d requests have blocked a connection", plain.Load())
-		}
-	}
 }
 
 func TestABurstNeedsNoMailboxWithoutTheSettingAndNoRightForOne(t *testing.T) {

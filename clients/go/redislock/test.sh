@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the package on each server of REDISLOCK_SERVERS with the newest Go and go-redis, and on the first
-# one with the oldest. Arguments go to `go test`, as in `-run Cluster`.
+# Tests the package on the first of REDISLOCK_SERVERS, with the newest Go and go-redis. THOROUGH=yes adds the oldest
+# versions, and the other servers. Arguments go to `go test`, as in `-run Cluster`.
 set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=clients/go/redislock/versions.sh
@@ -21,9 +21,13 @@ fi
 # The tests wait much more than they compute.
 flags=(-count 1 -timeout 30m -parallel 12)
 
-# The README's install is tested here, to show that it raises neither version. The matrix runs only here, too.
+REDISLOCK_SERVERS=${servers%%,*} with_newest go test -race "${flags[@]}" -skip ReadmeInstalls "$@" .
+[[ ${THOROUGH:-} == yes ]] || exit 0
+
+# The README's install is tested here, to show that it raises neither version.
 REDISLOCK_SERVERS=${servers%%,*} with_oldest go test -vet off "${flags[@]}" "$@" .
 
-for server in ${servers//,/ }; do
+IFS=, read -ra names <<<"$servers"
+for server in "${names[@]:1}"; do
     REDISLOCK_SERVERS=$server with_newest go test -race "${flags[@]}" -skip 'Readme|Matrix' "$@" .
 done

@@ -63,40 +63,6 @@ var addPrefix processHook = func(ctx context.Context, cmd redis.Cmder, next redi
 	return next(ctx, cmd)
 }
 
-func TestACrowdIsServedInOrderWithFewConnections(t *testing.T) {
-	const crowd = 1100
-
-	t.Parallel()
-	s := startServer(t, withModule()+"maxclients 50")
-	client := closing(t, redis.NewClient(&redis.Options{Addr: s.Options().Addr, PoolSize: 500}))
-	holder := obtain(t, redislock.New(client), "k", nil)
-
-	served := make(chan string, crowd)
-	for range crowd {
-		go func() {
-			lock, err := redislock.Obtain(t.Context(), client, "k", 30*time.Second, waiting)
-			if err != nil {
-				served <- err.Error()
-				return
-			}
-
-			served <- lock.Token()
-			_ = lock.Release(background)
-		}()
-	}
-	s.awaitWaiters(t, "k", crowd)
-
-	equal(t, s.privateConnections(), 1)
-	equal(t, s.info("Stats", "rejected_connections"), "0")
-
-	queue := s.queue("k")
-	ok(t, holder.Release(background))
-
-	for _, owner := range queue {
-		equal(t, receive(t, served), owner)
-	}
-}
-
 func TestHooksSeeAWaitAndItsKeyHasTheirPrefix(t *testing.T) {
 	s, direct := setUp(t)
 

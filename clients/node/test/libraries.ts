@@ -107,5 +107,4 @@ export const nodeRedis5: Library = {
 };
 
 export const current = [ioredis, nodeRedis];
-/** The oldest versions take their time only in `make test-all`. */
-export const all = process.env.REDISLOCK_LIBRARIES === "all" ? [...current, ioredis5, nodeRedis5] : current;
+export const all = process.env.THOROUGH === "yes" ? [...current, ioredis5, nodeRedis5] : current;

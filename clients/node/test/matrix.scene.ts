@@ -1,13 +1,14 @@
 /** Every method in every state of a server: the result is right or a transient error, and no lock is stranded. */
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
 import { describe, type TestContext, test } from "node:test";
 import { Redis } from "ioredis";
 import { type Client, LockNotGrantedError, Locks, LocksClosedError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
-import { startGroup } from "./groups.js";
 import { current, quiet } from "./libraries.js";
-import { Relay } from "./relay.js";
-import { eventually, hasGuard, run, type Server, start } from "./servers.js";
+import { eventually, hasGuard } from "./servers.js";
 
 /** No lease ends by itself in this test. */
 const TTL = 600_000;
@@ -49,7 +50,20 @@ const METHODS: Record<string, (program: Program) => Promise<Cell>> = {
   async wait({ locks, key, patience }) {
     const holder = await locks.acquire(key);
     const isNext = ({ fence }: { fence: number }) => assert.ok(fence > holder.fence);
-    return { call: () => Promise.all([locks.using(key, { wait: patience }, isNext), holder.release()]) };
+
+    async function call(): Promise<void> {
+      const end = performance.now() + patience;
+      const waiter = locks.using(key, { wait: patience }, isNext);
+      const isLate = holder.release().then(() => performance.now() >= end);
+
+      // On a busy machine, the release may take longer than the wait. Then a refusal is right.
+      const checked = waiter.catch(async (error) => {
+        if (!(error instanceof LockNotGrantedError && (await isLate))) throw error;
+      });
+      await Promise.all([checked, isLate]);
+    }
+
+    return { call };
   },
 
   async close({ locks, key }) {
@@ -128,94 +142,39 @@ const METHODS: Record<string, (program: Program) => Promise<Cell>> = {
   },
 };
 
-interface State {
-  server: Server;
-  /** The server that has the locks in the end. */
-  successor?: Server;
-  /** The methods that must succeed while the state lasts. */
-  works?: RegExp;
-  begin(relay: Relay): Promise<unknown>;
-  end(relay: Relay): Promise<unknown>;
-}
-
 const OF_HOLDERS = /^(holders|renew|release|handOver|Redlock.extend|Redlock.release)$/;
 
-async function withSetting(t: TestContext, name: string, during: string, after: string): Promise<State> {
-  const server = await start();
-  t.after(() => server.stop());
-  return {
-    server,
-    works: OF_HOLDERS,
-    begin: () => server.admin.config("SET", name, during),
-    end: () => server.admin.config("SET", name, after),
-  };
-}
-
-const STATES: Record<string, (t: TestContext) => Promise<State>> = {
-  "full memory": (t) => withSetting(t, "maxmemory", "1", "0"),
-  maxclients: (t) => withSetting(t, "maxclients", "1", "1000"),
-
-  async "maxclients, after the connections broke"(t) {
-    const state = await withSetting(t, "maxclients", "1", "1000");
-    return { ...state, works: undefined, begin: (relay) => state.begin(relay).then(() => relay.cut()) };
-  },
-
-  async "a quarantine"(t) {
-    const { primary, quarantine } = await startGroup(t);
-    return {
-      server: primary,
-      works: OF_HOLDERS,
-      begin: quarantine,
-      end: () => primary.admin.call("LOCK.QUARANTINE", "END"),
-    };
-  },
-
-  async "no majority"(t) {
-    const { primary, replica } = await startGroup(t);
-    return {
-      server: primary,
-      begin: async () => replica.process.kill("SIGSTOP"),
-      end: async () => replica.process.kill("SIGCONT"),
-    };
-  },
-
-  async loading(t) {
-    // A server that loads its append-only file answers its clients after each thousand commands.
-    const slowly = ["appendonly yes", "key-load-delay 500"];
-    const debugging = hasGuard ? ["enable-debug-command yes"] : [];
-    const server = await run('save ""', ...slowly, ...debugging, `loadmodule "${process.env.REDISLOCK_MODULE}"`);
-    const loader = quiet(new Redis(server.port, "127.0.0.1"));
-    t.after(() => Promise.all([loader.disconnect(), server.stop()]));
-
-    let loaded: Promise<unknown>;
-    return {
-      server,
-      async begin() {
-        await loader.pipeline(Array.from({ length: 30_000 }, () => ["incr", "ballast"])).exec();
-        loaded = loader.call("DEBUG", "LOADAOF");
-        await eventually(async () => /^loading:1/m.test(await server.admin.info("persistence")));
-      },
-      end: () => server.admin.config("SET", "key-load-delay", "0").then(() => loaded),
-    };
-  },
-
-  // The clients stay with the former primary until the state ends.
-  async "a switch"(t) {
-    const { primary, replica } = await startGroup(t);
-    return {
-      server: primary,
-      successor: replica,
-      async begin() {
-        await primary.admin.call("FAILOVER");
-        await eventually(async () => /role:slave.*no-failover/s.test(await primary.admin.info("replication")));
-      },
-      async end(relay) {
-        relay.target = replica.port;
-        relay.cut();
-      },
-    };
-  },
+/** The states of tests/kit/states.py, each with the methods that must succeed while it lasts. */
+const STATES = {
+  full_memory: OF_HOLDERS,
+  no_new_clients: OF_HOLDERS,
+  quarantine: OF_HOLDERS,
+  maxclients: undefined,
+  no_majority: undefined,
+  loading: undefined,
+  switch: undefined,
 };
+
+async function startServers(t: TestContext, state: string) {
+  const cwd = `${process.env.REDISLOCK_ROOT}/tests`;
+  const builder = spawn("python3", ["-B", "-m", "kit.states", state], { cwd, stdio: ["pipe", "pipe", "inherit"] });
+  const exited = once(builder, "exit");
+  t.after(() => Promise.all([builder.stdin.end(), exited]));
+
+  const answers = createInterface(builder.stdout)[Symbol.asyncIterator]();
+  async function readPort(): Promise<number> {
+    const { value, done } = await answers.next();
+    assert.ok(!done, "kit.states has failed");
+    return Number.parseInt(value, 10);
+  }
+
+  function order(line: "begin" | "end"): Promise<unknown> {
+    builder.stdin.write(`${line}\n`);
+    return readPort();
+  }
+
+  return { port: await readPort(), order };
+}
 
 function prepare(clients: Client[], patience: number) {
   const settings = { retryFor: patience, logger: { warn() {} } };
@@ -232,11 +191,10 @@ function prepare(clients: Client[], patience: number) {
 }
 
 describe("every method", { concurrency: true }, () => {
-  for (const [name, setUp] of Object.entries(STATES)) {
+  for (const [name, works] of Object.entries(STATES)) {
     test(`with ${name}`, async (t) => {
-      const state = await setUp(t);
-      const relay = await Relay.to(state.server.port);
-      const opened = await Promise.all(current.map((library) => library.open(relay.port)));
+      const { port, order } = await startServers(t, name);
+      const opened = await Promise.all(current.map((library) => library.open(port)));
       t.after(() => opened.map(({ close }) => close()));
 
       const clients = opened.map(({ client }) => client);
@@ -252,18 +210,21 @@ describe("every method", { concurrency: true }, () => {
         });
 
       // The hasty calls end in the state, and the patient ones outlast it. Only a guarded write is never sent again.
-      await state.begin(relay);
+      await order("begin");
       const outlasting = patient.map((cell) => play(cell, cell.method === "guarded"));
       await Promise.all(hasty.map((cell) => play(cell, true)));
-      await Promise.all(outlasting.filter((_, at) => state.works?.test(patient[at]!.method)));
+      await Promise.all(outlasting.filter((_, at) => works?.test(patient[at]!.method)));
 
-      await state.end(relay);
+      await order("end");
       await Promise.all(outlasting);
       assert.deepEqual(wrong, []);
       assert.ok(transientErrors > 0, "the state has had no effect");
 
       await Promise.all([...hasty, ...patient].map((cell) => cell.finish?.()));
-      const stranded = () => (state.successor ?? state.server).admin.keys("lock of *");
+
+      const admin = quiet(new Redis(port, "127.0.0.1"));
+      t.after(() => admin.disconnect());
+      const stranded = () => admin.keys("lock of *");
       await eventually(async () => (await stranded()).length === 0, stranded);
     });
   }

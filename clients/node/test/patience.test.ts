@@ -2,13 +2,13 @@
 import assert from "node:assert/strict";
 import type { EventEmitter } from "node:events";
 import { after, before, describe, type TestContext, test } from "node:test";
-import { Redis } from "ioredis";
-import { createClient, createSentinel } from "redis";
+import { Cluster, Redis } from "ioredis";
+import { createClient, createCluster, createSentinel } from "redis";
 import { type Client, type LockOptions, Locks, LockUnavailableError } from "redislock-client";
 import Redlock from "redislock-client/redlock";
 import { quiet } from "./libraries.js";
 import { Relay } from "./relay.js";
-import { eventually, run, type Server, start } from "./servers.js";
+import { eventually, run, type Server, start, startCluster } from "./servers.js";
 
 type Open = (t: TestContext, port: number) => Promise<Client>;
 
@@ -104,4 +104,25 @@ describe("while the server is away", { concurrency: true }, () => {
     await assert.rejects(locks.acquire(t.name), /no answer within 100 ms/);
     await eventually(async () => relay.requests.includes("lock.release") && (await server.info(t.name)) === null);
   });
+});
+
+test("cluster clients without an offline queue fail fast, but not after a reset", async (t) => {
+  const nodes = await startCluster();
+  const [member, seed] = nodes as [Server, Server];
+  const socket = { host: "127.0.0.1", port: seed.port };
+  const first = quiet(new Cluster([socket], { enableOfflineQueue: false, lazyConnect: true }));
+  const second = quiet(createCluster({ rootNodes: [{ socket }], defaults: { disableOfflineQueue: true } }));
+  t.after(() => Promise.all([first.disconnect(), second.destroy(), ...nodes.slice(1).map((node) => node.stop())]));
+  await Promise.all([first.connect(), second.connect()]);
+
+  const tries = (retryFor?: number) =>
+    [first, second].map((client) => new Locks(client).acquire("b", { wait: 0, shared: true, renew: false, retryFor }));
+  await Promise.all(tries(60_000));
+  await Promise.all([member.admin.call("CLIENT", "KILL", "TYPE", "normal"), ...tries()]);
+  await Promise.all(tries());
+
+  await member.stop();
+  const patient = Promise.allSettled(tries(4800)).then(() => "the patient calls");
+  const hasty = Promise.all(tries().map((call) => assert.rejects(call)));
+  assert.notEqual(await Promise.race([hasty, patient]), "the patient calls");
 });
