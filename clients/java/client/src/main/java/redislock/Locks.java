@@ -244,7 +244,7 @@ public class Locks implements AutoCloseable {
 
     /**
      * The same as {@link #acquire(String, LockOptions)}, without blocking. Reactor and Kotlin's coroutines drop a lease
-     * that arrives as they cancel, and it is then renewed until {@code maxHold}. With them, use {@link #withLockAsync}.
+     * that arrives as they cancel, and it is then renewed until {@code maxHold}. The README has safe recipes for both.
      *
      * @param key the key in the server
      * @param options how to ask
