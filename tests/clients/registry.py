@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple
 
 Play = Callable[..., Awaitable[None]]
-Company = Literal["together", "alone", "deployment", "measurement", "shared"]
+Company = Literal["together", "alone", "outage", "deployment", "measurement", "shared"]
 """How a scenario shares its driver process: with others at once, with others in turn, or not at all.
 
 A measurement is a deployment that other deployments would disturb. All drivers play a shared one on the same servers.
@@ -23,6 +23,11 @@ SCENARIOS: dict[str, Scenario] = {}
 def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], None]:
     """Adds a scenario, once for each variant. While one with `alone` runs, its driver process does nothing else."""
     return _register(f"rule{number}", variants, "alone" if alone else "together")
+
+
+def outage(*variants: str) -> Callable[[Play], None]:
+    """Adds a scenario that makes its own client. Its short timeouts need a calm machine, so it runs after the rules."""
+    return _register("outage", variants, "outage")
 
 
 def deployment(*variants: str) -> Callable[[Play], None]:

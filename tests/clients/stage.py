@@ -3,10 +3,13 @@
 import asyncio
 import itertools
 import os
+import re
 import signal
+import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
@@ -18,6 +21,9 @@ from kit.resp import ServerError
 BOUND = 40
 # A ttl or a wait that no scenario sees the end of, in milliseconds.
 LONG = 600_000
+UNLIMITED_WAITS = ["forever", "python", "symfony"]
+# A driver has these features only if it says so.
+EXTRAS = {"url", "few-retries", "no-queue", "timeout", "retry_for", "owned", "log", *UNLIMITED_WAITS}
 _numbers = itertools.count(1)
 
 
@@ -63,15 +69,29 @@ class Order(asyncio.Future[str]):
 class Driver:
     """The process of a driver."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
-        self.lacks: set[str] = set()
+    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
+        self.lacks = set(EXTRAS)
         """Orders and options that the client does not have, or `background` for all work between its calls."""
         self._process = process
+        self._log = log
         self._orders: dict[str, Order] = {}
         self._listening = asyncio.create_task(self._listen())
 
     def runs(self) -> bool:
         return not self._listening.done()
+
+    def learn_features(self, greeting: str) -> None:
+        """Reads `with=` and `without=` in the answer to the first `connect`."""
+        for word in greeting.split():
+            name, _, features = word.partition("=")
+            if name == "with":
+                self.lacks -= set(features.split(","))
+            elif name == "without":
+                self.lacks |= set(features.split(","))
+
+    def log(self) -> list[str]:
+        """The lines of its standard error."""
+        return self._log.read_text(errors="replace").splitlines()
 
     def send(self, text: str) -> Order:
         assert self._process.stdin is not None
@@ -100,13 +120,17 @@ class Driver:
 
 @asynccontextmanager
 async def drive(command: str) -> AsyncIterator[Driver]:
-    process = await asyncio.create_subprocess_shell(command, stdin=PIPE, stdout=PIPE, process_group=0)
-    driver = Driver(process)
-    try:
-        yield driver
-    finally:
-        driver.signal(signal.SIGKILL)
-        await process.wait()
+    with tempfile.NamedTemporaryFile(prefix="redislock-") as log:
+        process = await asyncio.create_subprocess_shell(command, stdin=PIPE, stdout=PIPE, stderr=log, process_group=0)
+        driver = Driver(process, Path(log.name))
+
+        try:
+            yield driver
+        finally:
+            if not driver.runs():
+                print("a driver has ended after these lines:", *driver.log()[-100:], sep="\n    ")
+            driver.signal(signal.SIGKILL)
+            await process.wait()
 
 
 def fields(flat: list[Any]) -> dict[str, Any]:
@@ -140,7 +164,7 @@ class Stage:
 
     def __init__(self, driver: Driver, server_name: str, server: int) -> None:
         self.driver, self.server_name = driver, server_name
-        self.key = f"key:{next(_numbers)}"
+        self.key = self.new_key()
         self.second_key = f"{self.key}:second"
         self.log: list[str] = []
         self.network = Network(server, self._note)
@@ -150,9 +174,9 @@ class Stage:
     def _note(self, text: str) -> None:
         self.log.append(f"{time.monotonic() - self.began:7.3f} {text}")
 
-    async def connect(self) -> None:
+    async def connect(self, *options: str) -> str:
         self.port = await self.network.listen()
-        await self.order("connect", self.port).answers("ok")
+        return await self.order("connect", self.port, *options).answers("ok")
 
     async def connect_through_proxy(self, server: int) -> None:
         """Goes on with a new client, which has never seen another server."""
@@ -170,6 +194,17 @@ class Stage:
         if lacking := self.driver.lacks.intersection(features):
             raise LeftOut(", ".join(sorted(lacking)))
 
+    def supported(self, *features: str) -> list[str]:
+        return [feature for feature in features if feature not in self.driver.lacks]
+
+    def new_key(self) -> str:
+        return f"key:{next(_numbers)}"
+
+    async def logged(self) -> list[str]:
+        """The lines of the driver's log that name the key."""
+        names_key = re.compile(rf"{self.key}\b")
+        return [line for line in self.driver.log() if names_key.search(line)]
+
     def order(self, *words: object) -> Order:
         text = " ".join(str(word.number if isinstance(word, Order) else word) for word in words)
         verb, *arguments = [word.partition("=")[0] for word in text.split()]
@@ -182,13 +217,13 @@ class Stage:
         order.add_done_callback(lambda _: self._note(f"< {order.number} {order.result()}"))
         return order
 
-    def acquire(self, *options: str, ttl: int = LONG, wait: int = LONG, key: str | None = None) -> Order:
+    def acquire(self, *options: str, ttl: int = LONG, wait: int | str = LONG, key: str | None = None) -> Order:
         # Some clients renew only leases of 30 seconds.
         ttl = 30_000 if "renew" in options else ttl
         return self.order("acquire", self.port, key or self.key, ttl, wait, *options)
 
-    async def holding(self, *options: str, ttl: int = LONG) -> Order:
-        lock = self.acquire(*options, ttl=ttl)
+    async def holding(self, *options: str, ttl: int = LONG, key: str | None = None) -> Order:
+        lock = self.acquire(*options, ttl=ttl, key=key)
         await lock.answers("granted")
         return lock
 
@@ -197,10 +232,10 @@ class Stage:
         further = [f"also={self.second_key}"] if keys == "two-keys" else []
         return await self.holding(*options, *further)
 
-    async def waiting(self, *options: str) -> Order:
+    async def waiting(self, *options: str, wait: int | str = LONG) -> Order:
         """Lets the client wait behind the rival."""
         await self.rival_takes()
-        lock = self.acquire(*options)
+        lock = self.acquire(*options, wait=wait)
         await until(self.waiters, bool)
         return lock
 

@@ -9,12 +9,14 @@ import subprocess
 import sys
 import time
 import traceback
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import bursts
 import deployments
+import outages
 import reclaims
 import scenarios
 import silence
@@ -26,12 +28,14 @@ from kit.aio import start
 
 HERE = Path(__file__).resolve().parent
 # Importing these files adds their scenarios.
-SCENARIO_FILES = [module.__file__ for module in (bursts, deployments, reclaims, scenarios, silence, versions)]
+SCENARIO_FILES = [it.__file__ for it in (bursts, deployments, outages, reclaims, scenarios, silence, versions)]
 LANGUAGES = sorted(script.stem for script in HERE.glob("drivers/*.sh"))
 # Few drivers and scenarios start at a time, so that the suite slows down on a busy machine.
 SETTING_UP = asyncio.Semaphore(2)
 # These scenarios start several servers, or thousands of threads.
 SLOTS = {"deployment": asyncio.Semaphore(8), "measurement": asyncio.Semaphore(2)}
+# After so many seconds, the next scenario of a driver begins. Other kinds run to their end first.
+HEAD_START = {"together": 0.2, "outage": 0.8}
 stalls: list[float] = []
 
 
@@ -57,16 +61,21 @@ def summarize(driver: str, server: str, played: dict[str, Stage]) -> list[str]:
     """Prints what has passed and what was left out, and gives the reports of the failures."""
     reports = []
     passed = 0
+    left_out = Counter[str]()
 
     for name, stage in played.items():
         if isinstance(stage.failure, LeftOut):
-            print(f"{driver} on {server}: left out, since it needs {stage.failure}: {name}")
+            left_out[str(stage.failure)] += 1
         elif stage.failure:
             reports.append(f"FAILED {driver} on {server}: {describe(name, stage)}")
         else:
             passed += 1
 
-    print(f"{driver} on {server}: {passed} of {passed + len(reports)} scenarios pass", flush=True)
+    summary = f"{driver} on {server}: {passed} of {passed + len(reports)} scenarios pass"
+    if left_out:
+        summary += "; left out: " + ", ".join(f"{count} with {feature}" for feature, count in left_out.items())
+
+    print(summary, flush=True)
     return reports
 
 
@@ -96,8 +105,7 @@ async def ready_driver(command: str, port: int) -> AsyncIterator[Driver]:
         assert greeting.done(), f"this driver does not answer: {command}"
         assert driver.runs(), f"this driver has ended: {command}"
 
-        if lacking := greeting.result().partition("ok without=")[2]:
-            driver.lacks = set(lacking.split(","))
+        driver.learn_features(greeting.result())
         yield driver
 
 
@@ -105,7 +113,8 @@ async def play(name: str, driver: Driver, server: str, port: int, again: bool = 
     try:
         async with SETTING_UP:
             stage = Stage(driver, server, port)
-            await stage.connect()
+            if SCENARIOS[name].company != "outage":
+                await stage.connect()
         await asyncio.wait_for(SCENARIOS[name].play(stage, *SCENARIOS[name].words), 10 * BOUND)
     except Exception as error:
         stage.failure = error
@@ -120,7 +129,7 @@ async def play_in_one_process(command: str, names: list[str], server: str, port:
     async with ready_driver(command, port) as driver:
         for name in names:
             plays[name] = asyncio.create_task(play(name, driver, server, port))
-            await asyncio.wait([plays[name]], timeout=0.2 if SCENARIOS[name].company == "together" else None)
+            await asyncio.wait([plays[name]], timeout=HEAD_START.get(SCENARIOS[name].company))
         return {name: await task for name, task in plays.items()}
 
 
@@ -156,7 +165,7 @@ async def play_with_driver(command: str, names: list[str], server: str) -> dict[
             return await play_in_one_process(command, [name], server, port)
 
     async with start(server) as port:
-        groups = [group for group in (named(names, "together"), named(names, "alone")) if group]
+        groups = [group for group in (named(names, "together", "outage"), named(names, "alone")) if group]
         results = await asyncio.gather(
             *(play_in_one_process(command, group, server, port) for group in groups),
             *(deploy(name, port) for name in named(names, *SLOTS)),
@@ -192,7 +201,7 @@ async def main() -> bool:
     parser.add_argument(
         "-k", metavar="TEXT", action="append", help="only scenarios with this in their name; repeatable"
     )
-    parser.add_argument("--rules", action="store_true", help="leave out the deployments: crowd, Sentinel, cluster")
+    parser.add_argument("--rules", action="store_true", help="leave out the outages and the deployments")
     options = parser.parse_intermixed_args()
     if unknown := set(options.languages) - set(LANGUAGES):
         parser.error(f"no driver for {', '.join(unknown)}; there are {', '.join(LANGUAGES)}")
@@ -209,11 +218,13 @@ async def main() -> bool:
     # The deployments run on one server. The shared ones mostly wait, as the rules do. The others load the machine.
     if not options.rules:
         phases[0] = (servers[0], named(names, "together", "alone", "shared"))
-        phases += [(servers[0], named(names, company)) for company in SLOTS]
+        phases += [(servers[0], named(names, company)) for company in ("outage", *SLOTS)]
 
     for server, chosen in phases:
         if chosen:
+            began = time.monotonic()
             reports += await judge(drivers, chosen, server)
+            print(f"these took {time.monotonic() - began:.0f} s", flush=True)
     noting.cancel()
     # At the end, where a reader of a long log looks first.
     for report in reports:

@@ -1,11 +1,14 @@
 """A proxy between a client and its server, which does what bad networks do."""
 
 import asyncio
-from collections.abc import Callable
-from contextlib import closing, suppress
+import socket
+import struct
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing, suppress
 from typing import Literal
 
 from .aio import read
+from .ports import lasting_port
 from .resp import encode
 
 
@@ -16,6 +19,7 @@ class Link:
         self.requests, self.replies, self.ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self.client = client
         self.is_dropped = False
+        self.is_forgotten = False
         # The event loop does not keep a task alive that waits for an event.
         self._task = asyncio.current_task()
 
@@ -30,6 +34,12 @@ class Link:
     def cut(self) -> None:
         """Ends the connection for the client. A request that is held back can still reach the server."""
         self.client.close()
+
+    def reset(self) -> None:
+        """Ends the connection for the client with a TCP reset."""
+        without_lingering = struct.pack("ii", 1, 0)
+        self.client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, without_lingering)
+        self.client.transport.abort()
 
 
 class Network:
@@ -46,6 +56,8 @@ class Network:
         """For each word, the error codes that the next requests with it get. The server does not run these requests."""
         self.replies: dict[str, list[str]] = {}
         """The same for any other reply, as an expression in Lua."""
+        self.resets: dict[str, int] = {}
+        """For each word, how many of the next requests with it are dropped, with a reset of their connection."""
         self.delay = 0.0
         """For how many seconds each reply waits."""
         self.seen: list[str] = []
@@ -57,8 +69,26 @@ class Network:
 
     async def listen(self) -> int:
         # It listens until the run ends: the driver keeps its client, which must not reach another scenario's port.
-        listener = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        return int(listener.sockets[0].getsockname()[1])
+        self._port = lasting_port()
+        self._listener = await asyncio.start_server(self._serve, "127.0.0.1", self._port)
+        return self._port
+
+    @asynccontextmanager
+    async def down(self) -> AsyncIterator[None]:
+        """Cuts all links, and refuses new ones until the end of the block."""
+        self._listener.close()
+        self.go_away()
+
+        try:
+            yield
+        finally:
+            self.resume()
+            self._listener = await asyncio.start_server(self._serve, "127.0.0.1", self._port)
+
+    def forget(self) -> None:
+        """Resets each present link at its next request, as a load balancer does after its idle timeout."""
+        for link in self._links:
+            link.is_forgotten = True
 
     def hold(self, direction: Literal["requests", "replies"], word: str) -> asyncio.Future[Link]:
         """Stops one direction of the next link that carries the word, from that request on."""
@@ -110,6 +140,10 @@ class Network:
         with suppress(OSError, EOFError):
             while True:
                 request = self._meddle(link, await read(requests))
+                if link.is_forgotten:
+                    link.reset()
+                    break
+
                 await link.requests.wait()
                 server.write(encode(*request))
         await link.requests.wait()
@@ -147,6 +181,9 @@ class Network:
                 getattr(link, direction).clear()
                 if not caught.cancelled():
                     caught.set_result(link)
+            if self.resets.get(word):
+                self.resets[word] -= 1
+                link.is_forgotten = True
             if self.errors.get(word):
                 # The server sends the error, so that it has its place among the other replies.
                 return ["EVAL", "return {err = ARGV[1]}", "0", f"{self.errors[word].pop(0)} not now"]

@@ -10,6 +10,7 @@ CLUSTER_BUS_OFFSET = 10_000
 KEPT_AFTER_USE = 100
 
 _used: deque[ExitStack] = deque()
+_lasting = ExitStack()
 
 
 @contextmanager
@@ -36,6 +37,11 @@ def free_port() -> int:
         return port
 
 
+def lasting_port() -> int:
+    """A port that stays reserved until this process ends, also while nothing listens there."""
+    return _bind("127.0.0.1", _lasting.enter_context(ExitStack()))
+
+
 def _bind(host: str, sockets: ExitStack) -> int:
     while True:
         server = sockets.enter_context(socket.socket())
@@ -58,5 +64,6 @@ def _bind(host: str, sockets: ExitStack) -> int:
 
 @atexit.register
 def _close_all() -> None:
+    _lasting.close()
     while _used:
         _used.pop().close()

@@ -21,6 +21,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 if !options.contains(&"defaults") {
                     builder = builder.node_timeout(Duration::from_secs(5));
                 }
+                if let Some(millis) = options.iter().find_map(|option| option.strip_prefix("retry_for=")) {
+                    builder = builder.retry_for(Duration::from_millis(millis.parse()?));
+                }
 
                 let locker = builder.build()?;
                 tokio::spawn(connect(id.to_owned(), locker.lock(port)));
@@ -57,9 +60,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         _ => request,
                     };
                 }
+                let wait = if wait == "forever" { None } else { Some(Duration::from_millis(wait.parse()?)) };
                 let (sender, orders) = unbounded_channel();
                 locks.insert(id.to_owned(), sender);
-                tokio::spawn(acquire(id.to_owned(), request, Duration::from_millis(wait.parse()?), orders));
+                tokio::spawn(acquire(id.to_owned(), request, wait, orders));
             }
             [id, verb, lock, ..] => {
                 let _ = locks[lock].send(line.split(' ').map(String::from).collect());
@@ -90,7 +94,10 @@ fn url(port: &str, options: &[&str]) -> String {
 
 /// A locker connects at its first request.
 async fn connect(id: String, request: LockRequest) {
-    answer(&id, async { request.acquire().await?.release().await }.await);
+    match async { request.acquire().await?.release().await }.await {
+        Ok(()) => println!("{id} ok with=retry_for,forever"),
+        failure => answer(&id, failure),
+    }
 }
 
 async fn holders(id: String, locker: Locker, key: String) {
@@ -116,9 +123,16 @@ async fn get(id: String, locker: Locker, key: String) {
     }
 }
 
-async fn acquire(id: String, request: LockRequest, wait: Duration, mut orders: Orders) {
+async fn acquire(id: String, request: LockRequest, wait: Option<Duration>, mut orders: Orders) {
+    let acquisition = async {
+        match wait {
+            Some(limit) => request.acquire_within(limit).await,
+            None => request.acquire().await,
+        }
+    };
+
     let outcome = tokio::select! {
-        outcome = request.acquire_within(wait) => outcome,
+        outcome = acquisition => outcome,
         _ = orders.recv() => return println!("{id} cancelled"),
     };
     match outcome {

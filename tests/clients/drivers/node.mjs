@@ -4,8 +4,9 @@ import { LockLostError, LockNotGrantedError, Locks } from "redislock-client";
 
 const library = await import(process.argv[2]);
 const host = "127.0.0.1";
-// The suite causes trouble on purpose, and judges it by the answers.
-const logger = { warn() {} };
+const isIoredis = process.argv[2].startsWith("ioredis");
+// The timeout of node-redis does not end a command that it has sent.
+const features = `url,no-queue,retry_for,log,forever${isIoredis ? ",few-retries,timeout" : ""}`;
 
 /** By port: the program's client, and its Locks. */
 const programs = {};
@@ -14,46 +15,59 @@ const locks = {};
 const cancellers = {};
 const notices = {};
 
-async function openIoredis(addresses, sentinel, isCluster, hasDefaults) {
-  let client;
-  if (isCluster) client = new library.Cluster(addresses);
-  else if (sentinel)
-    client = new library.default({ name: sentinel, sentinels: addresses, failoverDetector: !hasDefaults });
-  else client = new library.default(addresses[0]);
+/** The value of the option `name=value`. */
+const named = (name, options) => options.find((option) => option.startsWith(`${name}=`))?.slice(name.length + 1);
+const numberNamed = (name, options) => named(name, options) && Number(named(name, options));
+const urlOf = ({ port }) => `redis://${host}:${port}`;
 
-  await client.on("error", () => {}).ping();
+async function openIoredis(addresses, options) {
+  const name = named("sentinel", options);
+  const failoverDetector = !options.includes("defaults");
+  const settings = {
+    commandTimeout: numberNamed("timeout", options),
+    enableOfflineQueue: !options.includes("no-queue"),
+    maxRetriesPerRequest: options.includes("few-retries") ? 3 : undefined,
+  };
+
+  let client;
+  if (options.includes("cluster")) client = new library.Cluster(addresses);
+  else if (name) client = new library.default({ name, sentinels: addresses, failoverDetector });
+  else if (options.includes("url")) client = new library.default(urlOf(addresses[0]));
+  else client = new library.default({ ...addresses[0], ...settings });
+
+  await new Promise((resolve) => client.on("error", () => {}).once("ready", resolve));
   return { client, close: () => client.disconnect() };
 }
 
-async function openNodeRedis(addresses, name, isCluster) {
+async function openNodeRedis(addresses, options) {
+  const name = named("sentinel", options);
   const sentinel = name && { name, sentinelRootNodes: addresses };
 
   let client;
-  if (isCluster) client = library.createCluster({ rootNodes: addresses.map((socket) => ({ socket })) });
+  if (options.includes("cluster"))
+    client = library.createCluster({ rootNodes: addresses.map((socket) => ({ socket })) });
   else if (sentinel) client = library.createSentinel(sentinel);
-  else client = library.createClient({ socket: addresses[0] });
+  else if (options.includes("url")) client = library.createClient({ url: urlOf(addresses[0]) });
+  else client = library.createClient({ socket: addresses[0], disableOfflineQueue: options.includes("no-queue") });
 
   await client.on("error", () => {}).connect();
   return { client, sentinel, close: () => client.destroy() };
 }
 
-/** The value of the option `name=value`. */
-const named = (name, options) => options.find((option) => option.startsWith(`${name}=`))?.slice(name.length + 1);
+function onEvent({ type, keys }) {
+  if (type === "released") console.error(`released ${keys}`);
+}
 
 const verbs = {
   async connect(_, port, ...options) {
-    const open = process.argv[2].startsWith("ioredis") ? openIoredis : openNodeRedis;
+    const open = isIoredis ? openIoredis : openNodeRedis;
     const ports = [port, ...(named("others", options)?.split(",") ?? [])];
     const addresses = ports.map((each) => ({ host, port: Number(each) }));
-    const name = named("sentinel", options);
 
-    const { client, sentinel, close } = await open(
-      addresses,
-      name,
-      options.includes("cluster"),
-      options.includes("defaults"),
-    );
-    programs[port] = { client, locker: new Locks(client, { logger, sentinel }), closeClient: close };
+    const { client, sentinel, close } = await open(addresses, options);
+    const locker = new Locks(client, { sentinel, onEvent, retryFor: numberNamed("retry_for", options) });
+    programs[port] = { client, locker, closeClient: close };
+    return `ok with=${features}`;
   },
 
   async close(_, port) {
@@ -66,12 +80,12 @@ const verbs = {
     cancellers[id] = new AbortController();
     const terms = {
       ttl: Number(ttl),
-      wait: Number(wait),
+      wait: wait === "forever" ? Infinity : Number(wait),
       renew: options.includes("renew"),
       session: options.includes("session"),
       shared: options.includes("shared"),
-      limit: Number(named("limit", options)) || undefined,
-      permits: named("permits", options) && Number(named("permits", options)),
+      limit: numberNamed("limit", options),
+      permits: numberNamed("permits", options),
       label: named("label", options),
       signal: cancellers[id].signal,
     };

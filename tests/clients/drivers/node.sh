@@ -9,7 +9,7 @@ cd "$folder"
 [[ -d node_modules ]] || npm ci --ignore-scripts --silent --no-audit --no-fund >&2
 npm run --silent build >&2
 libraries=(ioredis redis)
-[[ ${REDISLOCK_LIBRARIES:-} != all ]] || libraries+=(ioredis-5 redis-5)
+[[ ${THOROUGH:-} != yes && ${REDISLOCK_LIBRARIES:-} != all ]] || libraries+=(ioredis-5 redis-5)
 for library in "${libraries[@]}"; do
     printf 'node-%s node %q %s\n' "$library" "$folder/node.mjs" "$library"
 done

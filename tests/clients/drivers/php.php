@@ -8,7 +8,11 @@ declare(strict_types=1);
 use Redislock\Lock;
 use Redislock\LockLost;
 use Redislock\Locks;
+use Redislock\Outcome;
+use Redislock\Symfony\Store;
 use Redislock\Tests\Clients;
+use Symfony\Component\Lock\Key;
+use Symfony\Component\Lock\LockFactory;
 
 require __DIR__ . '/../../../clients/php/tests/autoload.php';
 
@@ -21,16 +25,47 @@ function optionsIn(array $words): array
     return array_column(array_map(fn (string $word): array => explode('=', "$word=", 3), $words), 1, 0);
 }
 
+function clientWithTimeout(string $library, int $port, float $timeout): object
+{
+    if ($library === 'predis') {
+        return new Predis\Client("tcp://127.0.0.1:$port?timeout=$timeout&read_write_timeout=$timeout");
+    }
+
+    $redis = new Redis();
+    $redis->connect('127.0.0.1', $port, $timeout, null, 0, $timeout);
+
+    return $redis;
+}
+
+function logRelease(Outcome $outcome, string $key): void
+{
+    if ($outcome === Outcome::Released) {
+        error_log("released $key");
+    }
+}
+
 function connect(string $library, string $port, string ...$words): Locks
 {
     $options = optionsIn($words);
     $ports = array_filter([$port, ...explode(',', $options['others'] ?? '')]);
     $sentinel = $options['sentinel'] ?? null;
+    $retryFor = isset($options['retry_for']) ? (int) $options['retry_for'] / 1000 : null;
 
-    return new Locks(fn (): object => Clients::connect($library, $ports, $sentinel, isset($options['cluster'])));
+    $connect = fn (): object => isset($options['timeout'])
+        ? clientWithTimeout($library, (int) $port, (int) $options['timeout'] / 1000)
+        : Clients::connect($library, $ports, $sentinel, isset($options['cluster']));
+
+    $locks = new Locks($connect, $retryFor, logRelease(...));
+
+    // phpredis shows its timeout only when it has connected once. The workers inherit what the package learns.
+    if (isset($options['timeout'])) {
+        $locks->holders('connect');
+    }
+
+    return $locks;
 }
 
-function answer(string $id, Closure $order): void
+function answer(string $id, Closure $order): string
 {
     try {
         $answer = $order();
@@ -41,6 +76,8 @@ function answer(string $id, Closure $order): void
     }
 
     echo "$id $answer\n";
+
+    return $answer;
 }
 
 function firstHolder(Locks $locks, string $key): string
@@ -91,22 +128,37 @@ function acquire(Lock $lock, float $wait): string
     }
 }
 
+function acquireWithSymfony(Locks $locks, Key $key): string
+{
+    $store = new Store($locks);
+    $lock = (new LockFactory($store))->createLockFromKey($key);
+
+    return $lock->acquire(true) ? "granted {$store->fence($key)}" : 'refused';
+}
+
 /** @param resource $orders */
 function serveLock(mixed $orders, string $id, Locks $locks, string ...$words): void
 {
     [$key, $ttl, $wait] = array_splice($words, 0, 3);
 
     answer($id, function () use (&$lock, $locks, $key, $ttl, $wait, $words): string {
+        if ($wait === 'symfony') {
+            return acquireWithSymfony($locks, new Key($key));
+        }
+
         $lock = lockOf($locks, $key, $ttl / 1000, optionsIn($words));
 
-        return acquire($lock, $wait / 1000);
+        return acquire($lock, $wait === 'forever' ? INF : $wait / 1000);
     });
 
-    while ($lock?->fence() !== null && $line = fgets($orders)) {
+    // The end of the script would repeat a release that has failed, so the worker then waits for another order.
+    $answer = 'ok';
+    while (($lock?->fence() !== null || str_starts_with($answer, 'error')) && $line = fgets($orders)) {
         [$id, $verb] = $words = explode(' ', rtrim($line));
 
-        answer($id, fn (): string => match ($verb) {
+        $answer = answer($id, fn (): string => match ($verb) {
             'check' => $lock->isHeld(),
+            'owned' => $lock->isHeld(askServer: true),
             'renew' => $lock->renew(),
             'release' => $lock->release(),
             'guard' => $lock->guarded('INCR', end($words)),
@@ -132,8 +184,11 @@ while ($line = fgets(STDIN)) {
     $arguments = array_slice($words, 3);
 
     if ($verb === 'connect') {
-        $clients[$subject] = connect($argv[1], $subject, ...$arguments);
-        echo "$id ok without=background,also,close,get\n";
+        answer($id, function () use (&$clients, $argv, $subject, $arguments): string {
+            $clients[$subject] = connect($argv[1], $subject, ...$arguments);
+
+            return 'ok with=timeout,retry_for,owned,log,forever,symfony without=background,also,close,get';
+        });
     } elseif ($verb === 'cancel') {
         posix_kill($workers[$subject]['process'], SIGUSR1);
         echo "$id ok\n";

@@ -15,7 +15,8 @@ from importlib import import_module
 from typing import Any
 
 import redislock
-from redislock import _server, _tasks, _threads
+from redislock._connecting import server_state
+from redislock._runtimes import tasks, threads
 
 LIBRARY = import_module(sys.argv[1])
 PACKAGE = import_module(sys.argv[1].removesuffix(".asyncio"))
@@ -23,6 +24,7 @@ BLOCKING = LIBRARY is PACKAGE
 READY_THREADS = 220
 
 clients: dict[str, Any] = {}
+retry_times: dict[str, float] = {}
 locks: dict[str, Any] = {}
 notices: dict[str, Future[str]] = {}
 orders: dict[str, asyncio.Task[None]] = {}
@@ -38,14 +40,19 @@ def option(name: str, options: tuple[str, ...]) -> str | None:
     return next((it.removeprefix(f"{name}=") for it in options if it.startswith(f"{name}=")), None)
 
 
-def new_client(port: int, options: tuple[str, ...]) -> Any:
-    # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
-    settings: dict[str, Any] = {"socket_timeout": 5}
-    # A client without retries would fail fast in an outage.
-    settings["retry"] = LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)
+def settings_for(options: tuple[str, ...]) -> dict[str, Any]:
     if "defaults" in options:
-        settings = {}
+        return {}
+    if "few-retries" in options:
+        return {"retry": LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 0)}
 
+    # The client's own timeout and resends count for a request. Their defaults allow a minute, or no end.
+    timeout = int(option("timeout", options) or 5000) / 1000
+    return {"socket_timeout": timeout, "retry": LIBRARY.retry.Retry(PACKAGE.backoff.NoBackoff(), 1)}
+
+
+def new_client(port: int, options: tuple[str, ...]) -> Any:
+    settings = settings_for(options)
     others = option("others", options)
     addresses = [("127.0.0.1", it) for it in [port, *map(int, others.split(",") if others else [])]]
 
@@ -54,24 +61,42 @@ def new_client(port: int, options: tuple[str, ...]) -> Any:
     if "cluster" in options:
         cluster = LIBRARY.RedisCluster if PACKAGE.__name__ == "redis" else LIBRARY.ValkeyCluster
         return cluster(startup_nodes=[LIBRARY.cluster.ClusterNode(*address) for address in addresses], **settings)
+
+    single = LIBRARY.Redis
     if PACKAGE.__name__ == "redis":
-        return (redislock if BLOCKING else redislock.asyncio).Redis(host="127.0.0.1", port=port, **settings)
-    return LIBRARY.Redis(host="127.0.0.1", port=port, **settings)
+        single = redislock.Redis if BLOCKING else redislock.asyncio.Redis
+
+    if "url" in options:
+        return single.from_url(f"redis://127.0.0.1:{port}")
+    return single(host="127.0.0.1", port=port, **settings)
+
+
+async def connect(port: str, *options: str) -> str:
+    if retry_for := option("retry_for", options):
+        retry_times[port] = int(retry_for) / 1000
+
+    clients[port] = await asyncio.to_thread(new_client, int(port), options)
+    await call(clients[port].ping)
+
+    greeting = "ok with=url,few-retries,timeout,retry_for,owned,log,python"
+    has_no_retries = "url" in options or ("defaults" in options and PACKAGE.__name__ == "valkey")
+    return f"{greeting} fails-fast" if has_no_retries else greeting
 
 
 async def close(client: Any) -> None:
     # Only the package's own clients end their waits when they close. This does the same for any other client.
     if not isinstance(client, redislock.Redis | redislock.asyncio.Redis):
         if BLOCKING:
-            await asyncio.to_thread(_threads.run, _server.finish(client, _threads.keeper_of_process))
+            await asyncio.to_thread(threads.run, server_state.finish(client, threads.keeper_of_process))
         else:
-            await _server.finish(client, _tasks.keeper_of_loop)
+            await server_state.finish(client, tasks.keeper_of_loop)
 
     await call(client.close if BLOCKING else client.aclose)
 
 
 async def first_holder(port: str, key: str) -> str:
-    holders: list[redislock.Holder] = await call(redislock.Lock(clients[port], key).holders)
+    lock = redislock.Lock(clients[port], key, retry_for=retry_times.get(port))
+    holders: list[redislock.Holder] = await call(lock.holders)
     if not holders:
         return "free"
 
@@ -93,7 +118,8 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
         timeout=None if "renew" in options else int(ttl) / 1000,
         ttl=int(ttl) / 1000 if "renew" in options else None,
         blocking=wait != "0",
-        blocking_timeout=int(wait) / 1000,
+        blocking_timeout=None if wait == "python" else int(wait) / 1000,
+        retry_for=retry_times.get(port),
         thread_local=False,
         shared="shared" in options,
         limit=int(limit) if limit else None,
@@ -115,8 +141,7 @@ async def acquire(number: str, port: str, key: str, ttl: str, wait: str, *option
 async def obey(number: str, verb: str, subject: str, *words: str) -> str:
     match verb:
         case "connect":
-            clients[subject] = await asyncio.to_thread(new_client, int(subject), words)
-            await call(clients[subject].ping)
+            return await connect(subject, *words)
         case "close":
             await close(clients[subject])
         case "get":
@@ -139,6 +164,8 @@ async def obey(number: str, verb: str, subject: str, *words: str) -> str:
         case "guard":
             await call(locks[subject].guarded, "INCR", *words)
         case "check" if locks[subject].lost:
+            return "lost"
+        case "owned" if not await call(locks[subject].owned):
             return "lost"
         case "watch":
             return await asyncio.wrap_future(notices[subject])
@@ -184,8 +211,13 @@ def acquire_in_main_thread() -> None:
         outcome.set_exception(error)
 
 
-# The scenarios lose locks on purpose.
-logging.getLogger("redislock").setLevel(logging.ERROR)
+def log_release(event: redislock.Event) -> None:
+    if event.kind == "released":
+        sys.stderr.write(f"released {event.name}\n")
+
+
+logging.basicConfig()
+redislock.set_metrics_hook(log_release)
 # Ten thousand threads must fit into the address space that a container allows.
 threading.stack_size(512 * 1024)
 # Since Linux 6.16 a process on two cores has 16 hash buckets for its sleeping threads. With ten thousand of them, each

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"strconv"
 	"strings"
@@ -41,7 +40,6 @@ var (
 
 func main() {
 	logging.Disable()
-	slog.SetDefault(slog.New(slog.DiscardHandler))
 
 	for orders := bufio.NewScanner(os.Stdin); orders.Scan(); {
 		words := strings.Fields(orders.Text())
@@ -58,7 +56,7 @@ func prepare(id, verb string, words []string) func() string {
 		client, config := newClient(words[0], words[1:])
 		programs[words[0]] = program{client: client, locker: redislock.NewWithConfig(client, config)}
 
-		return func() string { return answer(client.Ping(context.Background()).Err()) }
+		return func() string { return greet(client) }
 	case "close":
 		closing := programs[words[0]]
 
@@ -104,17 +102,44 @@ func newClient(port string, words []string) (redis.UniversalClient, redislock.Co
 		}
 	}
 
-	if name, found := options["sentinel"]; found {
-		sentinel := &redis.FailoverOptions{MasterName: name, SentinelAddrs: addresses}
+	config := redislock.Config{OnEvent: logRelease}
+	if retryFor, found := options["retry_for"]; found {
+		config.RetryFor = cmp.Or(millis(retryFor), -1)
+	}
 
-		return redis.NewFailoverClient(sentinel), redislock.Config{Sentinel: sentinel}
+	if name, found := options["sentinel"]; found {
+		config.Sentinel = &redis.FailoverOptions{MasterName: name, SentinelAddrs: addresses}
+
+		return redis.NewFailoverClient(config.Sentinel), config
 	}
 
 	if _, found := options["cluster"]; found {
-		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses}), redislock.Config{}
+		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses}), config
 	}
 
-	return redis.NewClient(&redis.Options{Addr: addresses[0]}), redislock.Config{}
+	single := &redis.Options{Addr: addresses[0], ReadTimeout: millis(options["timeout"])}
+	if _, found := options["url"]; found {
+		single, _ = redis.ParseURL("redis://" + addresses[0])
+	}
+	if _, found := options["few-retries"]; found {
+		single.MaxRetries = -1
+	}
+
+	return redis.NewClient(single), config
+}
+
+func logRelease(event redislock.Event) {
+	if event.Kind == redislock.EventReleased {
+		fmt.Fprintln(os.Stderr, "released", event.Keys[0])
+	}
+}
+
+func greet(client redis.UniversalClient) string {
+	if err := client.Ping(context.Background()).Err(); err != nil {
+		return answer(err)
+	}
+
+	return "ok with=url,few-retries,timeout,retry_for,owned,log,forever"
 }
 
 func get(client redis.UniversalClient, key string) string {
@@ -214,6 +239,12 @@ func (r *request) obey(verb string, words []string) error {
 		return lock.Release(ctx)
 	case "check":
 		return lock.Err()
+	case "owned":
+		left, err := lock.TTL(ctx)
+		if err == nil && left == 0 {
+			return redislock.ErrLockNotHeld
+		}
+		return err
 	case "watch":
 		<-lock.Lost()
 		return lock.Err()
@@ -237,6 +268,10 @@ func answer(err error) string {
 }
 
 func millis(word string) time.Duration {
+	if word == "forever" {
+		return redislock.Forever
+	}
+
 	duration, _ := time.ParseDuration(word + "ms")
 
 	return duration

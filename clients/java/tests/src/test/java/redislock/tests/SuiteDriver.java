@@ -3,9 +3,11 @@ package redislock.tests;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
+import java.net.URI;
 import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
@@ -21,6 +23,7 @@ import java.util.stream.Stream;
 import redis.clients.jedis.UnifiedJedis;
 import redislock.Holder;
 import redislock.Lease;
+import redislock.LockListener;
 import redislock.LockLostException;
 import redislock.LockNotGrantedException;
 import redislock.LockOptions;
@@ -45,6 +48,13 @@ final class SuiteDriver {
         }
     }
 
+    private static final LockListener LOG_RELEASES = new LockListener() {
+        @Override
+        public void released(String name, Duration held) {
+            System.err.println("released " + name);
+        }
+    };
+
     private final Library library;
     private final Executor threads = Executors.newCachedThreadPool();
     private final Map<String, Connection> connections = new ConcurrentHashMap<>();
@@ -55,9 +65,6 @@ final class SuiteDriver {
     }
 
     public static void main(String[] args) {
-        // The scenarios cause trouble on purpose, and the warnings about it would bury the suite's report.
-        java.util.logging.LogManager.getLogManager().reset();
-
         var driver = new SuiteDriver(Library.valueOf(args[0].toUpperCase(Locale.ROOT)));
         var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         input.lines()
@@ -71,6 +78,7 @@ final class SuiteDriver {
 
     private CompletableFuture<String> start(Order order) {
         return switch (order.verb()) {
+            case "connect" -> CompletableFuture.supplyAsync(() -> connect(order), threads);
             case "acquire" -> acquire(order);
             case "watch" -> watch(order);
             case "holders" -> CompletableFuture.supplyAsync(() -> holders(order), threads);
@@ -81,9 +89,11 @@ final class SuiteDriver {
     private CompletableFuture<String> acquire(Order order) {
         String key = order.arguments().get(0);
         List<String> flags = order.arguments().subList(3, order.arguments().size());
-        var plain = LockOptions.defaults()
-                .ttl(Duration.ofMillis(Long.parseLong(order.arguments().get(1))))
-                .waitFor(Duration.ofMillis(Long.parseLong(order.arguments().get(2))))
+        Locks locks = connections.get(order.target()).locks();
+
+        var plain = locks.options()
+                .ttl(millis(order.arguments().get(1)))
+                .waitFor(millis(order.arguments().get(2)))
                 .renew(flags.contains("renew"))
                 .session(flags.contains("session"))
                 .shared(flags.contains("shared"))
@@ -95,7 +105,6 @@ final class SuiteDriver {
                 .map(permits -> limited.permits(Integer.parseInt(permits)))
                 .orElse(limited);
 
-        Locks locks = connections.get(order.target()).locks();
         CompletableFuture<Lease> lease = order.option("also")
                 .map(other -> locks.acquireAllAsync(List.of(key, other), options))
                 .orElseGet(() -> locks.acquireAsync(key, options));
@@ -133,7 +142,6 @@ final class SuiteDriver {
     private void run(Order order) {
         CompletableFuture<Lease> lease = leases.get(order.target());
         switch (order.verb()) {
-            case "connect" -> connect(order);
             case "close" -> close(connections.get(order.target()));
             case "get" ->
                 get(connections.get(order.target()).client(), order.arguments().get(0));
@@ -146,7 +154,7 @@ final class SuiteDriver {
         }
     }
 
-    private void connect(Order order) {
+    private String connect(Order order) {
         String list = order.target() + "," + order.option("others").orElse("");
         int[] ports = Stream.of(list.split(",")).mapToInt(Integer::parseInt).toArray();
 
@@ -156,14 +164,40 @@ final class SuiteDriver {
         } else if (order.arguments().contains("cluster")) {
             client = library.clusterClient(null, null, ports);
         } else {
-            client = library.client("redis://127.0.0.1:" + order.target());
+            client = singleClient(order);
         }
 
-        var locks = Locks.of(client);
+        var plain = LockOptions.defaults().listener(LOG_RELEASES);
+        Optional<Duration> retryFor = order.option("retry_for").map(SuiteDriver::millis);
+        var locks = Locks.of(client, retryFor.map(plain::retryFor).orElse(plain));
         connections.put(order.target(), new Connection(client, locks));
 
         // The first command loads the library, which must not count against the times of a scenario.
         locks.getLock("connect").remainTimeToLive();
+        return "ok with=timeout,retry_for,log,forever" + (library == Library.LETTUCE ? ",no-queue" : "");
+    }
+
+    @SuppressWarnings("deprecation") // all versions have JedisPool
+    private AutoCloseable singleClient(Order order) {
+        String url = "redis://127.0.0.1:" + order.target();
+        Optional<Integer> timeout = order.option("timeout").map(Integer::valueOf);
+        if (timeout.isPresent()) {
+            return library == Library.LETTUCE
+                    ? library.client(url + "?timeout=" + timeout.get() + "ms")
+                    : new redis.clients.jedis.JedisPool(URI.create(url), timeout.get());
+        }
+
+        AutoCloseable client = library.client(url);
+        if (order.arguments().contains("no-queue")) {
+            var rejects = ClientOptions.DisconnectedBehavior.REJECT_COMMANDS;
+            var options = ClientOptions.builder().disconnectedBehavior(rejects);
+            ((RedisClient) client).setOptions(options.build());
+        }
+        return client;
+    }
+
+    private static Duration millis(String word) {
+        return word.equals("forever") ? LockOptions.FOREVER : Duration.ofMillis(Long.parseLong(word));
     }
 
     private static void get(AutoCloseable client, String key) {
