@@ -268,31 +268,28 @@ fn handles_and_futures_may_go_to_other_threads(locker: Locker, guard: redislock_
 
 #[tokio::test]
 async fn tasks_share_a_write_and_none_depends_on_being_polled_again() {
-    let server = server();
-    let locker = locker([&server]);
+    let servers = servers(1);
+    let server = &servers[0];
+    let proxies = proxies(&servers);
+    let builder = Locker::builder().node(proxies[0].url()).node_timeout(3 * SOON);
+    let locker = builder.default_ttl(ms(600_000)).build().unwrap();
     caught_up(&locker).await;
 
-    server.stop_signal();
-    let requests = ["a", "b", "c"].map(|key| locker.lock(key));
+    let requests = ["a", "b", "c", "d", "e"].map(|key| locker.lock(key));
     let mut tries = requests.each_ref().map(|request| Box::pin(request.try_acquire()));
-    let unread = tries.each_mut().map(|attempt| {
-        assert!(futures_util::FutureExt::now_or_never(attempt).is_none());
-        unread_bytes(server.port())
-    });
-    server.resume();
+    let mut poll = |index: usize| assert!((&mut tries[index]).now_or_never().is_none());
 
-    assert!(unread[0] > 0 && unread[1..] != [2 * unread[0], 3 * unread[0]], "{unread:?}");
-    block_until("all are granted", || is_locked(&server, "c"));
-}
+    proxies[0].freeze(true);
+    (0..2).for_each(&mut poll);
+    proxies[0].freeze(false);
+    block_until("the first reply sets off the write", || is_locked(server, "b"));
+    caught_up(&locker).await;
 
-/// How much has arrived for the server at this port, as Linux shows it.
-fn unread_bytes(port: u16) -> u64 {
-    let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
-    let unread = |line: &str| {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        let (_, bytes) =
-            fields[4].split_once(':').filter(|_| fields[1].ends_with(&format!(":{port:04X}")))?;
-        u64::from_str_radix(bytes, 16).ok()
-    };
-    connections.lines().filter_map(unread).max().unwrap_or(0)
+    proxies[0].drop_replies(true);
+    (2..5).for_each(&mut poll);
+    block_until("an idle connection is written at once", || is_locked(server, "c"));
+    assert!(!is_locked(server, "d"));
+
+    poll(3);
+    block_until("one task writes for the other", || is_locked(server, "e"));
 }
