@@ -3,13 +3,15 @@
 //! All methods run side by side, each on its own key. In the state, a method gives the right result or a transient error.
 //! Afterwards its lock is still held, it gives the right result, and no lock is left behind.
 
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
 use futures_util::future::join_all;
 use redislock_client::redis::{Value, cmd as command};
 use redislock_client::{Error, Guard, LockRequest, Locker, Owner, Vote};
-use redislock_testkit::{Proxy, Server, Version, cmd, wait_in_sync};
+use redislock_testkit::{Client, Proxy, Reply, Version, cmd, newest_module, wait_in_sync};
 use tokio::sync::Barrier;
 
-use crate::nodes::replicas::Group;
 use crate::support::*;
 
 const METHODS: [&str; 25] = [
@@ -173,8 +175,8 @@ fn only<T>(mut answers: Vec<(String, T)>) -> T {
     answer
 }
 
-/// `begin` brings the server at `url` into a state, and returns what ends it. `primary` has the locks afterwards.
-async fn check<End: FnOnce()>(url: String, primary: &Server, begin: impl FnOnce() -> End) {
+/// `begin` brings the server at `url` into a state, and returns what ends it. The port `primary` has the locks afterwards.
+async fn check<End: FnOnce()>(url: String, primary: u16, begin: impl FnOnce() -> End) {
     let locker = Locker::builder().node(url).node_timeout(PATIENT).retry_for(BRIEFLY).build().unwrap();
     let methods = METHODS.into_iter().filter(|method| *method != "guarded" || Version::first().has_guard());
     let cells = join_all(methods.map(|method| Cell::new(method, locker.clone()))).await;
@@ -191,79 +193,74 @@ async fn check<End: FnOnce()>(url: String, primary: &Server, begin: impl FnOnce(
     tokio::time::timeout(3 * SOON, all).await.expect("every method works again");
 
     for key in METHODS.into_iter().chain(["second key"]) {
-        eventually(&format!("{key} is free"), || !is_locked(primary, key)).await;
+        let is_free = || cmd!(Client::connect(primary), "LOCK.INFO", key) == Reply::Nil;
+        eventually(&format!("{key} is free"), is_free).await;
     }
+}
+
+/// Checks one of the states in tests/kit/states.py.
+async fn check_state(state: &str) {
+    let mut builder = Command::new("python3")
+        .args(["-B", "-m", "kit.states", state])
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests"))
+        .env("REDISLOCK_MODULE", newest_module())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut orders = builder.stdin.take().unwrap();
+    let mut answers = BufReader::new(builder.stdout.take().unwrap()).lines().map(Result::unwrap);
+
+    let ports: Vec<u16> = answers.next().unwrap().split(' ').map(|port| port.parse().unwrap()).collect();
+    let [address, primary, _replica] = ports[..] else { panic!("{ports:?}") };
+    let order = &mut |word: &str| {
+        writeln!(orders, "{word}").unwrap();
+        answers.next().expect("the builder answers");
+    };
+
+    check(format!("redis://127.0.0.1:{address}"), primary, move || {
+        order("begin");
+        move || order("end")
+    })
+    .await;
+
+    drop(orders);
+    assert!(builder.wait().unwrap().success());
 }
 
 #[tokio::test]
 async fn quarantine() {
-    let group = Group::start(|| settings(Version::first()));
-    check(group.primary.url(), &group.primary, || {
-        group.begin_quarantine();
-        || group.end_quarantine()
-    })
-    .await;
+    check_state("quarantine").await;
 }
 
 #[tokio::test]
 async fn no_majority() {
-    let group = Group::start(|| settings(Version::first()));
-    check(group.primary.url(), &group.primary, || {
-        group.link.freeze(true);
-        || group.link.freeze(false)
-    })
-    .await;
+    check_state("no_majority").await;
 }
 
 #[tokio::test]
 async fn loading() {
-    let server =
-        settings(Version::first()).config("key-load-delay", 80_000).config("rdbcompression", "no").start();
-    let mut admin = server.connect();
-    // A server that loads serves its clients after every 2 MB.
-    cmd!(admin, "DEBUG", "POPULATE", 20, "filler", 2 << 20).ok();
-
-    check(server.url(), &server, || {
-        admin.send(&["DEBUG", "RELOAD"]);
-        block_until("it loads", || server.info("loading") == "1");
-        move || admin.read().ok()
-    })
-    .await;
+    check_state("loading").await;
 }
 
 #[tokio::test]
 async fn maxclients() {
-    let server = server();
-    let mut admin = server.connect();
-
-    check(server.url(), &server, || {
-        cmd!(admin, "CONFIG", "SET", "maxclients", 1).ok();
-        cmd!(admin, "CLIENT", "KILL", "TYPE", "normal").int();
-        move || cmd!(admin, "CONFIG", "SET", "maxclients", 100).ok()
-    })
-    .await;
+    check_state("maxclients").await;
 }
 
 #[tokio::test]
 async fn full_memory() {
-    let server = server();
-    let mut admin = server.connect();
-
-    check(server.url(), &server, || {
-        cmd!(admin, "CONFIG", "SET", "maxmemory", 1).ok();
-        move || cmd!(admin, "CONFIG", "SET", "maxmemory", 0).ok()
-    })
-    .await;
+    check_state("full_memory").await;
 }
 
-/// The address leads to the former primary for a while.
+/// The address leads to the former primary for a while, and nobody closes the locker's connections to it.
 #[tokio::test]
 async fn switch() {
     let old = server();
     let new = settings(Version::first()).replica_of(&old).start();
     let address = Proxy::new(old.addr());
 
-    check(address.url(), &new, || {
+    check(address.url(), new.port(), || {
         wait_in_sync(&old, &new);
         cmd!(old.connect(), "FAILOVER").ok();
         block_until("the roles are switched", || old.info("master_failover_state") == "no-failover");
@@ -280,7 +277,7 @@ async fn unreachable_and_then_without_writes() {
     let require_replicas =
         |count: u64| cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", count).ok();
 
-    check(link.url(), &server, || {
+    check(link.url(), server.port(), || {
         link.refuse(true);
         link.cut();
         require_replicas(1);

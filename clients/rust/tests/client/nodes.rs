@@ -3,7 +3,7 @@
 mod access;
 mod bursts;
 mod failover;
-pub(crate) mod replicas;
+mod replicas;
 
 use std::collections::HashMap;
 use std::process::{Child, Command, Stdio};
