@@ -63,8 +63,7 @@
 //!
 //! # Failures
 //!
-//! * A try, a renewal by hand, a downgrade, a release and a query go on [for 5 s](LockerBuilder::retry_for) after a lost connection or a
-//!   transient error.
+//! * Calls [retry](LockerBuilder::retry_for) after a lost connection or a transient error.
 //! * A primary in quarantine refuses plain renewals, so the holder *reclaims* its lease. It does not do that for a
 //!   [session](LockRequest::session), after a [takeover](LockRequest::take_over), or over several nodes.
 //! * A renewal that returns a lower fence is a loss: the server has lost an upgrade.
