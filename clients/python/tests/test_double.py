@@ -157,7 +157,7 @@ def advance(request):
     import time_machine
 
     if request.param == "freezegun":
-        with freezegun.freeze_time("2020-01-01", real_asyncio=True) as clock:
+        with freezegun.freeze_time("2020-01-01", real_asyncio=True, ignore=["kit", "_pytest"]) as clock:
             yield clock.tick
     else:
         with time_machine.travel(1_000_000_000, tick=False) as clock:

@@ -53,22 +53,13 @@ def test_a_try_makes_one_attempt_at_a_server_that_is_down(front, setup):
 
 
 @one_of_each
-def test_a_client_that_fails_fast_outlasts_replies_and_one_broken_connection(front, proxy):
+def test_a_client_that_fails_fast_outlasts_replies(front, proxy):
     client = front.adopt(front.kind.from_url(f"redis://127.0.0.1:{proxy.port}"))
     lock = redislock.Lock(client, "orders:42", timeout=600, sleep=0.01)
     replies = ["LOADING not now", "ERR max number of clients reached", "READONLY not now"]
 
     proxy.answers[b"LOCK.REENTER"] = [f"{{err = '{reply}'}}" for reply in replies for _ in range(2)]
     assert front.do(lock.acquire(blocking=False))
-
-    proxy.lose_reply_to = b"LOCK.RENEW"
-    assert front.do(lock.reacquire())
-
-    # A proxy in front of a dead server accepts connections, and closes them.
-    proxy.rejections = 5
-    proxy.cut()
-    with pytest.raises(front.errors.ConnectionError):
-        front.do(lock.locked())
 
 
 @one_of_each

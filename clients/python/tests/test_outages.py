@@ -72,6 +72,15 @@ def test_a_replaced_script_is_repeated_only_if_it_has_not_begun(front, proxy, on
 
 
 @one_of_each
+def test_a_try_raises_a_quarantine(front, proxy):
+    proxy.answers[b"LOCK.REENTER"] = ["{err = 'QUARANTINE not now'}"]
+    lock = front.lock(proxy.port, timeout=600, blocking=False)
+    with pytest.raises(front.errors.ResponseError, match="QUARANTINE"):
+        front.do(lock.acquire())
+    assert front.do(lock.acquire())
+
+
+@one_of_each
 def test_a_try_raises_an_error_that_lasts(front, proxy, monkeypatch):
     monkeypatch.setattr(_link, "STALL", 0.2)
     proxy.answers[b"LOCK.REENTER"] = [READONLY] * 1000

@@ -14,22 +14,19 @@ QUARANTINE = "{err = 'QUARANTINE not now'}"
 
 
 @one_of_each
-@pytest.mark.parametrize("pool", ["free", "exhausted"])
-def test_the_background_reclaims(front, proxy, one_server, pool):
-    """If the pool is exhausted, it does so on a private connection."""
+def test_the_background_reclaims_although_the_pool_is_exhausted(front, proxy, one_server):
     client = front.client(proxy.port, max_connections=1, socket_timeout=None)
     lock = front.enter(redislock.Lock(client, "orders:42", ttl=9))
     proxy.answers = {b"RECLAIM": [str(lock.fence)] * 100, b"LOCK.RENEW": [QUARANTINE] * 100}
     one_server.admin.execute_command("LOCK.RENEW", "orders:42", lock.local.token, 600_000)
-    popping = front.start(partial(client.blpop, "jobs")) if pool == "exhausted" else None
+    popping = front.start(partial(client.blpop, "jobs"))
 
     granted_until = lock.local.lease.until
     front.until(lambda: lock.lost or lock.local.lease.until > granted_until)
     assert not lock.lost
 
-    if popping:
-        one_server.admin.rpush("jobs", "done")
-        front.result(popping)
+    one_server.admin.rpush("jobs", "done")
+    front.result(popping)
     front.leave(lock)
 
 

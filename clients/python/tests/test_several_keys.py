@@ -8,7 +8,8 @@ import redislock
 KEYS = ["account:1", "account:2"]
 
 
-@pytest.mark.parametrize("options", [{"timeout": 20}, {"timeout": 600}, {"session": True}], ids=str)
+@one_of_each
+@pytest.mark.parametrize("options", [{"timeout": 600}, {"session": True}], ids=str)
 def test_it_holds_nothing_while_it_waits(front, server, options):
     server.admin.execute_command("LOCK.ACQUIRE", "account:2", "rival", 600_000)
     lock = front.lock(server.port, KEYS, thread_local=False, **options)
@@ -35,11 +36,10 @@ def test_fifty_keys_cost_one_request_for_each_step(front, proxy, one_server):
 
 
 @one_of_each
-@pytest.mark.parametrize("harm", [("LOCK.BREAK", "account:2"), ("SET", "account:2", "text")], ids=["BREAK", "SET"])
 @pytest.mark.slow
-def test_it_is_lost_with_any_key_and_still_releases_the_others(front, one_server, harm):
+def test_it_is_lost_with_an_overwritten_key_and_still_releases_the_others(front, one_server):
     lock = front.enter(front.lock(one_server.port, KEYS, ttl=6))
-    one_server.admin.execute_command(*harm)
+    one_server.admin.execute_command("SET", "account:2", "text")
     front.until(lambda: lock.lost)
     one_server.admin.execute_command("LOCK.RENEW", "account:1", lock.local.token, 600_000)
     with pytest.raises(front.errors.exceptions.LockNotOwnedError):

@@ -123,19 +123,6 @@ def test_without_the_right_to_a_mailbox_waiting_works_and_is_logged_once(front, 
     assert caplog.text.count("+lock.next") == 1
 
 
-@one_of_each
-@pytest.mark.slow
-def test_a_quarantine_is_no_refusal_and_ends_no_wait(front):
-    with Server(VERSIONS[0], settings=("quarantine", "yes", "max-ttl", "3000")) as server:
-        lock = front.lock(server.port, timeout=3)
-        # The quarantine of the start may be over on a slow machine, and a promotion begins another one.
-        server.admin.execute_command("REPLICAOF", "127.0.0.1", server.port)
-        server.admin.execute_command("REPLICAOF", "NO", "ONE")
-        with pytest.raises(front.errors.ResponseError, match="QUARANTINE"):
-            front.do(lock.acquire(blocking=False))
-        assert front.do(lock.acquire())
-
-
 @pytest.mark.slow
 @one_of_each
 def test_a_wait_on_a_server_that_hangs_is_no_refusal(front, proxy, one_server):

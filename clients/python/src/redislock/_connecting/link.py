@@ -1,7 +1,7 @@
 """How one lock reaches its server: through the program's client, or on a private connection that follows it.
 
-Every command that uses the client passes `Link.send`, which paces it and limits its time. `Link.repeat` sends it again
-after a transient error.
+Every command that uses the client passes `Link.send`, which paces it and limits its time. `Link.retry_time` says for
+how long a call is repeated after a transient error.
 """
 
 import abc
