@@ -25,15 +25,18 @@ class PhpRedisLink extends Link
     public function send(string $key, array $words, int $timeout): mixed
     {
         try {
-            $this->setTimeout($timeout / 1000);
-            // A broken socket also causes a warning, which frameworks would throw in place of the library's exception.
-            $reply = @$this->client->rawCommand(...$words);
-            $message = $this->client->getLastError();
+            // The inner `finally` must come first: PHP drops a pending signal if an exception goes straight to `catch`.
+            try {
+                $this->setTimeout($timeout / 1000);
+                // A broken socket also causes a warning, which frameworks would throw in place of the exception.
+                $reply = @$this->client->rawCommand(...$words);
+                $message = $this->client->getLastError();
+            } finally {
+                $this->client->clearLastError();
+                $this->setTimeout($this->usualSeconds);
+            }
         } catch (\RedisException $error) {
             throw Library::errorOf($error->getMessage(), $error);
-        } finally {
-            $this->client->clearLastError();
-            $this->setTimeout($this->usualSeconds);
         }
 
         // phpredis throws only some error replies. For the others it returns false, as it does for Null.
