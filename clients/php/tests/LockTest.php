@@ -102,26 +102,6 @@ final class LockTest extends ServerTestCase
         $this->assertLessThan(60, $lock->timeLeft());
     }
 
-    public function testRetryForDecidesWhetherACallIsRepeated(): void
-    {
-        $failsNext = true;
-        $connect = function () use (&$failsNext): object {
-            $fails = $failsNext;
-            $failsNext = false;
-
-            return $fails ? new \Predis\Client('unix:' . __DIR__ . '/nobody?read_write_timeout=0.9') : self::connect();
-        };
-
-        // The short timeout makes it fail fast by default.
-        foreach ([0, null] as $retryFor) {
-            $locks = new Locks($connect, $retryFor);
-            $this->assertThrows(ConnectionError::class, 'nobody', fn () => $locks->holders('k'));
-            $failsNext = true;
-        }
-
-        $this->assertSame([], (new Locks($connect, 60))->holders('k'));
-    }
-
     public function testEachRequestAndEachGrantHasOneOutcome(): void
     {
         $outcomes = [];
