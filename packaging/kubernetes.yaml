@@ -3,10 +3,11 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: locks-config
+  # The name changes when a release adds a setting. An old pod that restarts during the upgrade would refuse it.
+  name: locks-config-2
 data:
   redis.conf: |
-    loadmodule /usr/lib/redis/modules/libredislock.so replicas 2 quarantine-time 30000
+    loadmodule /usr/lib/redis/modules/libredislock.so replicas 2 quarantine-time 30000 sync-long-leases yes
     appendonly yes
     appendfsync always
     maxmemory-policy noeviction
@@ -191,7 +192,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: config, configMap: {name: locks-config}}
+        - {name: config, configMap: {name: locks-config-2}}
         - {name: tls, secret: {secretName: locks-tls, optional: true}}
         - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
@@ -282,7 +283,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: config, configMap: {name: locks-config}}
+        - {name: config, configMap: {name: locks-config-2}}
         - {name: tls, secret: {secretName: locks-tls, optional: true}}
         - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:

@@ -26,6 +26,7 @@ wait_seconds=${REDISLOCK_WAIT:-20}
 
 # A default lease has at least 20 s left. The pause is shorter, so it costs no lease even if the hook is killed.
 PAUSE_MILLISECONDS=15000
+RETRY_SECONDS=2
 CATCH_UP_SECONDS=3
 SWITCH_SECONDS=8
 SETTLE_SECONDS=15
@@ -521,6 +522,9 @@ if [ "$is_cluster" = 1 ] && ! is_replica && ! has_slots; then
     say "this primary has no slots, and can stop"
     exit 0
 fi
+
+# The previous server's restart has stopped long leases. Their clients must get through before this one stops them again.
+case $settings in *,sync-long-leases=yes*) sleep "$RETRY_SECONDS" ;; esac
 
 wait_for "$wait_seconds" 1 is_ready_to_switch
 was_ready=$?

@@ -44,6 +44,7 @@ pub(crate) fn is_impossible(ctx: Ctx<'_>) -> bool {
 pub(crate) fn confirm<'a>(
     ctx: Ctx<'a>,
     names: &'a [Str<'a>],
+    keys: &[Key<'_>],
     claim: Claim,
     request: impl FnOnce(&mut Locks<'_, 'a>, Option<&mut Provisional>) -> Result<Reply, Fault>,
 ) -> Result<Reply, Error> {
@@ -58,7 +59,7 @@ pub(crate) fn confirm<'a>(
     }
 
     let reply = match (result, provisional) {
-        (Ok(reply), Some(provisional)) if has_token => hold_reply(&mut step, reply, provisional),
+        (Ok(reply), Some(provisional)) if has_token => hold_reply(&mut step, reply, keys, provisional),
         (result, _) => result.map_err(Error::from),
     };
     step.end();
@@ -93,7 +94,7 @@ pub(crate) fn acquire(
         Acquired::Plain(result) => result,
         Acquired::Provisional(completion, provisional) => {
             let waiter = completion.waiter;
-            step.state().hold(PendingReply::Completion(completion), provisional);
+            step.state().hold(PendingReply::Completion(completion), keys, provisional);
             AcquireResult::Queued(waiter)
         }
     }))
@@ -115,10 +116,10 @@ pub(crate) fn check_admitted() -> Result<(), Error> {
 /// Checks that this owner's lease is confirmed already, for a request that relies on it and does not wait.
 ///
 /// Look the lease up first: that can hand the lock off to this very owner.
-pub(crate) fn check_confirmed(owner: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_confirmed(key: Key<'_>, owner: &[u8]) -> Result<(), Error> {
     check_admitted()?;
 
-    if state::borrow().is_some_and(|state| state.has_unconfirmed_grant(owner)) {
+    if state::borrow().is_some_and(|state| state.has_unconfirmed_grant(key, owner)) {
         return Err(Error::new("NOREPLICAS the replicas have not confirmed this owner's last grant yet"));
     }
     Ok(())
@@ -161,10 +162,15 @@ fn has_token(reply: &Reply) -> bool {
 }
 
 /// Blocks the caller, and sends this reply when the replicas have confirmed it.
-fn hold_reply(step: &mut Step<'_>, reply: Reply, provisional: Provisional) -> Result<Reply, Error> {
+fn hold_reply(
+    step: &mut Step<'_>,
+    reply: Reply,
+    keys: &[Key<'_>],
+    provisional: Provisional,
+) -> Result<Reply, Error> {
     let id = step.engine().new_waiter_id();
     step.block(id)?;
 
-    step.state().hold(PendingReply::Ready { id, reply: Ok(reply) }, provisional);
+    step.state().hold(PendingReply::Ready { id, reply: Ok(reply) }, keys, provisional);
     Ok(Reply::Sent)
 }

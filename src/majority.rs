@@ -20,7 +20,7 @@ use crate::server::{acks, resync};
 use crate::shared::{clock, is_primary, timers, tracker};
 use crate::state::{self, State};
 use crate::unconfirmed::fault_of;
-use redislock_core::quorum::{Ack, Link, LinkState, Refusal};
+use redislock_core::quorum::{Ack, Link, LinkState};
 use redislock_core::{Millis, Outcome};
 
 /// The time between two routine surveys of the replicas' connections, in milliseconds.
@@ -39,6 +39,11 @@ impl State {
         };
 
         command_filter::set_enabled(is_needed || tracker().migrations().is_watching);
+    }
+
+    /// Tells the engine whether long leases can be confirmed now.
+    pub(crate) fn update_lease_limit(&mut self, now: Millis) {
+        self.engine.limit_leases(self.quorum.lease_limit(now));
     }
 
     /// Whether an acknowledgement may change something.
@@ -107,6 +112,7 @@ fn work_with_replicas(ctx: Ctx<'_>, state: &mut State, now: Millis) {
             round(ctx, state, now);
         }
         state.update_command_filter();
+        state.update_lease_limit(now);
 
         // No waiter can be granted here. Their clients may find a primary that has a majority.
         if let Err(refusal) = state.quorum.admit(now)
@@ -181,8 +187,7 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
     state.confirm(round.confirmed, now);
 
     if !round.failed.is_empty() {
-        let refusal = state.quorum.admit(now).err().unwrap_or(Refusal::NoMajority);
-        state.fail(round.failed, &Outcome::Fault(fault_of(refusal)), now);
+        state.fail(round.failed, &Outcome::Fault(fault_of(round.refusal)), now);
     }
 
     // After the server's tick, no drain may follow that would do this.
@@ -207,7 +212,7 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
         screening.challenged(offsets.written, now);
     } else if must_ask {
         acks::request(ctx);
-    } else if state.quorum.waiting().len() > 0 {
+    } else if state.quorum.waiting_count() > 0 {
         acks::hurry(ctx);
     }
 }

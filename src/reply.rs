@@ -164,6 +164,9 @@ pub(crate) fn explain(fault: Fault) -> String {
         Fault::TooManyReplicas => {
             "NOREPLICAS more replicas are connected than the setting replicas says".to_owned()
         }
+        Fault::ReplicaMissing => {
+            "NOREPLICAS a replica that was in sync is missing, and a lease above quarantine-time needs it".to_owned()
+        }
         Fault::ClusterDown => "CLUSTERDOWN The cluster is down".to_owned(),
         Fault::Waits => "ERR this owner waits for the key already, with a different request".to_owned(),
         Fault::Deadlock(cycle) => describe(&cycle),

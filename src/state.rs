@@ -68,6 +68,8 @@ pub(crate) struct Majority {
     pub(crate) logged: Option<Condition>,
     /// How many replies have become errors because the replicas did not confirm them.
     pub(crate) unconfirmed: u64,
+    /// How many replies have confirmed a lease above `quarantine-time`.
+    pub(crate) long_leases: u64,
     /// How many requests with RECLAIM have renewed their leases.
     pub(crate) reclaims: u64,
 }

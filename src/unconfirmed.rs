@@ -6,7 +6,7 @@ use crate::shared::timers;
 use crate::state::{State, Unconfirmed};
 use crate::waiting::clients::PendingReply;
 use redislock_core::quorum::Refusal;
-use redislock_core::{Completion, Fault, Millis, Outcome, Provisional};
+use redislock_core::{Completion, Fault, Key, KeyBuf, Millis, Outcome, Provisional};
 
 /// The error that a client gets for a refusal.
 pub(crate) fn fault_of(refusal: Refusal) -> Fault {
@@ -14,6 +14,7 @@ pub(crate) fn fault_of(refusal: Refusal) -> Fault {
         Refusal::NoMajority => Fault::NoMajority,
         Refusal::TooManyReplicas => Fault::TooManyReplicas,
         Refusal::Quarantine(left) => Fault::Quarantine(left),
+        Refusal::ReplicaMissing => Fault::ReplicaMissing,
     }
 }
 
@@ -25,21 +26,28 @@ impl State {
             false => None,
         };
 
+        let Some(provisional) = provisional else {
+            return self.deliver(PendingReply::Completion(completion), now);
+        };
+
+        let granted = completion.granted.as_ref().map(|(_, keys)| keys.clone()).unwrap_or_default();
+        let keys: Vec<Key<'_>> = granted.iter().map(KeyBuf::as_key).collect();
         let reply = PendingReply::Completion(completion);
-        let Some(provisional) = provisional else { return self.deliver(reply, now) };
 
         // The majority can be lost before the drain has ended the waits.
         match self.quorum.admit(now) {
-            Ok(()) => self.hold(reply, provisional),
+            Ok(()) => self.hold(reply, &keys, provisional),
             Err(refusal) => {
                 self.fail(vec![Unconfirmed { reply, provisional }], &Outcome::Fault(fault_of(refusal)), now);
             }
         }
     }
 
-    /// Holds a reply back. Its request must have been admitted, and must have made its writes.
-    pub(crate) fn hold(&mut self, reply: PendingReply, provisional: Provisional) {
-        self.quorum.hold(Unconfirmed { reply, provisional });
+    /// Holds back a reply about these keys. Its request must have been admitted, and must have made its writes.
+    pub(crate) fn hold(&mut self, reply: PendingReply, keys: &[Key<'_>], provisional: Provisional) {
+        let length = provisional.length;
+
+        self.quorum.hold(Unconfirmed { reply, provisional }, keys, length);
         timers().drain_promptly();
     }
 
@@ -54,6 +62,7 @@ impl State {
                 completion.outcome = Outcome::Fault(Fault::LeaseEnded);
             }
 
+            self.majority.long_leases += u64::from(self.quorum.is_long(provisional.length));
             self.engine.confirm(provisional);
             self.deliver(reply, now);
         }
@@ -81,11 +90,13 @@ impl State {
         }
     }
 
-    /// Whether a grant to this owner waits for the replicas.
-    pub(crate) fn has_unconfirmed_grant(&self, owner: &[u8]) -> bool {
+    /// Whether a grant of this key to this owner waits for the replicas.
+    pub(crate) fn has_unconfirmed_grant(&self, key: Key<'_>, owner: &[u8]) -> bool {
         self.quorum.waiting().any(|unconfirmed| match &unconfirmed.reply {
             PendingReply::Completion(completion) => {
-                completion.granted.as_ref().is_some_and(|(granted, _)| granted.as_bytes() == owner)
+                completion.granted.as_ref().is_some_and(|(holder, keys)| {
+                    holder.as_bytes() == owner && keys.iter().any(|granted| granted.as_key() == key)
+                })
             }
             PendingReply::Ready { .. } | PendingReply::Read(_) => false,
         })

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from kit.paths import TARGET
+from kit.paths import MODULE, TARGET
 from kit.proxy import Proxy
 from kit.resp import Connection, ServerError
 from kit.server import Server
@@ -31,9 +31,9 @@ def says(server: Server, text: str) -> bool:
 class Deployment:
     """The replicas, the Sentinels and their clients reach the primary through `network`."""
 
-    def __init__(self, running: contextlib.ExitStack, settings: str, has_sentinels: bool):
+    def __init__(self, running: contextlib.ExitStack, settings: str, has_sentinels: bool, module: Path):
         def start(*lines: str, is_sentinel: bool = False) -> Server:
-            server = Server(config="\n".join(lines), settings=settings.split(), is_sentinel=is_sentinel)
+            server = Server(config="\n".join(lines), module=module, settings=settings.split(), is_sentinel=is_sentinel)
             return running.enter_context(server)
 
         self.primary = start()
@@ -65,7 +65,7 @@ class Deployment:
 
 
 @contextlib.contextmanager
-def deployment(settings: str, has_sentinels: bool = True) -> Iterator[Deployment]:
+def deployment(settings: str, has_sentinels: bool = True, module: Path = MODULE) -> Iterator[Deployment]:
     """Starts all servers, with these arguments for the module, and ends them afterwards."""
     with contextlib.ExitStack() as running:
-        yield Deployment(running, settings, has_sentinels)
+        yield Deployment(running, settings, has_sentinels, module)

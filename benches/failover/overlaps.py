@@ -111,7 +111,7 @@ def keep_by_reclaim(connection: Connection, lock: LongLock) -> int | None:
         return connection.call("LOCK.RENEW", lock.key, lock.key, LONG_TTL, "RECLAIM", lock.token)
 
 
-REPLICAS = f"replicas 2 quarantine-time {LONG_TTL}"
+REPLICAS = f"replicas 2 quarantine-time {LONG_TTL} sync-long-leases yes"
 WITHOUT_REPLICAS = Contestant("redislock", "", acquire, release, keep_by_renewal)
 WITH_REPLICAS = Contestant("redislock, replicas 2", REPLICAS, acquire, release, keep_by_reclaim)
 
@@ -338,7 +338,7 @@ def print_demo() -> None:
 
 
 def print_table() -> None:
-    head = ["failovers", "lock", "two holders", "long holders that lost the lock", "longest pause"]
+    head = ["what happens", "lock", "two holders", "long holders that lost the lock", "longest pause"]
     print("| " + " | ".join(head) + " |")
     print("|---|---|---:|---:|---:|")
 

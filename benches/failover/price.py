@@ -1,11 +1,14 @@
 """What the setting `replicas` costs, beside a grant without it, a grant followed by WAIT, and etcd. Prints Markdown.
 
-The contestants take turns in short rounds, so that other work on the machine disturbs them alike.
+The contestants take turns in short rounds, so that other work on the machine disturbs them alike. Each argument is
+the path of another build of the module, which gets rows of its own.
 """
 
+import contextlib
 import itertools
 import statistics
 import subprocess
+import sys
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,6 +24,7 @@ from kit.server import Server
 NODE_PACKAGES = PACKAGES / "node"
 ROUNDS = 15
 CROWD = 50
+REPLICAS = "replicas 2 quarantine-time 60000"
 KEYS = itertools.count()
 
 
@@ -32,6 +36,7 @@ class Way:
     server: Server | Member
     sends_wait: bool = False
     grants_a_round: int = 1_000
+    ttl: int = 60_000
 
     def connect(self) -> Any:
         connection = Connection(self.server.port, 30)
@@ -41,7 +46,7 @@ class Way:
     def grant(self, connections: list[Any]) -> None:
         """One grant on each connection, all at once."""
         for connection in connections:
-            connection.send("LOCK.ACQUIRE", next(KEYS), "owner", 60_000)
+            connection.send("LOCK.ACQUIRE", next(KEYS), "owner", self.ttl)
 
         for connection in connections:
             if connection.read() is None:
@@ -115,7 +120,7 @@ def print_grants(ways: list[Way]) -> None:
     alone = measure(ways, 1)
     crowd = measure(ways, CROWD)
 
-    print(f"| price | one client: latency | {CROWD} clients: grants/s | processor time for a grant |")
+    print(f"| setup | one client: latency | {CROWD} clients: grants/s | processor time for a grant |")
     print("|---|---:|---:|---:|")
 
     for way in ways:
@@ -146,15 +151,21 @@ def print_shared_connection(deployments: dict[str, Deployment]) -> None:
 def main() -> None:
     with (
         deployment("", has_sentinels=False) as plain,
-        deployment("replicas 2 max-ttl 60000", has_sentinels=False) as safe,
+        deployment(f"{REPLICAS} sync-long-leases yes", has_sentinels=False) as safe,
     ):
-        with etcd_leader() as leader:
+        with etcd_leader() as leader, contextlib.ExitStack() as running:
             ways = [
                 Way("no setting", plain.primary),
                 Way("no setting, then `WAIT 1`", plain.primary, sends_wait=True),
                 Way("`replicas 2`", safe.primary),
+                Way("`replicas 2`, a long lease", safe.primary, ttl=60_001),
                 EtcdWay("etcd, three members", leader),
             ]
+
+            for module, settings in itertools.product(sys.argv[1:], ["", REPLICAS]):
+                other = running.enter_context(deployment(settings, has_sentinels=False, module=Path(module).resolve()))
+                ways.append(Way(f"{module}, {settings or 'no setting'}", other.primary))
+
             print_grants(ways)
 
         print()

@@ -48,6 +48,9 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
     let failed = state.quorum.configure(current, settings::QUARANTINE.is_on(), now);
     state.fail(failed, &Outcome::Fault(Fault::NoMajority), now);
 
+    state.quorum.set_sync_long_leases(settings::SYNC_LONG_LEASES.is_on());
+    state.update_lease_limit(now);
+
     if previous.replicas > 0 && current.replicas == 0 {
         logging::replicas_turned_off(ctx, state.quorum.quarantine(now));
     }

@@ -79,11 +79,13 @@ fn failover_fields(state: &State, now: Millis) -> Vec<(&'static CStr, Field)> {
         fields.push((c"replicas_online", count(quorum.online())));
         fields.push((c"replicas_unproven", count(quorum.unproven())));
         fields.push((c"replicas_unverified", count(quorum.unverified())));
-        fields.push((c"confirming", count(quorum.waiting().len())));
+        fields.extend(quorum.in_sync().map(|in_sync| (c"replicas_in_sync", count(in_sync))));
+        fields.push((c"confirming", count(quorum.waiting_count())));
     }
 
     if has_replicas {
         fields.push((c"unconfirmed", Field::Number(state.majority.unconfirmed)));
+        fields.push((c"long_leases", Field::Number(state.majority.long_leases)));
         fields.push((c"failover_ready", flag(quorum.is_complete())));
     }
 

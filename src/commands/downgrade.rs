@@ -24,7 +24,7 @@ impl Command for Downgrade {
         if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Ok(Reply::Null);
         }
-        confirmation::check_confirmed(owner)?;
+        confirmation::check_confirmed(call.key(name), owner)?;
 
         let token = call.with_key(name, |locks, key| locks.downgrade(key, owner))?;
         Ok(Reply::fence(token))

@@ -29,7 +29,7 @@ impl Command for SetFence {
             return check_only(call, name, owner, token);
         }
 
-        confirmation::confirm(call.ctx, &[name], Claim::Lease, |locks, _| {
+        confirmation::confirm(call.ctx, &[name], &[call.key(name)], Claim::Lease, |locks, _| {
             locks.raise(call.key(name), owner, token).map(Reply::fence)
         })
     }
@@ -46,6 +46,6 @@ fn check_only<'a>(call: &Call<'a>, name: Str<'a>, owner: &[u8], token: Fence) ->
         return Err(confirmation::cannot_wait());
     }
 
-    confirmation::check_confirmed(owner)?;
+    confirmation::check_confirmed(call.key(name), owner)?;
     Ok(Reply::fence(Some(lease.fence)))
 }

@@ -53,7 +53,7 @@ impl Command for Guard {
         if call.with_key(name, |locks, key| locks.lease(key, owner))?.is_none() {
             return Err(Error::new("NOTHELD this owner does not hold the lock, and nothing was run"));
         }
-        confirmation::check_confirmed(owner)?;
+        confirmation::check_confirmed(call.key(name), owner)?;
 
         let as_script = !is_inner(call.argv, &MAY_BLOCK) || writes::ask(call.ctx) != Writes::Accepted;
 

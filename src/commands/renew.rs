@@ -40,7 +40,7 @@ pub(super) fn renew<'a>(
     let claim = if options.reclaim.is_some() { Claim::Reclaim } else { Claim::Lease };
     let keys = call.keys(names);
 
-    confirmation::confirm(call.ctx, names, claim, |locks, provisional| {
+    confirmation::confirm(call.ctx, names, &keys, claim, |locks, provisional| {
         let tokens = locks.renew_all(&keys, owner, renewal, provisional)?;
         Ok(reply_with(&tokens))
     })

@@ -491,12 +491,12 @@ def the_module_is_removed(site: Installation) -> None:
         site.kubectl.run("kubectl apply -f packaging/kubernetes.yaml")
         site.follow("Restart")
 
-    site.edit_manifest("quarantine-time 30000", "quarantine-time 30000 retire yes")
+    site.edit_manifest("sync-long-leases yes", "sync-long-leases yes retire yes")
     roll_out()
     assert lease.is_on_record()
     lease.release()
 
-    site.edit_manifest("replicas 2 quarantine-time 30000 ", "")
+    site.edit_manifest("replicas 2 quarantine-time 30000 sync-long-leases yes ", "")
     roll_out()
     time.sleep(30)
     site.follow("Restart")

@@ -151,6 +151,14 @@ impl Group {
         self.members.iter().position(|member| Some(member.port()) == port).unwrap_or(last_promoted)
     }
 
+    /// Whether all replicas of this member are in sync. Without the setting `sync-long-leases`, online is enough.
+    pub(crate) fn is_in_sync(&self, primary: usize) -> bool {
+        let server = &self.members[primary];
+        let count = field(server, "lock_replicas_in_sync").or_else(|| field(server, "lock_replicas_online"));
+
+        count == Some((self.members.len() - 1).to_string())
+    }
+
     /// Has this member promoted, whatever it lacks. The previous primary is not told.
     pub(crate) fn promote(&self, member: usize) {
         let server = &self.members[member];

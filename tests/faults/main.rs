@@ -54,6 +54,7 @@ worlds! {
     replicas_four_without_a_common_clock 12
     replicas_under_sentinel 13
     replicas_in_a_cluster 14
+    long_leases_in_a_switch 16
 }
 
 fn number(variable: &str) -> Option<u64> {
@@ -141,6 +142,11 @@ mod planted {
     fn a_client_reclaims_too_late() {
         let kinds = &[Kind::PromoteLagging];
         find(&World { kinds, reclaims_too_late: true, ..world::replicas_promoted_by_hand() }, SHORT);
+    }
+
+    #[test]
+    fn no_setting_sync_long_leases() {
+        find(&World { syncs_long_leases: false, ..world::long_leases_in_a_switch() }, SHORT);
     }
 
     #[test]

@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     Freeze,
     /// A replica that lacks the last grants is promoted, while the primary goes on.
     PromoteLagging,
+    /// A replica that is in sync is promoted, and the others follow it a moment later, as in SENTINEL FAILOVER.
+    PromoteInSync,
     /// A replica is promoted, and then has to follow its old primary again.
     UndoPromotion,
     /// A member of a group starts again at once, without data.

@@ -19,8 +19,9 @@ use crate::world::{Shape, World};
 const USERS: usize = 48;
 const WATCHERS: usize = 2;
 
-/// Only a group has keepers.
+/// Only a group has keepers and schedulers.
 const KEEPERS: usize = 12;
+const SCHEDULERS: usize = 2;
 
 /// Where a majority decides, more users would only take votes from one another.
 const GUARDIANS: usize = 10;
@@ -130,7 +131,7 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
         let stage = &stage;
         let count = match world.shape {
             Shape::Voting(_) => GUARDIANS,
-            Shape::Group { .. } => USERS + WATCHERS + KEEPERS,
+            Shape::Group { .. } => USERS + WATCHERS + KEEPERS + SCHEDULERS,
             _ => USERS + WATCHERS,
         };
         let begin = |index| {
@@ -138,6 +139,7 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
                 Shape::Voting(_) => Guardian::new(stage, index, seed).live(),
                 _ if index < USERS => User::new(stage, index, seed).live(),
                 _ if index < USERS + WATCHERS => User::new(stage, index, seed).watch(),
+                _ if index >= count - SCHEDULERS => User::new(stage, index, seed).schedule_jobs(),
                 _ => Keeper::new(User::new(stage, index, seed), world.reclaims_too_late).live(),
             })
         };

@@ -79,6 +79,7 @@ pub(crate) fn cause(stage: &Stage, fault: &Fault) {
         | Kind::Crash
         | Kind::Freeze
         | Kind::PromoteLagging
+        | Kind::PromoteInSync
         | Kind::UndoPromotion
         | Kind::RestartEmpty
         | Kind::RestartFromOldDump

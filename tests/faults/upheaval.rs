@@ -61,6 +61,16 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
             rest();
         }
 
+        Kind::PromoteInSync => {
+            wait_for(stage, RECOVERY, || group.is_in_sync(primary));
+
+            if group.is_in_sync(primary) {
+                group.promote(replica);
+                stage.set_main(replica);
+                rest();
+            }
+        }
+
         Kind::UndoPromotion => {
             group.point(replica, replica);
             if group.manager == Manager::Cluster {

@@ -214,6 +214,23 @@ impl<'s> User<'s> {
         request.takes() && may_wait && !request.session && self.index % 4 != 3
     }
 
+    /// Locks jobs for as long as `max-ttl` allows, and releases none. Ten jobs a second are new, so every failover meets
+    /// long grants. It also asks for earlier jobs, whose leases a quarantine has not outlasted.
+    pub(crate) fn schedule_jobs(mut self) -> Vec<Event> {
+        while !self.stage.is_over() {
+            let age = if self.rng.bool() { 0 } else { self.rng.u64(..self.stage.max_ttl) };
+            let due = self.stage.now().saturating_sub(Duration::from_millis(age));
+            let key = format!("{{q}}job:{}", due.as_millis() / 100);
+
+            self.life += 1;
+            let take = Request { ttl: self.stage.max_ttl, ..self.request(Verb::Acquire, &[&key]) };
+            self.ask(take);
+            self.pause(10, 40);
+        }
+
+        self.events
+    }
+
     /// Asks, and writes down what came of it at the first key; `None` when nothing could be sent.
     fn ask(&mut self, request: Request) -> Option<Outcome> {
         let port = match self.stage.group() {

@@ -39,6 +39,8 @@ pub(crate) struct World {
     pub(crate) planted: Option<&'static str>,
     /// Whether the members of a group have the setting `replicas`.
     pub(crate) has_setting: bool,
+    /// Whether they have the setting `sync-long-leases`.
+    pub(crate) syncs_long_leases: bool,
     /// A fault that is built into the users of a group, for the judge to find.
     pub(crate) reclaims_too_late: bool,
 }
@@ -55,6 +57,7 @@ pub(crate) fn one_server_that_lasts() -> World {
         promises: ALL,
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -69,6 +72,7 @@ pub(crate) fn one_server_that_syncs() -> World {
         promises: ALL,
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -83,6 +87,7 @@ pub(crate) fn one_server_that_forgets() -> World {
         promises: Promises { keeps: false, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -98,6 +103,7 @@ pub(crate) fn failover() -> World {
         promises: Promises { shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -112,6 +118,7 @@ pub(crate) fn promotion() -> World {
         promises: Promises { keeps: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -126,6 +133,7 @@ pub(crate) fn cluster() -> World {
         promises: Promises { one_counter: false, shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -140,6 +148,7 @@ pub(crate) fn majority_that_forgets() -> World {
         promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -159,6 +168,7 @@ pub(crate) fn majority_without_a_common_clock() -> World {
         promises: Promises { keeps: false, shows: false, one_counter: false, ..ALL },
         planted: None,
         has_setting: false,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -205,6 +215,7 @@ pub(crate) fn replicas_promoted_by_hand() -> World {
         },
         planted: None,
         has_setting: true,
+        syncs_long_leases: false,
         reclaims_too_late: false,
     }
 }
@@ -233,13 +244,32 @@ pub(crate) fn replicas_under_sentinel() -> World {
 
     // The Sentinel could promote a replica that is away in the other group, which the guarantee rules out.
     let kinds = &GROUP_FAULTS[1..];
-    World { name: "replicas_under_sentinel", shape, kinds, ..replicas_promoted_by_hand() }
+    World {
+        name: "replicas_under_sentinel",
+        shape,
+        kinds,
+        syncs_long_leases: true,
+        ..replicas_promoted_by_hand()
+    }
 }
 
 /// A shard of a cluster, with two replicas. Its nodes compare wall times when they gossip, so their clocks are closer.
 pub(crate) fn replicas_in_a_cluster() -> World {
     let shape = Shape::Group { manager: Manager::Cluster, replicas: 2, skew: 200 };
-    World { name: "replicas_in_a_cluster", shape, ..replicas_promoted_by_hand() }
+    World { name: "replicas_in_a_cluster", shape, syncs_long_leases: true, ..replicas_promoted_by_hand() }
+}
+
+/// Only replicas that are in sync are promoted, so no lease of any length may have a second holder.
+pub(crate) fn long_leases_in_a_switch() -> World {
+    let usual = replicas_promoted_by_hand();
+
+    World {
+        name: "long_leases_in_a_switch",
+        kinds: &[Kind::PromoteInSync, Cut, Slow, HalfOpen],
+        promises: Promises { quarantine_time: Duration::MAX, ..usual.promises },
+        syncs_long_leases: true,
+        ..usual
+    }
 }
 
 impl World {
@@ -272,6 +302,9 @@ impl World {
         let mut arguments = format!("replicas {count} max-ttl {max_ttl}");
         if max_ttl > QUARANTINE_TIME {
             arguments = format!("{arguments} quarantine-time {QUARANTINE_TIME}");
+        }
+        if self.syncs_long_leases {
+            arguments.push_str(" sync-long-leases yes");
         }
 
         arguments.split(' ').map(str::to_owned).collect()

@@ -662,7 +662,7 @@ every_server! {
             return;
         }
         let get = |client: &mut Client, name: &str| cmd!(client, "CONFIG", "GET", name).field(name).text().to_owned();
-        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 9);
+        assert_eq!(cmd!(client, "CONFIG", "GET", "lock.*").pairs().len(), 10);
         assert_eq!(get(&mut client, "lock.max-ttl"), "5000");
         assert_eq!(get(&mut client, "lock.max-waiters"), "100000");
         cmd!(client, "CONFIG", "SET", "lock.max-ttl", 7000, "lock.max-waiters", 3).ok();

@@ -21,10 +21,14 @@ pub(crate) struct Group {
 impl Group {
     /// Starts the servers, and ends the quarantine of their start.
     pub(crate) fn start(version: Version, count: usize) -> Self {
+        Self::start_with(&with_replicas(Server::builder(version), count), count)
+    }
+
+    /// The same with other settings.
+    pub(crate) fn start_with(settings: &Builder, count: usize) -> Self {
         // A ping would make one replica differ from the other while a test freezes their links one by one.
         let builder =
-            || with_replicas(Server::builder(version), count).config("repl-ping-replica-period", 600);
-        let builder = || builder().config("repl-timeout", 1200);
+            || settings.clone().config("repl-ping-replica-period", 600).config("repl-timeout", 1200);
 
         let primary = builder().start();
         let links: Vec<Proxy> = (0..count).map(|_| Proxy::new(primary.addr())).collect();

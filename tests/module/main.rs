@@ -22,6 +22,7 @@ mod group_changes;
 mod guard;
 mod hosting;
 mod io_threads;
+mod long_leases;
 mod mailboxes;
 mod migrations;
 mod moves;

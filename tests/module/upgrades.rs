@@ -12,6 +12,9 @@ use std::time::Duration;
 /// Release 0.4.0. It reads all that this build writes, except weighted locks.
 const WITHOUT_WEIGHTS: &str = "d0a2a87";
 
+/// Release 0.5.0.
+const LAST_RELEASE: &str = "4b6d9ef";
+
 /// The releases with an earlier format that load on this server: the first two do not before Redis 6.2.8, and the
 /// first one not on 7.2. For those servers `stored.rs` shows that the files open.
 fn releases(version: Version) -> Vec<&'static str> {
@@ -163,7 +166,7 @@ every_server! {
 
     #[ignore = "needs `make variants`"]
     fn replicas_first_then_a_failover_then_the_old_primary(version) {
-        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS]) {
+        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS, LAST_RELEASE]) {
             replicas_first(version, release, "disabled");
             replicas_first(version, release, "swapdb");
         }
@@ -172,7 +175,7 @@ every_server! {
     /// The AOF begins with a dump of the earlier release, and goes on with records of both.
     #[ignore = "needs `make variants`"]
     fn one_server_is_upgraded_by_a_restart(version) {
-        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS]) {
+        for release in releases(version).into_iter().chain([WITHOUT_WEIGHTS, LAST_RELEASE]) {
             let mut server = earlier(version, release).aof(Fsync::Always).start();
             take_all_kinds(&mut server.connect(), "dumped:");
             rewrite_aof(&server);

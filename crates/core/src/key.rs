@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use core::fmt;
 
 /// The number of a database, as in SELECT.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Db(pub u32);
 
 impl Db {
@@ -38,7 +38,7 @@ impl fmt::Debug for Key<'_> {
 }
 
 /// An owned key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyBuf {
     /// The name. It is the first field, so that the keys of one name in all databases are adjacent in a sorted map.
     pub name: Box<[u8]>,

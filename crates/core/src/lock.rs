@@ -149,6 +149,11 @@ impl Lease {
         Ttl::new(millis).and_then(|_| Ttl::new(millis.checked_add(ROUNDING)?))
     }
 
+    /// The milliseconds that were asked for: the inverse of [`length`](Self::length).
+    pub(crate) fn asked(ttl: Ttl) -> u64 {
+        ttl.get() - ROUNDING
+    }
+
     /// Whether it still runs at `now`.
     pub fn runs(&self, now: Millis) -> bool {
         now < self.deadline

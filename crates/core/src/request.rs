@@ -175,6 +175,8 @@ pub enum Fault {
     NoMajority,
     /// More replicas are connected than the settings say.
     TooManyReplicas,
+    /// A long lease needs a replica that is missing.
+    ReplicaMissing,
     /// The owner already waits for the key, with a different request.
     Waits,
     /// These owners wait for one another: each for the next, and the last for the first. The first one's wait is

@@ -64,13 +64,29 @@ fn recommendation(server: &Facts) -> Option<Finding> {
 
     // The setting itself is no command to paste: it must be set on every server, and begins a quarantine.
     let quarantine = if has_quarantine_time(server) { "quarantine-time 30000" } else { "max-ttl 60000" };
+    let long_leases =
+        if server.setting("lock.sync-long-leases").is_some() { " sync-long-leases yes" } else { "" };
     let why = format!(
         "A failover can lose the last grants, and the new primary grants these locks again. Give the module `replicas \
-         {} {quarantine}` on the primary and its replicas: see docs/setups.md.{first_step}{meanwhile}",
+         {} {quarantine}{long_leases}` on the primary and its replicas: see docs/setups.md.{first_step}{meanwhile}",
         connected.min(most)
     );
 
     Some(server.finding("replicas", "there are replicas, but grants do not wait for them", why, commands))
+}
+
+/// Any server of a group may be its next primary, so each needs the setting. A single replica confirms every lease anyway.
+pub(super) fn long_leases(server: &Facts, servers: &[Facts]) -> Option<Finding> {
+    let lacks_setting = configured(server)? > 1 && server.setting("lock.sync-long-leases")? == "no";
+    let has_granted = |other: &Facts| other.node == server.node && other.count("lock_long_leases") > 0;
+
+    (lacks_setting && servers.iter().any(has_granted)).then(|| {
+        let problem = "leases above quarantine-time were granted, and sync-long-leases is no";
+        let why = "Even a plain SENTINEL FAILOVER can give such a lease a second holder. The setting prevents that, but \
+                   refuses these leases for up to 3 s when a replica leaves: see docs/guarantees.md. This advice does not \
+                   change the exit status.";
+        server.finding("sync-long-leases", problem, why, server.set_module("sync-long-leases", "yes"))
+    })
 }
 
 /// A replica compares its settings with those that its primary sends. A primary without `replicas` may send none.

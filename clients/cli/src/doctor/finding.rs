@@ -38,6 +38,11 @@ impl Finding {
 
         OUTAGES.contains(&self.rule)
     }
+
+    /// Whether it leaves the exit status at 0, so that a check which has passed with an earlier release still does.
+    pub(super) fn is_advice(&self) -> bool {
+        ["sync-long-leases", "copy"].contains(&self.rule)
+    }
 }
 
 /// A line for a shell that sends a command to the server or Sentinel that these options name.

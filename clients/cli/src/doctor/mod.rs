@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &Args, ttl: Duration, is_probe: bool) -> Result<En
 
     report::show(args.json, &survey, &findings)?;
 
-    let is_well = !is_probe && findings.is_empty() && survey.untold.is_empty();
+    let is_well = !is_probe && findings.iter().all(Finding::is_advice) && survey.untold.is_empty();
     Ok(End::Code(match (survey.silent.is_empty(), is_well) {
         (false, _) => UNAVAILABLE,
         (true, false) => FOUND,
@@ -109,6 +109,7 @@ fn dangers(servers: &[Facts], nodes: usize, usage: &Use) -> Vec<Finding> {
     // A server without the module may be there for something else, and be set up well for that.
     let mut findings: Vec<Finding> = servers.iter().filter_map(server::module).collect();
     findings.extend(deployment::examine(servers, nodes));
+    findings.extend(servers.iter().filter_map(|server| failover::long_leases(server, servers)));
 
     for server in servers.iter().filter(|server| server::module(server).is_none()) {
         let mut own = server::examine(server, usage);

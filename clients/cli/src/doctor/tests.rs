@@ -248,6 +248,27 @@ fn a_replica_with_a_weaker_quarantine_than_its_primary_is_found() {
 }
 
 #[test]
+fn sync_long_leases_is_advised_to_each_server_of_a_group_that_has_granted_one() {
+    let group = "lock.replicas 2, lock.quarantine-time 30000, lock.sync-long-leases no";
+    let advised = |at_primary: &str| {
+        let primary = with(&format!("{group}, connected_slaves:2, lock_replicas_online:2, {at_primary}"));
+        let replica =
+            with(&format!("{group}, run_id:b, role:slave, master_link_status:up, lock_settings_differ:0"));
+        let findings = examine(&[primary, Facts { is_node: false, ..replica }], 1, &USE);
+
+        for finding in &findings {
+            assert!(finding.is_advice(), "{finding:?}");
+            assert_eq!(finding.commands[0], "redis-cli -h a CONFIG SET lock.sync-long-leases yes");
+        }
+        findings.len()
+    };
+
+    assert_eq!(advised("lock_long_leases:0"), 0);
+    assert_eq!(advised("lock_long_leases:1"), 2);
+    assert_eq!(advised("lock_long_leases:1, lock.sync-long-leases yes"), 1);
+}
+
+#[test]
 fn no_more_replicas_are_recommended_than_the_setting_allows() {
     let shard = with("lock.replicas 0, connected_slaves:4, cluster_enabled:1");
     let why = &examine(&[shard], 1, &USE)[0].why;

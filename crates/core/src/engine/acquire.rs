@@ -48,7 +48,10 @@ impl<K: Keyspace> Transaction<'_, K> {
 
         let admission = self.admission_at_all(names, &keys, owner, params);
         match (self.check_server(params, admission)?, wait) {
-            (Admission::Grant(kind), _) => self.grant(&keys, owner, params, kind).map(AcquireResult::Granted),
+            (Admission::Grant(kind), _) => {
+                self.check_grant_length(keys[0], owner, params.ttl, kind)?;
+                self.grant(&keys, owner, params, kind).map(AcquireResult::Granted)
+            }
             (Admission::Wait, Some(wait)) => {
                 let mailboxes = &self.engine.mailboxes;
                 if caller.address.is_some_and(|address| !mailboxes.exists(address.mailbox, address.user)) {

@@ -225,6 +225,10 @@ impl<K: Keyspace> Transaction<'_, K> {
             }
         };
 
+        if self.check_grant_length(keys[0], owner.as_bytes(), params.ttl, kind).is_err() {
+            return false;
+        }
+
         // Its process has probably died. Any LOCK.INFO would show the grant, which could then never be undone.
         if self.engine.mailboxes.hold_back(id) {
             return false;

@@ -15,6 +15,7 @@ mod events;
 mod grant;
 mod hand_off;
 mod holder;
+mod long_leases;
 mod pending;
 mod provisional;
 mod reads;

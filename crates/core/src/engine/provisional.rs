@@ -24,6 +24,8 @@ use alloc::vec::Vec;
 /// What is left to do for a request when the replicas have confirmed it, or have failed to.
 #[derive(Debug, Default)]
 pub struct Provisional {
+    /// For how many milliseconds the reply lets its client rely on the lease.
+    pub length: u64,
     /// Whether the request has added a hold, which a failure undoes.
     has_added_hold: bool,
     /// The leases that were held before the request, and that it has bound to a connection.
@@ -85,7 +87,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             Ok(AcquireResult::Granted(grant)) => {
                 (Outcome::Granted(grant), self.after_grant(names[0], owner, params, grant, before))
             }
-            Err(held @ Fault::AlreadyHeld(_)) => (Outcome::Fault(held), Provisional::default()),
+            Err(held @ Fault::AlreadyHeld(_)) => (Outcome::Fault(held), self.after_held(names, owner)?),
             other => return other.map(Acquired::Plain),
         };
 
@@ -107,6 +109,16 @@ impl<K: Keyspace> Transaction<'_, K> {
         Ok(Acquired::Provisional(completion, provisional))
     }
 
+    /// `HELD` stands for a grant whose reply was lost, so it promises all the time that is left.
+    fn after_held(&mut self, names: &[Key<'_>], owner: &[u8]) -> Result<Provisional, Fault> {
+        let now = self.now.at;
+        let leases = names.iter().filter_map(|name| self.lease(*name, owner).ok().flatten());
+        let length = leases.map(|lease| lease.left(now)).max().unwrap_or(0);
+
+        self.engine.check_length(length)?;
+        Ok(Provisional { length, ..Provisional::default() })
+    }
+
     fn after_grant(
         &mut self,
         name: Key<'_>,
@@ -115,7 +127,9 @@ impl<K: Keyspace> Transaction<'_, K> {
         grant: Grant,
         before: Option<Lease>,
     ) -> Provisional {
+        let upgraded = before.filter(|_| grant.upgraded.is_some());
         let mut provisional = Provisional {
+            length: upgraded.map_or(0, |shared| shared.left(self.now.at)).max(Lease::asked(params.ttl)),
             has_added_hold: before.is_none_or(|before| before.holds != grant.holds),
             ..Provisional::default()
         };
@@ -145,6 +159,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         let Renewal { ttl, client, only_extends, .. } = renewal;
         let Some(before) = self.lease(name, owner)? else { return self.renew(name, owner, ttl, client) };
         provisional.note_binding(name, owner, before, client);
+        provisional.length = Lease::asked(ttl);
 
         let deadline = self.now.at.after(ttl);
         if deadline < before.deadline && !only_extends {
@@ -208,7 +223,10 @@ impl Engine {
     ) -> Option<Provisional> {
         let grant = match completion.outcome {
             Outcome::Granted(grant) => grant,
-            Outcome::Fault(Fault::AlreadyHeld(_)) => return Some(Provisional::default()),
+            // RENAME or RESTORE has brought the waiter's own lease, which may have any length.
+            Outcome::Fault(Fault::AlreadyHeld(_)) => {
+                return Some(Provisional { length: u64::MAX, ..Provisional::default() });
+            }
             _ => return None,
         };
 
@@ -218,6 +236,7 @@ impl Engine {
         // An upgrade may have bound the shared lease that it began with.
         let upgraded = completion.granted.as_ref().filter(|_| grant.upgraded.is_some());
         Some(Provisional {
+            length: lease.map_or(0, |lease| lease.left(now)),
             has_added_hold: self.unshown.contains(&grant.fence),
             bound: upgraded.map(|(owner, keys)| (keys[0].clone(), owner.clone())).into_iter().collect(),
             shortened: Vec::new(),

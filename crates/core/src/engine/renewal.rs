@@ -8,6 +8,7 @@ use super::transaction::Transaction;
 use crate::fence::Fence;
 use crate::key::Key;
 use crate::keyspace::Keyspace;
+use crate::lock::Lease;
 use crate::log::Late;
 use crate::request::{Fault, Renewal};
 use smallvec::{SmallVec, smallvec};
@@ -17,8 +18,8 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// reclaim renews all keys or none. `provisional` is given if the reply must wait for the replicas.
     ///
     /// # Errors
-    /// [`Fault::WrongType`], and [`Fault::NotOnRecord`] for a reclaim that fails in a quarantine: its lease may be among
-    /// the lost ones. Nothing has changed then.
+    /// [`Fault::WrongType`], [`Fault::ReplicaMissing`], and [`Fault::NotOnRecord`] for a reclaim that fails in a
+    /// quarantine: its lease may be among the lost ones. Nothing has changed then.
     pub fn renew_all(
         &mut self,
         names: &[Key<'_>],
@@ -27,6 +28,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         mut provisional: Option<&mut Provisional>,
     ) -> Result<SmallVec<[Option<Fence>; 1]>, Fault> {
         let Renewal { ttl, client, reclaim, only_extends } = renewal;
+        self.engine.check_length(Lease::asked(ttl))?;
 
         // A key of another type must be found before any lease has changed.
         if names.len() > 1 {

@@ -81,6 +81,8 @@ pub struct Engine {
     pub quarantine: Option<Millis>,
     /// The setting `retire`.
     pub(super) is_retired: bool,
+    /// Leases of more milliseconds are stopped for now.
+    pub(super) lease_limit: Option<u64>,
     pub(super) queues: Queues,
     pub(super) mailboxes: Mailboxes,
     /// The tokens of the hand-offs that no reply has shown yet.

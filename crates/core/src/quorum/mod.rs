@@ -29,13 +29,19 @@
 //!     stream. In a reclaim, the client states that it has not.
 //! 11. **Only a replica with the module counts**, as `screening.rs` finds out. While another one is connected, no beacon
 //!     is complete.
+//! 12. **A long lease also waits for each replica that was in sync lately**, with the setting `sync-long-leases`: see
+//!     `in_sync.rs`. It is longer than the quarantine, which therefore does not cover its loss.
+//! 13. **Later replies about its keys wait for a long lease, and fail with it.** Otherwise undoing its grant could remove
+//!     a lease that a short request has confirmed.
 //!
 //! With one replica, a server that is promoted with a complete beacon grants alone until a replica has caught up: the
 //! previous primary can confirm nothing without it.
 
 mod beacon;
+mod in_sync;
 mod primary;
 mod quarantine;
+mod replies;
 mod rule;
 mod screening;
 mod server;

@@ -2,20 +2,15 @@
 
 use super::beacon::Beacon;
 use super::quarantine::{Cause, after_on_any_clock};
+use super::replies::Stamp;
 use super::rule::Rule;
-use super::server::{Probe, Quorum, Role, Stamp, Waiting};
-use super::terms::{Ack, Link, LinkState, Refusal, Round};
+use super::server::{Probe, Quorum, Replicas, Role};
+use super::terms::{Ack, Link, LinkState, Refusal, Round, has_acknowledged};
+use crate::key::Key;
 use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
-
-/// How long a reply waits for a majority, in milliseconds.
-const TIMEOUT: u64 = 900;
-
-/// How much longer it waits once it is found overdue. If this server itself was stalled, the acknowledgements are in
-/// its sockets, and are read meanwhile.
-const LAST_CHANCE: u64 = 100;
 
 /// How long proven replicas have to acknowledge, when there is a majority only with unproven ones.
 const GRACE: u64 = 2_000;
@@ -50,9 +45,21 @@ impl<T> Quorum<T> {
         Ok(())
     }
 
-    /// Holds a reply back until a majority has all that was written so far. Its request must have been admitted.
-    pub fn hold(&mut self, reply: T) {
-        self.waiting.push_back(Waiting { reply, stamp: None });
+    /// The longest lease that can be confirmed now, in milliseconds; `None` unless a replica that was in sync is missing.
+    pub fn lease_limit(&self, now: Millis) -> Option<u64> {
+        self.replicas.in_sync.has_missing(now).then_some(self.settings.quarantine_time)
+    }
+
+    /// Whether a lease of so many milliseconds could outlast a quarantine.
+    pub fn is_long(&self, length: u64) -> bool {
+        length > self.settings.quarantine_time
+    }
+
+    /// Holds a reply back until the replicas have all that was written so far. It promises a lease on these keys for
+    /// `length` milliseconds. Its request must have been admitted.
+    pub fn hold(&mut self, reply: T, keys: &[Key<'_>], length: u64) {
+        let keys = if self.rules.has(Rule::SameKeyFollowsLongLease) { keys } else { &[] };
+        self.waiting.push(reply, keys, self.syncs_long_leases && self.is_long(length));
     }
 
     /// Updates the list of the replicas' connections. Call this after each request for a sync, before the next round,
@@ -108,46 +115,57 @@ impl<T> Quorum<T> {
     pub fn has_work(&self) -> bool {
         let has_probe = self.replicas.probe != Probe::None && !self.replicas.connected.is_empty();
 
-        !self.waiting.is_empty() || self.is_beacon_due || has_probe
+        self.waiting.count() > 0 || self.is_beacon_due || has_probe || self.must_update_in_sync()
     }
 
     /// Decides about the waiting replies. `offset` is the end of the replication stream, which must have the writes of
     /// all of them, and every beacon that was taken.
     pub fn round(&mut self, now: Millis, offset: u64, acks: &[Ack<'_>]) -> Round<T> {
-        let must_ask = self.stamp(now, offset);
+        let mut must_ask = self.stamp(now, offset);
         let proven = self.majority_offset(acks.iter().filter(|ack| self.is_proven(ack.address)));
 
-        let is_confirmed = |waiting: &&Waiting<T>| {
-            self.role == Role::Alone || waiting.stamp.is_some_and(|stamp| stamp.offset <= proven)
-        };
-        let count = self.waiting.iter().take_while(is_confirmed).count();
-        let confirmed = self.waiting.drain(..count).map(|waiting| waiting.reply).collect();
+        if self.must_update_in_sync() {
+            let Replicas { in_sync, online, .. } = &mut self.replicas;
+            self.is_beacon_due |= in_sync.update(online, acks, Stamp { offset, at: now });
+            must_ask |= in_sync.must_ask(offset);
+        }
+
+        let majority = if self.role == Role::Alone { u64::MAX } else { proven };
+        let all_have = |offset| self.replicas.in_sync.all_have(offset, acks, now);
+        let confirmed = self.waiting.take_confirmed(majority, all_have);
 
         let mut may_have_lost_grants = false;
         if let Probe::At(probe) = self.replicas.probe {
             may_have_lost_grants = self.evaluate_probe(now, probe, proven, acks);
         }
 
-        if self.has_timed_out(now) {
-            self.replicas.is_stalled = true;
-            self.renew_probe();
+        match self.waiting.timed_out(now) {
+            Some(awaited) if awaited <= majority => self.replicas.in_sync.time_out(awaited, acks, now),
+            Some(_) => {
+                self.replicas.is_stalled = true;
+                self.renew_probe();
+            }
+            None => {}
         }
 
         // The waiting replies were decided without the lost grants. Those that come later in the quarantine are reclaims.
-        let must_fail = may_have_lost_grants || self.admit_reclaim().is_err();
-        let failed = if must_fail { self.take_waiting() } else { Vec::new() };
+        if may_have_lost_grants || self.admit_reclaim().is_err() {
+            let refusal = self.admit(now).err().unwrap_or(Refusal::NoMajority);
+            return Round { confirmed, failed: self.waiting.take_all(), refusal, must_ask };
+        }
 
-        Round { confirmed, failed, must_ask }
+        let failed =
+            if self.replicas.in_sync.has_missing(now) { self.waiting.take_long() } else { Vec::new() };
+        Round { confirmed, failed, refusal: Refusal::ReplicaMissing, must_ask }
+    }
+
+    fn must_update_in_sync(&self) -> bool {
+        self.syncs_long_leases && !self.replicas.in_sync.matches(&self.replicas.online)
     }
 
     /// Gives the offset to the replies and the probe that have none yet. Returns whether there were any.
     fn stamp(&mut self, now: Millis, offset: u64) -> bool {
-        let mut has_stamped = false;
-
-        for waiting in self.waiting.iter_mut().rev().take_while(|waiting| waiting.stamp.is_none()) {
-            waiting.stamp = Some(Stamp { offset, at: now });
-            has_stamped = true;
-        }
+        let mut has_stamped = self.waiting.stamp(Stamp { offset, at: now });
 
         if self.replicas.probe == Probe::Written {
             self.replicas.probe = Probe::At(offset.max(1));
@@ -210,7 +228,7 @@ impl<T> Quorum<T> {
 
         // A replica stays unproven while its sync lasts. Its snapshot may be older than its request, so it could read a
         // complete beacon that was sent before it connected.
-        let has_probe = |address: &[u8]| acks.iter().any(|ack| ack.address == address && ack.offset >= probe);
+        let has_probe = |address: &[u8]| has_acknowledged(acks, address, probe);
         replicas.unproven.retain(|address| replicas.connected.contains(address) && !has_probe(address));
 
         replicas.is_stalled = false;
@@ -228,17 +246,6 @@ impl<T> Quorum<T> {
 
         self.quarantine.extend(end.max(self.earlier_leases_end), cause);
         self.is_beacon_due = true;
-    }
-
-    fn has_timed_out(&mut self, now: Millis) -> bool {
-        let oldest = self.waiting.front().and_then(|waiting| waiting.stamp);
-
-        if oldest.is_none_or(|stamp| now.since(stamp.at) < TIMEOUT) {
-            self.overdue_since = None;
-            return false;
-        }
-
-        now.since(*self.overdue_since.get_or_insert(now)) >= LAST_CHANCE
     }
 
     /// Whether proven replicas still have time to acknowledge the probe, which a majority has only with unproven ones.

@@ -12,6 +12,7 @@ pub(super) enum Rule {
     FullSyncAfterStart,
     NoFullSyncFromReplica,
     FullSyncWhileUnproven,
+    SameKeyFollowsLongLease,
 }
 
 /// The rules that a server follows. Outside of tests, that is all of them.

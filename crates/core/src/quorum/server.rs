@@ -1,12 +1,13 @@
 //! The state of one server, and the events that change it: starts, changes of role, loads and beacons.
 
 use super::beacon::Beacon;
+use super::in_sync::InSync;
 use super::quarantine::{Cause, Loaded, Notice, Quarantine, Running, after_on_any_clock};
+use super::replies::Replies;
 use super::rule::{Rule, Rules};
 use super::terms::Settings;
 use crate::time::{Millis, Offset};
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// One server's part in the [rules](super). `T` is a reply that waits for the replicas.
@@ -17,6 +18,8 @@ pub struct Quorum<T> {
     is_quarantine_on: bool,
     /// Whether a quarantine applies without that setting, because the previous primary had the setting `replicas`.
     is_quarantine_imposed: bool,
+    /// The setting `sync-long-leases`.
+    pub(super) syncs_long_leases: bool,
     pub(super) role: Role,
     /// The last beacon of this replica's primary. A promoted server keeps it until it has a majority.
     pub(super) heard: Option<Beacon>,
@@ -27,9 +30,7 @@ pub struct Quorum<T> {
     pub(super) quarantine: Quarantine,
     pub(super) replicas: Replicas,
     pub(super) is_beacon_due: bool,
-    pub(super) waiting: VecDeque<Waiting<T>>,
-    /// When the oldest reply was found overdue.
-    pub(super) overdue_since: Option<Millis>,
+    pub(super) waiting: Replies<T>,
     pub(super) rules: Rules,
 }
 
@@ -59,6 +60,7 @@ pub(super) struct Replicas {
     /// Whether replies have timed out, and no majority has acknowledged since.
     pub(super) is_stalled: bool,
     pub(super) probe: Probe,
+    pub(super) in_sync: InSync,
 }
 
 /// An offset that is later than the last promotion, full sync and timeout. The replicas that acknowledge it show whether
@@ -75,20 +77,6 @@ pub(super) enum Probe {
     At(u64),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Waiting<T> {
-    pub(super) reply: T,
-    /// `None` until the next round: the server adds a command's writes to the stream only after the command.
-    pub(super) stamp: Option<Stamp>,
-}
-
-/// The offset that a reply waits for, and since when.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Stamp {
-    pub(super) offset: u64,
-    pub(super) at: Millis,
-}
-
 /// What happens to the server.
 impl<T> Quorum<T> {
     /// A server that is starting, as a primary or as a replica.
@@ -97,6 +85,7 @@ impl<T> Quorum<T> {
             settings,
             is_quarantine_on: false,
             is_quarantine_imposed: false,
+            syncs_long_leases: false,
             role: Role::Replica,
             heard: None,
             earlier_leases_end: Millis::default(),
@@ -104,8 +93,7 @@ impl<T> Quorum<T> {
             quarantine: Quarantine::default(),
             replicas: Replicas::default(),
             is_beacon_due: false,
-            waiting: VecDeque::new(),
-            overdue_since: None,
+            waiting: Replies::new(),
             rules: Rules::default(),
         };
 
@@ -140,6 +128,15 @@ impl<T> Quorum<T> {
         let failed = self.set_role(Role::Candidate(Some(Cause::Start)));
         self.is_beacon_due = true;
         failed
+    }
+
+    /// Applies the setting `sync-long-leases`. Only the primary's value matters, so no beacon has it.
+    pub fn set_sync_long_leases(&mut self, is_on: bool) {
+        self.syncs_long_leases = is_on;
+
+        if !is_on {
+            self.replicas.in_sync = InSync::default();
+        }
     }
 
     /// The server has its settings, and will load its files next.
@@ -294,7 +291,7 @@ impl<T> Quorum<T> {
             self.renew_probe();
         }
 
-        self.take_waiting()
+        self.waiting.take_all()
     }
 
     fn set_quarantine(&mut self, now: Millis, length: u64, cause: Cause) {
@@ -318,11 +315,6 @@ impl<T> Quorum<T> {
         self.replicas.probe = Probe::Due;
         self.replicas.doubtful_since = None;
         self.is_beacon_due = true;
-    }
-
-    pub(super) fn take_waiting(&mut self) -> Vec<T> {
-        self.overdue_since = None;
-        self.waiting.drain(..).map(|waiting| waiting.reply).collect()
     }
 }
 
@@ -466,9 +458,19 @@ impl<T> Quorum<T> {
         self.replicas.unverified
     }
 
-    /// The replies that wait, oldest first.
-    pub fn waiting(&self) -> impl ExactSizeIterator<Item = &T> {
-        self.waiting.iter().map(|waiting| &waiting.reply)
+    /// How many replicas are in sync; `None` without the setting `sync-long-leases`.
+    pub fn in_sync(&self) -> Option<usize> {
+        self.syncs_long_leases.then(|| self.replicas.in_sync.count())
+    }
+
+    /// The replies that wait.
+    pub fn waiting(&self) -> impl Iterator<Item = &T> {
+        self.waiting.iter()
+    }
+
+    /// How many replies wait.
+    pub fn waiting_count(&self) -> usize {
+        self.waiting.count()
     }
 
     /// Whether this server is a primary.

@@ -54,7 +54,12 @@ pub struct Ack<'a> {
     pub offset: u64,
 }
 
-/// Why a server grants and renews nothing now.
+/// Whether the replica with this address has acknowledged this offset.
+pub(super) fn has_acknowledged(acks: &[Ack<'_>], address: &[u8], offset: u64) -> bool {
+    acks.iter().any(|ack| ack.address == address && ack.offset >= offset)
+}
+
+/// Why a server refuses to grant or renew now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Too few replicas are connected, or they do not acknowledge.
@@ -63,6 +68,8 @@ pub enum Refusal {
     TooManyReplicas,
     /// Confirmed leases may have been lost. The quarantine ends in this many milliseconds.
     Quarantine(u64),
+    /// A replica that was in sync is missing. This stops only long leases.
+    ReplicaMissing,
 }
 
 /// What became of the waiting replies in one [round](super::Quorum::round).
@@ -70,9 +77,10 @@ pub enum Refusal {
 pub struct Round<T> {
     /// These may be sent, in this order.
     pub confirmed: Vec<T>,
-    /// These must be replaced by an error. They are all that were left, oldest first: a later reply may report what an
-    /// earlier request did, so it must fail with it.
+    /// These must be replaced by an error. Those about one key are in their order.
     pub failed: Vec<T>,
+    /// Why they have failed, if there are any.
+    pub refusal: Refusal,
     /// Whether the replicas should be asked to acknowledge.
     pub must_ask: bool,
 }

@@ -96,7 +96,7 @@ fn fault(fault: &Fault) -> String {
         Fault::QueueFull(_) => "QUEUEFULL".into(),
         Fault::Ahead(ceiling) => format!("AHEAD of {}", fence(*ceiling)),
         Fault::Exhausted => "EXHAUSTED".into(),
-        Fault::NoMajority | Fault::TooManyReplicas => "NOREPLICAS".into(),
+        Fault::NoMajority | Fault::ReplicaMissing | Fault::TooManyReplicas => "NOREPLICAS".into(),
         Fault::NoMailbox => "NOMAILBOX".into(),
         Fault::Cursor { highest } => format!("CURSOR above {highest}"),
         Fault::LeaseEnded => "LEASEENDED".into(),

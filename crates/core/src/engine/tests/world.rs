@@ -695,6 +695,7 @@ fn error_of(fault: &Fault) -> Error {
         | Fault::Retired
         | Fault::NotOnRecord(_)
         | Fault::NoMajority
+        | Fault::ReplicaMissing
         | Fault::TooManyReplicas
         | Fault::Elsewhere
         | Fault::ClusterDown

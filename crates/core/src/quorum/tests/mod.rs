@@ -1,5 +1,6 @@
 //! No history gives two holders, every rule is needed for that, and the usual failovers cost no quarantine.
 
+mod long_leases;
 mod quarantine_only;
 mod search;
 mod world;
@@ -217,7 +218,7 @@ fn a_reply_that_waits_when_a_quarantine_begins_fails() {
     let world = play(2, None, &[Request(0), restart, CatchUp(1), CatchUp(1)]);
 
     assert!(world.quorum(0).quarantine(world.now()).is_some());
-    assert_eq!(world.quorum(0).waiting().len(), 0);
+    assert_eq!(world.quorum(0).waiting_count(), 0);
     assert_eq!(world.answered(), 0);
 }
 

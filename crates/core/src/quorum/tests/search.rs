@@ -96,6 +96,12 @@ pub(super) fn walk(size: usize, seeds: u64, without: Option<Rule>) -> Findings {
         let mut world = start.clone();
         let mut history = Vec::new();
 
+        if seed % 2 == 1 {
+            history.push(Step::SyncLongLeases);
+            history.extend((1..size).map(Step::CatchUp));
+            history.iter().for_each(|step| world.play(*step));
+        }
+
         while history.len() < 40 * size {
             for step in dice.steps(size) {
                 history.push(step);
@@ -110,6 +116,32 @@ pub(super) fn walk(size: usize, seeds: u64, without: Option<Rule>) -> Findings {
 
         findings.answered += world.answered();
         findings.reclaims += world.reclaims;
+    }
+
+    findings
+}
+
+/// Plays switches as Sentinel makes them, one for each seed, and demands the full promise for long leases.
+pub(super) fn switches(size: usize, seeds: u64, has_setting: bool, without: Option<Rule>) -> Findings {
+    let mut start = World::new(size, without);
+    let mut findings = Findings::default();
+
+    start.protects_long_leases = true;
+    if has_setting {
+        start.play(Step::SyncLongLeases);
+    }
+
+    for seed in 0..seeds {
+        let mut world = start.clone();
+        let history = Dice(seed).switch(size);
+
+        history.iter().for_each(|step| world.play(*step));
+        findings.answered += world.answered();
+
+        if world.has_two_holders {
+            findings.fault = Some(history);
+            break;
+        }
     }
 
     findings
@@ -134,7 +166,8 @@ impl Dice {
         let follow = Step::Follow { replica: server, primary: other };
 
         match self.below(100) {
-            0..7 => vec![Step::Request(server)],
+            0..6 => vec![Step::Request(server)],
+            6..7 => vec![Step::RequestLong(server), Step::Reenter(server)],
             7..8 => vec![Step::RequestLong(server)],
             8..12 => vec![Step::Renew(server)],
             12..24 => vec![Step::CatchUp(server)],
@@ -157,6 +190,50 @@ impl Dice {
             90..96 => vec![Step::Wait],
             96..98 => vec![Step::Age],
             _ => vec![Step::Expire],
+        }
+    }
+
+    /// Server 1 is in sync, and is promoted. Less than 3 s later the others follow it, and it is asked after its quarantine.
+    fn switch(&mut self, size: usize) -> Vec<Step> {
+        let mut steps: Vec<Step> = (0..30).map(|_| self.traffic(size, 2_000)).collect();
+
+        // A replica that keeps reconnecting must stay for a while.
+        let catch_up = || (1..size).chain(1..size).map(Step::CatchUp);
+        steps.extend(catch_up().chain([Step::Expire]).chain(catch_up()));
+
+        let promotion = steps.len() + self.below(4);
+        for _ in 0..3 {
+            steps.extend((0..8).map(|_| self.traffic(size, 1)));
+            steps.push(Step::Pass(900 + self.below(100) as u64));
+        }
+        steps.extend((0..8).map(|_| self.traffic(size, 1)));
+        steps.insert(promotion, Step::Promote(1));
+
+        let others = || (0..size).filter(|server| *server != 1);
+        steps.extend(others().map(|replica| Step::Follow { replica, primary: 1 }));
+
+        for step in [Step::Wait, Step::Wait, Step::Expire, Step::Request(1)] {
+            steps.push(step);
+            steps.extend(others().map(Step::CatchUp));
+        }
+
+        steps
+    }
+
+    /// What happens while server 0 is a primary. Less than `pause` milliseconds pass.
+    fn traffic(&mut self, size: usize, pause: usize) -> Step {
+        let replica = 1 + self.below(size - 1);
+
+        match self.below(16) {
+            0..3 => Step::RequestLong(0),
+            3 => Step::Request(0),
+            4 => Step::Renew(0),
+            5 => Step::Reenter(0),
+            6 => Step::Cut(replica),
+            7 => Step::Close(replica),
+            8 => Step::Receive(replica, self.below(3)),
+            9..11 => Step::Pass(self.below(pause) as u64),
+            _ => Step::CatchUp(replica),
         }
     }
 

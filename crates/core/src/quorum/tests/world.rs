@@ -5,8 +5,10 @@
 //! the same key only if neither was on record when the other was granted. The model has two holders when such a pair is
 //! valid at the same time, by the clients' clocks.
 //!
-//! A short lease lasts for `quarantine-time`. A long one is protected only for that time after each confirmed request.
+//! A short lease lasts for `quarantine-time`. A long one is protected only for that time after each confirmed request,
+//! unless a search sets `protects_long_leases`.
 
+use crate::key::{Db, Key};
 use crate::quorum::rule::Rule;
 use crate::quorum::{Ack, Beacon, Link, LinkState, Quorum, Settings};
 use crate::time::Millis;
@@ -27,6 +29,8 @@ pub(super) enum Step {
     Request(usize),
     /// The same, with a lease of `max-ttl`.
     RequestLong(usize),
+    /// The newest owner whose grant still waits asks again, for a short lease.
+    Reenter(usize),
     /// The newest holder that is still valid renews its lease, or in a quarantine reclaims it.
     Renew(usize),
     /// The same by a faulty client: the newest holder that was ever answered, even if its lease has ended.
@@ -63,6 +67,10 @@ pub(super) enum Step {
     },
     /// CLIENT PAUSE begins or ends. A paused primary writes nothing, not even a beacon.
     Pause(usize),
+    /// All servers get the setting `sync-long-leases`.
+    SyncLongLeases,
+    /// So many milliseconds pass.
+    Pass(u64),
     /// Some time passes, enough for a timeout of the rules.
     Wait,
     /// Two thirds of a short lease pass.
@@ -77,6 +85,8 @@ pub(super) struct Lease {
     holder: usize,
     sent: u64,
     ends: u64,
+    /// Whether a failure undoes it.
+    is_grant: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -177,6 +187,9 @@ pub(super) struct World {
     now: u64,
     last_id: u32,
     without: Option<Rule>,
+    syncs_long_leases: bool,
+    /// Whether a long lease must have no second holder for its whole length.
+    pub(super) protects_long_leases: bool,
     pub(super) has_two_holders: bool,
 }
 
@@ -191,6 +204,8 @@ impl World {
             now: 0,
             last_id: 0,
             without,
+            syncs_long_leases: false,
+            protects_long_leases: false,
             has_two_holders: false,
         };
 
@@ -246,6 +261,7 @@ impl World {
         match step {
             Step::Request(server) => self.request(server, QUARANTINE_TIME),
             Step::RequestLong(server) => self.request(server, MAX_TTL),
+            Step::Reenter(server) => self.reenter(server),
             Step::Renew(server) => self.renew(server, Holder::is_valid),
             Step::RenewLate(server) => self.renew(server, |holder, _| holder.answered.is_some()),
             Step::CatchUp(replica) => self.catch_up(replica),
@@ -263,6 +279,11 @@ impl World {
                 self.servers[server].is_paused ^= true;
                 self.work(server);
             }
+            Step::SyncLongLeases => {
+                self.syncs_long_leases = true;
+                self.servers.iter_mut().for_each(|server| server.quorum.set_sync_long_leases(true));
+            }
+            Step::Pass(millis) => self.pass(millis),
             Step::Wait => self.pass(2_000),
             Step::Age => self.pass(2 * QUARANTINE_TIME / 3),
             Step::Expire => self.pass(2 * QUARANTINE_TIME),
@@ -282,6 +303,7 @@ impl World {
         };
         let mut quorum = Quorum::new(settings, primary.is_none());
         quorum.rules.without = self.without;
+        quorum.set_sync_long_leases(self.syncs_long_leases);
 
         let mut stream = dump.clone();
         if primary.is_none() || dump.entries.is_empty() || quorum.needs_full_sync_after_start() {
@@ -360,6 +382,7 @@ impl World {
         for index in 0..self.size() {
             self.servers[index].connections.retain(|connection| connection.replica != replica);
             self.survey(index, false);
+            self.work(index);
         }
     }
 
@@ -451,7 +474,20 @@ impl World {
         }
 
         self.holders.push(Holder { ttl, known: server.stream.holders(self.now), answered: None });
-        self.write_lease(index, self.holders.len() - 1);
+        self.write_lease(index, self.holders.len() - 1, ttl, true);
+    }
+
+    /// The model keeps failed grants on record, so only a grant that still waits is sure to be there.
+    fn reenter(&mut self, index: usize) {
+        let server = &self.servers[index];
+        if server.is_paused || server.quorum.admit(Millis(self.now)).is_err() {
+            return;
+        }
+
+        let grants = server.quorum.waiting().filter(|lease| lease.is_grant && lease.ends > self.now);
+        if let Some(holder) = grants.map(|lease| lease.holder).max() {
+            self.write_lease(index, holder, QUARANTINE_TIME, false);
+        }
     }
 
     /// A client reclaims when its renewal gets QUARANTINE, so only the check for reclaims matters.
@@ -467,16 +503,17 @@ impl World {
             let answered = self.holders[holder].answered.as_mut().unwrap();
             answered.ends = answered.ends.max(self.now + 1);
 
-            self.write_lease(index, holder);
+            self.write_lease(index, holder, self.holders[holder].ttl, false);
         }
     }
 
-    fn write_lease(&mut self, index: usize, holder: usize) {
-        let lease = Lease { holder, sent: self.now, ends: self.now + self.holders[holder].ttl };
+    /// Unlike the module, this writes a long lease while a replica is missing. It must fail all the same.
+    fn write_lease(&mut self, index: usize, holder: usize, ttl: u64, is_grant: bool) {
+        let lease = Lease { holder, sent: self.now, ends: self.now + ttl, is_grant };
         let server = &mut self.servers[index];
 
         server.stream.entries.push(Entry::Lease(lease));
-        server.quorum.hold(lease);
+        server.quorum.hold(lease, &[Key { name: &holder.to_be_bytes(), db: Db(0) }], ttl);
         self.work(index);
     }
 
@@ -521,6 +558,11 @@ impl World {
                 self.answer(lease, is_in_quarantine);
             }
 
+            // Undoing a grant frees its key for anybody.
+            let is_relied_on =
+                |lease: &Lease| lease.is_grant && self.holders[lease.holder].is_valid(self.now);
+            self.has_two_holders |= round.failed.iter().any(is_relied_on);
+
             if beacon.is_none() {
                 break;
             }
@@ -546,6 +588,10 @@ impl World {
             let may_share_key = index != lease.holder
                 && !holder.known.contains(&index)
                 && !other.known.contains(&lease.holder);
+
+            if self.protects_long_leases {
+                return may_share_key && holder.is_valid(now) && other.is_valid(now);
+            }
 
             // Once a long lease was lost and its protection has ended, renewals of both holders may go on.
             let is_guaranteed = !is_renewal || holder.ttl.max(other.ttl) <= QUARANTINE_TIME;

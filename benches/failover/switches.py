@@ -1,0 +1,101 @@
+"""Twenty plain Sentinel failovers under load, with leases of ten minutes. Fails if a held key is granted again.
+
+The servers have the settings of docs/setups.md, or those that are given as arguments.
+"""
+
+import contextlib
+import itertools
+import re
+import sys
+import threading
+import time
+
+from deployment import ask
+
+from kit.paths import ROOT, VERSIONS
+from kit.resp import Connection
+from kit.server import Server
+from kit.waiting import until
+
+SWITCHES = 20
+TTL = 600_000
+KEYS = itertools.count()
+
+
+class Load(threading.Thread):
+    """Takes about 50 long and 50 short leases a second at one server, and releases none."""
+
+    def __init__(self, port: int):
+        super().__init__(daemon=True)
+        self.port = port
+        self.held: list[int] = []
+        self.is_done = threading.Event()
+
+    def run(self) -> None:
+        while not self.is_done.wait(0.02):
+            ask(self.port, "LOCK.ACQUIRE", next(KEYS), "first", 1_000)
+
+            key = next(KEYS)
+            if ask(self.port, "LOCK.ACQUIRE", key, "first", TTL):
+                self.held.append(key)
+
+
+def primary_port(sentinel: Server) -> int:
+    address = until(lambda: ask(sentinel.port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"), "Sentinel answers")
+    return int(address[1])
+
+
+def is_settled(port: int) -> bool:
+    """Whether this primary has both replicas. Its quarantine is ended, since it would not outlast the leases."""
+    info = ask(port, "INFO", "lock") or ""
+    is_complete = "lock_replicas_online:2" in info and "lock_failover_ready:1" in info
+    return is_complete and ask(port, "LOCK.QUARANTINE", "END") is not None
+
+
+def switch(sentinel: Server) -> int:
+    """Makes one failover, and returns how many held keys the new primary does not refuse."""
+    load = Load(primary_port(sentinel))
+    load.start()
+    until(lambda: len(load.held) >= 50, "the primary grants")
+
+    until(lambda: ask(sentinel.port, "SENTINEL", "FAILOVER", "locks"), "a failover begins")
+    began = time.monotonic()
+    until(lambda: "lock_majority:1" not in (ask(load.port, "INFO", "lock") or ""), "the majority is lost")
+    took = time.monotonic() - began
+
+    load.is_done.set()
+    load.join()
+
+    until(lambda: primary_port(sentinel) != load.port, "Sentinel names the new primary")
+    port = primary_port(sentinel)
+    until(lambda: is_settled(port), "all servers follow it")
+
+    with contextlib.closing(Connection(port, 30)) as connection:
+        overlaps = sum(connection.call("LOCK.ACQUIRE", key, "second", TTL) is not None for key in load.held)
+
+    print(f"{overlaps} of {len(load.held)} held keys granted again; the majority lasted for {took:.1f} s", flush=True)
+    return overlaps
+
+
+def main() -> None:
+    (recommended,) = re.findall(r"^loadmodule \S+ (.*)", (ROOT / "docs/setups.md").read_text(), re.MULTILINE)
+    settings = sys.argv[1:] or recommended.split()
+    print(f"{VERSIONS[0]}:", *settings)
+
+    with contextlib.ExitStack() as running:
+        primary = running.enter_context(Server(settings=settings))
+        for _ in range(2):
+            running.enter_context(Server(settings=settings, config=f"replicaof 127.0.0.1 {primary.port}"))
+        until(lambda: is_settled(primary.port), "the replicas sync")
+
+        config = f"sentinel monitor locks 127.0.0.1 {primary.port} 2\n"
+        config += "sentinel down-after-milliseconds locks 5000\nsentinel failover-timeout locks 4000"
+        sentinels = [running.enter_context(Server(config=config, is_sentinel=True)) for _ in range(3)]
+
+        overlaps = sum(switch(sentinels[0]) for _ in range(SWITCHES))
+
+    sys.exit(f"{overlaps} keys had two holders" if overlaps else 0)
+
+
+if __name__ == "__main__":
+    main()

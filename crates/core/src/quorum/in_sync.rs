@@ -1,0 +1,147 @@
+//! Which replicas a long lease waits for, with the setting `sync-long-leases`.
+//!
+//! Sentinel promotes one replica, and only later moves the others. Until then the old primary has a majority, and all
+//! that it confirms is lost. The quarantine covers short leases. A long one must fail, so it also waits for a replica
+//! that has just left.
+//!
+//! ```text
+//!           passes a check             disconnects, or is too slow              WINDOW is over
+//!    new ------------------> in sync -------------------------------> missing ------------------> away
+//!                               ^------------------ passes a check ------'-------------------------'
+//! ```
+
+use super::replies::{LAST_CHANCE, Stamp, TIMEOUT};
+use super::terms::{Ack, has_acknowledged};
+use crate::time::Millis;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// For how long a missing replica stops long leases, in milliseconds. Clients retry for 5 s.
+const WINDOW: u64 = 3_000;
+
+/// The longest pause of a client that retries, in milliseconds. When a replica has not stopped long leases for that
+/// time, all clients have got through, and its earlier absences no longer count.
+const RETRY_PAUSE: u64 = 1_000;
+
+/// The replicas that have been in sync with this primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct InSync {
+    members: Vec<Member>,
+    /// A new write, which a replica must acknowledge as quickly as a lease. Equal offsets would prove nothing: the
+    /// slowest replica catches up with an idle primary.
+    check: Option<Stamp>,
+    /// The offset of the last check that the replicas were asked to acknowledge.
+    asked: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Member {
+    address: Box<[u8]>,
+    is_in_sync: bool,
+    /// When that last changed.
+    since: Millis,
+    /// How long its earlier absences have stopped long leases.
+    downtime: u64,
+}
+
+impl Member {
+    /// A replica that keeps reconnecting must not get a new window each time. One that has restarted does get one, since
+    /// a rolling restart promotes it next.
+    fn is_missing(&self, now: Millis) -> bool {
+        !self.is_in_sync && now.since(self.since) < WINDOW && self.downtime <= WINDOW
+    }
+
+    fn leave(&mut self, at: Millis) {
+        if at.since(self.since) >= RETRY_PAUSE {
+            self.downtime = 0;
+        }
+
+        self.is_in_sync = false;
+        self.since = at;
+    }
+
+    fn rejoin(&mut self, now: Millis) {
+        self.downtime += now.since(self.since).min(WINDOW);
+        self.is_in_sync = true;
+        self.since = now;
+    }
+}
+
+impl InSync {
+    /// How many replicas are in sync.
+    pub(super) fn count(&self) -> usize {
+        self.members.iter().filter(|member| member.is_in_sync).count()
+    }
+
+    /// Whether exactly these replicas are in sync, so that an [`update`](Self::update) has nothing to do.
+    pub(super) fn matches(&self, online: &[Box<[u8]>]) -> bool {
+        self.count() == online.len() && online.iter().all(|address| self.contains(address))
+    }
+
+    pub(super) fn has_missing(&self, now: Millis) -> bool {
+        self.members.iter().any(|member| member.is_missing(now))
+    }
+
+    /// Whether each replica that is in sync or missing has acknowledged this offset.
+    pub(super) fn all_have(&self, offset: u64, acks: &[Ack<'_>], now: Millis) -> bool {
+        let mut awaited = self.members.iter().filter(|member| member.is_in_sync || member.is_missing(now));
+        awaited.all(|member| has_acknowledged(acks, &member.address, offset))
+    }
+
+    /// Notes who has left, and who has passed the check. `end` is the end of the replication stream, and the time.
+    /// Returns whether a new check has begun, for which something must be written.
+    pub(super) fn update(&mut self, online: &[Box<[u8]>], acks: &[Ack<'_>], end: Stamp) -> bool {
+        let now = end.at;
+        self.members.retain(|member| member.is_in_sync || now.since(member.since) < WINDOW + RETRY_PAUSE);
+        self.leave_if(now, |member| !online.contains(&member.address));
+
+        let running = self.check.take().filter(|check| now.since(check.at) < TIMEOUT);
+        for address in online {
+            if running.is_some_and(|check| has_acknowledged(acks, address, check.offset)) {
+                self.join(address, now);
+            }
+        }
+
+        if self.matches(online) {
+            return false;
+        }
+
+        self.check = running.or(Some(Stamp { offset: end.offset + 1, at: now }));
+        running.is_none()
+    }
+
+    /// Whether the replicas must be asked now, because the stream up to `offset` has the write of a new check.
+    pub(super) fn must_ask(&mut self, offset: u64) -> bool {
+        let written = self.check.filter(|check| check.offset <= offset);
+        written.is_some_and(|check| core::mem::replace(&mut self.asked, check.offset) != check.offset)
+    }
+
+    /// A long lease has waited in vain for this offset. The replicas that lack it have been missing for that time.
+    pub(super) fn time_out(&mut self, offset: u64, acks: &[Ack<'_>], now: Millis) {
+        let since = now.minus(TIMEOUT + LAST_CHANCE);
+        self.leave_if(since, |member| !has_acknowledged(acks, &member.address, offset));
+    }
+
+    fn contains(&self, address: &[u8]) -> bool {
+        self.members.iter().any(|member| member.is_in_sync && *member.address == *address)
+    }
+
+    fn join(&mut self, address: &[u8], now: Millis) {
+        match self.members.iter_mut().find(|member| *member.address == *address) {
+            Some(member) if member.is_in_sync => {}
+            Some(member) => member.rejoin(now),
+            None => self.members.push(Member {
+                address: address.into(),
+                is_in_sync: true,
+                since: now,
+                downtime: 0,
+            }),
+        }
+    }
+
+    fn leave_if(&mut self, at: Millis, has_left: impl Fn(&Member) -> bool) {
+        for member in self.members.iter_mut().filter(|member| member.is_in_sync && has_left(member)) {
+            member.leave(at);
+        }
+    }
+}

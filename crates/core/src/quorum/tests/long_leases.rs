@@ -1,0 +1,88 @@
+//! The setting `sync-long-leases`: a switch loses no long lease, and no replica stops long leases for good.
+
+use super::search::switches;
+use super::world::Step::{
+    self, Acknowledge, CatchUp, Close, Pass, Promote, Receive, Request, RequestLong, Restart, SyncLongLeases,
+};
+use super::world::World;
+use super::{assert_safe, follow, play, walks};
+use crate::quorum::rule::Rule;
+
+/// Plays the steps among three servers, whose replicas are in sync.
+fn after(steps: &[Step]) -> World {
+    play(3, None, &[&[SyncLongLeases, CatchUp(1), CatchUp(2)], steps].concat())
+}
+
+/// Whether this request is answered if only server 2 acknowledges it.
+fn is_granted(world: &mut World, request: Step) -> bool {
+    let before = world.answered();
+    world.play(request);
+    world.play(CatchUp(2));
+
+    world.answered() > before
+}
+
+#[test]
+fn only_with_the_setting_no_switch_gives_a_long_lease_two_holders() {
+    for size in [3, 4, 5] {
+        assert_safe(switches(size, walks() / 4, true, None));
+        assert!(switches(size, walks() / 4, false, None).fault.is_some(), "among {size} servers");
+    }
+}
+
+#[test]
+fn a_short_reply_must_not_overtake_a_long_grant_of_its_key() {
+    assert!(switches(3, walks(), true, Some(Rule::SameKeyFollowsLongLease)).fault.is_some());
+}
+
+#[test]
+fn a_replica_that_is_gone_or_silent_stops_only_long_leases_and_for_three_seconds() {
+    for first_second in [&[Close(1), Pass(1_000)][..], &[RequestLong(0), CatchUp(2), Pass(900), Pass(100)]] {
+        let mut world = after(first_second);
+
+        world.play(Pass(1_999));
+        assert!(!is_granted(&mut world, RequestLong(0)));
+        assert!(is_granted(&mut world, Request(0)));
+
+        world.play(Pass(1));
+        assert!(is_granted(&mut world, RequestLong(0)));
+    }
+}
+
+#[test]
+fn a_slow_replica_is_not_in_sync_although_it_catches_up() {
+    let mut world = after(&[RequestLong(0), CatchUp(2), Pass(900), Pass(100)]);
+
+    for step in [Receive(1, usize::MAX), Pass(1_000), Acknowledge(1)].repeat(5) {
+        world.play(step);
+    }
+    assert!(is_granted(&mut world, RequestLong(0)));
+
+    world.play(CatchUp(1));
+    assert!(!is_granted(&mut world, RequestLong(0)));
+}
+
+#[test]
+fn a_replica_that_keeps_reconnecting_is_awaited_again_when_it_has_stayed() {
+    let flaps = [Close(1), Pass(990), CatchUp(1), Pass(10)].repeat(4);
+
+    for (stay, is_awaited) in [(0, false), (1_000, true)] {
+        let mut world = after(&[&flaps[..], &[Pass(stay), Close(1)]].concat());
+        assert_eq!(is_granted(&mut world, RequestLong(0)), !is_awaited);
+    }
+}
+
+#[test]
+fn a_replica_is_awaited_right_after_its_restart() {
+    let restart = Restart { server: 1, from_dump: true, primary: Some(0) };
+    let mut world = after(&[Close(1), Pass(3_500), restart, CatchUp(1), CatchUp(2), Close(1), Pass(2_999)]);
+
+    assert!(!is_granted(&mut world, RequestLong(0)));
+    assert!(is_granted(&mut world, Request(0)));
+}
+
+#[test]
+fn a_promoted_primary_awaits_only_replicas_that_have_followed_it() {
+    let mut world = after(&[Promote(1), follow(2, 1), CatchUp(2)]);
+    assert!(is_granted(&mut world, RequestLong(1)));
+}
