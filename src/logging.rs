@@ -3,9 +3,9 @@
 use crate::ffi::inner_call::server_setting;
 use crate::ffi::{Ctx, detached};
 use crate::reply::excerpt;
-use crate::server::durability;
 use crate::server::replay_rights::{self, Loss};
 use crate::server::settings::{self, SETTINGS};
+use crate::server::{durability, release};
 use redislock_core::quorum::{Cause, Notice, Quorum, Running, Settings};
 use redislock_core::{BreakCause, Client, ClientInfo, CycleMember, Entry, IncidentKind, Log, Millis};
 use std::ffi::CStr;
@@ -38,6 +38,14 @@ impl Logger {
 
         for danger in dangers(ctx) {
             warn(ctx, &danger);
+        }
+
+        if release::copy_changes_database(ctx) {
+            warn(
+                ctx,
+                "on this Valkey, once a lock has existed, COPY with DB sends any client's next commands to that \
+                 database: avoid it, or upgrade to Valkey 8.1.9 or 9.1.1",
+            );
         }
 
         let replicas = ctx.server_info(c"replication", &[c"connected_slaves"]).pop().flatten();

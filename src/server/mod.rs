@@ -13,7 +13,7 @@ pub(crate) mod files;
 pub(crate) mod key_lookup;
 pub(crate) mod links;
 pub(crate) mod planned_failover;
-mod release;
+pub(crate) mod release;
 pub(crate) mod replay_rights;
 pub(crate) mod resync;
 pub(crate) mod settings;

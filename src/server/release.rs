@@ -5,6 +5,15 @@ use once_cell::sync::OnceCell;
 
 static RELEASE: OnceCell<Option<Release>> = OnceCell::new();
 
+/// Whether `COPY ... DB` leaves its connection in the other database once a module listens to keyspace events
+/// (valkey-io/valkey#4024). No release of Valkey 9.0 is known to have the fix.
+pub(crate) fn copy_changes_database(ctx: Ctx<'_>) -> bool {
+    let Some(Release::Valkey(version)) = Release::of(ctx) else { return false };
+
+    (Version::new(8, 1, 0)..Version::new(8, 1, 9)).contains(&version)
+        || (Version::new(9, 0, 0)..Version::new(9, 1, 1)).contains(&version)
+}
+
 /// The family and the version of a server.
 #[derive(Clone, Copy)]
 pub(super) enum Release {

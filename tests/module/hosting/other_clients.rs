@@ -119,6 +119,15 @@ every_server! {
         until_blocked(&server, 0);
     }
 
+    fn the_log_warns_exactly_where_copy_changes_the_database(version) {
+        let server = Server::start(version);
+        let mut client = server.connect();
+        at_once(&mut client, &["LOCK.ACQUIRE k A 600000", "SET a 1", "COPY a b DB 3"]);
+
+        let is_in_wrong_database = say(&mut client, "EXISTS b").int() == 1;
+        assert_eq!(server.log().contains("COPY with DB"), is_in_wrong_database);
+    }
+
     /// A server that can't report them is asked about a few connections at a time.
     fn closed_sessions_are_found_among_many_open_ones(version) {
         let server = Server::start(version);

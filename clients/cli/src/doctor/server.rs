@@ -30,6 +30,7 @@ pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
         client_eviction(server),
         keepalive(server),
         clients(server),
+        copy(server),
         round_trip(server, usage),
         detection::node_timeout(server, usage.ttl),
     ];
@@ -243,6 +244,18 @@ fn keepalive(server: &Facts) -> Option<Finding> {
          and are granted locks that nobody uses. The new value counts for new connections."
     );
     Some(server.finding("keepalive", problem, why, server.set(&[("tcp-keepalive", "10")])))
+}
+
+/// The statistics don't tell whether a COPY had the option DB.
+fn copy(server: &Facts) -> Option<Finding> {
+    let is_affected = server.is_valkey() && matches!(server.version()?, [8, 1, 0..9] | [9, 0, _] | [9, 1, 0]);
+    let has_run = !server.info.get("cmdstat_copy")?.starts_with("calls=0,");
+
+    (is_affected && has_run).then(|| {
+        let why = "Once a lock has existed, COPY with the option DB leaves its connection in that database, so the next \
+                   writes go there (valkey-io/valkey#4024). Avoid that option, or upgrade to Valkey 8.1.9 or 9.1.1.";
+        server.finding("copy", "a client uses COPY, which has a bug in this Valkey", why, Vec::new())
+    })
 }
 
 fn is_nearly(used: u64, limit: u64) -> bool {

@@ -78,6 +78,10 @@ fn nothing_is_found_where_all_is_well() {
         "rdb_last_bgsave_status:err, stop-writes-on-bgsave-error no",
         "tcp-keepalive 60",
         "io-threads 4",
+        "valkey_version:9.1.0",
+        "valkey_version:9.1.0, cmdstat_copy:calls=0,rejected_calls=1",
+        "valkey_version:9.1.1, cmdstat_copy:calls=1,usec=9",
+        "redis_version:8.1.0, cmdstat_copy:calls=1,usec=9",
         "io-threads 1, redis_version:8.8.0",
         "cluster_enabled:1, cluster_size:1",
         "cluster_state:ok, cluster_slots_assigned:16384",
@@ -119,6 +123,7 @@ fn each_fault_of_a_server_is_found_with_its_fix() {
             "quarantine",
             "CONFIG SET lock.max-ttl 3600000",
         ),
+        ("valkey_version:9.1.0, cmdstat_copy:calls=1,usec=9", "copy", ""),
         ("lock_panics:1", "panics", ""),
         (
             "aof_enabled:0, lock.quarantine yes, lock.quarantine-time 7200000",
