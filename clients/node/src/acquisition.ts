@@ -428,7 +428,7 @@ export class Acquisition {
 
     // The seconds of a try count from the server's first error, since a burst may have used them up at the gate.
     if (!this.#lastError && codeOf(error)) this.#retryStart = now();
-    if (terms.wait === 0) this.#retryEnd = this.#retryStart + link.patience(terms, error, attempt);
+    if (terms.wait === 0) this.#limitTry(error, attempt);
     this.#lastError = error;
 
     if (error instanceof LateGrant) {
@@ -456,6 +456,19 @@ export class Acquisition {
       server.warnOfTrouble(terms, `the request for ${name} failed, and is tried again: ${messageOf(error)}`);
     }
     await this.#step(within(server.pause(this.#failures++), Math.max(0, this.#retryEnd - now())).catch(ignore));
+  }
+
+  #limitTry(error: unknown, attempt: Attempt): void {
+    const { terms } = this.#request;
+    const { link, key } = this.#lease;
+    const patience = link.patience(terms, error, attempt);
+    this.#retryEnd = this.#retryStart + patience;
+    if (patience === retryTime(terms)) return;
+
+    // A call that fails fast must not stay in the client's offline queue for its next series of retries.
+    this.#cancelOutageAlarm ??= later(Math.max(0, this.#retryEnd - now()), () => {
+      if (!link.serverOf(key).isConnected) this.stop(error);
+    });
   }
 
   /** A binding that got no answer may still run, and would end this owner's next lease with its connection. */

@@ -70,7 +70,7 @@ export class Link {
   /** Calls `attempt` again after transient errors, as `patience` says. */
   async retry<T>({ terms, key, heldUntil }: Call, attempt: () => Promise<T>): Promise<T> {
     const began = now();
-    const limit = began + callLimit(terms);
+    let limit = began + callLimit(terms);
     let cause: unknown;
 
     for (let failures = 0; ; failures++) {
@@ -85,9 +85,11 @@ export class Link {
         if (!cause || now() < limit) cause = error;
 
         const patience = this.patience(terms, error, { server, isHolder: heldUntil !== undefined });
-        const left = Math.min(began + patience, heldUntil ?? Infinity) - now();
+        const left = Math.min(began + patience, heldUntil ?? Infinity, limit) - now();
         if (left <= 0) throw cause;
 
+        // A call that fails fast must not stay in the client's offline queue for its next series of retries.
+        limit = began + (patience < retryTime(terms) ? patience : callLimit(terms));
         await backoff(failures, left);
       }
     }

@@ -48,7 +48,8 @@ const IMPATIENT: Record<string, Open> = {
   "node-redis with a timeout": nodeRedis({ commandOptions: { timeout: 1500 } }),
 };
 
-describe("while the server is away", { concurrency: true }, () => {
+// One at a time: making a client blocks the event loop, which would use up the short timeouts of the others.
+describe("while the server is away", () => {
   let server: Server;
   before(async () => void (server = await start()));
   after(() => server.stop());
