@@ -153,7 +153,7 @@ start nice -n 19 make build </dev/null &>/dev/null
 ! is_chosen rust || step test SLOW=
 step build
 
-if is_chosen variants || { is_chosen operations && [[ ${THOROUGH:-} == yes ]]; }; then
+if is_chosen variants || [[ ${THOROUGH:-} == yes && $parts =~ operations|clients ]]; then
     step variants
 fi
 
