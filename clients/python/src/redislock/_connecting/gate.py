@@ -42,14 +42,13 @@ class Gate:
 
     def try_enter(self) -> object | None:
         """Returns a permit for `leave`, if one is free."""
-        # Taking comes before counting, so no mutex is needed.
-        permit = object()
-        self._permits[permit] = now()
-        if len(self._permits) <= self.width:
-            return permit
+        with self._runtime.mutex:
+            if len(self._permits) >= self.width:
+                return None
 
-        self.leave(permit)
-        return None
+            permit = object()
+            self._permits[permit] = now()
+            return permit
 
     async def enter(self, priority: Priority, deadline: float, silence: float) -> object:
         """Waits for a permit. Raises after `deadline`, but only when nothing was answered for `silence` seconds."""
@@ -70,9 +69,9 @@ class Gate:
 
     def leave(self, permit: object) -> None:
         """Gives a permit back."""
-        self._permits.pop(permit, None)
-        if any(self._queues):
-            with self._runtime.mutex:
+        with self._runtime.mutex:
+            self._permits.pop(permit, None)
+            if any(self._queues):
                 self._admit()
 
     async def _wait(self, permit: object, signal: Signal, deadline: float, silence: float) -> None:
@@ -96,10 +95,11 @@ class Gate:
         Only one permit is written off at a time, since it may be this process that stood still.
         """
         long_ago = now() - STALL
-        oldest, given_at = next(iter(self._permits.copy().items()), (None, now()))
-        if max(given_at, self._forgot_at) < long_ago:
+        oldest = next(iter(self._permits), None)
+        if oldest is not None and max(self._permits[oldest], self._forgot_at) < long_ago:
             self._forgot_at = now()
-            self.leave(oldest)
+            del self._permits[oldest]
+            self._admit()
 
     def _admit(self) -> None:
         while len(self._permits) < self.width and (queue := next(filter(None, self._queues), None)):
