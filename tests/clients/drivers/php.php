@@ -174,7 +174,6 @@ pcntl_sigprocmask(SIG_BLOCK, [SIGUSR1]);
 foreach (glob(__DIR__ . '/../../../clients/php/src/{,Internal/}*.php', GLOB_BRACE) as $file) {
     require_once $file;
 }
-Clients::connect('predis', [0]);
 
 $clients = [];
 $workers = [];
@@ -185,6 +184,12 @@ while ($line = fgets(STDIN)) {
 
     if ($verb === 'connect') {
         answer($id, function () use (&$clients, $argv, $subject, $arguments): string {
+            // PHP 8.2 can crash if a signal handler throws amid a call's arguments. That is likely while a worker
+            // compiles classes and patterns, so the parent takes one lock first.
+            if ($clients === []) {
+                connect($argv[1], $subject)->lock('first:' . getmypid())->run(fn (): bool => true);
+            }
+
             $clients[$subject] = connect($argv[1], $subject, ...$arguments);
 
             return 'ok with=timeout,retry_for,owned,log,forever,symfony without=background,also,close,get';
