@@ -8,19 +8,21 @@ import signal
 from contextlib import AsyncExitStack, suppress
 from typing import Any
 
-from registry import deployment
+from registry import THOROUGH, deployment
 from stage import BOUND, LONG, MayBeLate, Order, Stage, end_first_quarantine, fields, until
 
 from kit.aio import ask, info, start, start_sentinel
 from kit.paths import released_module
 from kit.resp import ServerError
 
-CROWD = 10_000
+# With the larger crowd, one driver can take a minute of processor time.
+CROWD = 10_000 if THOROUGH else 2000
+WITHOUT_MAILBOXES = ["older-module", "no-right"] if THOROUGH else ["no-right"]
 SLOTS = 16_384
 
 
 @deployment()
-async def ten_thousand_waiters_need_few_connections_and_are_served_in_order(s: Stage) -> None:
+async def thousands_of_waiters_need_few_connections_and_are_served_in_order(s: Stage) -> None:
     s.needs("background")
     async with start(s.server_name, "--maxclients", "50") as server:
         await s.connect_directly(server)
@@ -69,7 +71,7 @@ async def a_process_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(s
         assert int(await info(server, "lock_handoffs")) <= 2, "one vanished waiter after the other was granted"
 
 
-@deployment("older-module", "no-right")
+@deployment(*WITHOUT_MAILBOXES)
 async def without_mailboxes_a_waiter_is_served_in_order(s: Stage, lack: str) -> None:
     module = released_module("e8e90cb") if lack == "older-module" else None
     async with start(s.server_name, module=module) as server:

@@ -344,7 +344,7 @@ async def a_broken_connection_is_no_outage(s: Stage, client: str) -> None:
     assert s.network.seen.count("LOCK.GUARD") == 1, "a guarded write must be sent once"
 
 
-@outage("no-queue", SHORT_TIMEOUT)
+@outage(*SET_TO_FAIL_FAST)
 async def failing_fast_ends_when_every_connection_breaks(s: Stage, client: str) -> None:
     await s.connect(client)
     await succeed(*calls_without_a_lock(s))

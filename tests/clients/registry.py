@@ -1,7 +1,10 @@
 """The list of all scenarios."""
 
+import os
 from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple
+
+THOROUGH = os.environ.get("THOROUGH") == "yes"
 
 Play = Callable[..., Awaitable[None]]
 Company = Literal["together", "alone", "outage", "deployment", "measurement", "shared"]
@@ -23,6 +26,11 @@ SCENARIOS: dict[str, Scenario] = {}
 def rule(number: int, *variants: str, alone: bool = False) -> Callable[[Play], None]:
     """Adds a scenario, once for each variant. While one with `alone` runs, its driver process does nothing else."""
     return _register(f"rule{number}", variants, "alone" if alone else "together")
+
+
+def rule_with_older_module(number: int, *variants: str) -> Callable[[Play], None]:
+    """As `rule`, but only with THOROUGH=yes, since the scenario needs `make variants`."""
+    return rule(number, *variants) if THOROUGH else lambda _: None
 
 
 def outage(*variants: str) -> Callable[[Play], None]:

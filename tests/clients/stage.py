@@ -9,9 +9,8 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
 from subprocess import PIPE
-from typing import Any
+from typing import Any, TextIO
 
 from kit.aio import ask
 from kit.network import Link, Network
@@ -69,11 +68,12 @@ class Order(asyncio.Future[str]):
 class Driver:
     """The process of a driver."""
 
-    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log_file: TextIO) -> None:
         self.lacks = set(EXTRAS)
         """Orders and options that the client does not have, or `background` for all work between its calls."""
         self._process = process
-        self._log = log
+        self._log_file = log_file
+        self._log = ""
         self._orders: dict[str, Order] = {}
         self._listening = asyncio.create_task(self._listen())
 
@@ -90,8 +90,10 @@ class Driver:
                 self.lacks |= set(features.split(","))
 
     def log(self) -> list[str]:
-        """The lines of its standard error."""
-        return self._log.read_text(errors="replace").splitlines()
+        """The lines of its standard error. After its end, those that were last read."""
+        if not self._log_file.closed:
+            self._log += self._log_file.read()
+        return self._log.splitlines()
 
     def send(self, text: str) -> Order:
         assert self._process.stdin is not None
@@ -120,15 +122,16 @@ class Driver:
 
 @asynccontextmanager
 async def drive(command: str) -> AsyncIterator[Driver]:
-    with tempfile.NamedTemporaryFile(prefix="redislock-") as log:
+    with tempfile.NamedTemporaryFile(prefix="redislock-") as log, open(log.name, errors="replace") as reader:
         process = await asyncio.create_subprocess_shell(command, stdin=PIPE, stdout=PIPE, stderr=log, process_group=0)
-        driver = Driver(process, Path(log.name))
+        driver = Driver(process, reader)
 
         try:
             yield driver
         finally:
+            lines = driver.log()
             if not driver.runs():
-                print("a driver has ended after these lines:", *driver.log()[-100:], sep="\n    ")
+                print("a driver has ended after these lines:", *lines[-100:], sep="\n    ")
             driver.signal(signal.SIGKILL)
             await process.wait()
 

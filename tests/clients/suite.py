@@ -50,11 +50,12 @@ async def note_stalls() -> None:
 
 
 def describe(name: str, stage: Stage) -> str:
-    """The report of a failure: the error, its place in the scenario, and the last orders and requests."""
+    """The report of a failure: the error, its place in the scenario, the last orders, requests and warnings."""
     assert stage.failure
     frames = traceback.extract_tb((stage.failure.__cause__ or stage.failure).__traceback__)
     places = [f"{Path(it.filename).name}:{it.lineno}: {it.line}" for it in frames if it.filename in SCENARIO_FILES]
-    return "\n    ".join([f"{name}: {stage.failure!r}", *places, *stage.log[-20:]])
+    warnings = [f"the driver's log: {line}" for line in stage.driver.log() if not line.startswith("released ")]
+    return "\n    ".join([f"{name}: {stage.failure!r}", *places, *stage.log[-20:], *warnings[-10:]])
 
 
 def summarize(driver: str, server: str, played: dict[str, Stage]) -> list[str]:

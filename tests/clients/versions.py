@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from reclaims import begin_quarantine
-from registry import rule
+from registry import rule, rule_with_older_module
 from stage import LONG, Stage, until
 
 from kit.aio import ask, start
@@ -39,7 +39,7 @@ async def only_a_background_renewal_has_gt(s: Stage, keys: str) -> None:
     await s.holds_and_releases(lock)
 
 
-@rule(3, "one-key calm", "two-keys quarantine")
+@rule_with_older_module(3, "one-key calm", "two-keys quarantine")
 async def a_lease_is_renewed_by_a_module_without_gt(s: Stage, keys: str, trouble: str) -> None:
     async with older_module(s):
         lock = await s.holding_keys(keys, "renew")
@@ -85,7 +85,7 @@ async def permits_are_from_one_to_the_limit(s: Stage) -> None:
     await s.holds_and_releases(s.acquire("limit=3", "permits=3"))
 
 
-@rule(2)
+@rule_with_older_module(2)
 async def permits_are_an_error_with_an_older_module(s: Stage) -> None:
     async def is_refused(wait: int) -> None:
         answer = await s.acquire("limit=3", "permits=2", wait=wait, ttl=30_000).answers("error")
