@@ -9,6 +9,7 @@
 
 use std::future::{pending, poll_fn};
 use std::mem::take;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
@@ -19,7 +20,7 @@ use redislock_redlock::{Config, Coordinator, Moment, Vote};
 use rustc_hash::FxHashMap;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
-use tokio::task::{JoinHandle, coop::unconstrained};
+use tokio::task::{JoinHandle, coop::unconstrained, yield_now};
 use tokio::time::{sleep, timeout};
 
 use crate::address::{Address, Place};
@@ -196,7 +197,8 @@ impl Core {
                 !state.unflushed.is_empty()
             });
             if has_batch {
-                context.waker().wake_by_ref();
+                // This wakes the task after all others that are ready. A plain wake would put it ahead of them.
+                let _ = pin!(yield_now()).poll(context);
             }
             Poll::Pending
         })
@@ -270,7 +272,11 @@ impl Core {
 
     /// Says on stderr, once, why requests wait, if the first ones reach no majority. A newcomer has no logging set up.
     pub(crate) fn explain_a_bad_start(self: &Arc<Self>) {
-        let Some(core) = self.explains.swap(false, Ordering::Relaxed).then(|| self.clone()) else { return };
+        if !self.explains.swap(false, Ordering::Relaxed) || self.is_inherited() {
+            return;
+        }
+
+        let core = self.clone();
         self.thread.spawn(async move {
             sleep(Duration::from_secs(2)).await;
             if let Some(votes) = core.step(|state| state.engine.outage()) {

@@ -298,7 +298,7 @@ impl LockRequest {
     /// # Ok(()) });
     /// ```
     pub async fn acquire(&self) -> Result<Guard, Error> {
-        self.driver.here().explain_a_bad_start();
+        self.driver.explain_a_bad_start();
         self.acquire_with(Wait::Unlimited).await
     }
 
