@@ -8,7 +8,7 @@
 //! alone, and starts one of its own.
 
 use std::future::{pending, poll_fn};
-use std::mem::take;
+use std::mem::{replace, take};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -37,6 +37,12 @@ use crate::router::message::Payload;
 /// The bounds of the pauses after a transient error.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Each wake from another thread costs a system call. So of this many callers only the first is woken, and wakes the others.
+const MANY_CALLERS: usize = 8;
+
+/// If the first caller does not run within this time, the locker's thread wakes the others.
+const WAKE_DELAY: Duration = Duration::from_millis(1);
 
 /// A handle to the engine. When the last one is dropped, the thread finishes the releases, and ends.
 #[derive(Clone)]
@@ -83,6 +89,8 @@ struct State {
     sleeps_until: Moment,
     /// The connections whose commands wait for a batch. [`Core::call`] explains that.
     unflushed: Vec<ConnectionId>,
+    /// The callers whom the next poll or step wakes; see [`MANY_CALLERS`].
+    unwoken: Vec<Waker>,
 }
 
 /// An operation that a caller waits for. Dropping it cancels the operation.
@@ -104,6 +112,7 @@ impl Driver {
             outcomes: FxHashMap::default(),
             sleeps_until: Moment::default(),
             unflushed: Vec::new(),
+            unwoken: Vec::new(),
         });
         let thread = runtime.handle().clone();
         let primaries = addresses.iter().map(|_| OnceLock::new()).collect();
@@ -301,14 +310,18 @@ impl Core {
         state.engine.settle();
         self.carry_out(&mut state, false);
 
-        let timeout = state.engine.poll_timeout();
+        let wakers = state.store_outcomes();
+
+        let mut timeout = state.engine.poll_timeout();
+        if !state.unwoken.is_empty() {
+            timeout = timeout.min(clock::now().after(WAKE_DELAY));
+        }
         if timeout < state.sleeps_until {
             state.sleeps_until = timeout;
             self.sooner.notify_one();
         }
 
         // Loggers and wakers run a caller's code, which may use the locker.
-        let wakers = state.store_outcomes();
         let reports = state.take_reports();
         drop(state);
 
@@ -411,7 +424,7 @@ impl Core {
 
     async fn keep_time(self: Arc<Self>) {
         loop {
-            let pause = self.step(|state| {
+            self.step(|state| {
                 // A reply that has come is not late, even if this process was too busy to read it.
                 for id in state.engine.router.watched() {
                     state.receive(id);
@@ -419,9 +432,11 @@ impl Core {
 
                 state.engine.handle_timeout();
                 state.sleeps_until = state.engine.poll_timeout();
-                state.sleeps_until.since(clock::now())
             });
-            let _ = timeout(pause, self.sooner.notified()).await;
+
+            // A notice only moves the timer.
+            let pause = || self.state().sleeps_until.since(clock::now());
+            while timeout(pause(), self.sooner.notified()).await.is_ok() {}
         }
     }
 }
@@ -462,7 +477,11 @@ impl State {
                 wakers.push(waker);
             }
         }
-        wakers
+
+        let later = if wakers.len() >= MANY_CALLERS { wakers.split_off(1) } else { Vec::new() };
+        let mut due = replace(&mut self.unwoken, later);
+        due.append(&mut wakers);
+        due
     }
 }
 
@@ -479,6 +498,10 @@ impl Pending<'_> {
             drop(state);
             return Poll::Pending;
         };
+
+        let others = take(&mut state.unwoken);
+        drop(state);
+        others.into_iter().for_each(Waker::wake);
 
         self.operation = None;
         Poll::Ready(outcome)

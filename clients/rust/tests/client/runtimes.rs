@@ -293,3 +293,26 @@ async fn tasks_share_a_write_and_none_depends_on_being_polled_again() {
     poll(3);
     block_until("one task writes for the other", || is_locked(server, "e"));
 }
+
+#[tokio::test]
+async fn a_future_that_nobody_polls_keeps_no_other_from_being_woken() {
+    let server = server();
+    let locker = builder([&server]).node_timeout(3 * SOON).default_ttl(ms(600_000)).build().unwrap();
+    caught_up(&locker).await;
+
+    // All replies come in one piece, and the first is for the forgotten future.
+    server.stop_signal();
+    let request = locker.lock("forgotten");
+    let mut forgotten = pin!(request.try_acquire());
+    assert!(forgotten.as_mut().now_or_never().is_none());
+
+    let mut tasks = tokio::task::JoinSet::new();
+    for number in 0..20 {
+        let request = locker.lock(format!("k{number}"));
+        tasks.spawn(async move { request.try_acquire().await.unwrap() });
+    }
+    tokio::time::sleep(ms(100)).await;
+    server.resume();
+
+    tokio::time::timeout(SOON, tasks.join_all()).await.expect("all are woken");
+}
