@@ -313,6 +313,11 @@ demo: build ## a flash sale on real servers: without a lock, with it, with fence
 demo-failover: build
 	$(ON_SERVERS) PYTHONPATH=tests python3 -B benches/failover/overlaps.py
 
+# Check that twenty Sentinel failovers under load give no lease of ten minutes a second holder.
+.PHONY: switches
+switches: debug
+	$(ON_SERVERS) PYTHONPATH=tests python3 -B benches/failover/switches.py
+
 # Overlaps and pauses in five failovers, and what the setting replicas costs a grant.
 .PHONY: bench-failover
 bench-failover:

@@ -71,6 +71,8 @@ operations() {
     local newest=$first
     [[ ${THOROUGH:-} != yes ]] || newest=${production//+production/}
     step containers SERVER="$newest"
+
+    [[ ${THOROUGH:-} != yes ]] || step switches
 }
 
 builds() {
