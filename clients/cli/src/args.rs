@@ -229,7 +229,7 @@ pub(crate) enum Command {
     /// REDISCLI_AUTH. It changes nothing itself. The user needs the rights for INFO, TIME, CONFIG GET, ACL LIST and
     /// COMMAND INFO, and in a cluster for CLUSTER INFO, NODES and SLOTS; what the server does not answer is said on
     /// standard error. The exit status is 1 if something is wrong or could not be checked, and 69 if a primary is out of
-    /// reach.
+    /// reach. Advice alone leaves it at 0.
     ///
     /// Where a server has `retire yes`, it writes what is still in the way of removing the module.
     Doctor {
