@@ -332,8 +332,8 @@ async def a_broken_connection_is_no_outage(s: Stage, client: str) -> None:
     s.network.forget()
     await succeed(*calls_of_holders(s, locks))
 
-    # The timeout of ioredis includes its pauses before it connects again.
-    in_a_row = 1 if client == SHORT_TIMEOUT else 3
+    # The libraries of Node.js pause before each new connection, and these clients give them little time for that.
+    in_a_row = {SHORT_TIMEOUT: 1, "no-queue": 2}.get(client, 3)
     s.network.resets["TAKE"] = in_a_row
     await succeed(s.acquire(wait=0, key=s.new_key()))
     s.network.resets["LOCK.INFO"] = in_a_row
