@@ -60,13 +60,17 @@ final class Terms
     {
         self::$host ??= self::readable((string) gethostname());
         self::$program ??= self::readable(basename($_SERVER['SCRIPT_FILENAME'] ?? ''));
-        $owner = self::$host . '/' . getmypid() . '/' . self::$program . '/' . bin2hex(random_bytes(16));
+        $random = random_bytes(16);
+        $owner = self::$host . '/' . getmypid() . '/' . self::$program . '/' . bin2hex($random);
 
         return $this->label === null ? $owner : "$owner $this->label";
     }
 
     private static function readable(string $name): string
     {
-        return substr(preg_replace('/[^\w.-]/', '_', $name), 0, 64) ?: 'unknown';
+        // PHP 8.2 can crash if a signal handler throws after a slow call whose result is an argument.
+        $plain = preg_replace('/[^\w.-]/', '_', $name);
+
+        return substr($plain, 0, 64) ?: 'unknown';
     }
 }
