@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What `make test-all` adds to test.sh: older libraries, the newest Python, the slow tests, and the two ways to install.
+# What THOROUGH=yes adds to test.sh: older libraries, the newest Python, the slow tests, and the two ways to install.
 # REDISLOCK_MODULE is the module to load, and the first of REDISLOCK_SERVERS is the server.
 set -euo pipefail
 target=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/python-versions
