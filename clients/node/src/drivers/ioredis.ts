@@ -68,11 +68,13 @@ export function ioredisDriver(client: IoRedis): Driver {
   };
 }
 
+/** A cluster client reports a dead node like this whatever its settings are. The other nodes keep redirecting to it. */
+const DEAD_NODE = /^Connection is closed|^Too many Cluster redirections.*(Connection is closed|MOVED)/;
+
 function hasGivenUp({ options }: IoRedis, message: string): boolean {
   if (message.includes("maxRetriesPerRequest")) return (options.maxRetriesPerRequest ?? USUAL_RETRIES) < USUAL_RETRIES;
 
-  // The nodes of a cluster close like this whatever the settings are.
-  if (message.startsWith("Connection is closed")) return options.enableOfflineQueue === false;
+  if (DEAD_NODE.test(message)) return options.enableOfflineQueue === false;
 
   return message.includes("enableOfflineQueue");
 }
