@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -111,6 +112,8 @@ func startServer(t *testing.T, settings string, flags ...string) *server {
 		file := filepath.Join(folder, "redis.conf")
 		ok(t, os.WriteFile(file, fmt.Appendf(nil, "bind 127.0.0.1\nport %d\ndir %q\nunixsocket socket\n%s", port, folder, settings), 0o600))
 		command := exec.CommandContext(t.Context(), serverProgram(), append([]string{file}, flags...)...)
+		// A SIGCONT to the group of the tests must not wake a server that a test has stopped.
+		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 		log.Reset()
 		command.Stdout, command.Stderr = &log, &log
 		ok(t, command.Start())
