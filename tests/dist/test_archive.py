@@ -11,8 +11,8 @@ TOOL = FOLDER / "redislock"
 
 
 def test_it_has_these_files() -> None:
-    programs = {"libredislock.so", "redislock", "stop-hook.sh", "ready-probe.sh"}
-    texts = {"redis.conf.example", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSE-LIBRARIES"}
+    programs = {"libredislock.so", "redislock", "stop-hook.sh", "ready-probe.sh", "start-wait.sh"}
+    texts = {"redis.conf.example", "systemd.conf", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSE-LIBRARIES"}
 
     assert {file.name for file in FOLDER.iterdir()} == programs | texts
     assert {file.name for file in FOLDER.iterdir() if os.access(file, os.X_OK)} == programs
@@ -28,7 +28,7 @@ def test_the_tool_needs_no_library() -> None:
 def test_the_tool_takes_a_lock_in_a_server_with_the_example_configuration(tmp_path: Path) -> None:
     example = (FOLDER / "redis.conf.example").read_text()
     configuration = tmp_path / "redis.conf"
-    configuration.write_text(example.replace("/usr/lib/redis/modules", str(FOLDER)))
+    configuration.write_text(example.replace("/usr/lib/redis/modules", str(FOLDER)).replace("\nport 6379", ""))
 
     with serve(SERVER, tmp_path, ["--include", configuration]) as server:
         tool: list[str | Path] = [RUN, TOOL, "--node", f"redis://{server.host}:{server.port}", "--node-timeout", "30s"]
