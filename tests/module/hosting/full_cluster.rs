@@ -204,6 +204,12 @@ every_server! {
 
     fn a_node_that_evicts_without_a_time_limit_still_answers_during_a_migration(version) {
         let cluster = cluster_with_locks(version, "allkeys-lru");
+
+        // An emulated node can evict for longer than the tests' usual timeout, which would take the cluster down.
+        for node in 0..2 {
+            say(&mut cluster.node(node).connect(), "CONFIG SET cluster-node-timeout 60000").ok();
+        }
+
         say(&mut cluster.node(0).connect(), "CONFIG SET maxmemory-eviction-tenacity 100").ok();
         cluster.begin_migration(slot_of("bar"), 0, 1);
 
