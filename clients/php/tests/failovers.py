@@ -66,7 +66,9 @@ def in_a_cluster(stack: ExitStack, programs: list[str]) -> None:
     end_quarantine(primary, 1)
 
     def connect(php: str, library: str) -> Worker:
-        clusters = {"default": [address_of(primary), address_of(other)]}
+        # phpredis asks a random member. With only two, all attempts of a renewal may go to the silent one.
+        members = [primary, other, replica] if library == "phpredis" else [primary, other]
+        clusters = {"default": [address_of(member) for member in members]}
         options = {"cluster": "redis", "prefix": "app:"}
         worker = Worker(stack, php).boot({"client": library, "clusters": clusters, "options": options})
 
