@@ -192,6 +192,7 @@ impl Lock {
 
     /// Lets the lock expire after this time instead of releasing it. False when it was not held any more.
     pub(crate) async fn keep_for(self, time: Duration) -> Result<bool, Failure> {
+        self.spread().await;
         let renewed = self.guard.renew_for(time).await;
 
         // Even if the renewal has failed, the lease that runs is closer to what was asked for than a release.

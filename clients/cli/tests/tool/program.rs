@@ -1,7 +1,7 @@
 //! The program `redislock`, as real processes.
 
 use std::io::{BufRead, BufReader};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use redislock_testkit::{Proxy, Server, cmd};
@@ -390,6 +390,25 @@ fn acquire_leaves_its_lease_at_a_distant_node_and_does_not_wait_for_a_hung_one()
 
     servers[2].stop_signal();
     assert_eq!(acquire("b"), 0);
+}
+
+#[test]
+fn hold_at_least_leaves_its_lease_at_a_distant_node_that_a_rival_had_for_a_moment() {
+    let servers = servers(3);
+    let distant = Proxy::new(servers[2].addr());
+    distant.delay(ms(10));
+    cmd!(servers[2].connect(), "LOCK.ACQUIRE", "k", "rival", 600_000).int();
+
+    let nodes = format!("{},{},{}", servers[0].url(), servers[1].url(), distant.url());
+    let call = format!("--node-timeout 1m -u {nodes} exec -k k -t 1h --hold-at-least 1h -- cat");
+    let mut program = redislock(&[]).args(call.split(' ')).stdin(Stdio::piped()).spawn().unwrap();
+
+    wait_until("the node refuses", || servers[2].info("lock_refusals") != "0");
+    cmd!(servers[2].connect(), "LOCK.RELEASE", "k", "rival").int();
+    drop(program.stdin.take());
+
+    assert_eq!(end(&mut program), 0);
+    assert!(servers.iter().all(|server| is_locked(server, "k")));
 }
 
 #[test]
