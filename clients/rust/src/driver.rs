@@ -89,7 +89,7 @@ struct State {
     sleeps_until: Moment,
     /// The connections whose commands wait for a batch. [`Core::call`] explains that.
     unflushed: Vec<ConnectionId>,
-    /// The callers whom the next poll or step wakes; see [`MANY_CALLERS`].
+    /// Callers whose results are ready. The next poll or step wakes them; see [`MANY_CALLERS`].
     unwoken: Vec<Waker>,
 }
 

@@ -172,6 +172,28 @@ async fn a_failed_release_counts_only_when_it_has_arrived() {
     eventually("the leases end", || ["released", "lost", "expired"].map(endings) == [2.0, 1.0, 1.0]).await;
 }
 
+#[tokio::test]
+async fn each_of_many_late_releases_counts_once() {
+    let Some(figures) = figures_of("each_of_many_late_releases_counts_once") else { return };
+    let released = || figures.of("redislock_grants_total outcome=released");
+    let server = server();
+    let locker = builder([&server]).build().unwrap();
+
+    let mut guards = Vec::new();
+    for number in 0..200 {
+        guards.push(locker.lock(format!("k{number}")).ttl(ms(600_000)).acquire().await.unwrap());
+    }
+
+    cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", 1).ok();
+    drop(guards);
+    eventually("all fail", || figures.of("redislock_releases_total outcome=failed") == 200.0).await;
+    assert_eq!(released(), 0.0);
+
+    cmd!(server.connect(), "CONFIG", "SET", "min-replicas-to-write", 0).ok();
+    eventually("all arrive", || released() == 200.0).await;
+    assert_eq!(cmd!(server.connect(), "DBSIZE").int(), 0);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_figure_of_the_front_page_is_told() {
     let Some(figures) = figures_of("every_figure_of_the_front_page_is_told") else { return };
