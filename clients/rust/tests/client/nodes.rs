@@ -6,11 +6,10 @@ mod failover;
 mod replicas;
 
 use std::collections::HashMap;
-use std::process::{Child, Command, Stdio};
 
 use redislock_client::redis::cluster::ClusterClientBuilder;
 use redislock_client::{Error, Guard, Locker};
-use redislock_testkit::{Cluster, Port, Proxy, Server, Version, cmd};
+use redislock_testkit::{Cluster, Proxy, Version, cmd};
 
 use crate::support::*;
 
@@ -147,7 +146,7 @@ impl Certificates {
 async fn a_client_brings_its_own_certificates() {
     use redislock_client::redis::{Client, ClientTlsConfig, TlsCertificates};
 
-    let (certificates, reserved) = (Certificates::new(), Port::take());
+    let (certificates, reserved) = (Certificates::new(), redislock_testkit::Port::take());
     let port = reserved.number;
     let server = settings(Version::first())
         .config("tls-port", port)
@@ -188,50 +187,21 @@ async fn all_locks_of_a_cluster_are_listed() {
     assert_eq!((name.as_str(), keys.unwrap().len()), ("main", 300));
 }
 
-/// A Sentinel process that ends with the test.
-struct Sentinel {
-    child: Child,
-    port: Port,
-}
-
-impl Sentinel {
-    fn start(primary: &Server) -> Self {
-        let port = Port::take();
-        let config = primary.dir().join("sentinel.conf");
-        let text = format!(
-            "port {}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\n\
-             sentinel down-after-milliseconds main 60000\nsentinel failover-timeout main 2000\n",
-            port.number,
-            primary.port()
-        );
-        std::fs::write(&config, text).unwrap();
-        let mut command = Command::new(Version::first().binary());
-        command.arg(&config).arg("--sentinel").stdout(Stdio::null()).stderr(Stdio::null());
-        Self { child: command.spawn().unwrap(), port }
-    }
-}
-
-impl Drop for Sentinel {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     let primary = server();
     let replica = settings(Version::first()).replica_of(&primary).start();
     redislock_testkit::wait_in_sync(&primary, &replica);
-    let sentinel = Sentinel::start(&primary);
-    let url = format!("redis-sentinel://127.0.0.1:{}/main", sentinel.port.number);
+    let sentinel =
+        failover::sentinel_of(&primary).config("sentinel failover-timeout", "primary 2000").start();
+    let url = format!("redis-sentinel://127.0.0.1:{}/primary", sentinel.port());
     let locker = Locker::builder().node(&url).node_timeout(PATIENT).build().unwrap();
     let guard = locker.lock("k").ttl(ms(120_000)).acquire_within(SOON).await.unwrap();
     // The replica has the grant before the primary dies.
     eventually("replicated", || is_locked(&replica, "k")).await;
-    let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port.number)).unwrap();
+    let client = redislock_client::redis::Client::open(("127.0.0.1", sentinel.port())).unwrap();
     block_until("the Sentinel knows the replica", || {
-        let ask = redislock_client::redis::cmd("SENTINEL").arg("REPLICAS").arg("main").take();
+        let ask = redislock_client::redis::cmd("SENTINEL").arg("REPLICAS").arg("primary").take();
         let replicas: Vec<HashMap<String, String>> =
             ask.query(&mut client.get_connection().unwrap()).unwrap();
         replicas.iter().any(|replica| replica["master-link-status"] == "ok")
@@ -239,7 +209,7 @@ async fn b83_a_primary_found_by_sentinel_is_followed_through_a_failover() {
     primary.kill9();
     // Only now, or a primary that is slow for a moment would be replaced too early.
     let mut hurry = redislock_client::redis::cmd("SENTINEL");
-    hurry.arg(&["SET", "main", "down-after-milliseconds", "500"]);
+    hurry.arg(&["SET", "primary", "down-after-milliseconds", "500"]);
     hurry.exec(&mut client.get_connection().unwrap()).unwrap();
     // The Sentinel cuts the connections of the server that it promotes.
     let role = || replica.try_connect().and_then(|mut client| client.try_cmd(&["ROLE"]));
