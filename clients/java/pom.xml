@@ -49,10 +49,10 @@
     <root>${project.basedir}/../..</root>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <jedis.version>8.0.2</jedis.version>
-    <boot.version>4.2.0</boot.version>
+    <boot.version>4.2.1</boot.version>
     <boot3.version>3.3.13</boot3.version>
-    <micrometer.version>1.18.0</micrometer.version>
-    <integration.version>7.2.0</integration.version>
+    <micrometer.version>1.18.1</micrometer.version>
+    <integration.version>7.2.1</integration.version>
     <shedlock.version>7.10.1</shedlock.version>
   </properties>
   <dependencies>
