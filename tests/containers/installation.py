@@ -50,12 +50,12 @@ class Installation:
     def use_current_files(self) -> None:
         self._use("current", ROOT / "packaging", MODULE)
 
-    def use_released_files(self) -> None:
+    def use_released_files(self, commit: str = RELEASED) -> None:
         archive = self.folder / "released.tar"
-        run("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "archive", "-o", archive, f"{RELEASED}:packaging")
-        shutil.unpack_archive(archive, self.folder / RELEASED)
+        run("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "archive", "-o", archive, f"{commit}:packaging")
+        shutil.unpack_archive(archive, self.folder / commit)
 
-        self._use("released", self.folder / RELEASED, released_module(RELEASED))
+        self._use("released", self.folder / commit, released_module(commit))
 
     def _use(self, name: str, packaging: Path, module: Path) -> None:
         if name not in self.cluster.images:

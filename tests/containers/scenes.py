@@ -21,6 +21,7 @@ NEW_PASSWORD = "new 'password'"
 DAMAGE = b"\0\0\0damage\r\n"
 # In seconds: longer than a server with data waits.
 LONGER_THAN_THE_WAIT = 20
+VERSION_0_5_0 = "4b6d9ef"
 
 
 def scene(play: Scene) -> Scene:
@@ -427,6 +428,26 @@ def tls_is_switched_on(site: Installation) -> None:
         site.settles()
 
     assert_hooks_succeeded(site)
+
+
+@scene
+def an_upgrade_from_0_5_0_is_a_plain_apply(site: Installation) -> None:
+    site.use_released_files(VERSION_0_5_0)
+    site.install()
+
+    with judged(site):
+        site.use_current_files()
+        site.kubectl.run("kubectl apply -f packaging/kubernetes.yaml")
+        site.kubectl.run("kubectl rollout status statefulset/locks\nkubectl rollout status statefulset/locks-sentinel")
+        site.kubectl.run("kubectl delete configmap locks-config")
+        site.settles()
+
+        site.primary().crash()
+        site.settles()
+
+    assert_hooks_succeeded(site)
+    for server in site.servers:
+        assert site.ask(server, "CONFIG", "GET", "lock.sync-long-leases") == ["lock.sync-long-leases", "yes"]
 
 
 def upgrade_from_released(site: Installation, before: Callable[[], None]) -> None:
