@@ -50,7 +50,11 @@ fn idle_work(waiters: usize) -> f64 {
     until_blocked(node, waiters);
 
     node.count_instructions();
-    idle_second().min(idle_second())
+
+    // The median, since the node misses ticks while valgrind translates its code anew, or the machine is busy.
+    let mut seconds = [(); 5].map(|()| idle_second());
+    seconds.sort_by(f64::total_cmp);
+    seconds[2]
 }
 
 #[test]
