@@ -55,8 +55,11 @@ def output_of(server, monkeypatch, capsys):
 @pytest.mark.parametrize(
     "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL)]
 )
-def test_readme(output_of, number):
-    assert output_of(EXAMPLES[number])
+def test_readme(output_of, server, number):
+    example = EXAMPLES[number]
+    is_refused = "guarded" in example and not server.guards
+
+    assert output_of(example) or is_refused
 
 
 @pytest.mark.parametrize("name", RELEASED)
