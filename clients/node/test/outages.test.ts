@@ -170,3 +170,26 @@ describe("reports", () => {
     assert.match(mock.calls[0]!.arguments[0], /hangs is lost: maxHold/);
   });
 });
+
+for (const autoResendUnfulfilledCommands of [true, false]) {
+  test(`a try survives a broken connection with autoResend ${autoResendUnfulfilledCommands}`, async (t) => {
+    const server = await start();
+    t.after(() => server.stop());
+
+    const client = new Redis(server.port, "127.0.0.1", { autoResendUnfulfilledCommands });
+    t.after(() => client.disconnect());
+    const id = await client.client("ID");
+
+    await server.admin.call("CLIENT", "PAUSE", 60_000, "WRITE");
+    const request = new Locks(client, { logger: recorder() }).acquire("k", { wait: 0 });
+    await eventually(async () => /blocked_clients:1/.test(await server.admin.info("clients")));
+    await server.admin.call("CLIENT", "KILL", "ID", id);
+    await server.admin.call("CLIENT", "UNPAUSE");
+
+    const lock = await request;
+    assert.equal(await server.calls(/^lock\.(acquire|reenter)$/i), 1);
+
+    await lock.release();
+    assert.equal(await server.info("k"), null);
+  });
+}

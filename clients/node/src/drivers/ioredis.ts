@@ -12,6 +12,7 @@ import {
   type Socket,
   type Topology,
 } from "./driver.js";
+import { watchForDrops } from "./dropped.js";
 
 /** The parts of `Redis` and `Cluster` that are used here. */
 export interface IoRedis {
@@ -85,9 +86,10 @@ function singleRouting(client: IoRedis): Routing {
   // Only `call` keeps a release behind the writes that wait for the next pipeline.
   const build = client.options.enableAutoPipelining ? undefined : builderOf(client);
   const home = homeOf(client);
+  const unlessDropped = watchForDrops(client);
 
   return {
-    send: (_key, command) => (build ? client.sendCommand(build(command)) : client.call(...command)),
+    send: (_key, command) => unlessDropped(build ? client.sendCommand(build(command)) : client.call(...command)),
     home: () => home,
     topology: topologyOf(client),
   };
