@@ -173,7 +173,7 @@ final class SuiteDriver {
         connections.put(order.target(), new Connection(client, locks));
 
         // The first command loads the library, which must not count against the times of a scenario.
-        locks.getLock("connect").remainTimeToLive();
+        locks.getLock("connect", plain.retryFor(Duration.ofSeconds(30))).remainTimeToLive();
         return "ok with=timeout,retry_for,log,forever" + (library == Library.LETTUCE ? ",no-queue" : "");
     }
 
