@@ -259,6 +259,9 @@ async def a_cluster_member_that_hangs_stops_no_lock_on_the_others(s: Stage) -> N
 
 @deployment()
 async def a_try_finds_the_new_primary_after_a_failover_in_a_cluster(s: Stage) -> None:
+    """A driver says `without=slot-reloads` if its library reloads the slots only after a redirection."""
+    s.needs("slot-reloads")
+
     async with AsyncExitStack() as servers:
         members = [start(s.server_name, "--cluster-enabled", "yes") for _ in range(3)]
         seed, old, new = [await servers.enter_async_context(member) for member in members]

@@ -7,6 +7,8 @@ const host = "127.0.0.1";
 const isIoredis = process.argv[2].startsWith("ioredis");
 // The timeout of node-redis does not end a command that it has sent.
 const features = `url,no-queue,retry_for,log,forever${isIoredis ? ",few-retries,timeout" : ""}`;
+// The README names this limit of node-redis 5.0.0.
+const lacks = process.argv[2] === "redis-5" ? " without=slot-reloads" : "";
 
 /** By port: the program's client, and its Locks. */
 const programs = {};
@@ -67,7 +69,7 @@ const verbs = {
     const { client, sentinel, close } = await open(addresses, options);
     const locker = new Locks(client, { sentinel, onEvent, retryFor: numberNamed("retry_for", options) });
     programs[port] = { client, locker, closeClient: close };
-    return `ok with=${features}`;
+    return `ok with=${features}${lacks}`;
   },
 
   async close(_, port) {
