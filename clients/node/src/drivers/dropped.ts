@@ -10,7 +10,7 @@ interface Connection {
   on(event: string, listener: () => void): void;
 }
 
-/** Returns a wrapper for the replies of `client`, which rejects those that can no longer arrive. */
+/** Returns a wrapper for the replies of `client`, which rejects those of dropped commands. */
 export function watchForDrops(client: Connection): (reply: Promise<unknown>) => Promise<unknown> {
   const unanswered = new Set<(error: unknown) => void>();
 
