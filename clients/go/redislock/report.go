@@ -24,7 +24,7 @@ const (
 	EventReleased EventKind = "released"
 	// EventExpired means that a lease without [Options.AutoRefresh] reached its end.
 	EventExpired EventKind = "expired"
-	// EventLost is any other end of a lock.
+	// EventLost means that a lock ended before its release, for another reason than that of [EventExpired].
 	EventLost EventKind = "lost"
 )
 

@@ -32,17 +32,24 @@ const SETTINGS = {
   automaticExtensionThreshold: 500,
 };
 
-/** A request waits for `retryCount` times `retryDelay`, with -1 without limit. The other numbers have no effect. */
+/**
+ * The settings of a {@link Redlock}. A request waits in the server's queue for up to `retryCount` times
+ * `retryDelay` milliseconds, or without a limit if `retryCount` is -1. `retryJitter`, `driftFactor` and
+ * `automaticExtensionThreshold` are accepted for compatibility, and have no effect.
+ */
 export type Settings = typeof SETTINGS & Pick<LocksOptions, "logger" | "onEvent" | "retryFor" | "sentinel">;
 export type RedlockAbortSignal = AbortSignal & { error?: Error };
-/** What the one server said. `votesAgainst` has a {@link ResourceLockedError} only if somebody else has the lock. */
+/**
+ * The result of a call, as votes in the format of node-redlock. There is only one vote, because there is one
+ * client. `votesAgainst` has a {@link ResourceLockedError} only if somebody else has the lock.
+ */
 export type ExecutionStats = {
   readonly membershipSize: number;
   readonly quorumSize: number;
   readonly votesFor: Set<Client>;
   readonly votesAgainst: Map<Client, Error>;
 };
-/** One entry for each call that asked the server, since nobody polls. */
+/** The attempts of a call. A wait counts as one attempt, because it stays in the server's queue and does not poll. */
 type Attempts = readonly Promise<ExecutionStats>[];
 export type ExecutionResult = { attempts: Attempts };
 type Routine<T> = (signal: RedlockAbortSignal) => Promise<T> | T;
@@ -63,7 +70,10 @@ export class ExecutionError extends Error {
   }
 }
 
-/** Plain data, so another process can build it again. `value` is the owner, `expiration` a time of `Date.now()`. */
+/**
+ * A lock that was granted. `value` is its owner, and `expiration` is the end of its lease, comparable to
+ * `Date.now()`. Another process can construct a `Lock` from these fields, and then extend or release it.
+ */
 export class Lock {
   constructor(
     readonly redlock: Redlock,
@@ -116,8 +126,10 @@ export default class Redlock extends EventEmitter {
   }
 
   /**
-   * Lets the lock run for `duration` milliseconds from now, and returns the object that replaces it. A shorter extension
-   * that got no answer may still reach the server, and `expiration` then counts only that duration.
+   * Renews the lease, so that it ends `duration` milliseconds from now. Use the returned `Lock` in place of `lock`.
+   *
+   * An earlier extension that got no reply may still reach the server. If its duration was shorter, `expiration` counts
+   * only that duration.
    */
   async extend(lock: Lock, duration: number, settings?: Partial<Settings>): Promise<Lock> {
     const request = this.#request(lock?.resources, duration, settings);

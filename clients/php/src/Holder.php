@@ -7,9 +7,11 @@ namespace Redislock;
 /** Somebody who holds a lock. Of another library's lock, only the time left is known. */
 class Holder
 {
-    /** These three are parts of the owner. They are null if no client of redislock has made that owner. */
+    /** The holder's host name, read from the owner. Null if no redislock client has generated that owner. */
     public readonly ?string $host;
+    /** The holder's process id. Null if `$host` is null. */
     public readonly ?int $processId;
+    /** The holder's label. Null if it has none, or if `$host` is null. */
     public readonly ?string $label;
 
     /**

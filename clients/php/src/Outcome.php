@@ -13,7 +13,7 @@ enum Outcome: string
 {
     case Granted = 'granted';
     case Refused = 'refused';
-    /** An error of the server or the connection. An exception from a signal handler is no failure. */
+    /** A server or connection error ended the request. An exception from a signal handler does not count. */
     case Failed = 'failed';
     case Released = 'released';
     /** The lease reached its end, and no renewal had failed. */

@@ -7,7 +7,10 @@ namespace Redislock\Laravel;
 use Illuminate\Console\Scheduling\CacheEventMutex;
 use Illuminate\Console\Scheduling\Event;
 
-/** For `withoutOverlapping`. Laravel checks this mutex by taking it, so a task that starts just then is skipped. */
+/**
+ * The mutex for `withoutOverlapping`. It checks whether a task is running without taking the lock. Laravel's own
+ * mutex takes the lock for that check, so a task that starts at the same moment is skipped.
+ */
 class EventMutex extends CacheEventMutex
 {
     public function exists(Event $event): bool
