@@ -83,6 +83,36 @@ def test_a_pool_thread_does_not_enter_the_lock_of_its_last_job(lock):
         second.release()
 
 
+@pytest.mark.parametrize(("outer_is_local", "inner_is_local"), [(True, False), (False, False), (False, True)])
+def test_a_hold_that_outlives_the_outer_one_admits_only_its_own_request(lock, outer_is_local, inner_is_local):
+    outer, inner = lock(thread_local=outer_is_local), lock(thread_local=inner_is_local)
+    request, next_request = contextvars.copy_context(), contextvars.copy_context()
+    nested = lock()
+
+    assert request.run(outer.acquire)
+    assert request.run(inner.acquire)
+    request.run(outer.release)
+
+    assert not next_request.run(nested.acquire)
+    assert request.run(nested.acquire)
+    assert not next_request.run(lock().acquire)
+
+    request.run(nested.release)
+    request.run(inner.release)
+    assert next_request.run(nested.acquire)
+    next_request.run(nested.release)
+
+
+def test_an_ordinary_hold_admits_its_thread_whatever_is_nested_in_it(lock):
+    elsewhere = contextvars.copy_context()
+    nested = lock()
+
+    with lock(), lock(thread_local=False):
+        assert elsewhere.run(nested.acquire)
+        elsewhere.run(nested.release)
+    assert not nested.locked()
+
+
 def test_without_thread_local_a_call_nests_in_its_context_and_in_copies_of_it(lock):
     inner = lock(thread_local=False)
 
