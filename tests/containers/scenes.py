@@ -22,6 +22,7 @@ DAMAGE = b"\0\0\0damage\r\n"
 # In seconds: longer than a server with data waits.
 LONGER_THAN_THE_WAIT = 20
 VERSION_0_5_0 = "4b6d9ef"
+VERSION_0_6_0 = "b99ae1e"
 
 
 def scene(play: Scene) -> Scene:
@@ -432,14 +433,24 @@ def tls_is_switched_on(site: Installation) -> None:
 
 @scene
 def an_upgrade_from_0_5_0_is_a_plain_apply(site: Installation) -> None:
-    site.use_released_files(VERSION_0_5_0)
+    upgrade_by_plain_apply(site, VERSION_0_5_0, unused_config_map="locks-config")
+
+
+@scene
+def an_upgrade_from_0_6_0_is_a_plain_apply(site: Installation) -> None:
+    upgrade_by_plain_apply(site, VERSION_0_6_0)
+
+
+def upgrade_by_plain_apply(site: Installation, release: str, unused_config_map: str | None = None) -> None:
+    site.use_released_files(release)
     site.install()
 
     with judged(site):
         site.use_current_files()
         site.kubectl.run("kubectl apply -f packaging/kubernetes.yaml")
         site.kubectl.run("kubectl rollout status statefulset/locks\nkubectl rollout status statefulset/locks-sentinel")
-        site.kubectl.run("kubectl delete configmap locks-config")
+        if unused_config_map:
+            site.kubectl.run(f"kubectl delete configmap {unused_config_map}")
         site.settles()
 
         site.primary().crash()

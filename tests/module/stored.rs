@@ -11,7 +11,7 @@ fn releases() -> Vec<PathBuf> {
     let entries =
         fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")).expect("the folder");
     let folders: Vec<_> = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
-    assert!(folders.len() >= 7, "{folders:?}");
+    assert!(folders.len() >= 8, "{folders:?}");
     folders
 }
 
