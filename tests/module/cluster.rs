@@ -168,7 +168,7 @@ fn move_slots_under_load(version: Version, moves: usize) {
 
 every_server! {
     /// A slot moves away under a holder and a waiter: the lock goes with it, and the waiter is sent after it.
-    fn b84_a_slot_moves_away_under_waiters(version) {
+    fn b84_a_slot_migration_moves_the_lock_and_redirects_its_waiters(version) {
         let cluster = Cluster::start(version, 3);
         let (key, slot) = ("k", slot_of("k"));
         let from = cluster.node_for_slot(slot);
@@ -203,7 +203,7 @@ every_server! {
     }
 
     /// A slot whose keys are free, but waited for together, moves: those who wait are sent after it.
-    fn b84_waiters_for_several_keys_follow(version) {
+    fn b84_a_slot_migration_redirects_waiters_for_several_keys(version) {
         let cluster = Cluster::start(version, 3);
         let slot = slot_of("{t}x");
         let from = cluster.node_for_slot(slot);
@@ -243,7 +243,7 @@ every_server! {
     }
 
     /// Slots move to and fro while many work on their locks: nothing is held twice, and nobody hangs.
-    fn b84_slots_move_to_and_fro_under_load(version) {
+    fn b84_slot_migrations_under_load_keep_mutual_exclusion(version) {
         move_slots_under_load(version, 24);
     }
 
@@ -280,7 +280,7 @@ every_server! {
     }
 
     /// A replica takes over in order: waiters of the old primary are sent on, and locks go on at the new one.
-    fn b83_cluster_failover_with_waiters(version) {
+    fn b83_a_cluster_failover_ends_waits_and_keeps_locks(version) {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let old = cluster.node(home);

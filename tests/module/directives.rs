@@ -109,7 +109,7 @@ fn check_restart_from_aof(
 }
 
 every_server! {
-    fn directives_that_watch_commands_and_keys(version) {
+    fn hand_offs_work_with_directives_that_watch_commands_and_keys(version) {
         check_with_a_replica(version, &[
             "notify-keyspace-events KEAm",
             "slowlog-log-slower-than 0",
@@ -123,7 +123,7 @@ every_server! {
         ]);
     }
 
-    fn directives_that_change_timers_and_batches(version) {
+    fn hand_offs_work_with_directives_that_change_timers_and_batches(version) {
         check_with_a_replica(version, &[
             "hz 1",
             "dynamic-hz no",
@@ -136,7 +136,7 @@ every_server! {
     }
 
     /// With `panic`, a record that gets an error stops the replica, or the start from the AOF.
-    fn directives_that_change_the_replay(version) {
+    fn hand_offs_work_with_directives_that_change_the_replay(version) {
         let mut lines = vec![
             "aof-timestamp-enabled yes",
             "aof-use-rdb-preamble no",
@@ -155,11 +155,11 @@ every_server! {
     }
 
     /// In this mode Valkey treats expired keys as missing, but does not delete them.
-    fn import_mode(version) {
+    fn hand_offs_work_with_import_mode(version) {
         check_with_a_replica(version, &["import-mode yes"]);
     }
 
-    fn directives_of_a_cluster(version) {
+    fn hand_offs_work_with_directives_of_a_cluster(version) {
         let configure = configure(version, &[
             "cluster-slot-stats-enabled yes",
             "key-memory-histograms yes",

@@ -105,7 +105,7 @@ every_server! {
     }
 
     /// Also where nothing may block, or where it is a script that deletes.
-    fn b78_a_lock_deleted_in_transactions_and_scripts(version) {
+    fn b78_a_lock_deleted_in_a_transaction_or_script_is_handed_off(version) {
         let server = Server::start(version);
         is_revoked_by(&server, |client| {
             cmd!(client, "MULTI").ok();
@@ -134,8 +134,8 @@ every_server! {
         }
     }
 
-    /// Deleted and taken again before its waiters could be looked at: they wait for the new holder.
-    fn a_lock_deleted_and_taken_in_one_go(version) {
+    /// The transaction asks for the lock before the module has examined the queue, and must not overtake it.
+    fn a_waiter_gets_a_deleted_lock_before_the_transaction_that_deleted_it(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -151,7 +151,7 @@ every_server! {
     }
 
     /// Waiters are judged by what their database contains; bindings and deadlines follow the data.
-    fn b95_swapdb_and_move(version) {
+    fn b95_swapdb_and_move_take_the_lock_and_leave_its_waiters(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut in_one = in_db(&server, 1);
@@ -195,7 +195,7 @@ every_server! {
     }
 
     /// A lock goes with its key when that is renamed; who waits stays with the name.
-    fn b96_rename(version) {
+    fn b96_rename_takes_the_lock_and_leaves_its_waiters(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut a = server.connect();
@@ -226,7 +226,7 @@ every_server! {
     }
 
     /// A dump is restored as it was: owner, fence, deadline. It is for moving.
-    fn b96_dump_and_restore(version) {
+    fn b96_restore_keeps_the_owner_token_and_deadline(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();

@@ -761,7 +761,7 @@ every_server! {
     }
 
     /// A forked child writes what there was, while grants go on.
-    fn b99_background_saves_beside_grants(version) {
+    fn b99_background_saves_succeed_during_grants(version) {
         let server = Server::builder(version).save().start();
         let mut client = server.connect();
         make_locks(&mut client);

@@ -545,7 +545,7 @@ every_server! {
     }
 
     /// A full resync replaces whatever the replica had, with or without waiting for it in the background.
-    fn b99_full_resync_over_other_locks(version) {
+    fn b99_a_full_resync_replaces_the_locks_of_the_replica(version) {
         let [one, other] = [(); 2].map(|()| Server::start(version));
         churn(&mut one.connect(), 9, 500);
         churn(&mut other.connect(), 10, 500);

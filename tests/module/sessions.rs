@@ -16,7 +16,7 @@ fn is_bound(client: &mut Client, key: &str) -> bool {
 
 every_server! {
     /// Valkey 9 finds the client of a script or of a guarded command by its id, as if it were a connection.
-    fn a_script_or_a_guard_is_no_connection(version) {
+    fn scripts_and_guarded_commands_do_not_count_as_connections(version) {
         let server = Server::start(version);
         let mut client = server.connect();
         let script = "redis.call('LOCK.ACQUIRE', 'g', 'A', 60000) return redis.call('LOCK.INFO', 'g')";
@@ -139,7 +139,7 @@ every_server! {
     }
 
     /// SESSION works in a transaction, and is an error in scripts, where nothing is changed by it.
-    fn session_in_transactions_and_scripts(version) {
+    fn session_works_in_transactions_and_is_refused_in_scripts(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut holder = server.connect();

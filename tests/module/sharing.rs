@@ -239,7 +239,7 @@ every_server! {
     }
 
     /// Readers and writers with leases of their own, from many connections: a writer is alone, fences rise.
-    fn readers_and_writers_under_load(version) {
+    fn a_writer_excludes_all_others_under_load(version) {
         let server = Server::start(version);
         let history = HistoryChecker::new();
         let stop = Instant::now() + Duration::from_secs(2);

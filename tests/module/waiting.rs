@@ -423,7 +423,7 @@ every_server! {
     }
 
     /// A release in a script or a transaction hands off; those who wait pass whoever comes later in it.
-    fn hand_offs_inside_scripts_and_transactions(version) {
+    fn a_release_in_a_script_or_transaction_hands_off_at_once(version) {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -605,7 +605,7 @@ every_server! {
     }
 
     /// The server's `timeout` for idle connections spares those that wait.
-    fn waiters_are_not_idle(version) {
+    fn the_idle_timeout_does_not_close_waiters(version) {
         let server = Server::builder(version).config("timeout", 2).start();
         let mut control = server.connect();
         let mut idle = server.connect();
