@@ -83,15 +83,18 @@ export class Lock {
     public expiration: number,
   ) {}
 
+  /** Releases this lock, like {@link Redlock.release}. */
   release(): Promise<ExecutionResult> {
     return this.redlock.release(this);
   }
 
+  /** Renews this lock, like {@link Redlock.extend}. Use the returned `Lock` in place of this one. */
   extend(duration: number): Promise<Lock> {
     return this.redlock.extend(this, duration);
   }
 }
 
+/** A replacement for the class of node-redlock. It takes one client, and locks in that client's server or cluster. */
 export default class Redlock extends EventEmitter {
   readonly clients: Set<Client>;
   readonly settings: Settings;
@@ -159,6 +162,7 @@ export default class Redlock extends EventEmitter {
     return extended;
   }
 
+  /** Releases all resources of `lock`. Rejects with an `ExecutionError` if the lock was lost. */
   async release(lock: Lock, settings?: Partial<Settings>): Promise<ExecutionResult> {
     const leases = this.#granted.get(lock?.resources) ?? [
       this.#store.lease(this.#request(lock?.resources, DEFAULTS.ttl, settings), lock.value),
