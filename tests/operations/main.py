@@ -16,6 +16,7 @@ from registry import PROCEDURES, Procedure, servers_of
 # Importing these files adds their procedures. The longest ones start first.
 import_module("removal")
 import_module("existing_servers")
+import_module("lost_majority")
 import_module("procedures")
 
 # Each procedure has six to nine servers, which mostly wait.
