@@ -263,6 +263,22 @@ def test_in_an_outage_a_nested_wait_ends_at(proxy, outer, inner, error):
         assert held.lost == (error is LockNotOwnedError)
 
 
+def test_the_same_name_in_other_databases_does_not_prolong_a_nested_wait(proxy, one_server):
+    with ExitStack() as blocks:
+        for database in range(1, 16):
+            elsewhere = blocks.enter_context(redis.Redis(port=one_server.port, db=database))
+            blocks.enter_context(redislock.Lock(elsewhere, "a", timeout=600, reentrant=True))
+
+        client = blocks.enter_context(redis.Redis(port=proxy.port, retry=None))
+        held = redislock.Lock(client, "a", timeout=1, blocking_timeout=20, reentrant=True)
+        assert held.acquire()
+        proxy.rejections = 10**9
+        proxy.cut()
+
+        with pytest.raises(LockNotOwnedError):
+            held.acquire()
+
+
 def test_a_lock_costs_the_same_however_many_the_thread_holds(one_server):
     def function_calls_for(count):
         events = []
