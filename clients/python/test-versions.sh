@@ -40,7 +40,7 @@ for version in 6.4.0 7.4.0; do
 done
 
 echo "python: the oldest libraries"
-pip install --no-compile redis==5.0.2 valkey==6.0.0
+pip install --no-compile redis==5.0.2 valkey==6.0.0 'freezegun>=1.5,<2' 'time-machine>=2.16,<4'
 # The frameworks have their own demands on redis-py, and test.sh has run them.
 # After a failover, this version's cluster client drops nodes without closing them. Their finalizers warn, and raise an
 # error if the event loop has ended by then. test.sh checks for leaks.
@@ -48,7 +48,7 @@ warnings='error
 ignore::ResourceWarning
 ignore:.*AbstractConnection.__del__:pytest.PytestUnraisableExceptionWarning'
 run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warnings" \
-    -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent and not test_fakeredis and not test_matrix and not fake_clock'
+    -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent and not test_fakeredis and not test_matrix'
 
 echo "python: the newest Python"
 if ! command -v micromamba >/dev/null; then
