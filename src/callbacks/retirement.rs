@@ -58,18 +58,28 @@ pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
     let created = data_type::created();
 
     // The context's flag is off while the first rewrite runs, when a start would still load the old file.
-    let has_aof =
-        ctx.server_info(c"persistence", &[c"aof_enabled"]).pop().flatten().is_none_or(|flag| flag != "0");
+    let has_aof = persistence_flag(ctx, c"aof_enabled");
+
+    // The first dump appears only when its save ends, and has the data from when that save began.
+    let is_saving = persistence_flag(ctx, c"rdb_bgsave_in_progress");
+    let dump = &mut state.files.dump;
+    let is_dump_plain =
+        dump.is_plain(files::dump(ctx), created) && !(is_saving && dump.may_appear_with_module_data(created));
 
     let flags = [
         (c"retired", true),
         (c"retire_needs_restart", data_type::aux_mode() == AuxMode::Always),
         (c"saves_plain", saves_plain(&state)),
-        (c"dump_plain", state.files.dump.is_plain(files::dump(ctx), created)),
+        (c"dump_plain", is_dump_plain),
         (c"aof_plain", !has_aof || state.files.aof.is_plain(files::aof(ctx), created)),
     ];
 
     flags.into_iter().map(|(name, is_set)| (name, Field::Number(is_set.into()))).collect()
+}
+
+/// A flag that can't be read counts as set, which never makes a file look plain.
+fn persistence_flag(ctx: Ctx<'_>, name: &CStr) -> bool {
+    ctx.server_info(c"persistence", &[name]).pop().flatten().is_none_or(|flag| flag != "0")
 }
 
 fn saves_plain(state: &State) -> bool {

@@ -76,6 +76,11 @@ impl TrackedFile {
         }
     }
 
+    /// Whether there is no file yet, and a child that runs now may write one with data of the module.
+    pub(crate) fn may_appear_with_module_data(&self, created: usize) -> bool {
+        self.version == FileVersion::Absent && self.next_plain_at != Some(created)
+    }
+
     fn update(&mut self, current: FileVersion) {
         if self.version != current {
             self.version = current;
