@@ -85,6 +85,17 @@ impl<'a> Ctx<'a> {
         Some(self.caller()).filter(|id| self.is_connected(*id))
     }
 
+    /// Whether the caller runs the command of this lowercase name. False if the server does not tell.
+    pub(crate) fn is_running(self, command: &CStr) -> bool {
+        let Some(current) = optional!(RedisModule_GetCurrentCommandName) else { return false };
+
+        // SAFETY: a living context. The name is null, or belongs to the server's command table.
+        unsafe {
+            let name = current(self.raw);
+            !name.is_null() && CStr::from_ptr(name) == command
+        }
+    }
+
     /// Whether the caller must not be blocked: a transaction, a script, or another module. A module can allow its call to
     /// block, but Valkey 9.1 crashes if it then aborts that call.
     pub(crate) fn denies_blocking(self) -> bool {

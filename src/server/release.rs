@@ -14,6 +14,11 @@ pub(crate) fn copy_changes_database(ctx: Ctx<'_>) -> bool {
         || (Version::new(9, 0, 0)..Version::new(9, 1, 1)).contains(&version)
 }
 
+/// Whether this is a release of the series Valkey 8.0.
+pub(crate) fn is_valkey_8_0(ctx: Ctx<'_>) -> bool {
+    matches!(Release::of(ctx), Some(Release::Valkey(Version { major: 8, minor: 0, .. })))
+}
+
 /// The family and the version of a server.
 #[derive(Clone, Copy)]
 pub(super) enum Release {

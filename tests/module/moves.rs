@@ -85,6 +85,33 @@ every_server! {
         }
     }
 
+    /// Each round makes the key table grow, and overwrites the locks while the server still moves them to the new table.
+    fn overwriting_locks_during_a_rehash_loses_no_key(version) {
+        let server = Server::start(version);
+        let mut client = server.connect();
+
+        for round in 0..1_200 {
+            let count = [15, 17, 29, 33][round % 4];
+            let keys: Vec<_> = (0..count).map(|number| format!("k{round}:{number}")).collect();
+
+            let mut lines = vec!["FLUSHDB".to_owned()];
+            lines.extend(keys.iter().map(|key| format!("LOCK.ACQUIRE {key} A 600000")));
+            lines.extend(keys.iter().map(|key| format!("SET {key} {key}")));
+            at_once(&mut client, &lines);
+
+            assert_eq!(say(&mut client, &format!("MGET {}", keys.join(" "))).texts(), keys);
+        }
+    }
+
+    fn an_expiry_in_the_past_revokes_in_transactions_and_scripts(version) {
+        let server = Server::start(version);
+
+        is_revoked_by(&server, |client| drop(at_once(client, &["MULTI", "PEXPIRE k -1", "EXEC"])));
+        is_revoked_by(&server, |client| {
+            assert_eq!(cmd!(client, "EVAL", "return redis.call('PEXPIRE', KEYS[1], -1)", 1, "k").int(), 1);
+        });
+    }
+
     /// Every way to delete a key revokes the lock, and the first waiter has it at once.
     fn b98_a_deleted_lock_is_handed_off(version) {
         let server = Server::start(version);
