@@ -131,7 +131,12 @@ class Server:
         self.process.wait()
 
     def close(self) -> None:
-        """Kills the process, and removes the folder."""
+        """Kills the process, and removes the folder. A crash report is printed first, or it would be lost."""
+        with suppress(FileNotFoundError):
+            _, _, report = self.log().partition("BUG REPORT START")
+            if report:
+                print(f"{self.address} has crashed{report[:8000]}", flush=True)
+
         self._cleanup.close()
 
     def log(self) -> str:
