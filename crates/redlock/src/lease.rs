@@ -169,10 +169,7 @@ impl Lease {
 
         // The caller need not wait for the remaining votes, but a refusal may be among them.
         let lease = self.clone();
-        self.nodes.runtime.spawn(async move {
-            round.count_until(|_| false).await;
-            round.refusals().for_each(|node| lease.restore_at(node));
-        });
+        self.nodes.runtime.spawn(round.for_each_refusal(move |node| lease.restore_at(node)));
         Ok(())
     }
 

@@ -56,6 +56,18 @@ impl Round {
         }
     }
 
+    /// Calls `act` for each node that refuses, however late. A restarted node counts as down until its first reply.
+    pub(crate) async fn for_each_refusal(mut self, act: impl Fn(usize)) {
+        self.count_until(|_| false).await;
+        self.refusals().for_each(&act);
+
+        while let Some(reply) = self.replies.recv().await {
+            if reply.vote.is_ok_and(|vote| vote.grant.is_none()) {
+                act(reply.node);
+            }
+        }
+    }
+
     /// A node that is down is awaited only if its vote is needed. Otherwise it would cost each round a timeout.
     fn is_worth_waiting(&self) -> bool {
         self.silent_nodes().any(|node| !node.is_down.load(Ordering::Relaxed) || !self.has_quorum_of_votes())

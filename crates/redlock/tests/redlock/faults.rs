@@ -127,6 +127,24 @@ async fn a_restarted_node_gets_all_holds_and_the_token_even_if_it_answers_last()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_node_that_was_down_gets_the_lock_back_at_the_first_renewal() {
+    let servers = start::<3>();
+    let proxies = proxies(&servers);
+    let guard = redlock_behind(&proxies, PATIENCE).await.try_acquire(KEY, TTL).await.unwrap();
+    let nested = guard.reenter().await.unwrap();
+    until_holds(&servers, 2);
+
+    // A release waits for all nodes, so the coordinator has noticed the outage when it returns.
+    servers[0].kill9();
+    nested.release().await.unwrap();
+    servers[0].restart();
+    proxies[0].delay_replies(ms(50));
+
+    guard.extend(TTL).await.unwrap();
+    until_holds(&servers, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_node_that_is_only_slow_gets_nothing_but_the_renewals() {
     let servers = start::<3>();
     let proxies = proxies(&servers);
