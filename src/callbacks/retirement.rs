@@ -57,11 +57,10 @@ pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
     let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) else { return Vec::new() };
     let created = data_type::created();
 
-    // The context's flag is off while the first rewrite runs, when a start would still load the old file.
-    let has_aof = persistence_flag(ctx, c"aof_enabled");
+    // The context's AOF flag is off while the first rewrite runs, when a start would still load the old file.
+    let [has_aof, is_saving] = persistence_flags(ctx, [c"aof_enabled", c"rdb_bgsave_in_progress"]);
 
     // The first dump appears only when its save ends, and has the data from when that save began.
-    let is_saving = persistence_flag(ctx, c"rdb_bgsave_in_progress");
     let dump = &mut state.files.dump;
     let is_dump_plain =
         dump.is_plain(files::dump(ctx), created) && !(is_saving && dump.may_appear_with_module_data(created));
@@ -78,8 +77,10 @@ pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
 }
 
 /// A flag that can't be read counts as set, which never makes a file look plain.
-fn persistence_flag(ctx: Ctx<'_>, name: &CStr) -> bool {
-    ctx.server_info(c"persistence", &[name]).pop().flatten().is_none_or(|flag| flag != "0")
+fn persistence_flags(ctx: Ctx<'_>, names: [&CStr; 2]) -> [bool; 2] {
+    let mut values = ctx.server_info(c"persistence", &names).into_iter();
+
+    names.map(|_| values.next().flatten().is_none_or(|flag| flag != "0"))
 }
 
 fn saves_plain(state: &State) -> bool {
