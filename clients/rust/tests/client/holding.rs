@@ -354,8 +354,10 @@ async fn b109_the_end_of_the_session_ends_its_locks_and_no_others() {
     assert_eq!(reason, LossReason::SessionEnded);
 
     // Before Redis 6.2.8, the module polls for closed connections, so the holder can notice first.
-    eventually("the session's lock is free", || !is_locked(&server, "a")).await;
-    assert!(is_locked(&server, "a-lock-b"));
+    if server.version().is_redis_6() {
+        eventually("the session's lock is free", || !is_locked(&server, "a")).await;
+    }
+    assert!(!is_locked(&server, "a") && is_locked(&server, "a-lock-b"));
 
     tokio::time::sleep(ms(200)).await;
     assert!(!is_locked(&server, "a"), "it is not taken again");
