@@ -4,7 +4,7 @@
 #
 #   servers.sh                         the first that this machine can get, or else the one on the PATH; it also gets
 #                                      the name `default`
-#   servers.sh all|module|refusal ...  those with these words in the column `tests`
+#   servers.sh all|module ...          those with these words in the column `tests`
 #   servers.sh production              the newest Redis and the newest Valkey, each as NAME+production
 #   servers.sh NAME+production ...     this one, which the tests then start with the production configuration
 #   servers.sh NAME|PATH ...           these; a server at a path gets the name `given`
@@ -24,11 +24,13 @@ die() {
 rows() { grep -v '^#' scripts/servers.txt; }
 
 is_newest() { # NAME
-    [[ $1 == "$(rows | cut -d ' ' -f 1 | grep "^${1%%-*}-" | sort --version-sort | tail -n 1)" ]]
+    [[ $1 == "$(rows | cut -d ' ' -f 1 | grep "^${1%%-*}-[0-9]" | sort --version-sort | tail -n 1)" ]]
 }
 
 is_there() { # NAME VERSION
-    [[ $("$folder/$1/redis-server" --version 2>/dev/null) == *" v=$2 "* ]]
+    local line
+    line=$("$folder/$1/redis-server" --version 2>/dev/null) || return 1
+    [[ $2 == any || $line == *" v=$2 "* ]]
 }
 
 can_get() { # NAME VERSION SOURCE
@@ -46,15 +48,51 @@ from_debian() { # SUITE PACKAGE...
     debian_apt download "${@:2}"
     for package in *.deb; do dpkg-deb --extract "$package" files; done
     rm -r apt ./*.deb
+
     # Debian's *-check-rdb is the server itself, which looks at the name that it was started by.
-    if [[ -d files/usr/lib ]]; then
-        # shellcheck disable=SC2016 # the script that is written here expands it
-        printf '#!/usr/bin/env bash\nLD_LIBRARY_PATH=%q exec -a "$0" %q "$@"\n' \
-            "$PWD"/files/usr/lib/*-linux-* "$PWD"/files/usr/bin/*-check-rdb >redis-server
-        chmod +x redis-server
+    local program=("$PWD"/files/usr/bin/*-check-rdb)
+    local libraries=("$PWD"/files/usr/lib/*-linux-*)
+    local loader=("${libraries[0]}"/ld-linux-*)
+
+    # shellcheck disable=SC2016 # the scripts that are written here expand $0 and $@
+    if [[ -f ${loader[0]} ]]; then
+        # The C library of a newer suite works only with its own loader.
+        write_wrapper 'exec %q --library-path %q --argv0 "$0" %q "$@"' "${loader[0]}" "${libraries[0]}" "${program[0]}"
+    elif [[ -d ${libraries[0]} ]]; then
+        write_wrapper 'LD_LIBRARY_PATH=%q exec -a "$0" %q "$@"' "${libraries[0]}" "${program[0]}"
     else
         ln -s files/usr/bin/*-check-rdb redis-server
     fi
+}
+
+write_wrapper() { # FORMAT ARGUMENT...
+    # shellcheck disable=SC2059 # the caller gives the format
+    printf "#!/usr/bin/env bash\n$1\n" "${@:2}" >redis-server
+    chmod +x redis-server
+}
+
+# Builds a server with AddressSanitizer and with its own assertions for debugging, which takes some minutes.
+from_source() { # SUITE PACKAGE
+    use_debian "$1" "$(dpkg --print-architecture)" deb-src
+    debian_apt source --download-only "$2"
+    mkdir source
+    tar --extract --file ./*.orig.tar.* --strip-components 1 --directory source
+
+    # The options of a `make` that has called this script are not meant for the server's Makefile.
+    MAKEFLAGS='' make --directory source/src "$2-server" SANITIZER=address MALLOC=libc OPTIMIZATION=-O1 DEBUG=-g1 \
+        REDIS_CFLAGS=-DDEBUG_ASSERTIONS SERVER_CFLAGS=-DDEBUG_ASSERTIONS &>build.log ||
+        die "the build of $2 has failed: see $PWD/build.log"
+
+    mv "source/src/$2-server" redis-server
+    rm -r apt source "$2"_*
+}
+
+from() { # VERSION SOURCE PACKAGE...
+    case $2 in
+    conda-forge) from_conda "$3" "$1" ;;
+    */source) from_source "${2%/source}" "$3" ;;
+    *) from_debian "${@:2}" ;;
+    esac
 }
 
 bring() { # NAME VERSION SOURCE PACKAGE...
@@ -62,7 +100,7 @@ bring() { # NAME VERSION SOURCE PACKAGE...
     echo "servers: getting $1 from $3"
     rm -rf "${folder:?}/$1"
     mkdir -p "$folder/$1"
-    (cd "$folder/$1" && if [[ $3 == conda-forge ]]; then from_conda "$4" "$2"; else from_debian "${@:3}"; fi)
+    (cd "$folder/$1" && from "${@:2}")
     is_there "$1" "$2" || die "$1 is not $2: $("$folder/$1/redis-server" --version 2>&1)"
 } >&2 </dev/null
 
