@@ -1,7 +1,7 @@
 //! Arguments are checked in full before anything changes, and the error names the argument and its bound.
 
 use crate::support::say;
-use redislock_testkit::{Client, Holder, LockInfo, Reply, Server, cmd, every_server, now_ms};
+use redislock_testkit::{Client, Holder, LockInfo, Reply, Server, cmd, now_ms, on_every_server};
 
 const TTL_ERROR: &str = "ERR ttl must be between 1 and 86400000 milliseconds, the setting max-ttl";
 
@@ -23,8 +23,9 @@ fn state(client: &mut Client, key: &str) -> Reply {
     cmd!(client, "DUMP", key)
 }
 
-every_server! {
-    fn b07_zero_and_negative_ttls_are_errors_and_change_nothing(version) {
+#[test]
+fn b07_zero_and_negative_ttls_are_errors_and_change_nothing() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 5000).int();
@@ -40,9 +41,12 @@ every_server! {
         let holder = Holder::of(&mut client, "k");
         assert_eq!((holder.owner, holder.fence, holder.holds), (b"A".to_vec(), fence, 1));
         assert_eq!(cmd!(client, "DBSIZE").int(), 1, "k2 was made");
-    }
+    });
+}
 
-    fn b09_ttls_that_overflow_or_are_no_plain_decimals_are_errors(version) {
+#[test]
+fn b09_ttls_that_overflow_or_are_no_plain_decimals_are_errors() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000);
@@ -54,9 +58,32 @@ every_server! {
                 .to_vec();
         ttls.extend(
             [
-                "86400001", "18446744073709551615", "18446744073709551616", "18446744073709551617",
-                "340282366920938463463374607431768211457", "1e3", "0x10", " 5", "5 ", "+5", "05", "00", "-0",
-                "123.45", "1.0", "", "abc", "5,0", "1_000", "inf", "nan", "\u{663}", "5\0", "\0", "5\r\n", "5\n",
+                "86400001",
+                "18446744073709551615",
+                "18446744073709551616",
+                "18446744073709551617",
+                "340282366920938463463374607431768211457",
+                "1e3",
+                "0x10",
+                " 5",
+                "5 ",
+                "+5",
+                "05",
+                "00",
+                "-0",
+                "123.45",
+                "1.0",
+                "",
+                "abc",
+                "5,0",
+                "1_000",
+                "inf",
+                "nan",
+                "\u{663}",
+                "5\0",
+                "\0",
+                "5\r\n",
+                "5\n",
             ]
             .map(|ttl| ttl.as_bytes().to_vec()),
         );
@@ -70,9 +97,12 @@ every_server! {
         }
         assert_eq!(state(&mut client, "k"), before);
         assert_eq!(cmd!(client, "DBSIZE").int(), 1, "k2 was made");
-    }
+    });
+}
 
-    fn b09_the_bounds_themselves_are_taken(version) {
+#[test]
+fn b09_the_bounds_themselves_are_taken() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for (key, ttl) in [("longest", 86_400_000), ("shortest", 1)] {
@@ -80,12 +110,16 @@ every_server! {
         }
         let left = Holder::of(&mut client, "longest").ttl;
         assert!((86_000_000..=86_400_000).contains(&left), "{left} ms left of a day");
-    }
+    });
+}
 
-    /// The error names the bound that is set, and the longest lease that can be set at all is one.
-    fn b09_the_longest_lease_of_all_survives_reload_and_replication(version) {
+/// The error names the bound that is set, and the longest lease that can be set at all is one.
+#[test]
+fn b09_the_longest_lease_of_all_survives_reload_and_replication() {
+    on_every_server(|version| {
         let longest: i64 = 31_536_000_000_000;
-        let server = Server::builder(version).module_args(["max-ttl".to_owned(), longest.to_string()]).save().start();
+        let server =
+            Server::builder(version).module_args(["max-ttl".to_owned(), longest.to_string()]).save().start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", longest).int() > 0);
@@ -105,10 +139,13 @@ every_server! {
         is_long(&mut replica.connect());
         server.restart();
         is_long(&mut server.connect());
-    }
+    });
+}
 
-    /// Refused at once, also where the request would wait; the option is named, and nothing is left behind.
-    fn b11_bad_options_are_errors_that_name_them(version) {
+/// Refused at once, also where the request would wait; the option is named, and nothing is left behind.
+#[test]
+fn b11_bad_options_are_errors_that_name_them() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for line in ["LOCK.ACQUIRE held A 50000", "LOCK.ACQUIRE mine B 50000"] {
@@ -169,15 +206,21 @@ every_server! {
         assert_eq!([state(&mut client, "held"), state(&mut client, "mine")], before);
         assert_eq!(cmd!(client, "DBSIZE").int(), 2);
         assert_eq!(client.info("lock_waiters").as_deref(), Some("0"));
-    }
+    });
+}
 
-    fn options_come_in_any_order_and_letter_case(version) {
+#[test]
+fn options_come_in_any_order_and_letter_case() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
-        for (index, options) in
-            ["SHARED LIMIT 3 WAIT 0 SESSION", "session wait 0 limit 3 shared", "Limit 3 Session Shared Wait 0"]
-                .into_iter()
-                .enumerate()
+        for (index, options) in [
+            "SHARED LIMIT 3 WAIT 0 SESSION",
+            "session wait 0 limit 3 shared",
+            "Limit 3 Session Shared Wait 0",
+        ]
+        .into_iter()
+        .enumerate()
         {
             let reply = say(&mut client, &format!("lock.acquire k owner-{index} 50000 {options}"));
             assert!(reply.int() > 0, "{options}: {reply:?}");
@@ -188,10 +231,13 @@ every_server! {
         assert_eq!(say(&mut client, "Lock.Reenter k owner-0 50000 hold 2 Shared").ints()[0], 2);
         assert_eq!(say(&mut client, "LOCK.release k owner-0 Hold 2").int(), 1);
         assert_eq!(say(&mut client, "LOCK.release k owner-0 aLL").int(), 0);
-    }
+    });
+}
 
-    /// An unknown word is shown without its control characters, and not at any length.
-    fn an_error_shows_what_was_sent_and_stays_one_line(version) {
+/// An unknown word is shown without its control characters, and not at any length.
+#[test]
+fn an_error_shows_what_was_sent_and_stays_one_line() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let reply = cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000, b"a\r\n\0%s%n\xff");
@@ -199,10 +245,13 @@ every_server! {
         let reply = cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000, vec![b'x'; 1_000_000]);
         assert!(reply.error().len() < 200, "{} bytes", reply.error().len());
         assert_eq!(cmd!(client, "PING").text(), "PONG");
-    }
+    });
+}
 
-    /// Owners are 1 to 512 bytes, in every command.
-    fn b15_owners_that_are_empty_or_too_long_are_refused_by_every_command(version) {
+/// Owners are 1 to 512 bytes, in every command.
+#[test]
+fn b15_owners_that_are_empty_or_too_long_are_refused_by_every_command() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for owner in [vec![], vec![b'x'; 513], vec![b'x'; 1 << 20]] {
@@ -228,10 +277,13 @@ every_server! {
         }
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", vec![b'x'; 512], 1000).int() > 0);
-    }
+    });
+}
 
-    /// A coordinator may raise tokens by up to a day, and any token that the counter has passed is taken.
-    fn a_token_too_far_ahead_is_an_error(version) {
+/// A coordinator may raise tokens by up to a day, and any token that the counter has passed is taken.
+#[test]
+fn a_token_too_far_ahead_is_an_error() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let day = 86_400_000_000_i64;
@@ -245,5 +297,5 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.ACQUIRE", "other", "A", 50_000).int(), high + 1);
         assert_eq!(cmd!(client, "LOCK.FENCE", "other", "A", high).int(), high + 1);
         cmd!(client, "LOCK.FENCE", "other", "B", high).nil();
-    }
+    });
 }

@@ -2,7 +2,7 @@
 //! memory has a limit and is freed.
 
 use crate::support::{SOON, at_once, number, say, send_at_once};
-use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server};
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, on_every_server};
 
 const LONG: u64 = 3_000_000;
 
@@ -71,8 +71,9 @@ fn all(count: usize, kind: &str) -> Vec<(usize, String)> {
     (0..count).map(|index| (index, kind.to_owned())).collect()
 }
 
-every_server! {
-    fn a_cycle_that_is_too_long_for_one_search_is_reported_to_its_youngest_wait(version) {
+#[test]
+fn a_cycle_that_is_too_long_for_one_search_is_reported_to_its_youngest_wait() {
+    on_every_server(|version| {
         const OWNERS: usize = 12_000;
         let mut load = Load::new(Server::start(version));
 
@@ -92,28 +93,39 @@ every_server! {
         assert_eq!(load.outcomes(1), [(OWNERS - 1, "error".to_owned())]);
         let error = load.outcomes[0].array()[2].text();
         assert!(error.len() < 500, "{} bytes", error.len());
-        assert!(error.starts_with("DEADLOCK ") && error.ends_with("a chain of 11984 more, which waits for 'o11999'"), "{error}");
+        assert!(
+            error.starts_with("DEADLOCK ")
+                && error.ends_with("a chain of 11984 more, which waits for 'o11999'"),
+            "{error}"
+        );
 
         let log = say(&mut load.client, "LOCK.LOG");
         let entry = log.array().iter().find(|entry| entry.get("omitted").is_some()).expect("the long cycle");
         assert_eq!((entry.field("circle").array().len(), entry.field("omitted").int()), (16, 11_984));
         assert_eq!(load.server.info("lock_waiters"), OWNERS.to_string());
-    }
+    });
+}
 
-    fn readers_are_granted_in_slices_and_in_order(version) {
+#[test]
+fn readers_are_granted_in_slices_and_in_order() {
+    on_every_server(|version| {
         const READERS: usize = 3_000;
         let mut load = Load::new(Server::start(version));
         cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
         load.queue(READERS, |n| format!("LOCK.ACQUIRE k r{n} {LONG} SHARED WAIT 0"));
 
-        let replies = at_once(&mut load.client, &["LOCK.RELEASE k A", "LOCK.ACQUIRE k writer 1000", "INFO lock"]);
+        let replies =
+            at_once(&mut load.client, &["LOCK.RELEASE k A", "LOCK.ACQUIRE k writer 1000", "INFO lock"]);
         replies[1].nil();
         assert!((1..READERS).contains(&waiters_in(&replies[2])), "the release grants some, but not all");
 
         assert_eq!(load.outcomes(READERS), all(READERS, "granted"));
-    }
+    });
+}
 
-    fn a_lease_that_expires_on_another_key_is_handed_off_among_the_readers(version) {
+#[test]
+fn a_lease_that_expires_on_another_key_is_handed_off_among_the_readers() {
+    on_every_server(|version| {
         const READERS: usize = 3_000;
         let mut load = Load::new(Server::start(version));
         at_once(&mut load.client, &[format!("LOCK.MACQUIRE 2 k other A {LONG}")]);
@@ -124,15 +136,19 @@ every_server! {
         at_once(&mut load.client, &["LOCK.RELEASE k A", &wait, "LOCK.RENEW other A 10", "DEBUG SLEEP 1.01"]);
 
         assert!(load.outcomes(READERS + 1)[..READERS].contains(&(READERS, "granted".to_owned())));
-    }
+    });
+}
 
-    fn hand_offs_on_many_keys_are_made_in_slices(version) {
+#[test]
+fn hand_offs_on_many_keys_are_made_in_slices() {
+    on_every_server(|version| {
         const KEYS: usize = 3_000;
         let mut load = Load::new(Server::start(version));
         let mut holder = load.server.connect();
 
         for keys in (0..KEYS).collect::<Vec<_>>().chunks(200) {
-            let requests: Vec<_> = keys.iter().map(|n| format!("LOCK.ACQUIRE k{n} A {LONG} SESSION")).collect();
+            let requests: Vec<_> =
+                keys.iter().map(|n| format!("LOCK.ACQUIRE k{n} A {LONG} SESSION")).collect();
             at_once(&mut holder, &requests);
             load.read("");
         }
@@ -145,18 +161,25 @@ every_server! {
         assert!(waiters_in(&replies[2]) > 0);
 
         assert!(load.outcomes(KEYS).iter().all(|(_, kind)| kind == "granted"));
-    }
+    });
+}
 
-    fn waits_that_time_out_together_end_in_slices_and_none_is_granted(version) {
+#[test]
+fn waits_that_time_out_together_end_in_slices_and_none_is_granted() {
+    on_every_server(|version| {
         const WAITERS: usize = 3_000;
         let mut load = Load::new(Server::start(version));
         cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
 
         // No timer fires within a transaction, so all waits have timed out before the first one is ended.
         let mut commands = vec!["MULTI".to_owned()];
-        commands.extend((1..=WAITERS).map(|n| format!("LOCK.ACQUIRE k w{n} {LONG} WAIT 1500 VIA {} {n}", load.mailbox)));
+        commands.extend(
+            (1..=WAITERS).map(|n| format!("LOCK.ACQUIRE k w{n} {LONG} WAIT 1500 VIA {} {n}", load.mailbox)),
+        );
         commands.push(format!("LOCK.NEXT {} 0", load.mailbox));
-        commands.extend(["DEBUG SLEEP 1.6", "LOCK.RELEASE k A", "INFO lock", "LOCK.WAITERS k"].map(str::to_owned));
+        commands.extend(
+            ["DEBUG SLEEP 1.6", "LOCK.RELEASE k A", "INFO lock", "LOCK.WAITERS k"].map(str::to_owned),
+        );
         commands.push(format!("LOCK.ACQUIRE k newcomer {LONG}"));
         commands.push(format!("LOCK.NEXT {} 0", load.mailbox));
 
@@ -170,9 +193,12 @@ every_server! {
         assert!(waiters.array().is_empty(), "but nobody waits any more");
         newcomer.int();
         assert_eq!(load.outcomes(WAITERS), all(WAITERS, "refused"));
-    }
+    });
+}
 
-    fn waiters_that_leave_free_their_memory_though_the_last_one_stays(version) {
+#[test]
+fn waiters_that_leave_free_their_memory_though_the_last_one_stays() {
+    on_every_server(|version| {
         const KEYS: usize = 10_000;
         let mut load = Load::new(Server::start(version));
         cmd!(load.client, "LOCK.ACQUIRE", "k", "A", LONG).int();
@@ -191,5 +217,5 @@ every_server! {
         cmd!(load.client, "LOCK.LOG", "RESET").ok();
 
         eventually(SOON, || number(&mut load.client, "used_memory") - before < taken / 20);
-    }
+    });
 }

@@ -1,7 +1,7 @@
 //! The wall clock is stepped while some hold and others wait.
 
 use crate::support::assert_waits_after;
-use redislock_testkit::{Client, Clock, Server, cmd, every_server, holders};
+use redislock_testkit::{Client, Clock, Server, cmd, holders, on_every_server};
 use std::time::{Duration, Instant};
 
 const HOUR: i64 = 3_600_000;
@@ -20,9 +20,10 @@ fn answer_after(client: &mut Client, since: Instant, millis: u64) -> redislock_t
     reply
 }
 
-every_server! {
-    /// The server keeps the time of the start of a transaction. By that time, the new lock has expired an hour ago.
-    fn a_lock_stays_when_the_server_notices_a_step_later_than_the_module(version) {
+/// The server keeps the time of the start of a transaction. By that time, the new lock has expired an hour ago.
+#[test]
+fn a_lock_stays_when_the_server_notices_a_step_later_than_the_module() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut client = server.connect();
@@ -36,10 +37,13 @@ every_server! {
         let replies = client.read();
         replies.array()[2].nil();
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 60_000), replies.array()[1]);
-    }
+    });
+}
 
-    /// The clock falls back by an hour: leases and waits end when they should have, and so do later ones.
-    fn b111_a_clock_step_back_changes_no_lease(version) {
+/// The clock falls back by an hour: leases and waits end when they should have, and so do later ones.
+#[test]
+fn b111_a_clock_step_back_changes_no_lease() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut control = server.connect();
@@ -63,10 +67,13 @@ every_server! {
         cmd!(control, "LOCK.RENEW", "k", "B", 300).int();
         assert!(answer_after(&mut c, began, 300).int() > fence);
         assert_eq!(holders(&mut control, "long"), ["A"]);
-    }
+    });
+}
 
-    /// The clock leaps ahead, by less than what the leases have left: nobody is granted early, waits keep their length.
-    fn b111_a_clock_step_ahead_ends_no_lease(version) {
+/// The clock leaps ahead, by less than what the leases have left: nobody is granted early, waits keep their length.
+#[test]
+fn b111_a_clock_step_ahead_ends_no_lease() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut control = server.connect();
@@ -83,15 +90,20 @@ every_server! {
         let began = Instant::now();
         cmd!(control, "LOCK.RENEW", "k", "A", 300).int();
         assert!(answer_after(&mut b, began, 300).int() > fence);
-    }
+    });
+}
 
-    /// Back and forth, at random, while a queue moves on by expiries.
-    fn b111_repeated_clock_steps_change_no_lease(version) {
+/// Back and forth, at random, while a queue moves on by expiries.
+#[test]
+fn b111_repeated_clock_steps_change_no_lease() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "A0", 60_000).int();
-        for (round, step) in [-HOUR, -5_000, 1_500, -1, 30_000, -HOUR / 2, 7, 10 * HOUR].into_iter().enumerate() {
+        for (round, step) in
+            [-HOUR, -5_000, 1_500, -1, 30_000, -HOUR / 2, 7, 10 * HOUR].into_iter().enumerate()
+        {
             let owner = format!("A{}", round + 1);
             let mut next = waiter(&server, "k", &owner, 0);
             let began = Instant::now();
@@ -104,5 +116,5 @@ every_server! {
             fence = granted;
         }
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
 }

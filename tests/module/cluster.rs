@@ -2,7 +2,7 @@
 
 use crate::support::waiter;
 use redislock_testkit::{
-    Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, every_server, holders,
+    Client, Cluster, HistoryChecker, Mode, Reply, Server, Version, cmd, eventually, holders, on_every_server,
     send, slot_of, until_waiting,
 };
 use std::collections::hash_map::Entry;
@@ -166,9 +166,10 @@ fn move_slots_under_load(version: Version, moves: usize) {
     }
 }
 
-every_server! {
-    /// A slot moves away under a holder and a waiter: the lock goes with it, and the waiter is sent after it.
-    fn b84_a_slot_migration_moves_the_lock_and_redirects_its_waiters(version) {
+/// A slot moves away under a holder and a waiter: the lock goes with it, and the waiter is sent after it.
+#[test]
+fn b84_a_slot_migration_moves_the_lock_and_redirects_its_waiters() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let (key, slot) = ("k", slot_of("k"));
         let from = cluster.node_for_slot(slot);
@@ -200,10 +201,13 @@ every_server! {
         cmd!(new, "LOCK.RELEASE", key, "A", "ALL").int();
         assert!(b.read().int() > fence);
         assert_eq!(cluster.node(from).info("lock_waiters"), "0");
-    }
+    });
+}
 
-    /// A slot whose keys are free, but waited for together, moves: those who wait are sent after it.
-    fn b84_a_slot_migration_redirects_waiters_for_several_keys(version) {
+/// A slot whose keys are free, but waited for together, moves: those who wait are sent after it.
+#[test]
+fn b84_a_slot_migration_redirects_waiters_for_several_keys() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let slot = slot_of("{t}x");
         let from = cluster.node_for_slot(slot);
@@ -223,10 +227,13 @@ every_server! {
         let mut new = cluster.node(to).connect();
         assert_eq!(holders(&mut new, "{t}x"), ["A"]);
         assert_eq!(holders(&mut new, "{t}free"), [""; 0]);
-    }
+    });
+}
 
-    /// A lease bound to a connection of the old node is bounded by its ttl alone once it has moved.
-    fn a_binding_does_not_move_with_its_slot(version) {
+/// A lease bound to a connection of the old node is bounded by its ttl alone once it has moved.
+#[test]
+fn a_binding_does_not_move_with_its_slot() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let slot = slot_of("k");
         let from = cluster.node_for_slot(slot);
@@ -240,21 +247,30 @@ every_server! {
         let info = cmd!(new, "LOCK.INFO", "k");
         let held = &info.field("holders").array()[0];
         assert_eq!((held.field("fence").int(), held.field("session").int()), (fence, 0));
-    }
+    });
+}
 
-    /// Slots move to and fro while many work on their locks: nothing is held twice, and nobody hangs.
-    fn b84_slot_migrations_under_load_keep_mutual_exclusion(version) {
+/// Slots move to and fro while many work on their locks: nothing is held twice, and nobody hangs.
+#[test]
+fn b84_slot_migrations_under_load_keep_mutual_exclusion() {
+    on_every_server(|version| {
         move_slots_under_load(version, 24);
-    }
+    });
+}
 
-    /// The same for long.
-    #[ignore = "long: run by `make soak`"]
-    fn soak_b84_slots_move_to_and_fro_under_load(version) {
+/// The same for long.
+#[test]
+#[ignore = "long: run by `make soak`"]
+fn soak_b84_slots_move_to_and_fro_under_load() {
+    on_every_server(|version| {
         move_slots_under_load(version, 600);
-    }
+    });
+}
 
-    /// A cluster that has failed serves nobody: those who wait are sent to look around, and what is bound stays so.
-    fn waits_end_when_the_cluster_is_down(version) {
+/// A cluster that has failed serves nobody: those who wait are sent to look around, and what is bound stays so.
+#[test]
+fn waits_end_when_the_cluster_is_down() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let node = cluster.node(home);
@@ -277,10 +293,13 @@ every_server! {
         let mut c = waiter(node, "k", "C");
         holder.close();
         assert!(c.read().int() > fence, "the binding has outlived it");
-    }
+    });
+}
 
-    /// A replica takes over in order: waiters of the old primary are sent on, and locks go on at the new one.
-    fn b83_a_cluster_failover_ends_waits_and_keeps_locks(version) {
+/// A replica takes over in order: waiters of the old primary are sent on, and locks go on at the new one.
+#[test]
+fn b83_a_cluster_failover_ends_waits_and_keeps_locks() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let old = cluster.node(home);
@@ -304,8 +323,9 @@ every_server! {
         });
         for (index, client) in queue.iter_mut().enumerate() {
             let answer = client.read();
-            let sent_on = matches!(&answer, Reply::Error(text) if ["UNBLOCKED", "MOVED", "TRYAGAIN", "REDIRECT"]
-                .iter().any(|code| text.starts_with(code)));
+            let codes = ["UNBLOCKED", "MOVED", "TRYAGAIN", "REDIRECT"];
+            let sent_on =
+                matches!(&answer, Reply::Error(text) if codes.iter().any(|code| text.starts_with(code)));
             assert!(sent_on || (index == 2 && answer.int() > 0), "{answer:?}");
         }
         goes_on(&replica, fence);
@@ -314,10 +334,13 @@ every_server! {
         assert_eq!(old.info("lock_panics"), "0");
         // Redis 6.2.6 keeps the pause of the failover for some seconds, and blocks its new primary.
         eventually(SOON, || old.info("blocked_clients") == "0");
-    }
+    });
+}
 
-    /// A primary of the cluster that dies: its replica takes over, with the locks.
-    fn a_killed_primary_is_replaced(version) {
+/// A primary of the cluster that dies: its replica takes over, with the locks.
+#[test]
+fn a_killed_primary_is_replaced() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 3);
         let home = cluster.node_for_key("k");
         let replica = cluster.add_replica(home, |builder| builder);
@@ -326,7 +349,7 @@ every_server! {
         cluster.node(home).kill9();
         eventually(SOON, || replica.info("role") == "master");
         goes_on(&replica, fence);
-    }
+    });
 }
 
 /// Tells the others to stop, also when the one that moves slots fails.

@@ -2,7 +2,7 @@
 
 use crate::group::{Group, MAX_TTL, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, ask, say, wait, waiter};
-use redislock_testkit::{Client, Holder, Reply, Server, cmd, eventually, every_server, holders};
+use redislock_testkit::{Client, Holder, Reply, Server, cmd, eventually, holders, on_every_server};
 
 /// Reads a mailbox until it has an outcome after this cursor.
 fn outcome(client: &mut Client, mailbox: &str, cursor: usize) -> Vec<Reply> {
@@ -16,8 +16,9 @@ fn new_mailbox(client: &mut Client) -> String {
     cmd!(client, "LOCK.NEXT", "NEW", 0).array()[0].text().to_owned()
 }
 
-every_server! {
-    fn no_reply_reports_a_grant_before_the_replicas_acknowledge_it(version) {
+#[test]
+fn no_reply_reports_a_grant_before_the_replicas_acknowledge_it() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let mut client = group.primary.connect();
         for line in ["LOCK.ACQUIRE a A 600000", "LOCK.ACQUIRE b B 600000", "LOCK.ACQUIRE c C 600000 SHARED"] {
@@ -61,17 +62,27 @@ every_server! {
 
         for line in lines {
             let reply = settled(&mut client, line);
-            assert!(!reply.is_nil() && (!reply.is_error() || reply.error_code() == "HELD"), "{line}: {reply:?}");
+            assert!(
+                !reply.is_nil() && (!reply.is_error() || reply.error_code() == "HELD"),
+                "{line}: {reply:?}"
+            );
         }
-    }
+    });
+}
 
-    fn one_of_two_replicas_is_a_majority_and_without_one_requests_fail_at_once(version) {
+#[test]
+fn one_of_two_replicas_is_a_majority_and_without_one_requests_fail_at_once() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let mut client = group.primary.connect();
 
         group.links[0].freeze(true);
         settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
-        assert_eq!(holders(&mut group.replicas[1].connect(), "k"), ["A"], "the replica has it before the client");
+        assert_eq!(
+            holders(&mut group.replicas[1].connect(), "k"),
+            ["A"],
+            "the replica has it before the client"
+        );
         let mut next = waiter(&group.primary, "k", "B");
 
         group.links[1].freeze(true);
@@ -89,9 +100,12 @@ every_server! {
         group.thaw();
         settled(&mut client, "LOCK.RENEW k A 600000").int();
         assert!(group.primary.log().contains("redislock: no majority"));
-    }
+    });
+}
 
-    fn a_failed_confirmation_shortens_and_ends_no_lease(version) {
+#[test]
+fn a_failed_confirmation_shortens_and_ends_no_lease() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         settled(&mut client, "LOCK.ACQUIRE short A 600000").int();
@@ -127,9 +141,12 @@ every_server! {
         assert!(Holder::of(&mut client, "short").ttl <= 100_000);
         group.wait_in_sync();
         assert!(Holder::of(&mut group.replicas[0].connect(), "short").ttl < 200_000);
-    }
+    });
+}
 
-    fn a_hand_off_that_expires_before_its_confirmation_is_no_grant(version) {
+#[test]
+fn a_hand_off_that_expires_before_its_confirmation_is_no_grant() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -142,9 +159,12 @@ every_server! {
 
         // On a busy machine the confirmation may time out first.
         assert!(["TRYAGAIN", "NOREPLICAS"].contains(&brief.read().error_code()));
-    }
+    });
+}
 
-    fn a_downgrade_does_not_show_the_hand_off_that_it_causes(version) {
+#[test]
+fn a_downgrade_does_not_show_the_hand_off_that_it_causes() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -165,9 +185,12 @@ every_server! {
 
         let fence = granted.int();
         assert_eq!(settled(&mut client, "LOCK.DOWNGRADE k B").int(), fence);
-    }
+    });
+}
 
-    fn a_request_with_a_mailbox_never_blocks(version) {
+#[test]
+fn a_request_with_a_mailbox_never_blocks() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
 
@@ -176,21 +199,29 @@ every_server! {
 
         let granted = eventually(SOON, || {
             let mailbox = new_mailbox(&mut client);
-            assert_eq!(settled(&mut client, &format!("LOCK.ACQUIRE k A 600000 VIA {mailbox} 1")).text(), "PENDING");
+            assert_eq!(
+                settled(&mut client, &format!("LOCK.ACQUIRE k A 600000 VIA {mailbox} 1")).text(),
+                "PENDING"
+            );
             Some(outcome(&mut client, &mailbox, 0)).filter(|outcome| outcome[1].text() == "granted")
         });
 
         assert_eq!(Holder::of(&mut group.replicas[0].connect(), "k").fence, granted[2].int());
         assert!((400_000..=600_000).contains(&granted[4].int()), "{granted:?}");
-    }
+    });
+}
 
-    fn transactions_and_scripts_get_no_grant_and_no_renewal(version) {
+#[test]
+fn transactions_and_scripts_get_no_grant_and_no_renewal() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         let fence = settled(&mut client, "LOCK.ACQUIRE k A 300000").int();
         let script = "return redis.pcall(ARGV[1], KEYS[1], unpack(ARGV, 2))";
 
-        for (command, key, last) in [("LOCK.ACQUIRE", "free", 600_000), ("LOCK.RENEW", "k", 600_000), ("LOCK.FENCE", "k", fence + 1)] {
+        for (command, key, last) in
+            [("LOCK.ACQUIRE", "free", 600_000), ("LOCK.RENEW", "k", 600_000), ("LOCK.FENCE", "k", fence + 1)]
+        {
             let in_script = cmd!(client, "EVAL", script, 1, key, command, "A", last);
             assert!(in_script.error().contains("must wait for the replicas"), "{in_script:?}");
 
@@ -210,9 +241,12 @@ every_server! {
         let _caller = ask(&group.primary, "LOCK.ACQUIRE k B 600000");
         let check = cmd!(client, "EVAL", script, 1, "k", "LOCK.FENCE", "B", 0);
         assert!(check.error().contains("NOREPLICAS"), "{check:?}");
-    }
+    });
+}
 
-    fn a_pause_with_replies_in_flight_does_not_stop_the_server(version) {
+#[test]
+fn a_pause_with_replies_in_flight_does_not_stop_the_server() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
 
@@ -224,16 +258,20 @@ every_server! {
         cmd!(client, "CLIENT", "UNPAUSE").ok();
         group.thaw();
         settled(&mut client, "LOCK.ACQUIRE k B 600000").int();
-    }
+    });
+}
 
-    fn the_setting_needs_a_max_ttl_of_its_own(version) {
+#[test]
+fn the_setting_needs_a_max_ttl_of_its_own() {
+    on_every_server(|version| {
         let refused = Server::builder(version).module_args(["replicas", "2"]).try_start().unwrap_err();
         assert!(refused.contains("setting 'replicas' needs 'max-ttl'"), "{refused}");
 
         let refused = with_replicas(Server::builder(version), 4).cluster().try_start().unwrap_err();
         assert!(refused.contains("at most 3 in a cluster"), "{refused}");
 
-        let refused = with_replicas(Server::builder(version), 2).config("rename-command", "ROLE \"\"").try_start();
+        let refused =
+            with_replicas(Server::builder(version), 2).config("rename-command", "ROLE \"\"").try_start();
         assert!(refused.unwrap_err().contains("needs the command ROLE"));
 
         if !version.has_config() {
@@ -258,15 +296,19 @@ every_server! {
         cmd!(client, "CONFIG", "SET", "lock.replicas", 0).ok();
         until_field(&replica, "lock_settings_differ", "1");
         assert_eq!(replica.info("lock_failover_ready"), "0");
-    }
+    });
+}
 
-    fn turning_replicas_off_ends_no_quarantine_of_quarantine_yes(version) {
+#[test]
+fn turning_replicas_off_ends_no_quarantine_of_quarantine_yes() {
+    on_every_server(|version| {
         if !version.has_config() {
             return;
         }
 
         for replicas_at_the_start in ["0", "1"] {
-            let settings = ["quarantine", "yes", "quarantine-time", "600000", "replicas", replicas_at_the_start];
+            let settings =
+                ["quarantine", "yes", "quarantine-time", "600000", "replicas", replicas_at_the_start];
             let server = Server::builder(version).module_args(settings).start();
             let mut client = server.connect();
 
@@ -277,9 +319,12 @@ every_server! {
             say(&mut client, "LOCK.QUARANTINE END");
             say(&mut client, "LOCK.ACQUIRE k A 600000").int();
         }
-    }
+    });
+}
 
-    fn a_surplus_replica_stops_grants(version) {
+#[test]
+fn a_surplus_replica_stops_grants() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         let surplus = with_replicas(Server::builder(version), 1).replica_of(&group.primary).start();
@@ -295,9 +340,12 @@ every_server! {
             !say(&mut client, "LOCK.ACQUIRE k A 600000").is_error()
         });
         assert_eq!(say(&mut client, "EXISTS k").int(), 1);
-    }
+    });
+}
 
-    fn a_replica_without_the_module_confirms_nothing(version) {
+#[test]
+fn a_replica_without_the_module_confirms_nothing() {
+    on_every_server(|version| {
         let primary = with_replicas(Server::builder(version), 1).start();
         let replica = Server::builder(version).without_module().start();
         point(&replica, &primary);
@@ -305,9 +353,12 @@ every_server! {
         eventually(SOON, || replica.log().contains("AUX module data"));
         assert_eq!(say(&mut primary.connect(), "LOCK.ACQUIRE k A 600000").error_code(), "NOREPLICAS");
         assert_eq!(say(&mut primary.connect(), "LOCK.QUARANTINE END").error_code(), "NOREPLICAS");
-    }
+    });
+}
 
-    fn a_replica_gives_no_full_sync_to_another_replica(version) {
+#[test]
+fn a_replica_gives_no_full_sync_to_another_replica() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let chained = with_replicas(Server::builder(version), 2).replica_of(&group.replicas[0]).start();
 
@@ -320,5 +371,5 @@ every_server! {
         cmd!(backup, "PING");
         backup.send(&["SYNC"]);
         until_field(&group.replicas[0], "sync_full", "1");
-    }
+    });
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, every_server,
+    Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, on_every_server,
 };
 
 const CLIENTS: usize = 24;
@@ -132,21 +132,31 @@ fn hammer(server: &Server, requests: u32, random: &str, command: &[&str]) -> std
         .expect("redis-benchmark is there: run `make setup`")
 }
 
-every_server! {
-    fn one_key_has_one_holder(version) {
+#[test]
+fn one_key_has_one_holder() {
+    on_every_server(|version| {
         contend(&Server::start(version), 1, false, Duration::from_millis(1200));
-    }
+    });
+}
 
-    fn many_keys_have_one_holder_each(version) {
+#[test]
+fn many_keys_have_one_holder_each() {
+    on_every_server(|version| {
         contend(&Server::start(version), 40, false, Duration::from_millis(1200));
-    }
+    });
+}
 
-    fn readers_and_writers_are_never_together(version) {
+#[test]
+fn readers_and_writers_are_never_together() {
+    on_every_server(|version| {
         contend(&Server::start(version), 3, true, Duration::from_millis(1200));
-    }
+    });
+}
 
-    /// The same while the server's own benchmark takes the same keys, and others.
-    fn one_holder_under_redis_benchmark(version) {
+/// The same while the server's own benchmark takes the same keys, and others.
+#[test]
+fn one_holder_under_redis_benchmark() {
+    on_every_server(|version| {
         let server = Server::builder(version).default_user_on().start();
         let (key, owner) = ("key-__rand_int__", "bench-__rand_int__");
         let mut hammers = [
@@ -162,10 +172,13 @@ every_server! {
         let stats = |field| server.info(field).parse::<u64>().unwrap();
         assert!(stats("lock_grants") > 1000, "the benchmark was granted nothing");
         assert_eq!(stats("lock_panics"), 0);
-    }
+    });
+}
 
-    /// Fences of one server rise though its wall clock is set back meanwhile.
-    fn fences_rise_though_the_clock_is_set_back(version) {
+/// Fences of one server rise though its wall clock is set back meanwhile.
+#[test]
+fn fences_rise_though_the_clock_is_set_back() {
+    on_every_server(|version| {
         let clock = redislock_testkit::Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut client = server.connect();
@@ -179,5 +192,5 @@ every_server! {
                 assert_eq!(cmd!(client, "LOCK.RELEASE", key, "A").int(), 0);
             }
         }
-    }
+    });
 }

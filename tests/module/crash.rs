@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use redislock_testkit::{
-    Client, Fsync, LockInfo, Reply, Server, Version, cmd, eventually, every_server, now_ms,
+    Client, Fsync, LockInfo, Reply, Server, Version, cmd, eventually, now_ms, on_every_server,
 };
 
 /// Rounds on each server, so that there are a hundred on the four of them.
@@ -338,25 +338,35 @@ fn kill_and_restart(version: Version, mut goes_on: impl FnMut(usize) -> bool) {
     }
 }
 
-every_server! {
-    fn b14_every_answered_grant_survives_a_kill(version) {
+#[test]
+fn b14_every_answered_grant_survives_a_kill() {
+    on_every_server(|version| {
         kill_and_restart(version, |round| round < ROUNDS);
-    }
+    });
+}
 
-    #[ignore = "takes SOAK_SECONDS: make soak"]
-    fn soak_b14_every_answered_grant_survives_a_kill(version) {
+#[test]
+#[ignore = "takes SOAK_SECONDS: make soak"]
+fn soak_b14_every_answered_grant_survives_a_kill() {
+    on_every_server(|version| {
         let seconds = std::env::var("SOAK_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(600);
         let end = Instant::now() + Duration::from_secs(seconds);
         kill_and_restart(version, |_| Instant::now() < end);
-    }
+    });
+}
 
-    /// A client that is cut off, in the middle of its words or before its answer, leaves a whole lock or none.
-    fn b14_clients_that_are_cut_leave_whole_locks_or_none(version) {
+/// A client that is cut off, in the middle of its words or before its answer, leaves a whole lock or none.
+#[test]
+fn b14_clients_that_are_cut_leave_whole_locks_or_none() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut dice = Dice(14);
         for index in 0..400 {
             let key = format!("key-{index}");
-            let command = format!("*4\r\n$12\r\nLOCK.ACQUIRE\r\n${}\r\n{key}\r\n$1\r\nA\r\n$6\r\n600000\r\n", key.len());
+            let command = format!(
+                "*4\r\n$12\r\nLOCK.ACQUIRE\r\n${}\r\n{key}\r\n$1\r\nA\r\n$6\r\n600000\r\n",
+                key.len()
+            );
             let sent = usize::try_from(dice.roll(2 * command.len() as u64)).unwrap().min(command.len());
             let mut client = server.connect();
             client.send_raw(&command.as_bytes()[..sent]);
@@ -373,10 +383,13 @@ every_server! {
             assert_eq!((&info.holders[0].owner[..], info.holders[0].holds), (&b"A"[..], 1));
             assert!((1..=600_000).contains(&cmd!(client, "PTTL", key.bytes()).int()), "{key:?}");
         }
-    }
+    });
+}
 
-    /// The end of a file that was cut in the middle of a record, at any byte, is no record.
-    fn b14_a_file_that_ends_anywhere_is_loaded_up_to_its_last_whole_command(version) {
+/// The end of a file that was cut in the middle of a record, at any byte, is no record.
+#[test]
+fn b14_a_file_that_ends_anywhere_is_loaded_up_to_its_last_whole_command() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).aof_preamble(false).start();
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 600_000).int();
@@ -407,5 +420,5 @@ every_server! {
             assert!(cmd!(client, "LOCK.ACQUIRE", "free", "B", 1).int() > fence);
             server.kill9();
         }
-    }
+    });
 }

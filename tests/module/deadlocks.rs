@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Client, LockInfo, Reply, Server, Version, cmd, every_server, send, waiters};
+use redislock_testkit::{Client, LockInfo, Reply, Server, Version, cmd, on_every_server, send, waiters};
 
 const KEYS: [&str; 3] = ["x", "y", "z"];
 const OWNERS: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -415,18 +415,25 @@ fn all_at_once(version: Version, rounds: usize) {
     assert!(deadlocks > 0, "no cycle was met");
 }
 
-every_server! {
-    fn every_request_that_closes_a_cycle_gets_deadlock_at_once(version) {
+#[test]
+fn every_request_that_closes_a_cycle_gets_deadlock_at_once() {
+    on_every_server(|version| {
         histories(version, 0..60);
-    }
+    });
+}
 
-    fn concurrent_owners_never_wait_forever(version) {
+#[test]
+fn concurrent_owners_never_wait_forever() {
+    on_every_server(|version| {
         all_at_once(version, 1_000);
-    }
+    });
+}
 
-    /// The same with other histories, for as long as SOAK_SECONDS says.
-    #[ignore = "long: make soak"]
-    fn soak_every_cycle_is_reported(version) {
+/// The same with other histories, for as long as SOAK_SECONDS says.
+#[test]
+#[ignore = "long: make soak"]
+fn soak_every_cycle_is_reported() {
+    on_every_server(|version| {
         let seconds = std::env::var("SOAK_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
         let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(60));
         for seed in (1_000..).step_by(60) {
@@ -436,5 +443,5 @@ every_server! {
                 return;
             }
         }
-    }
+    });
 }

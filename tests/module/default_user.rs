@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{SOON, at_once, say, wait};
-use redislock_testkit::{Client, Fsync, Server, Version, cmd, eventually, every_server, holders};
+use redislock_testkit::{Client, Fsync, Server, Version, cmd, eventually, holders, on_every_server};
 
 const WARNING: &str = "replays the AOF's transactions with the rights of the default user";
 const ALL_RIGHTS: &str = "default off ~* &* +@all";
@@ -43,8 +43,9 @@ fn default_user(server: &Server) -> String {
     line.expect("the user is always there").to_owned()
 }
 
-every_server! {
-    fn locks_survive_a_restart_whatever_the_default_user_may_do(version) {
+#[test]
+fn locks_survive_a_restart_whatever_the_default_user_may_do() {
+    on_every_server(|version| {
         let mut lines = vec!["default off", "default on nopass ~cache:* +@all", "default on nopass ~* +ping"];
         if !version.is_redis_6() {
             lines.push("default off (~a(1)b +get) (%R~c &news +@read -keys)");
@@ -63,9 +64,12 @@ every_server! {
             }
             assert_eq!(default_user(&server), before);
         }
-    }
+    });
+}
 
-    fn with_the_default_user_off_databases_and_releases_survive(version) {
+#[test]
+fn with_the_default_user_off_databases_and_releases_survive() {
+    on_every_server(|version| {
         let server = start(version, "default off");
         let mut client = server.connect();
         say(&mut client, "LOCK.ACQUIRE released A 600000").int();
@@ -78,9 +82,12 @@ every_server! {
         assert_eq!(say(&mut client, "KEYS *").texts(), ["kept"]);
         say(&mut client, "SELECT 3").ok();
         assert_eq!(say(&mut client, "EXISTS a b c").int(), 3);
-    }
+    });
+}
 
-    fn the_log_warns_exactly_where_a_restart_loses_other_commands(version) {
+#[test]
+fn the_log_warns_exactly_where_a_restart_loses_other_commands() {
+    on_every_server(|version| {
         for line in ["default off", "default off ~* &* +@all -rename", ALL_RIGHTS] {
             let server = start(version, line);
             at_once(&mut server.connect(), &["MULTI", "SET a v", "RENAME a b", "SET a v", "EXEC"]);
@@ -98,5 +105,5 @@ every_server! {
                 assert!(!server.log().contains(WARNING), "{line}");
             }
         }
-    }
+    });
 }

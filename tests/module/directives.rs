@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::{SOON, say, wait, waiter};
 use redislock_testkit::{
-    Builder, Client, Cluster, Fsync, Server, Version, cmd, eventually, every_server, holders, wait_in_sync,
+    Builder, Client, Cluster, Fsync, Server, Version, cmd, eventually, holders, on_every_server, wait_in_sync,
 };
 
 /// The keys that [`hand_off_in_every_way`] leaves to owner B. They are in one slot.
@@ -108,35 +108,48 @@ fn check_restart_from_aof(
     assert_eq!(server.log().contains(warning), expects_quarantine);
 }
 
-every_server! {
-    fn hand_offs_work_with_directives_that_watch_commands_and_keys(version) {
-        check_with_a_replica(version, &[
-            "notify-keyspace-events KEAm",
-            "slowlog-log-slower-than 0",
-            "commandlog-request-larger-than 0",
-            "commandlog-reply-larger-than 0",
-            "latency-monitor-threshold 1",
-            "key-memory-histograms yes",
-            "cluster-compatibility-sample-ratio 100",
-            "extended-redis-compatibility yes",
-            "hide-user-data-from-log yes",
-        ]);
-    }
+#[test]
+fn hand_offs_work_with_directives_that_watch_commands_and_keys() {
+    on_every_server(|version| {
+        check_with_a_replica(
+            version,
+            &[
+                "notify-keyspace-events KEAm",
+                "slowlog-log-slower-than 0",
+                "commandlog-request-larger-than 0",
+                "commandlog-reply-larger-than 0",
+                "latency-monitor-threshold 1",
+                "key-memory-histograms yes",
+                "cluster-compatibility-sample-ratio 100",
+                "extended-redis-compatibility yes",
+                "hide-user-data-from-log yes",
+            ],
+        );
+    });
+}
 
-    fn hand_offs_work_with_directives_that_change_timers_and_batches(version) {
-        check_with_a_replica(version, &[
-            "hz 1",
-            "dynamic-hz no",
-            "active-expire-effort 10",
-            "databases 1",
-            "lookahead 1",
-            "prefetch-batch-max-size 0",
-            "max-new-connections-per-cycle 1",
-        ]);
-    }
+#[test]
+fn hand_offs_work_with_directives_that_change_timers_and_batches() {
+    on_every_server(|version| {
+        check_with_a_replica(
+            version,
+            &[
+                "hz 1",
+                "dynamic-hz no",
+                "active-expire-effort 10",
+                "databases 1",
+                "lookahead 1",
+                "prefetch-batch-max-size 0",
+                "max-new-connections-per-cycle 1",
+            ],
+        );
+    });
+}
 
-    /// With `panic`, a record that gets an error stops the replica, or the start from the AOF.
-    fn hand_offs_work_with_directives_that_change_the_replay(version) {
+/// With `panic`, a record that gets an error stops the replica, or the start from the AOF.
+#[test]
+fn hand_offs_work_with_directives_that_change_the_replay() {
+    on_every_server(|version| {
         let mut lines = vec![
             "aof-timestamp-enabled yes",
             "aof-use-rdb-preamble no",
@@ -152,44 +165,62 @@ every_server! {
         lines.extend((!version.is_production()).then_some("propagation-error-behavior panic"));
 
         check_with_a_replica(version, &lines);
-    }
+    });
+}
 
-    /// In this mode Valkey treats expired keys as missing, but does not delete them.
-    fn hand_offs_work_with_import_mode(version) {
+/// In this mode Valkey treats expired keys as missing, but does not delete them.
+#[test]
+fn hand_offs_work_with_import_mode() {
+    on_every_server(|version| {
         check_with_a_replica(version, &["import-mode yes"]);
-    }
+    });
+}
 
-    fn hand_offs_work_with_directives_of_a_cluster(version) {
-        let configure = configure(version, &[
-            "cluster-slot-stats-enabled yes",
-            "key-memory-histograms yes",
-            "cluster-databases 4",
-            "cluster-allow-reads-when-down yes",
-            "cluster-require-full-coverage no",
-        ]);
+#[test]
+fn hand_offs_work_with_directives_of_a_cluster() {
+    on_every_server(|version| {
+        let configure = configure(
+            version,
+            &[
+                "cluster-slot-stats-enabled yes",
+                "key-memory-histograms yes",
+                "cluster-databases 4",
+                "cluster-allow-reads-when-down yes",
+                "cluster-require-full-coverage no",
+            ],
+        );
         let cluster = Cluster::start_with(version, 1, configure);
 
         hand_off_in_every_way(cluster.node(0));
-    }
+    });
+}
 
-    /// From version 8 on, I/O threads can send a reply before its write is in the file.
-    fn a_restart_with_io_threads_begins_a_quarantine(version) {
+/// From version 8 on, I/O threads can send a reply before its write is in the file.
+#[test]
+fn a_restart_with_io_threads_begins_a_quarantine() {
+    on_every_server(|version| {
         let warning = "io-threads is above 1";
 
         check_restart_from_aof(version, "io-threads", "1", warning, false);
         check_restart_from_aof(version, "io-threads", "2", warning, version.release() >= (8, 0));
-    }
+    });
+}
 
-    /// With `no-appendfsync-on-rewrite yes`, a power failure can take grants from a file with `appendfsync always`.
-    fn a_restart_from_an_unsynced_aof_begins_a_quarantine(version) {
+/// With `no-appendfsync-on-rewrite yes`, a power failure can take grants from a file with `appendfsync always`.
+#[test]
+fn a_restart_from_an_unsynced_aof_begins_a_quarantine() {
+    on_every_server(|version| {
         let warning = "no-appendfsync-on-rewrite is yes";
 
         check_restart_from_aof(version, "no-appendfsync-on-rewrite", "no", warning, false);
         check_restart_from_aof(version, "no-appendfsync-on-rewrite", "yes", warning, true);
-    }
+    });
+}
 
-    /// Past `busy-reply-threshold` the server handles connections in the middle of a script.
-    fn a_session_that_closes_during_a_slow_script_is_handed_off_after_it(version) {
+/// Past `busy-reply-threshold` the server handles connections in the middle of a script.
+#[test]
+fn a_session_that_closes_during_a_slow_script_is_handed_off_after_it() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("lua-time-limit", 1).start();
         let [mut holder, mut scripter] = [(); 2].map(|()| server.connect());
         say(&mut holder, "LOCK.ACQUIRE k A 600000 SESSION").int();
@@ -208,10 +239,14 @@ every_server! {
         assert!(scripter.read().is_error());
         next.read().int();
         assert_eq!(holders(&mut admin, "k"), ["B"]);
-    }
+    });
+}
 
-    fn a_client_that_exceeds_a_buffer_limit_loses_its_session_lease(version) {
-        let mut limits = vec![("client-query-buffer-limit", "1mb"), ("client-output-buffer-limit", "normal 1mb 0 0")];
+#[test]
+fn a_client_that_exceeds_a_buffer_limit_loses_its_session_lease() {
+    on_every_server(|version| {
+        let mut limits =
+            vec![("client-query-buffer-limit", "1mb"), ("client-output-buffer-limit", "normal 1mb 0 0")];
         limits.extend((!version.is_redis_6()).then_some(("maxmemory-clients", "1mb")));
 
         for (name, value) in limits {
@@ -236,5 +271,5 @@ every_server! {
             assert!(holder.is_closed_within(SOON), "{name}");
             say(&mut server.connect(), "LOCK.ACQUIRE k B 600000 WAIT 0").int();
         }
-    }
+    });
 }

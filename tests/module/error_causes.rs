@@ -1,7 +1,7 @@
 //! Errors name their real cause, and one client's fault does not become everybody's.
 
 use crate::support::{SOON, at_once, say, waiter};
-use redislock_testkit::{Client, Cluster, Server, Version, cmd, eventually, every_server};
+use redislock_testkit::{Client, Cluster, Server, Version, cmd, eventually, on_every_server};
 
 const LIMIT: usize = 20;
 
@@ -22,8 +22,9 @@ fn wait_via(owner: &str, mailbox: &str, index: usize) -> String {
     format!("LOCK.ACQUIRE k {owner} 600000 WAIT 0 VIA {mailbox} {}", index + 1)
 }
 
-every_server! {
-    fn a_reader_that_never_acknowledges_fills_only_its_own_mailbox(version) {
+#[test]
+fn a_reader_that_never_acknowledges_fills_only_its_own_mailbox() {
+    on_every_server(|version| {
         let (server, mut faulty) = small_server(version);
         let mailbox = new_mailbox(&mut faulty);
 
@@ -33,7 +34,10 @@ every_server! {
         }
 
         let refused = say(&mut faulty, &wait_via("B", &mailbox, LIMIT));
-        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"), "{refused:?}");
+        assert!(
+            refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"),
+            "{refused:?}"
+        );
         assert_eq!(server.info("lock_fullest_mailbox_outcomes"), LIMIT.to_string());
         assert_eq!(server.info("lock_fullest_mailbox_client"), faulty.client_id().to_string());
 
@@ -46,9 +50,12 @@ every_server! {
 
         cmd!(faulty, "LOCK.NEXT", &mailbox, LIMIT).array();
         assert_eq!(say(&mut faulty, &wait_via("B", &mailbox, LIMIT)).text(), "PENDING");
-    }
+    });
+}
 
-    fn full_queues_and_too_many_mailboxes_have_different_errors(version) {
+#[test]
+fn full_queues_and_too_many_mailboxes_have_different_errors() {
+    on_every_server(|version| {
         let (_server, mut client) = small_server(version);
 
         let mailboxes = at_once(&mut client, &["LOCK.NEXT NEW 0"; LIMIT]);
@@ -61,22 +68,32 @@ every_server! {
 
         let refused = say(&mut client, &wait_via("B", mailbox, LIMIT));
         assert_eq!(refused.error(), "QUEUEFULL the queues have as many waiters as max-waiters allows");
-    }
+    });
+}
 
-    fn takeovers_need_no_position_but_their_outcomes_stay_within_the_limit(version) {
+#[test]
+fn takeovers_need_no_position_but_their_outcomes_stay_within_the_limit() {
+    on_every_server(|version| {
         let (server, mut client) = small_server(version);
         let mailbox = new_mailbox(&mut client);
 
         // Half of the requests are new waiters, and the others take over their positions.
-        let waits: Vec<_> = (0..2 * LIMIT).map(|id| wait_via(&format!("w{}", id % LIMIT), &mailbox, id)).collect();
+        let waits: Vec<_> =
+            (0..2 * LIMIT).map(|id| wait_via(&format!("w{}", id % LIMIT), &mailbox, id)).collect();
         at_once(&mut client, &waits);
 
         let refused = say(&mut client, &wait_via("w0", &mailbox, 2 * LIMIT));
-        assert!(refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"), "{refused:?}");
+        assert!(
+            refused.error().starts_with("QUEUEFULL this mailbox has 20 unacknowledged outcomes"),
+            "{refused:?}"
+        );
         assert_eq!((server.info("lock_places"), server.info("lock_outcomes")), ("20".into(), "20".into()));
-    }
+    });
+}
 
-    fn held_of_several_keys_says_to_confirm_them_all(version) {
+#[test]
+fn held_of_several_keys_says_to_confirm_them_all() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let token = say(&mut client, "LOCK.MACQUIRE 2 a b first 600000").int();
@@ -89,9 +106,12 @@ every_server! {
         let confirmed = say(&mut client, "LOCK.MRENEW 2 a b first 600000");
         assert_eq!(confirmed.array()[0].int(), token);
         confirmed.array()[1].nil();
-    }
+    });
+}
 
-    fn lock_busy_shows_the_current_holders_in_a_transaction_of_a_cluster(version) {
+#[test]
+fn lock_busy_shows_the_current_holders_in_a_transaction_of_a_cluster() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 1);
         let mut client = cluster.node(0).connect();
         let mut other = cluster.node(0).connect();
@@ -113,10 +133,13 @@ every_server! {
 
         cmd!(client, "DEL", "k").int();
         eventually(SOON, || holders().first().is_some_and(|holder| holder.field("owner").text() == "B"));
-    }
+    });
+}
 
-    /// Newer servers look for every key in the slot of the transaction, and Valkey can assert that it belongs there.
-    fn no_command_in_a_transaction_opens_a_key_of_another_slot(version) {
+/// Newer servers look for every key in the slot of the transaction, and Valkey can assert that it belongs there.
+#[test]
+fn no_command_in_a_transaction_opens_a_key_of_another_slot() {
+    on_every_server(|version| {
         let has_assertions = version.is_valkey() && version.release() >= (8, 0);
         let cluster = Cluster::start_with(version, 1, |builder| {
             if has_assertions { builder.config("enable-debug-assert", "yes") } else { builder }
@@ -141,12 +164,14 @@ every_server! {
         assert_eq!(in_transaction(&wait).text(), "PENDING");
         assert!(in_transaction(&format!("LOCK.NEXT {mailbox} 0")).is_error());
 
-        for command in ["LOCK.LOG", "LOCK.HELP", "LOCK.QUARANTINE END", "INFO lock", "LOCK.WAITERS {other}lock"] {
+        for command in
+            ["LOCK.LOG", "LOCK.HELP", "LOCK.QUARANTINE END", "INFO lock", "LOCK.WAITERS {other}lock"]
+        {
             let reply = in_transaction(command);
             assert!(!reply.is_error(), "{command}: {reply:?}");
         }
 
         eventually(SOON, || node.info("lock_deadlocks") == "1");
         assert_eq!(cmd!(client, "LOCK.BUSY").array()[0].field("holders").array().len(), 1);
-    }
+    });
 }

@@ -1,7 +1,7 @@
 //! The beginnings of error texts that released clients match. `docs/commands.md` lists them, and they never change.
 
 use crate::support::{SOON, say};
-use redislock_testkit::{Server, cmd, eventually, every_server};
+use redislock_testkit::{Server, cmd, eventually, on_every_server};
 
 const LEASE_ENDED: &str = "TRYAGAIN the lease ended before";
 const UNKNOWN_OPTION: &str = "ERR unknown option";
@@ -22,8 +22,9 @@ fn the_manual_lists_them() {
     }
 }
 
-every_server! {
-    fn errors_of_requests_begin_as_released_clients_expect(version) {
+#[test]
+fn errors_of_requests_begin_as_released_clients_expect() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["max-ttl", "600000"]).start();
         let mut client = server.connect();
         let token = say(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -42,9 +43,12 @@ every_server! {
         }
 
         assert!(say(&mut client, "LOCK.ACQUIRE k B 600001").error().contains("max-ttl"));
-    }
+    });
+}
 
-    fn the_second_word_of_quarantine_is_the_remaining_time(version) {
+#[test]
+fn the_second_word_of_quarantine_is_the_remaining_time() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "600000"]).start();
         let mut client = server.connect();
 
@@ -55,9 +59,12 @@ every_server! {
 
         say(&mut client, "LOCK.QUARANTINE END").int();
         assert!(say(&mut client, "LOCK.ACQUIRE k A 1000").int() > 0);
-    }
+    });
+}
 
-    fn a_grant_that_is_read_too_late_begins_as_released_clients_expect(version) {
+#[test]
+fn a_grant_that_is_read_too_late_begins_as_released_clients_expect() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
 
@@ -74,5 +81,5 @@ every_server! {
         });
 
         assert!(outcome.starts_with(LEASE_ENDED), "{outcome}");
-    }
+    });
 }

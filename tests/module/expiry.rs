@@ -3,7 +3,7 @@
 //! A fence is the server's wall clock at its grant, in microseconds, so it tells when a lock was handed off, whatever
 //! the machine makes of connections and threads.
 
-use redislock_testkit::{Client, Server, cmd, every_server, send, until_blocked};
+use redislock_testkit::{Client, Server, cmd, on_every_server, send, until_blocked};
 
 /// Keys that live for an hour, so that the server's own expiry has much to look through.
 fn fill(server: &Server, count: usize) {
@@ -59,10 +59,11 @@ fn begin_expiries(server: &Server, count: usize) -> Vec<Expiry> {
     waiters.into_iter().enumerate().map(shorten).collect()
 }
 
-every_server! {
-    /// A thousand locks expire among many other volatile keys. None is handed off before its time, and none waits for the
-    /// server's own expiry or tick. Lateness is counted in event-loop iterations, so a stalled machine does not matter.
-    fn b90_a_thousand_expired_leases_are_handed_off(version) {
+/// A thousand locks expire among many other volatile keys. None is handed off before its time, and none waits for the
+/// server's own expiry or tick. Lateness is counted in event-loop iterations, so a stalled machine does not matter.
+#[test]
+fn b90_a_thousand_expired_leases_are_handed_off() {
+    on_every_server(|version| {
         let count = 1_000;
         let builder = Server::builder(version).config("maxclients", 4_000);
         let server = builder.config("hz", 1).config("dynamic-hz", "no").start();
@@ -91,10 +92,13 @@ every_server! {
         assert_eq!(server.info("lock_waiters"), "0");
         assert_eq!(server.info("lock_handoffs"), count.to_string());
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// Leases of one key that end and pass on along a queue, each in its time.
-    fn a_queue_advances_by_expiry_alone(version) {
+/// Leases of one key that end and pass on along a queue, each in its time.
+#[test]
+fn a_queue_advances_by_expiry_alone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 50).int();
@@ -112,11 +116,14 @@ every_server! {
             assert!(next - fence >= 49_000, "{} us", next - fence);
             fence = next;
         }
-    }
+    });
+}
 
-    /// Shared leases that end one by one let a writer in with the last, and a permit of a semaphore is free with the
-    /// first.
-    fn b18_each_reader_has_its_own_deadline(version) {
+/// Shared leases that end one by one let a writer in with the last, and a permit of a semaphore is free with the
+/// first.
+#[test]
+fn b18_each_reader_has_its_own_deadline() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let long = cmd!(control, "LOCK.ACQUIRE", "k", "A", 700, "SHARED").int();
@@ -129,5 +136,5 @@ every_server! {
         let mut third = server.connect();
         send!(third, "LOCK.ACQUIRE", "s", "C", 60_000, "SHARED", "LIMIT", 2, "WAIT", 0);
         assert!(third.read().int() - short >= 199_000, "both permits were taken");
-    }
+    });
 }

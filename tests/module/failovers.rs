@@ -3,7 +3,7 @@
 use crate::group::{Group, MAX_TTL, fail_over_in_cluster, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Builder, Clock, Cluster, Fsync, Server, Version, cmd, eventually, every_server, promote, wait_in_sync,
+    Builder, Clock, Cluster, Fsync, Server, Version, cmd, eventually, on_every_server, promote, wait_in_sync,
     wait_until_members_agree,
 };
 
@@ -31,8 +31,9 @@ fn shard(version: Version, settings: impl Fn(Builder) -> Builder) -> (Cluster, [
     (cluster, replicas)
 }
 
-every_server! {
-    fn an_up_to_date_replica_is_promoted_with_its_holders_and_tokens(version) {
+#[test]
+fn an_up_to_date_replica_is_promoted_with_its_holders_and_tokens() {
+    on_every_server(|version| {
         let mut group = Group::start(version, 2);
 
         // The next primary's clock is an hour behind.
@@ -47,15 +48,22 @@ every_server! {
         promote(&group.replicas[1]);
 
         let mut client = group.replicas[1].connect();
-        assert_eq!(say(&mut client, "LOCK.RENEW k A 600000").error_code(), "NOREPLICAS", "it has no majority yet");
+        assert_eq!(
+            say(&mut client, "LOCK.RENEW k A 600000").error_code(),
+            "NOREPLICAS",
+            "it has no majority yet"
+        );
 
         point(&group.replicas[0], &group.replicas[1]);
         settled(&mut client, "LOCK.ACQUIRE k B 600000").nil();
         let fence = settled(&mut client, "LOCK.RENEW k A 600000").int();
         assert!(settled(&mut client, "LOCK.ACQUIRE other B 600000").int() > fence);
-    }
+    });
+}
 
-    fn a_lagging_replica_grants_and_renews_nothing_until_its_quarantine_is_ended(version) {
+#[test]
+fn a_lagging_replica_grants_and_renews_nothing_until_its_quarantine_is_ended() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let mut session = group.primary.connect();
         settled(&mut session, "LOCK.ACQUIRE k S 600000 SESSION").int();
@@ -73,7 +81,11 @@ every_server! {
         assert_quarantine(new, "full_sync");
 
         let mut client = new.connect();
-        assert_eq!(settled(&mut client, "LOCK.RENEW k S 600000").error_code(), "QUARANTINE", "A holds the lock");
+        assert_eq!(
+            settled(&mut client, "LOCK.RENEW k S 600000").error_code(),
+            "QUARANTINE",
+            "A holds the lock"
+        );
         assert_eq!(settled(&mut client, "LOCK.DOWNGRADE k S").error_code(), "QUARANTINE");
         if version.has_guard() {
             assert_eq!(settled(&mut client, "LOCK.GUARD k S SET data late").error_code(), "QUARANTINE");
@@ -89,10 +101,17 @@ every_server! {
         if version.has_guard() {
             settled(&mut client, "LOCK.GUARD other B SET data new").ok();
         }
-        assert!(new.log().contains("the quarantine was ended by LOCK.QUARANTINE END (user "), "{}", new.log());
-    }
+        assert!(
+            new.log().contains("the quarantine was ended by LOCK.QUARANTINE END (user "),
+            "{}",
+            new.log()
+        );
+    });
+}
 
-    fn the_only_replica_grants_alone_and_the_old_primary_grants_nothing(version) {
+#[test]
+fn the_only_replica_grants_alone_and_the_old_primary_grants_nothing() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
@@ -100,14 +119,20 @@ every_server! {
         promote(new);
         say(&mut new.connect(), "LOCK.ACQUIRE k B 600000").nil();
         say(&mut new.connect(), "LOCK.ACQUIRE other B 600000").int();
-        assert_eq!(say(&mut group.primary.connect(), "LOCK.ACQUIRE other C 600000").error_code(), "NOREPLICAS");
+        assert_eq!(
+            say(&mut group.primary.connect(), "LOCK.ACQUIRE other C 600000").error_code(),
+            "NOREPLICAS"
+        );
 
         // The promotion is undone, and the grant to B is erased.
         point(new, &group.primary);
         assert_quarantine(&group.primary, "full_sync");
-    }
+    });
+}
 
-    fn a_primary_that_restarts_empty_grants_only_after_the_lost_lease_has_expired(version) {
+#[test]
+fn a_primary_that_restarts_empty_grants_only_after_the_lost_lease_has_expired() {
+    on_every_server(|version| {
         let builder = || Server::builder(version).module_args(["replicas", "1", "max-ttl", "1500"]);
         let primary = builder().start();
         let _replica = builder().replica_of(&primary).start();
@@ -123,9 +148,12 @@ every_server! {
         primary.restart();
         eventually(SOON, || acquire("B"));
         assert!(asked.elapsed().as_millis() >= 1500, "B is granted during the lease of A");
-    }
+    });
+}
 
-    fn a_replica_that_starts_from_an_old_dump_does_not_prevent_a_quarantine(version) {
+#[test]
+fn a_replica_that_starts_from_an_old_dump_does_not_prevent_a_quarantine() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         group.wait_in_sync();
         cmd!(group.replicas[1].connect(), "SAVE").ok();
@@ -137,9 +165,12 @@ every_server! {
         promote(&group.replicas[0]);
         point(&group.replicas[1], &group.replicas[0]);
         assert_quarantine(&group.replicas[0], "full_sync");
-    }
+    });
+}
 
-    fn a_replica_that_has_just_started_is_promoted_into_a_quarantine(version) {
+#[test]
+fn a_replica_that_has_just_started_is_promoted_into_a_quarantine() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
         group.primary.kill9();
@@ -153,9 +184,12 @@ every_server! {
         group.primary.restart();
         point(&group.primary, new);
         assert_quarantine(new, "promotion");
-    }
+    });
+}
 
-    fn a_promoted_replica_without_the_setting_logs_that_and_begins_a_quarantine(version) {
+#[test]
+fn a_promoted_replica_without_the_setting_logs_that_and_begins_a_quarantine() {
+    on_every_server(|version| {
         let primary = with_replicas(Server::builder(version), 1).start();
         let replica = Server::builder(version).replica_of(&primary).start();
 
@@ -164,22 +198,30 @@ every_server! {
 
         promote(&replica);
         assert_quarantine(&replica, "promotion");
-    }
+    });
+}
 
-    fn a_replica_that_restarts_without_the_setting_learns_of_it_after_a_partial_resync(version) {
+#[test]
+fn a_replica_that_restarts_without_the_setting_learns_of_it_after_a_partial_resync() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         group.wait_in_sync();
         cmd!(group.replicas[0].connect(), "SAVE").ok();
         group.replicas[0].kill9();
 
-        let without = Server::builder(version).replica_of(&group.primary).config("dir", group.replicas[0].dir().display());
+        let without = Server::builder(version)
+            .replica_of(&group.primary)
+            .config("dir", group.replicas[0].dir().display());
         let replica = without.start();
 
         until_field(&replica, "lock_settings_differ", "1");
         assert_eq!(group.primary.info("sync_full"), "1");
-    }
+    });
+}
 
-    fn a_failover_command_causes_no_quarantine(version) {
+#[test]
+fn a_failover_command_causes_no_quarantine() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
@@ -191,9 +233,12 @@ every_server! {
 
         // The other replica goes on behind the old primary, until somebody points it to the new one.
         wait_in_sync(new, &group.replicas[1]);
-    }
+    });
+}
 
-    fn among_five_servers_an_unproven_replica_gets_a_full_sync_from_its_next_primary(version) {
+#[test]
+fn among_five_servers_an_unproven_replica_gets_a_full_sync_from_its_next_primary() {
+    on_every_server(|version| {
         let group = Group::start(version, 4);
         group.wait_in_sync();
 
@@ -207,9 +252,12 @@ every_server! {
         let before: u64 = group.primary.info("sync_full").parse().unwrap();
         point(unproven, &group.primary);
         until_field(&group.primary, "sync_full", &(before + 1).to_string());
-    }
+    });
+}
 
-    fn a_cluster_keeps_its_locks_in_a_manual_failover_and_in_a_takeover(version) {
+#[test]
+fn a_cluster_keeps_its_locks_in_a_manual_failover_and_in_a_takeover() {
+    on_every_server(|version| {
         let (cluster, replicas) = shard(version, |builder| builder);
         settled(&mut cluster.node(0).connect(), "LOCK.ACQUIRE k A 600000").int();
 
@@ -238,9 +286,12 @@ every_server! {
         eventually(SOON, || !say(&mut replicas[1].connect(), "LOCK.RENEW k A 600000").is_error());
         settled(&mut replicas[1].connect(), "LOCK.ACQUIRE second B 600000").nil();
         assert!(!replicas[1].log().contains("CRITICAL"), "a replica has refused a part of the stream");
-    }
+    });
+}
 
-    fn a_replica_in_a_cluster_that_starts_from_its_files_gets_a_full_sync(version) {
+#[test]
+fn a_replica_in_a_cluster_that_starts_from_its_files_gets_a_full_sync() {
+    on_every_server(|version| {
         for has_aof in [false, true] {
             let (cluster, replicas) = shard(version, |builder| {
                 let builder = if has_aof { builder.aof(Fsync::Always) } else { builder };
@@ -260,9 +311,12 @@ every_server! {
             assert!(primary.info("sync_full").parse::<u64>().unwrap() > before);
             settled(&mut primary.connect(), "LOCK.RENEW k A 600000").int();
         }
-    }
+    });
+}
 
-    fn a_replica_that_cannot_force_a_full_sync_stops(version) {
+#[test]
+fn a_replica_that_cannot_force_a_full_sync_stops() {
+    on_every_server(|version| {
         let mut group = Group::start(version, 1);
         let replica = &mut group.replicas[0];
         cmd!(replica.connect(), "SAVE").ok();
@@ -274,5 +328,5 @@ every_server! {
 
         assert!(replica.wait_for_exit(SOON).is_some());
         assert!(replica.log().contains("the server does not run REPLICAOF for the module"));
-    }
+    });
 }

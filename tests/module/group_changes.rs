@@ -2,7 +2,7 @@
 
 use crate::group::{Group, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, say};
-use redislock_testkit::{Cluster, Server, Version, cmd, eventually, every_server, promote};
+use redislock_testkit::{Cluster, Server, Version, cmd, eventually, on_every_server, promote};
 
 /// Makes each full sync from this primary wait for longer than a test runs.
 fn delay_full_syncs(primary: &Server) {
@@ -26,8 +26,9 @@ fn two_shards(version: Version) -> (Cluster, [Server; 2]) {
     (cluster, replicas)
 }
 
-every_server! {
-    fn a_replica_from_another_group_is_not_promoted_on_its_old_beacon(version) {
+#[test]
+fn a_replica_from_another_group_is_not_promoted_on_its_old_beacon() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let other = Group::start(version, 1);
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
@@ -47,9 +48,12 @@ every_server! {
         group.replicas[0].restart();
         point(&group.replicas[0], newcomer);
         assert_eq!(settled(&mut newcomer.connect(), "LOCK.ACQUIRE k B 600000").error_code(), "QUARANTINE");
-    }
+    });
+}
 
-    fn a_replica_from_another_group_takes_over_once_it_has_the_new_beacon(version) {
+#[test]
+fn a_replica_from_another_group_takes_over_once_it_has_the_new_beacon() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let other = Group::start(version, 1);
         settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
@@ -66,9 +70,12 @@ every_server! {
         promote(newcomer);
         say(&mut newcomer.connect(), "LOCK.ACQUIRE k B 600000").nil();
         say(&mut newcomer.connect(), "LOCK.ACQUIRE other B 600000").int();
-    }
+    });
+}
 
-    fn a_replica_from_another_shard_is_not_promoted_on_its_old_beacon(version) {
+#[test]
+fn a_replica_from_another_shard_is_not_promoted_on_its_old_beacon() {
+    on_every_server(|version| {
         let (cluster, replicas) = two_shards(version);
         let shard = cluster.node_for_key("k");
         let (primary, newcomer) = (cluster.node(shard), &replicas[1 - shard]);
@@ -89,9 +96,12 @@ every_server! {
             (!reply.is_error() || reply.error_code() != "CLUSTERDOWN").then_some(reply)
         });
         assert_eq!(reply.error_code(), "NOREPLICAS");
-    }
+    });
+}
 
-    fn a_replica_that_is_reset_does_not_grant_alone(version) {
+#[test]
+fn a_replica_that_is_reset_does_not_grant_alone() {
+    on_every_server(|version| {
         let (_cluster, replicas) = two_shards(version);
 
         cmd!(replicas[0].connect(), "CLUSTER", "RESET").ok();
@@ -100,9 +110,12 @@ every_server! {
 
         cmd!(replicas[1].connect(), "CLUSTER", "FAILOVER", "TAKEOVER").ok();
         assert_eq!(replicas[1].info("lock_majority"), "1");
-    }
+    });
+}
 
-    fn after_flushall_a_cluster_is_ready_for_a_failover_again(version) {
+#[test]
+fn after_flushall_a_cluster_is_ready_for_a_failover_again() {
+    on_every_server(|version| {
         let (cluster, replicas) = two_shards(version);
         let shard = cluster.node_for_key("k");
 
@@ -112,5 +125,5 @@ every_server! {
         eventually(SOON, || say(&mut replicas[shard].connect(), "DBSIZE").int() == 0);
 
         until_field(&replicas[shard], "lock_failover_ready", "1");
-    }
+    });
 }

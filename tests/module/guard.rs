@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::stream::{Stream, appended};
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Client, Cluster, Fsync, LockInfo, Port, Reply, Server, Version, cmd, eventually, every_server,
+    Client, Cluster, Fsync, LockInfo, Port, Reply, Server, Version, cmd, eventually, on_every_server,
     until_waiting, wait_in_sync,
 };
 
@@ -32,8 +32,9 @@ fn lacks_guard(version: Version) -> bool {
     !version.has_guard()
 }
 
-every_server! {
-    fn a_guarded_command_runs_only_while_its_owner_holds(version) {
+#[test]
+fn a_guarded_command_runs_only_while_its_owner_holds() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -76,10 +77,13 @@ every_server! {
         cmd!(client, "LOCK.RELEASE", "k", "A").int();
         refused(&mut client, "the other one holds on");
         assert_eq!(cmd!(client, "GET", "data").text(), "v", "nothing that was refused has run");
-    }
+    });
+}
 
-    /// From the reply alone nobody could tell that the command was guarded, in either protocol.
-    fn the_reply_is_that_of_the_command(version) {
+/// From the reply alone nobody could tell that the command was guarded, in either protocol.
+#[test]
+fn the_reply_is_that_of_the_command() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -92,11 +96,31 @@ every_server! {
         cmd!(client, "XADD", "events", "1-1", "f", "v").text();
         cmd!(client, "SET", "bytes", b"\0\r\n\xff").ok();
         let lines = [
-            "PING", "GET bytes", "GET missing", "HGETALL hash", "HGET hash f1", "ZSCORE zset one",
-            "ZRANGE zset 0 -1 WITHSCORES", "SMEMBERS set", "XRANGE events - +", "LRANGE missing 0 -1",
-            "EXISTS hash missing", "INCR hash", "GET", "NO-SUCH-COMMAND a", "LPOP missing", "LPOP missing 2",
-            "HELLO", "CONFIG GET maxmemory", "TYPE k", "OBJECT ENCODING hash", "LOCK.RENEW other B 5",
-            "LOCK.MRENEW 2 other another B 5", "SET hash v NX", "SET hash v XX GET", "COPY set set",
+            "PING",
+            "GET bytes",
+            "GET missing",
+            "HGETALL hash",
+            "HGET hash f1",
+            "ZSCORE zset one",
+            "ZRANGE zset 0 -1 WITHSCORES",
+            "SMEMBERS set",
+            "XRANGE events - +",
+            "LRANGE missing 0 -1",
+            "EXISTS hash missing",
+            "INCR hash",
+            "GET",
+            "NO-SUCH-COMMAND a",
+            "LPOP missing",
+            "LPOP missing 2",
+            "HELLO",
+            "CONFIG GET maxmemory",
+            "TYPE k",
+            "OBJECT ENCODING hash",
+            "LOCK.RENEW other B 5",
+            "LOCK.MRENEW 2 other another B 5",
+            "SET hash v NX",
+            "SET hash v XX GET",
+            "COPY set set",
         ];
         for protocol in [2, 3] {
             client.hello(protocol);
@@ -104,7 +128,8 @@ every_server! {
                 let words: Vec<&str> = line.split(' ').collect();
                 let alone = client.raw(&words);
                 let within = client.raw(&[&["LOCK.GUARD", "k", "A"], &words[..]].concat());
-                let [alone, within] = [alone, within].map(|frame| String::from_utf8_lossy(&frame).into_owned());
+                let [alone, within] =
+                    [alone, within].map(|frame| String::from_utf8_lossy(&frame).into_owned());
                 if matches!(words[0], "HELLO" | "CONFIG") {
                     assert!(within.starts_with("-ERR "), "{line}: {within}");
                 } else {
@@ -112,9 +137,12 @@ every_server! {
                 }
             }
         }
-    }
+    });
+}
 
-    fn what_scripts_may_not_run_is_refused_and_nothing_blocks(version) {
+#[test]
+fn what_scripts_may_not_run_is_refused_and_nothing_blocks() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -124,14 +152,45 @@ every_server! {
         cmd!(client, "SET", "data", "v").ok();
         let id = client.client_id();
         let nobody = Port::take();
-        let [replicaof, slaveof] = ["REPLICAOF", "SLAVEOF"].map(|name| format!("{name} 127.0.0.1 {}", nobody.number));
+        let [replicaof, slaveof] =
+            ["REPLICAOF", "SLAVEOF"].map(|name| format!("{name} 127.0.0.1 {}", nobody.number));
         for line in [
-            "MULTI", "EXEC", "DISCARD", "WATCH k", "UNWATCH", "SUBSCRIBE x", "PSUBSCRIBE x", "MONITOR", "SYNC",
-            "PSYNC ? -1", "EVAL return(1) 0", "FCALL f 0", "SCRIPT FLUSH", "FUNCTION FLUSH", "AUTH secret",
-            "HELLO 3", "RESET", "QUIT", "CLIENT SETNAME x", "CLIENT REPLY OFF", "SHUTDOWN NOSAVE", "DEBUG SLEEP 0",
-            "CONFIG SET maxmemory 1", &replicaof, &slaveof, "FAILOVER", "SAVE", "BGSAVE",
-            "BGREWRITEAOF", "MODULE LIST", "ACL SETUSER x", "SLOWLOG RESET", "LATENCY RESET", "PFSELFTEST",
-            "LOCK.GUARD k A SET data x", "lock.guard k A lock.guard k A SET data x",
+            "MULTI",
+            "EXEC",
+            "DISCARD",
+            "WATCH k",
+            "UNWATCH",
+            "SUBSCRIBE x",
+            "PSUBSCRIBE x",
+            "MONITOR",
+            "SYNC",
+            "PSYNC ? -1",
+            "EVAL return(1) 0",
+            "FCALL f 0",
+            "SCRIPT FLUSH",
+            "FUNCTION FLUSH",
+            "AUTH secret",
+            "HELLO 3",
+            "RESET",
+            "QUIT",
+            "CLIENT SETNAME x",
+            "CLIENT REPLY OFF",
+            "SHUTDOWN NOSAVE",
+            "DEBUG SLEEP 0",
+            "CONFIG SET maxmemory 1",
+            &replicaof,
+            &slaveof,
+            "FAILOVER",
+            "SAVE",
+            "BGSAVE",
+            "BGREWRITEAOF",
+            "MODULE LIST",
+            "ACL SETUSER x",
+            "SLOWLOG RESET",
+            "LATENCY RESET",
+            "PFSELFTEST",
+            "LOCK.GUARD k A SET data x",
+            "lock.guard k A lock.guard k A SET data x",
         ] {
             let reply = guarded(&mut client, line);
             assert_eq!(reply.error_code(), "ERR", "{line}");
@@ -141,7 +200,9 @@ every_server! {
                 "{line}: {reason}"
             );
         }
-        for line in ["BLPOP none 0", "BRPOPLPUSH none other 0", "XREAD BLOCK 0 STREAMS none $", "BZPOPMIN none 0"] {
+        for line in
+            ["BLPOP none 0", "BRPOPLPUSH none other 0", "XREAD BLOCK 0 STREAMS none $", "BZPOPMIN none 0"]
+        {
             let reply = guarded(&mut client, line);
             assert!(reply.is_nil() || reply.is_error(), "{line}: {reply:?}");
         }
@@ -151,11 +212,14 @@ every_server! {
         assert_eq!(cmd!(client, "GET", "data").text(), "v");
         assert_eq!(client.info("role").as_deref(), Some("master"));
         assert_eq!(client.info("maxmemory").as_deref(), Some("0"));
-    }
+    });
+}
 
-    /// It would be done to a connection of the module's own: SELECT would answer OK and change nothing, and WAIT would
-    /// count replicas for writes that this connection has not made.
-    fn commands_about_the_connection_are_refused(version) {
+/// It would be done to a connection of the module's own: SELECT would answer OK and change nothing, and WAIT would
+/// count replicas for writes that this connection has not made.
+#[test]
+fn commands_about_the_connection_are_refused() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -168,10 +232,13 @@ every_server! {
         }
         guarded(&mut client, "SET data v").ok();
         assert_eq!(cmd!(client, "GET", "data").text(), "v");
-    }
+    });
+}
 
-    /// As in MULTI, on every server: it takes what is there, or answers as if its time were up.
-    fn blocking_commands_reply_at_once(version) {
+/// As in MULTI, on every server: it takes what is there, or answers as if its time were up.
+#[test]
+fn blocking_commands_reply_at_once() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -179,8 +246,14 @@ every_server! {
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         let lines = [
-            "BLPOP list 0", "BRPOP list 0", "BLMOVE list other LEFT LEFT 0", "BRPOPLPUSH list other 0",
-            "BLMPOP 0 1 list LEFT", "BZPOPMIN zset 0", "BZPOPMAX zset 0", "BZMPOP 0 1 zset MIN",
+            "BLPOP list 0",
+            "BRPOP list 0",
+            "BLMOVE list other LEFT LEFT 0",
+            "BRPOPLPUSH list other 0",
+            "BLMPOP 0 1 list LEFT",
+            "BZPOPMIN zset 0",
+            "BZPOPMAX zset 0",
+            "BZMPOP 0 1 zset MIN",
             "XREAD BLOCK 0 STREAMS stream 0",
         ];
         for full in [false, true] {
@@ -201,10 +274,13 @@ every_server! {
                 assert_eq!(guarded(&mut client, line), in_multi, "{line}, full: {full}");
             }
         }
-    }
+    });
+}
 
-    /// A guard in a guard in a guard: the server looks for keys before it runs the command.
-    fn guards_within_guards_are_refused_however_deep(version) {
+/// A guard in a guard in a guard: the server looks for keys before it runs the command.
+#[test]
+fn guards_within_guards_are_refused_however_deep() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -213,10 +289,13 @@ every_server! {
         assert_eq!(client.cmd(&deep).error_code(), "ERR");
         let keys = client.cmd(&[&["COMMAND", "GETKEYS"], &deep[..]].concat());
         assert_eq!(keys.texts(), ["k"]);
-    }
+    });
+}
 
-    /// The access rules are those of the caller: for the command, for its keys, and for what it does to them.
-    fn b101_the_inner_command_runs_with_the_rights_of_its_caller(version) {
+/// The access rules are those of the caller: for the command, for its keys, and for what it does to them.
+#[test]
+fn b101_the_inner_command_runs_with_the_rights_of_its_caller() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -227,18 +306,28 @@ every_server! {
         cmd!(client, "SET", "ro", "v").ok();
         say(
             &mut client,
-            "ACL SETUSER u on nopass ~k ~data ~d:* %R~ro -@all +lock.guard +set +get +mset +copy +eval +multi +exec \
-             +publish +flushall &news",
+            "ACL SETUSER u on nopass ~k ~data ~d:* %R~ro -@all +lock.guard +set +get +mset +copy +eval \
+             +multi +exec +publish +flushall &news",
         )
         .ok();
         let mut user = server.connect();
         say(&mut user, "AUTH u nothing").ok();
-        for line in ["SET data v", "GET data", "MSET d:1 v d:2 v", "GET ro", "PUBLISH news x", "COPY ro d:3"] {
+        for line in ["SET data v", "GET data", "MSET d:1 v d:2 v", "GET ro", "PUBLISH news x", "COPY ro d:3"]
+        {
             assert!(!guarded(&mut user, line).is_error(), "{line}");
         }
         for line in [
-            "SET other v", "GET other", "DEL data", "LOCK.RELEASE k A", "MSET d:1 w other w", "MSET other w d:1 w",
-            "SET ro w", "COPY d:1 ro", "PUBLISH gossip x", "COPY data other", "CLUSTER RESET",
+            "SET other v",
+            "GET other",
+            "DEL data",
+            "LOCK.RELEASE k A",
+            "MSET d:1 w other w",
+            "MSET other w d:1 w",
+            "SET ro w",
+            "COPY d:1 ro",
+            "PUBLISH gossip x",
+            "COPY data other",
+            "CLUSTER RESET",
         ] {
             let reply = guarded(&mut user, line);
             let code = reply.error_code();
@@ -273,10 +362,13 @@ every_server! {
             assert_eq!(cmd!(client, "GET", key).text(), value, "{key}");
         }
         cmd!(client, "GET", "other").nil();
-    }
+    });
+}
 
-    /// COMMAND GETKEYS tells all keys, so that clients, proxies, access rules and clusters know them.
-    fn the_keys_of_the_inner_command_are_known(version) {
+/// COMMAND GETKEYS tells all keys, so that clients, proxies, access rules and clusters know them.
+#[test]
+fn the_keys_of_the_inner_command_are_known() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for (line, keys) in [
@@ -300,9 +392,12 @@ every_server! {
             assert_eq!(reply.texts(), keys, "{line:?}");
         }
         cmd!(client, "EXISTS", "k").int();
-    }
+    });
+}
 
-    fn oom_applies_as_if_it_were_sent_alone(version) {
+#[test]
+fn oom_applies_as_if_it_were_sent_alone() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -314,11 +409,17 @@ every_server! {
         assert_eq!(guarded(&mut client, "SET data w").error_code(), "OOM");
         assert_eq!(guarded(&mut client, "LOCK.ACQUIRE other B 500").error_code(), "OOM");
         assert_eq!(guarded(&mut client, "GET data").text(), "v");
-        assert_eq!(guarded(&mut client, "LOCK.RENEW k A 50000").int(), cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int());
+        assert_eq!(
+            guarded(&mut client, "LOCK.RENEW k A 50000").int(),
+            cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int()
+        );
         assert_eq!(guarded(&mut client, "DEL data").int(), 1);
-    }
+    });
+}
 
-    fn readonly_noreplicas_and_misconf_apply_as_if_it_were_sent_alone(version) {
+#[test]
+fn readonly_noreplicas_and_misconf_apply_as_if_it_were_sent_alone() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -342,10 +443,13 @@ every_server! {
         guarded(&mut client, "SET data x").ok();
         wait_in_sync(&server, &replica);
         assert_eq!(cmd!(replica.connect(), "GET", "data").text(), "x");
-    }
+    });
+}
 
-    /// Replicas and the AOF get what the inner command did, and nothing of the guard.
-    fn only_the_effect_of_the_inner_command_is_replicated(version) {
+/// Replicas and the AOF get what the inner command did, and nothing of the guard.
+#[test]
+fn only_the_effect_of_the_inner_command_is_replicated() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -383,9 +487,12 @@ every_server! {
         };
         assert_eq!(plain(stream.told()), expected.join("\n"));
         assert_eq!(plain(appended(&server).split_off(before)), expected.join("\n"));
-    }
+    });
+}
 
-    fn guard_works_in_multi_and_watch_sees_its_write(version) {
+#[test]
+fn guard_works_in_multi_and_watch_sees_its_write() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -411,9 +518,12 @@ every_server! {
         assert_eq!(cmd!(client, "GET", "data").text(), "x");
         cmd!(client, "SELECT", 0).ok();
         assert_eq!(cmd!(client, "GET", "data").text(), "6");
-    }
+    });
+}
 
-    fn guard_works_in_scripts(version) {
+#[test]
+fn guard_works_in_scripts() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -435,10 +545,13 @@ every_server! {
         assert_eq!(cmd!(client, "FCALL", "f", 2, "k", "count", "A").int(), 1);
         assert_eq!(cmd!(client, "FCALL", "f", 2, "k", "count", "B").error_code(), "NOTHELD");
         assert_eq!(cmd!(client, "GET", "count").text(), "1");
-    }
+    });
+}
 
-    /// Our own commands can be guarded, also where they end the very lock that guards them.
-    fn commands_of_the_module_can_be_guarded(version) {
+/// Our own commands can be guarded, also where they end the very lock that guards them.
+#[test]
+fn commands_of_the_module_can_be_guarded() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
@@ -464,22 +577,25 @@ every_server! {
             cmd!(client, "DEL", "k").int();
             cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         }
-    }
+    });
+}
 
-    /// The slot of an inner key is looked at before anything runs.
-    fn b45_an_inner_key_in_another_slot_is_refused(version) {
+/// The slot of an inner key is looked at before anything runs.
+#[test]
+fn b45_an_inner_key_in_another_slot_is_refused() {
+    on_every_server(|version| {
         if lacks_guard(version) {
             return;
         }
         let cluster = Cluster::start(version, 2);
         let mut client = cluster.connect_for("k");
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
-        let elsewhere = (0..).map(|n| format!("data{n}")).find(|key| {
-            cluster.node_for_key(key) != cluster.node_for_key("k")
-        });
-        let here = (0..).map(|n| format!("data{n}")).find(|key| {
-            cluster.node_for_key(key) == cluster.node_for_key("k")
-        });
+        let elsewhere = (0..)
+            .map(|n| format!("data{n}"))
+            .find(|key| cluster.node_for_key(key) != cluster.node_for_key("k"));
+        let here = (0..)
+            .map(|n| format!("data{n}"))
+            .find(|key| cluster.node_for_key(key) == cluster.node_for_key("k"));
         for key in [elsewhere.unwrap(), here.unwrap()] {
             let reply = guarded(&mut client, &format!("SET {key} w"));
             assert_eq!(reply.error_code(), "CROSSSLOT", "{key}");
@@ -490,7 +606,10 @@ every_server! {
         }
         guarded(&mut client, "MSET {k}1 v {k}2 v").ok();
         guarded(&mut client, "PING").text();
-        let other = cluster.nodes().iter().position(|node| node.port() != cluster.node(cluster.node_for_key("k")).port());
+        let other = cluster
+            .nodes()
+            .iter()
+            .position(|node| node.port() != cluster.node(cluster.node_for_key("k")).port());
         let mut other = cluster.node(other.unwrap()).connect();
         assert_eq!(guarded(&mut other, "SET {k}1 w").error_code(), "MOVED");
         assert_eq!(guarded(&mut other, "PING").error_code(), "MOVED");
@@ -498,5 +617,5 @@ every_server! {
             assert!(guarded(&mut client, line).error().contains("administrators"), "{line}");
         }
         assert_eq!(cmd!(client, "GET", "{k}1").text(), "v");
-    }
+    });
 }

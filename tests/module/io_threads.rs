@@ -3,7 +3,7 @@
 use std::thread;
 
 use crate::support::{SOON, say};
-use redislock_testkit::{Client, Cluster, Fsync, Server, Version, cmd, eventually, every_server, slot_of};
+use redislock_testkit::{Client, Cluster, Fsync, Server, Version, cmd, eventually, on_every_server, slot_of};
 
 const CONNECTIONS: usize = 16;
 const ROUNDS: i64 = 20;
@@ -103,26 +103,33 @@ fn assert_refused(client: &mut Client, line: &str, code: &str, is_asking: bool) 
     assert_eq!(refusal.error_code(), code, "{line} in a transaction");
 }
 
-every_server! {
-    fn a_server_with_io_threads_survives_commands_with_several_keys(version) {
+#[test]
+fn a_server_with_io_threads_survives_commands_with_several_keys() {
+    on_every_server(|version| {
         let server = Server::builder(version).io_threads(4).aof(Fsync::No).start();
 
         let increments = load(&server);
 
         assert_threads_have_read(&server);
         assert_aof_is_exact(&server, increments);
-    }
+    });
+}
 
-    fn a_cluster_node_with_io_threads_survives_them(version) {
+#[test]
+fn a_cluster_node_with_io_threads_survives_them() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 1, |node| node.io_threads(4).aof(Fsync::No));
 
         let increments = load(cluster.node(0));
 
         assert_threads_have_read(cluster.node(0));
         assert_aof_is_exact(cluster.node(0), increments);
-    }
+    });
+}
 
-    fn io_threads_may_start_after_the_module(version) {
+#[test]
+fn io_threads_may_start_after_the_module() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 1, |node| node.io_threads(1).aof(Fsync::No));
         let node = cluster.node(0);
 
@@ -134,14 +141,18 @@ every_server! {
             assert_threads_have_read(node);
         }
         assert_aof_is_exact(node, increments);
-    }
+    });
+}
 
-    fn with_io_threads_a_cluster_checks_the_slot_of_every_key(version) {
+#[test]
+fn with_io_threads_a_cluster_checks_the_slot_of_every_key() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 2, |node| node.io_threads(2));
         let home = cluster.node_for_key("{t}");
         let mut client = cluster.node(home).connect();
         let mut stranger = cluster.node(1 - home).connect();
-        let key_on = |node| (0..).map(|n| format!("k{n}")).find(|key| cluster.node_for_key(key) == node).unwrap();
+        let key_on =
+            |node| (0..).map(|n| format!("k{n}")).find(|key| cluster.node_for_key(key) == node).unwrap();
         say(&mut client, "LOCK.ACQUIRE {t}held A 600000").int();
 
         for other in [key_on(home), key_on(1 - home)] {
@@ -159,10 +170,13 @@ every_server! {
             assert!(!say(&mut client, &line).is_error(), "{line}");
             say(&mut client, "DEL {t}other").int();
         }
-    }
+    });
+}
 
-    /// A key that is missing on one node may be a lock that is held on the other.
-    fn with_io_threads_no_command_runs_on_a_part_of_a_migrating_slot(version) {
+/// A key that is missing on one node may be a lock that is held on the other.
+#[test]
+fn with_io_threads_no_command_runs_on_a_part_of_a_migrating_slot() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 2, |node| node.io_threads(2));
         let slot = slot_of("{t}");
         let from = cluster.node_for_slot(slot);
@@ -196,9 +210,12 @@ every_server! {
             assert!(!say(&mut target, &line).is_error(), "{line}");
             say(&mut target, "DEL {t}free").int();
         }
-    }
+    });
+}
 
-    fn with_io_threads_access_rules_cover_every_key(version) {
+#[test]
+fn with_io_threads_access_rules_cover_every_key() {
+    on_every_server(|version| {
         let server = Server::builder(version).io_threads(2).start();
         let mut admin = server.connect();
         say(&mut admin, "ACL SETUSER u on nopass ~mine:* +@all").ok();
@@ -217,21 +234,27 @@ every_server! {
             assert!(!say(&mut user, &line).is_error(), "{line}");
             say(&mut user, "DEL mine:other").int();
         }
-    }
+    });
+}
 
-    fn getkeys_omits_only_guarded_keys_and_only_where_the_callback_is_unsafe(version) {
+#[test]
+fn getkeys_omits_only_guarded_keys_and_only_where_the_callback_is_unsafe() {
+    on_every_server(|version| {
         for (threads, is_cluster) in [(1, false), (2, false), (1, true), (2, true)] {
             let builder = Server::builder(version).io_threads(threads);
             let server = if is_cluster { builder.cluster().start() } else { builder.start() };
             let mut client = server.connect();
 
-            for line in ["LOCK.MACQUIRE 3 a b c A 1 WAIT 5", "LOCK.MRENEW 3 a b c A 1", "LOCK.MRELEASE 3 a b c A"] {
+            for line in
+                ["LOCK.MACQUIRE 3 a b c A 1 WAIT 5", "LOCK.MRENEW 3 a b c A 1", "LOCK.MRELEASE 3 a b c A"]
+            {
                 assert_eq!(say(&mut client, &format!("COMMAND GETKEYS {line}")).texts(), ["a", "b", "c"]);
             }
 
             let keys = say(&mut client, "COMMAND GETKEYS LOCK.GUARD k A SET data v");
-            let expected = if version.asks_for_keys(threads, is_cluster) { &["k", "data"][..] } else { &["k"] };
+            let expected =
+                if version.asks_for_keys(threads, is_cluster) { &["k", "data"][..] } else { &["k"] };
             assert_eq!(keys.texts(), expected, "{threads} threads, cluster: {is_cluster}");
         }
-    }
+    });
 }

@@ -2,7 +2,7 @@
 
 use crate::group::{Group, point, settled, until_field};
 use crate::support::{SOON, ask, at_once, number, say, send_at_once, wait};
-use redislock_testkit::{Holder, Reply, Server, Version, cmd, eventually, every_server, holders, waiters};
+use redislock_testkit::{Holder, Reply, Server, Version, cmd, eventually, holders, on_every_server, waiters};
 use std::thread;
 use std::time::Duration;
 
@@ -32,8 +32,9 @@ fn partition_primary(group: &Group) {
     until_field(&group.primary, "lock_majority", "0");
 }
 
-every_server! {
-    fn only_with_the_setting_a_switch_gives_a_long_lease_no_second_holder(version) {
+#[test]
+fn only_with_the_setting_a_switch_gives_a_long_lease_no_second_holder() {
+    on_every_server(|version| {
         for (setting, expected_holders) in [("no", 2), ("yes", 1)] {
             let group = start(version, setting);
             let promoted = &group.replicas[0];
@@ -55,9 +56,12 @@ every_server! {
             assert_eq!(grants.count(), expected_holders, "with {setting}");
             assert_eq!(promoted.info("lock_long_leases"), "1");
         }
-    }
+    });
+}
 
-    fn a_partition_that_heals_after_a_promotion_gives_a_long_lease_no_second_holder(version) {
+#[test]
+fn a_partition_that_heals_after_a_promotion_gives_a_long_lease_no_second_holder() {
+    on_every_server(|version| {
         let group = start(version, "yes");
         let promoted = &group.replicas[0];
         until_in_sync(&group, 2);
@@ -77,9 +81,12 @@ every_server! {
         let mut client = promoted.connect();
         settled(&mut client, "LOCK.QUARANTINE END").int();
         settled(&mut client, "LOCK.ACQUIRE k B 600000").int();
-    }
+    });
+}
 
-    fn one_dead_and_one_stalling_replica_do_not_stop_long_leases_forever(version) {
+#[test]
+fn one_dead_and_one_stalling_replica_do_not_stop_long_leases_forever() {
+    on_every_server(|version| {
         let group = start(version, "yes");
         let mut client = group.primary.connect();
         until_in_sync(&group, 2);
@@ -94,13 +101,18 @@ every_server! {
             !say(&mut client, "LOCK.ACQUIRE k A 600000").is_error()
         });
         assert_eq!(group.primary.info("lock_replicas_in_sync"), "1");
-    }
+    });
+}
 
-    fn while_a_replica_is_missing_long_requests_write_nothing_and_waiters_stay(version) {
+#[test]
+fn while_a_replica_is_missing_long_requests_write_nothing_and_waiters_stay() {
+    on_every_server(|version| {
         let group = start(version, "yes");
         let mut client = group.primary.connect();
 
-        for lock in ["long A 300000", "shared A 300000 SHARED", "short A 60000", "queue A 60000", "brief A 60000"] {
+        for lock in
+            ["long A 300000", "shared A 300000 SHARED", "short A 60000", "queue A 60000", "brief A 60000"]
+        {
             settled(&mut client, &format!("LOCK.ACQUIRE {lock}")).int();
         }
         let mut first = wait(&group.primary, "queue", "LOCK.ACQUIRE queue B 60001 WAIT 0");
@@ -138,11 +150,17 @@ every_server! {
         first.read().int();
         for line in long {
             let reply = settled(&mut client, line);
-            assert!(!reply.is_nil() && (!reply.is_error() || reply.error_code() == "HELD"), "{line}: {reply:?}");
+            assert!(
+                !reply.is_nil() && (!reply.is_error() || reply.error_code() == "HELD"),
+                "{line}: {reply:?}"
+            );
         }
-    }
+    });
+}
 
-    fn later_replies_about_its_key_fail_with_a_long_grant(version) {
+#[test]
+fn later_replies_about_its_key_fail_with_a_long_grant() {
+    on_every_server(|version| {
         let group = start(version, "yes");
         let mut client = group.primary.connect();
         settled(&mut client, "LOCK.ACQUIRE mine A 60000").int();
@@ -170,9 +188,12 @@ every_server! {
         until_in_sync(&group, 2);
         let fence = settled(&mut client, "LOCK.ACQUIRE k B 600000").int();
         assert_eq!(Holder::of(&mut group.replicas[0].connect(), "k").fence, fence);
-    }
+    });
+}
 
-    fn a_slow_replica_does_not_stop_long_leases_forever(version) {
+#[test]
+fn a_slow_replica_does_not_stop_long_leases_forever() {
+    on_every_server(|version| {
         let group = start(version, "yes");
         let mut client = group.primary.connect();
 
@@ -182,9 +203,12 @@ every_server! {
 
         settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
         assert_eq!(group.primary.info("lock_replicas_in_sync"), "1");
-    }
+    });
+}
 
-    fn the_setting_changes_in_a_running_group_without_a_quarantine(version) {
+#[test]
+fn the_setting_changes_in_a_running_group_without_a_quarantine() {
+    on_every_server(|version| {
         if !version.has_config() {
             return;
         }
@@ -199,5 +223,5 @@ every_server! {
 
         cmd!(client, "CONFIG", "SET", "lock.sync-long-leases", "no").ok();
         say(&mut client, "LOCK.ACQUIRE k A 600000").int();
-    }
+    });
 }

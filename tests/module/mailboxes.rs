@@ -2,7 +2,7 @@
 
 use crate::support::{SOON, at_once, say, send_at_once, waiter};
 use redislock_testkit::{
-    Client, Cluster, Reply, Server, Version, cmd, eventually, every_server, follow, holders, slot_of,
+    Client, Cluster, Reply, Server, Version, cmd, eventually, follow, holders, on_every_server, slot_of,
     until_blocked, waiters,
 };
 
@@ -130,8 +130,9 @@ fn a_server_that_stalls_or_pauses_after_a_hand_off_ends_no_mailbox() {
     });
 }
 
-every_server! {
-    fn both_kinds_of_waiter_share_one_queue(version) {
+#[test]
+fn both_kinds_of_waiter_share_one_queue() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -157,9 +158,12 @@ every_server! {
 
         // A free lock needs no mailbox, so any name will do.
         assert!(say(&mut client, "LOCK.ACQUIRE free F 1000 WAIT 0 VIA unknown 1").int() > token);
-    }
+    });
+}
 
-    fn a_blocked_read_gets_the_hand_off_and_a_lease_that_counts_from_its_arrival(version) {
+#[test]
+fn a_blocked_read_gets_the_hand_off_and_a_lease_that_counts_from_its_arrival() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mut mailbox = Mailbox::open(&server);
@@ -170,7 +174,11 @@ every_server! {
         let lease = eventually(SOON, || {
             let key = format!("k{}", mailbox.cursor);
             cmd!(client, "LOCK.ACQUIRE", &key, "A", 600_000).int();
-            mailbox.queue(&mut client, &format!("LOCK.ACQUIRE {key} B 600000 WAIT 0"), mailbox.cursor as usize + 1);
+            mailbox.queue(
+                &mut client,
+                &format!("LOCK.ACQUIRE {key} B 600000 WAIT 0"),
+                mailbox.cursor as usize + 1,
+            );
 
             let read = mailbox.command("WAIT 2000");
             send_at_once(&mut mailbox.reader, &["PING", &read]);
@@ -183,9 +191,12 @@ every_server! {
         });
 
         assert!(matches!(lease, Outcome::Granted { lease: 600_049.., .. }), "{lease:?}");
-    }
+    });
+}
 
-    fn an_outcome_stays_until_it_is_acknowledged_and_is_checked_each_time(version) {
+#[test]
+fn an_outcome_stays_until_it_is_acknowledged_and_is_checked_each_time() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -193,7 +204,10 @@ every_server! {
         cmd!(client, "LOCK.RELEASE", "k", "A").int();
 
         for _ in 0..2 {
-            assert!(matches!(outcomes_of(&say(&mut client, &mailbox.command("")))[..], [Outcome::Granted { id: 7, .. }]));
+            assert!(matches!(
+                outcomes_of(&say(&mut client, &mailbox.command("")))[..],
+                [Outcome::Granted { id: 7, .. }]
+            ));
         }
 
         cmd!(client, "LOCK.BREAK", "k").int();
@@ -203,9 +217,12 @@ every_server! {
 
         mailbox.cursor += 1;
         assert!(say(&mut client, &mailbox.command("")).error().starts_with("ERR cursor must be at most 1"));
-    }
+    });
+}
 
-    fn a_request_that_is_sent_twice_changes_nothing(version) {
+#[test]
+fn a_request_that_is_sent_twice_changes_nothing() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -225,9 +242,12 @@ every_server! {
         mailbox.queue(&mut client, request, 1);
         cmd!(client, "LOCK.INFO", "k").nil();
         assert_eq!(say(&mut client, &mailbox.via(request, 2)).ints()[0], 1);
-    }
+    });
+}
 
-    fn asking_again_keeps_the_position(version) {
+#[test]
+fn asking_again_keeps_the_position() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut old = Mailbox::open(&server);
@@ -242,9 +262,12 @@ every_server! {
 
         cmd!(client, "LOCK.RELEASE", "k", "A").int();
         assert!(matches!(new.next(), Outcome::Granted { id: 1, .. }));
-    }
+    });
+}
 
-    fn a_wait_ends_by_its_timeout_by_a_release_and_by_another_value(version) {
+#[test]
+fn a_wait_ends_by_its_timeout_by_a_release_and_by_another_value() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -259,9 +282,12 @@ every_server! {
         mailbox.queue(&mut client, "LOCK.ACQUIRE k B 1000 WAIT 0", 3);
         cmd!(client, "SET", "k", "text").ok();
         assert_eq!(mailbox.next(), error(3, "WRONGTYPE"));
-    }
+    });
+}
 
-    fn a_read_ends_by_itself_by_a_new_read_and_in_a_transaction(version) {
+#[test]
+fn a_read_ends_by_itself_by_a_new_read_and_in_a_transaction() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -279,9 +305,12 @@ every_server! {
         assert_eq!(replies[1].text(), "PENDING");
         assert!(matches!(outcomes_of(&replies[3])[..], [Outcome::Granted { id: 1, .. }]));
         assert_eq!(outcomes_of(&mailbox.reader.read()), []);
-    }
+    });
+}
 
-    fn b33_a_client_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(version) {
+#[test]
+fn b33_a_client_that_vanishes_with_a_hundred_waiters_delays_the_queue_once() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let silent = Mailbox::open(&server);
@@ -296,14 +325,24 @@ every_server! {
         assert_eq!(server.info("lock_handoffs"), "2");
         leaves_nothing(&server);
         assert_eq!(say(&mut client, &silent.command("")).error_code(), "NOMAILBOX");
-    }
+    });
+}
 
-    fn a_grant_that_any_reply_has_shown_is_never_undone(version) {
+#[test]
+fn a_grant_that_any_reply_has_shown_is_never_undone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mailbox = Mailbox::open(&server);
         let read = mailbox.command("");
-        let ways = [&read, "LOCK.REENTER KEY B 600000 HOLD 1", "LOCK.ACQUIRE KEY B 1", "LOCK.FENCE KEY B 0", "LOCK.INFO KEY", "PING"];
+        let ways = [
+            &read,
+            "LOCK.REENTER KEY B 600000 HOLD 1",
+            "LOCK.ACQUIRE KEY B 1",
+            "LOCK.FENCE KEY B 0",
+            "LOCK.INFO KEY",
+            "PING",
+        ];
 
         for (index, way) in ways.iter().enumerate() {
             let key = format!("k{index}");
@@ -322,9 +361,12 @@ every_server! {
             assert_eq!(holders(&mut client, format!("k{index}")), ["B"], "after {way}");
         }
         leaves_nothing(&server);
-    }
+    });
+}
 
-    fn a_mailbox_outlasts_a_broken_connection_only_if_it_is_read_again(version) {
+#[test]
+fn a_mailbox_outlasts_a_broken_connection_only_if_it_is_read_again() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -341,9 +383,12 @@ every_server! {
         mailbox.reader.close();
         leaves_nothing(&server);
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    fn inspecting_a_lock_does_not_grant_it_to_a_dead_waiter(version) {
+#[test]
+fn inspecting_a_lock_does_not_grant_it_to_a_dead_waiter() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -354,23 +399,32 @@ every_server! {
         at_once(&mut client, &["LOCK.RELEASE k A", "LOCK.BUSY", "LOCK.INFO k"]);
 
         assert!(next.read_timeout(SOON).expect("C gets the lock when the mailbox expires").int() > 0);
-    }
+    });
+}
 
-    fn a_reader_that_returns_gets_the_reserved_lock_with_its_first_read(version) {
+#[test]
+fn a_reader_that_returns_gets_the_reserved_lock_with_its_first_read() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
         mailbox.queue(&mut client, "LOCK.ACQUIRE k B 600000 WAIT 0", 1);
 
         mailbox.disconnect(&mut client);
-        let replies = at_once(&mut client, &["LOCK.RELEASE k A", "LOCK.ACQUIRE k C 1000", "LOCK.INFO k", &mailbox.command("")]);
+        let replies = at_once(
+            &mut client,
+            &["LOCK.RELEASE k A", "LOCK.ACQUIRE k C 1000", "LOCK.INFO k", &mailbox.command("")],
+        );
 
         replies[1].nil();
         assert_eq!(replies[2].field("mode").text(), "free");
         assert!(matches!(outcomes_of(&replies[3])[..], [Outcome::Granted { id: 1, .. }]), "{replies:?}");
-    }
+    });
+}
 
-    fn an_upgrade_is_cancelled_while_the_queues_are_full(version) {
+#[test]
+fn an_upgrade_is_cancelled_while_the_queues_are_full() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["max-waiters", "1"]).start();
         let mut client = server.connect();
         let mut mailbox = Mailbox::open(&server);
@@ -383,9 +437,12 @@ every_server! {
 
         assert_eq!(mailbox.read(""), [error(1, "REPLACED"), Outcome::Refused { id: 2 }]);
         assert_eq!(holders(&mut client, "k"), ["A", "B"]);
-    }
+    });
+}
 
-    fn a_mailbox_is_known_only_to_its_server_and_its_user(version) {
+#[test]
+fn a_mailbox_is_known_only_to_its_server_and_its_user() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let other_server = Server::start(version);
         let mut client = held(&server);
@@ -404,9 +461,12 @@ every_server! {
 
         assert_eq!(waiters(&mut client, "k"), ["B"]);
         assert_eq!(mailbox.read(""), []);
-    }
+    });
+}
 
-    fn b83_a_demotion_ends_all_mailboxes(version) {
+#[test]
+fn b83_a_demotion_ends_all_mailboxes() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let new_primary = Server::start(version);
         let mut client = held(&server);
@@ -422,12 +482,16 @@ every_server! {
         assert_eq!(say(&mut client, "LOCK.NEXT NEW 0").error_code(), "READONLY");
         leaves_nothing(&server);
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    fn b84_a_slot_that_moves_ends_the_waits_for_its_keys(version) {
+#[test]
+fn b84_a_slot_that_moves_ends_the_waits_for_its_keys() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 2);
         let from = cluster.node_for_key("k");
-        let stays = (0..).map(|n| format!("k{n}")).find(|key| cluster.node_for_key(key) == from).expect("a key");
+        let stays =
+            (0..).map(|n| format!("k{n}")).find(|key| cluster.node_for_key(key) == from).expect("a key");
         let mut client = held(cluster.node(from));
         cmd!(client, "LOCK.ACQUIRE", &stays, "A", 600_000).int();
         let mut mailbox = Mailbox::open(cluster.node(from));
@@ -442,9 +506,12 @@ every_server! {
         cluster.begin_migration(slot_of("k"), from, 1 - from);
         cluster.migrate_keys(slot_of("k"), from, 1 - from);
         assert_eq!(mailbox.next(), error(2, "TRYAGAIN"));
-    }
+    });
+}
 
-    fn reads_go_on_while_the_server_refuses_writes(version) {
+#[test]
+fn reads_go_on_while_the_server_refuses_writes() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -454,9 +521,12 @@ every_server! {
         cmd!(client, "CLIENT", "PAUSE", 600_000, "WRITE").ok();
 
         assert_eq!(mailbox.next(), Outcome::Refused { id: 1 });
-    }
+    });
+}
 
-    fn tasks_that_lock_in_opposite_order_get_deadlock(version) {
+#[test]
+fn tasks_that_lock_in_opposite_order_get_deadlock() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mut mailbox = Mailbox::open(&server);
@@ -471,9 +541,12 @@ every_server! {
 
         cmd!(client, "LOCK.RELEASE", "b", "second-b").int();
         assert!(matches!(mailbox.next(), Outcome::Granted { id: 1, .. }));
-    }
+    });
+}
 
-    fn b11_wrong_arguments_of_mailboxes_change_nothing(version) {
+#[test]
+fn b11_wrong_arguments_of_mailboxes_change_nothing() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mut mailbox = Mailbox::open(&server);
@@ -496,22 +569,34 @@ every_server! {
         }
 
         let script = "return redis.call('LOCK.ACQUIRE', KEYS[1], 'B', 1, 'WAIT', 0, 'VIA', ARGV[1], 1)";
-        assert!(cmd!(client, "EVAL", script, 1, "k", &mailbox.name).error().contains("VIA can't be used in scripts"));
+        assert!(
+            cmd!(client, "EVAL", script, 1, "k", &mailbox.name)
+                .error()
+                .contains("VIA can't be used in scripts")
+        );
 
         assert_eq!(server.info("lock_waiters"), "0");
         mailbox.queue(&mut client, "LOCK.ACQUIRE k B 1 WAIT 0", 1);
         assert_eq!(mailbox.read("CLOSE"), []);
         leaves_nothing(&server);
-    }
+    });
+}
 
-    /// The owners are as long as those that the packages generate.
-    fn b30_a_waiter_takes_at_most_a_kilobyte_and_the_limit_is_a_hundred_thousand(version) {
+/// The owners are as long as those that the packages generate.
+#[test]
+fn b30_a_waiter_takes_at_most_a_kilobyte_and_the_limit_is_a_hundred_thousand() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = held(&server);
         let mailbox = Mailbox::open(&server);
         let memory = || server.info("used_memory").parse::<usize>().expect("a number");
         let request = |id: usize| {
-            mailbox.via(&format!("LOCK.REENTER k worker-7f9c6d5b8-x2x4q/4711/billing/{id:032} 30000 HOLD 1 WAIT 600000"), id)
+            mailbox.via(
+                &format!(
+                    "LOCK.REENTER k worker-7f9c6d5b8-x2x4q/4711/billing/{id:032} 30000 HOLD 1 WAIT 600000"
+                ),
+                id,
+            )
         };
         // The whole crowd takes seconds in a debug build, so only the newest servers get it.
         let crowd = if version.release() >= (8, 8) { 100_000 } else { 10_000 };
@@ -531,9 +616,12 @@ every_server! {
 
         say(&mut client, &mailbox.command("CLOSE"));
         leaves_nothing(&server);
-    }
+    });
+}
 
-    fn the_number_of_mailboxes_is_bounded(version) {
+#[test]
+fn the_number_of_mailboxes_is_bounded() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["max-waiters", "1"]).start();
         let mut client = server.connect();
 
@@ -541,5 +629,5 @@ every_server! {
         assert_eq!(client.read().array().len(), 3);
         assert_eq!(client.read().error_code(), "QUEUEFULL");
         assert_eq!(say(&mut client, "PING").text(), "PONG", "the request has two replies");
-    }
+    });
 }

@@ -3,8 +3,8 @@
 use crate::group::{open, settled, with_replicas};
 use crate::support::{SOON, say, waiter};
 use redislock_testkit::{
-    Builder, Clock, Cluster, Fsync, Holder, Server, Version, cmd, eventually, every_server, holders, slot_of,
-    variant,
+    Builder, Clock, Cluster, Fsync, Holder, Server, Version, cmd, eventually, holders, on_every_server,
+    slot_of, variant,
 };
 
 /// Two nodes. The first has the slot of `{bar}`, and these settings.
@@ -39,9 +39,10 @@ fn broken(node: &Server) -> usize {
     log.array().iter().filter(|entry| entry.field("event").text() == "broken").count()
 }
 
-every_server! {
-    /// Valkey takes a command without a key that a module replicates for a cross-slot command, and aborts the migration.
-    fn confirmed_renewals_do_not_abort_a_migration(version) {
+/// Valkey takes a command without a key that a module replicates for a cross-slot command, and aborts the migration.
+#[test]
+fn confirmed_renewals_do_not_abort_a_migration() {
+    on_every_server(|version| {
         if !version.has_atomic_migration() {
             return;
         }
@@ -65,9 +66,12 @@ every_server! {
         assert!(!cluster.node(0).log().contains("cross-slot"), "{}", cluster.node(0).log_tail(20));
         cluster.wait_until_moved(slot_of("bar"), 0, 1);
         assert_eq!(settled(&mut cluster.node(1).connect(), "LOCK.RENEW {bar}k A 600000").int(), moving);
-    }
+    });
+}
 
-    fn locks_move_with_their_slot_and_nobody_broke_them(version) {
+#[test]
+fn locks_move_with_their_slot_and_nobody_broke_them() {
+    on_every_server(|version| {
         let cluster = pair(version, |builder| builder);
         let (mut old, mut new) = (cluster.node(0).connect(), cluster.node(1).connect());
         // Redis then removes the keys of the slot one by one.
@@ -81,22 +85,31 @@ every_server! {
         assert_eq!(broken(cluster.node(0)), 0);
         say(&mut new, "DEL {bar}1").int();
         assert_eq!(broken(cluster.node(1)), 1);
-    }
+    });
+}
 
-    fn a_lock_that_moves_with_its_slot_is_not_refused_for_its_token_or_by_a_setting(version) {
+#[test]
+fn a_lock_that_moves_with_its_slot_is_not_refused_for_its_token_or_by_a_setting() {
+    on_every_server(|version| {
         let clock = Clock::new();
         clock.step(3 * 86_400_000);
         let cluster = pair(version, |builder| builder.clock(&clock).module_args(["max-ttl", "999000000"]));
         let (mut old, mut new) = (cluster.node(0).connect(), cluster.node(1).connect());
         let fence = say(&mut old, "LOCK.ACQUIRE bar A 999000000").int();
         let payload = say(&mut old, "DUMP bar");
-        assert!(cmd!(new, "RESTORE", "foo", 0, payload.bytes()).is_error(), "a client can't bring that token");
+        assert!(
+            cmd!(new, "RESTORE", "foo", 0, payload.bytes()).is_error(),
+            "a client can't bring that token"
+        );
         move_slot(&cluster);
         assert_eq!(Holder::of(&mut new, "bar").fence, fence);
         assert!(say(&mut new, "LOCK.ACQUIRE foo B 1000").int() > fence);
-    }
+    });
+}
 
-    fn changes_during_a_migration_reach_the_new_node_and_its_aof(version) {
+#[test]
+fn changes_during_a_migration_reach_the_new_node_and_its_aof() {
+    on_every_server(|version| {
         let cluster = pair(version, |builder| builder);
         let mut old = cluster.node(0).connect();
         say(&mut old, "LOCK.MACQUIRE 2 {bar}handed {bar}freed A 600000").int();
@@ -118,10 +131,13 @@ every_server! {
         let mut new = cluster.node(1).connect();
         assert_eq!(Holder::of(&mut new, "{bar}handed").fence, fence);
         say(&mut new, "LOCK.INFO {bar}freed").nil();
-    }
+    });
+}
 
-    /// Redis removes the keys of a slot some time after it has moved.
-    fn the_old_node_grants_nothing_while_it_still_has_the_keys(version) {
+/// Redis removes the keys of a slot some time after it has moved.
+#[test]
+fn the_old_node_grants_nothing_while_it_still_has_the_keys() {
+    on_every_server(|version| {
         let cluster = pair(version, |builder| builder);
         let mut holder = cluster.node(0).connect();
         if version.has_atomic_migration() && !version.is_valkey() {
@@ -133,14 +149,22 @@ every_server! {
         drop(holder);
         assert_eq!(next.read().error_code(), "TRYAGAIN");
         assert_eq!(holders(&mut cluster.connect_for("bar"), "bar"), ["A"]);
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn a_slot_stays_if_the_new_node_cannot_read_its_locks(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_slot_stays_if_the_new_node_cannot_read_its_locks() {
+    on_every_server(|version| {
         let take = "LOCK.ACQUIRE bar A 600000";
-        for newer in ["encoding", "payload", "record"].into_iter().filter(|newer| *newer != "record" || version.has_atomic_migration()) {
+        for newer in ["encoding", "payload", "record"]
+            .into_iter()
+            .filter(|newer| *newer != "record" || version.has_atomic_migration())
+        {
             let is_record = newer == "record";
-            let cluster = pair(version, |builder| builder.module(variant("newer_format")).env("REDISLOCK_NEWER", newer));
+            let cluster = pair(version, |builder| {
+                builder.module(variant("newer_format")).env("REDISLOCK_NEWER", newer)
+            });
             let (mut old, new) = (cluster.node(0).connect(), cluster.node(1));
             if is_record {
                 begin_slowly(&cluster);
@@ -153,15 +177,22 @@ every_server! {
                 if !is_record {
                     cluster.begin_atomic_migration(slot_of("bar"), 0, 1);
                 }
-                let status = if version.is_valkey() { "CLUSTER GETSLOTMIGRATIONS" } else { "CLUSTER MIGRATION STATUS ALL" };
+                let status = if version.is_valkey() {
+                    "CLUSTER GETSLOTMIGRATIONS"
+                } else {
+                    "CLUSTER MIGRATION STATUS ALL"
+                };
                 eventually(SOON, || {
                     let tasks = say(&mut new.connect(), status);
-                    tasks.array().iter().any(|task| ["failed", "canceled"].contains(&task.field("state").text()))
+                    tasks
+                        .array()
+                        .iter()
+                        .any(|task| ["failed", "canceled"].contains(&task.field("state").text()))
                 });
             }
             assert!(new.log().contains("Load a newer module"), "{}", new.log());
             assert_eq!(holders(&mut old, "bar"), ["A"]);
             assert_eq!(say(&mut new.connect(), take).error_code(), "MOVED");
         }
-    }
+    });
 }

@@ -2,7 +2,7 @@
 
 use crate::support::{SOON, ask, assert_waits, at_once, say, short_native_ttl};
 use redislock_testkit::{
-    Client, Server, Version, cmd, eventually, every_server, holders, send, until_blocked, waiters,
+    Client, Server, Version, cmd, eventually, holders, on_every_server, send, until_blocked, waiters,
 };
 use std::time::Duration;
 
@@ -54,9 +54,10 @@ fn dump(client: &mut Client, key: &str) -> Vec<u8> {
     cmd!(client, "DUMP", key).bytes().to_vec()
 }
 
-every_server! {
-    /// Inside MULTI, Valkey 9.1 tells a module the database of the transaction for every event.
-    fn a_lock_that_moves_in_a_transaction_keeps_its_binding_and_its_end(version) {
+/// Inside MULTI, Valkey 9.1 tells a module the database of the transaction for every event.
+#[test]
+fn a_lock_that_moves_in_a_transaction_keeps_its_binding_and_its_end() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut holder, mut mover) = (server.connect(), server.connect());
         cmd!(holder, "LOCK.ACQUIRE", "bound", "A", 600_000, "SESSION").int();
@@ -68,9 +69,12 @@ every_server! {
         assert_eq!(holders(&mut mover, "bound"), ["A"]);
         drop(holder);
         eventually(SOON, || cmd!(mover, "EXISTS", "bound").int() == 0);
-    }
+    });
+}
 
-    fn each_command_of_a_transaction_works_in_the_database_that_is_selected_then(version) {
+#[test]
+fn each_command_of_a_transaction_works_in_the_database_that_is_selected_then() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut holder, mut other) = (server.connect(), server.connect());
         let take = "LOCK.ACQUIRE k A 600000 SESSION";
@@ -83,10 +87,13 @@ every_server! {
             cmd!(other, "SELECT", db).ok();
             eventually(SOON, || cmd!(other, "EXISTS", "k").int() == 0);
         }
-    }
+    });
+}
 
-    /// Each round makes the key table grow, and overwrites the locks while the server still moves them to the new table.
-    fn overwriting_locks_during_a_rehash_loses_no_key(version) {
+/// Each round makes the key table grow, and overwrites the locks while the server still moves them to the new table.
+#[test]
+fn overwriting_locks_during_a_rehash_loses_no_key() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
 
@@ -101,19 +108,25 @@ every_server! {
 
             assert_eq!(say(&mut client, &format!("MGET {}", keys.join(" "))).texts(), keys);
         }
-    }
+    });
+}
 
-    fn an_expiry_in_the_past_revokes_in_transactions_and_scripts(version) {
+#[test]
+fn an_expiry_in_the_past_revokes_in_transactions_and_scripts() {
+    on_every_server(|version| {
         let server = Server::start(version);
 
         is_revoked_by(&server, |client| drop(at_once(client, &["MULTI", "PEXPIRE k -1", "EXEC"])));
         is_revoked_by(&server, |client| {
             assert_eq!(cmd!(client, "EVAL", "return redis.call('PEXPIRE', KEYS[1], -1)", 1, "k").int(), 1);
         });
-    }
+    });
+}
 
-    /// Every way to delete a key revokes the lock, and the first waiter has it at once.
-    fn b98_a_deleted_lock_is_handed_off(version) {
+/// Every way to delete a key revokes the lock, and the first waiter has it at once.
+#[test]
+fn b98_a_deleted_lock_is_handed_off() {
+    on_every_server(|version| {
         let server = Server::start(version);
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "DEL", "k").int(), 1));
         is_revoked_by(&server, |client| assert_eq!(cmd!(client, "UNLINK", "k").int(), 1));
@@ -129,10 +142,13 @@ every_server! {
         }
         until_blocked(&server, 0);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// Also where nothing may block, or where it is a script that deletes.
-    fn b78_a_lock_deleted_in_a_transaction_or_script_is_handed_off(version) {
+/// Also where nothing may block, or where it is a script that deletes.
+#[test]
+fn b78_a_lock_deleted_in_a_transaction_or_script_is_handed_off() {
+    on_every_server(|version| {
         let server = Server::start(version);
         is_revoked_by(&server, |client| {
             cmd!(client, "MULTI").ok();
@@ -159,10 +175,13 @@ every_server! {
                 assert_eq!(cmd!(client, "LOCK.GUARD", "guard", "G", "DEL", "k").int(), 1);
             });
         }
-    }
+    });
+}
 
-    /// The transaction asks for the lock before the module has examined the queue, and must not overtake it.
-    fn a_waiter_gets_a_deleted_lock_before_the_transaction_that_deleted_it(version) {
+/// The transaction asks for the lock before the module has examined the queue, and must not overtake it.
+#[test]
+fn a_waiter_gets_a_deleted_lock_before_the_transaction_that_deleted_it() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -175,10 +194,13 @@ every_server! {
         assert!(replies.array()[1].is_nil(), "{replies:?}");
         assert!(b.read().int() > 0);
         assert_eq!(holders(&mut control, "k"), ["B"]);
-    }
+    });
+}
 
-    /// Waiters are judged by what their database contains; bindings and deadlines follow the data.
-    fn b95_swapdb_and_move_take_the_lock_and_leave_its_waiters(version) {
+/// Waiters are judged by what their database contains; bindings and deadlines follow the data.
+#[test]
+fn b95_swapdb_and_move_take_the_lock_and_leave_its_waiters() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut in_one = in_db(&server, 1);
@@ -219,10 +241,13 @@ every_server! {
         cmd!(control, "SWAPDB", 0, 3).ok();
         assert!(g.read().int() > 0);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// A lock goes with its key when that is renamed; who waits stays with the name.
-    fn b96_rename_takes_the_lock_and_leaves_its_waiters(version) {
+/// A lock goes with its key when that is renamed; who waits stays with the name.
+#[test]
+fn b96_rename_takes_the_lock_and_leaves_its_waiters() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut a = server.connect();
@@ -250,10 +275,13 @@ every_server! {
         let mut e = ask(&server, "LOCK.ACQUIRE renamed E 60000 WAIT 0");
         assert!(e.read().int() > 0);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// A dump is restored as it was: owner, fence, deadline. It is for moving.
-    fn b96_restore_keeps_the_owner_token_and_deadline(version) {
+/// A dump is restored as it was: owner, fence, deadline. It is for moving.
+#[test]
+fn b96_restore_keeps_the_owner_token_and_deadline() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -294,19 +322,25 @@ every_server! {
         cmd!(control, "RESTORE", "k", 0, &over, "REPLACE").ok();
         assert!(e.read().int() > 0);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// A lease can't have two places.
-    fn a_lock_is_not_copied(version) {
+/// A lease can't have two places.
+#[test]
+fn a_lock_is_not_copied() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         assert!(cmd!(control, "COPY", "k", "k2").is_error());
         assert_eq!(cmd!(control, "EXISTS", "k2").int(), 0);
-    }
+    });
+}
 
-    /// EXPIRE and PERSIST change no lease, and what PTTL shows is set right again.
-    fn expire_and_persist_change_no_lease(version) {
+/// EXPIRE and PERSIST change no lease, and what PTTL shows is set right again.
+#[test]
+fn expire_and_persist_change_no_lease() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -319,10 +353,13 @@ every_server! {
         eventually(SOON, || cmd!(control, "PTTL", "k").int() <= 60_000);
         assert_waits(&mut b);
         assert_eq!(holders(&mut control, "k"), ["A"]);
-    }
+    });
+}
 
-    /// DEBUG RELOAD: locks are what was saved, and those who wait wait on.
-    fn waiters_outlive_a_reload(version) {
+/// DEBUG RELOAD: locks are what was saved, and those who wait wait on.
+#[test]
+fn waiters_outlive_a_reload() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -344,7 +381,7 @@ every_server! {
         cmd!(control, "DEBUG", "RELOAD", "NOSAVE").ok();
         assert!(d.read().int() > fence);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
 }
 
 /// The dump of a lock whose lease is over by the time it is used.
@@ -378,7 +415,7 @@ fn rename_costs(version: Version, count: u64) -> u64 {
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
 fn valgrind_rename_is_linear_in_the_session_holders() {
-    redislock_testkit::on_every_server(|version| {
+    on_every_server(|version| {
         let [few, many] = [200, 2_000].map(|count| rename_costs(version, count));
         assert!(many < 2 * few, "{few} instructions for each of 200 holders, {many} for each of 2,000");
     });

@@ -1,7 +1,7 @@
 //! What operators see: five incidents, each solved with at most two commands, and what is behind the answers.
 
 use crate::support::{SOON, expire_early};
-use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, send, until_waiting};
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, on_every_server, send, until_waiting};
 
 const LONG: u64 = 3_000_000;
 
@@ -26,13 +26,16 @@ fn number(server: &Server, field: &str) -> u64 {
     server.info(field).parse().expect("a number")
 }
 
-every_server! {
-    /// Somebody forgot to release. LOCK.INFO names the connection, and CLIENT LIST who is behind it.
-    fn info_names_the_connection_of_a_holder(version) {
+/// Somebody forgot to release. LOCK.INFO names the connection, and CLIENT LIST who is behind it.
+#[test]
+fn info_names_the_connection_of_a_holder() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut web, mut operator) = (named(&server, "web-7"), server.connect());
         cmd!(web, "LOCK.ACQUIRE", "order", "A", LONG).int();
-        let client = |operator: &mut Client| cmd!(operator, "LOCK.INFO", "order").field("holders").array()[0].field("client").int();
+        let client = |operator: &mut Client| {
+            cmd!(operator, "LOCK.INFO", "order").field("holders").array()[0].field("client").int()
+        };
         let id = client(&mut operator);
         assert!(contact(&mut operator, id).contains(" name=web-7 "));
         // Whoever asked last is the one to ask.
@@ -46,14 +49,21 @@ every_server! {
         assert_eq!(client(&mut operator), web.client_id());
         cmd!(other, "LOCK.ACQUIRE", "free", "A", LONG).int();
         other.close();
-        eventually(SOON, || cmd!(operator, "LOCK.INFO", "free").field("holders").array()[0].field("client").int() == 0);
-    }
+        eventually(SOON, || {
+            cmd!(operator, "LOCK.INFO", "free").field("holders").array()[0].field("client").int() == 0
+        });
+    });
+}
 
-    /// Many locks, and one long queue. LOCK.BUSY looks at queues only.
-    fn the_longest_queue_is_found_among_many_locks(version) {
+/// Many locks, and one long queue. LOCK.BUSY looks at queues only.
+#[test]
+fn the_longest_queue_is_found_among_many_locks() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
-        (0..2_000).for_each(|n| client.send(&["LOCK.ACQUIRE".to_owned(), format!("k{n}"), "A".to_owned(), LONG.to_string()]));
+        (0..2_000).for_each(|n| {
+            client.send(&["LOCK.ACQUIRE".to_owned(), format!("k{n}"), "A".to_owned(), LONG.to_string()])
+        });
         (0..2_000).for_each(|_| assert!(client.read().int() > 0));
         let wait = |key: &str, count: usize| -> Vec<Client> {
             let waiter = |n: usize| {
@@ -68,17 +78,25 @@ every_server! {
         };
         let _waiters = (wait("k7", 30), wait("k8", 3), wait("k9", 7));
         let busy = cmd!(client, "LOCK.BUSY", "COUNT", 2);
-        let line = |line: &Reply| (line.field("key").text().to_owned(), line.field("waiters").int(), line.field("db").int());
-        assert_eq!(busy.array().iter().map(line).collect::<Vec<_>>(), [("k7".into(), 30, 0), ("k9".into(), 7, 0)]);
+        let line = |line: &Reply| {
+            (line.field("key").text().to_owned(), line.field("waiters").int(), line.field("db").int())
+        };
+        assert_eq!(
+            busy.array().iter().map(line).collect::<Vec<_>>(),
+            [("k7".into(), 30, 0), ("k9".into(), 7, 0)]
+        );
         let holder = &busy.array()[0].field("holders").array()[0];
         assert_eq!((holder.field("owner").text(), holder.field("client").int()), ("A", client.client_id()));
         assert_eq!(cmd!(client, "LOCK.BUSY").array().len(), 3);
         let first = cmd!(client, "LOCK.WAITERS", "k7", "COUNT", 1).array()[0].field("client").int();
         assert!(contact(&mut client, first).to_lowercase().contains("cmd=lock.acquire"));
-    }
+    });
+}
 
-    /// Leases ended while their owners still worked. INFO counts them, whoever found it first; LOCK.LOG names them.
-    fn leases_that_expire_are_counted_and_named(version) {
+/// Leases ended while their owners still worked. INFO counts them, whoever found it first; LOCK.LOG names them.
+#[test]
+fn leases_that_expire_are_counted_and_named() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = named(&server, "batch");
         let mut events = server.connect();
@@ -98,20 +116,26 @@ every_server! {
         // Their owners come back, and each of them counts, though not all expiries are shown.
         (0..250).for_each(|n| cmd!(client, "LOCK.RENEW", format!("k{n}"), "A", 20).nil());
         assert_eq!(number(&server, "lock_late_renewals"), 250);
-    }
+    });
+}
 
-    /// Who only looks may be the first to find an expiry.
-    fn an_expiry_found_by_an_inspection_is_counted(version) {
+/// Who only looks may be the first to find an expiry.
+#[test]
+fn an_expiry_found_by_an_inspection_is_counted() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 20).int();
         eventually(SOON, || cmd!(client, "LOCK.INFO", "k").is_nil());
         eventually(SOON, || server.info("lock_lapses") == "1");
-    }
+    });
+}
 
-    /// Each waits for the other. The log names both, and what they hold and want; so does the server's own log.
-    fn a_deadlock_names_both_sides(version) {
+/// Each waits for the other. The log names both, and what they hold and want; so does the server's own log.
+#[test]
+fn a_deadlock_names_both_sides() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut one, mut two) = (named(&server, "web-1"), named(&server, "web-2"));
         cmd!(one, "LOCK.ACQUIRE", "fork", "A", LONG).int();
@@ -122,22 +146,30 @@ every_server! {
         let entry = &log(&mut one, "deadlock")[0];
         let cycle = entry.field("circle").array().iter().map(|stuck| {
             let name = |field: &str| stuck.field(field).text().to_owned();
-            (name("owner"), stuck.field("holds").texts()[0].to_owned(), name("wants"), stuck.field("client").field("id").int())
+            (
+                name("owner"),
+                stuck.field("holds").texts()[0].to_owned(),
+                name("wants"),
+                stuck.field("client").field("id").int(),
+            )
         });
         let (a, b) = (one.client_id(), entry.field("circle").array()[1].field("client").field("id").int());
         let text = str::to_owned;
-        assert_eq!(cycle.collect::<Vec<_>>(), [
-            (text("A"), text("fork"), text("knife"), a),
-            (text("B"), text("knife"), text("fork"), b),
-        ]);
+        assert_eq!(
+            cycle.collect::<Vec<_>>(),
+            [(text("A"), text("fork"), text("knife"), a), (text("B"), text("knife"), text("fork"), b),]
+        );
         assert!(contact(&mut one, b).contains(" name=web-2 "));
         assert!(server.log().contains("redislock: deadlock"));
         cmd!(one, "LOCK.RELEASE", "fork", "A").int();
         assert!(two.read().int() > 0);
-    }
+    });
+}
 
-    /// 'It was granted twice': A expired, B was granted, and A came back late. The log has each of the three.
-    fn the_log_shows_an_expired_lease_and_its_late_holder(version) {
+/// 'It was granted twice': A expired, B was granted, and A came back late. The log has each of the three.
+#[test]
+fn the_log_shows_an_expired_lease_and_its_late_holder() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["log-wait", "60000"]).start();
         let (mut one, mut two) = (server.connect(), server.connect());
         let old = cmd!(one, "LOCK.ACQUIRE", "k", "A", 30).int();
@@ -145,10 +177,14 @@ every_server! {
         cmd!(one, "LOCK.RENEW", "k", "A", 30).nil();
         cmd!(one, "LOCK.RELEASE", "k", "A").nil();
         cmd!(one, "LOCK.RELEASE", "k", "C").nil();
-        let events: Vec<(String, String, i64)> = cmd!(two, "LOCK.LOG").array().iter().map(|entry| {
-            let name = |field: &str| entry.field(field).text().to_owned();
-            (name("event"), name("owner"), entry.field("fence").int())
-        }).collect();
+        let events: Vec<(String, String, i64)> = cmd!(two, "LOCK.LOG")
+            .array()
+            .iter()
+            .map(|entry| {
+                let name = |field: &str| entry.field(field).text().to_owned();
+                (name("event"), name("owner"), entry.field("fence").int())
+            })
+            .collect();
         let event = |name: &str| (name.to_owned(), "A".to_owned(), old);
         assert_eq!(events, [event("late"), event("late"), event("lapsed")]);
         assert_eq!((number(&server, "lock_late_renewals"), number(&server, "lock_late_releases")), (1, 1));
@@ -159,10 +195,13 @@ every_server! {
             eventually(SOON, || cmd!(one, "LOCK.RENEW", &key, "A", 1).is_nil());
         }
         assert_eq!(number(&server, "lock_late_renewals"), 21);
-    }
+    });
+}
 
-    /// The connection of a SESSION lease is lost, somebody else is granted, and the first owner comes back.
-    fn a_lost_connection_is_an_entry(version) {
+/// The connection of a SESSION lease is lost, somebody else is granted, and the first owner comes back.
+#[test]
+fn a_lost_connection_is_an_entry() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["log-wait", "60000"]).start();
         let (mut one, mut two) = (server.connect(), server.connect());
         let fence = cmd!(one, "LOCK.ACQUIRE", "k", "A", LONG, "SESSION").int();
@@ -170,16 +209,21 @@ every_server! {
         assert!(cmd!(two, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 10_000).int() > fence);
         cmd!(two, "LOCK.RENEW", "k", "A", LONG).nil();
         let events = cmd!(two, "LOCK.LOG");
-        let shown = events.array().iter().map(|entry| (entry.field("event").text(), entry.field("fence").int()));
+        let shown =
+            events.array().iter().map(|entry| (entry.field("event").text(), entry.field("fence").int()));
         assert_eq!(shown.collect::<Vec<_>>(), [("late", fence), ("closed", fence)]);
         assert_eq!(number(&server, "lock_late_renewals"), 1);
-    }
+    });
+}
 
-    /// Who ended a lease that was not his own, and how. What only moved is no entry.
-    fn leases_that_somebody_ended_are_named(version) {
+/// Who ended a lease that was not his own, and how. What only moved is no entry.
+#[test]
+fn leases_that_somebody_ended_are_named() {
+    on_every_server(|version| {
         let server = Server::builder(version).default_user_on().start();
         let (mut client, mut admin) = (server.connect(), named(&server, "admin"));
-        let take = |client: &mut Client, key: &str| assert!(cmd!(client, "LOCK.ACQUIRE", key, "A", LONG).int() > 0);
+        let take =
+            |client: &mut Client, key: &str| assert!(cmd!(client, "LOCK.ACQUIRE", key, "A", LONG).int() > 0);
         for key in ["broken", "deleted", "unlinked", "past", "moved", "renamed", "sent", "released"] {
             take(&mut client, key);
         }
@@ -193,18 +237,30 @@ every_server! {
         cmd!(admin, "MIGRATE", "127.0.0.1", target.port(), "sent", 0, 5000).ok();
         cmd!(client, "LOCK.RELEASE", "released", "A").int();
         let entries = log(&mut admin, "broken");
-        let how = |entry: &Reply| (entry.field("key").text().to_owned(), entry.field("how").text().to_owned());
+        let how =
+            |entry: &Reply| (entry.field("key").text().to_owned(), entry.field("how").text().to_owned());
         let mut ended: Vec<_> = entries.iter().map(how).collect();
         ended.sort();
         let expected = [("broken", "break"), ("deleted", "del"), ("past", "del"), ("unlinked", "del")];
         assert_eq!(ended, expected.map(|(key, how)| (key.to_owned(), how.to_owned())));
-        let by = entries.iter().find(|entry| entry.field("how").text() == "break").expect("the break").field("by");
+        let by =
+            entries.iter().find(|entry| entry.field("how").text() == "break").expect("the break").field("by");
         assert_eq!((by.field("id").int(), by.field("user").text()), (admin.client_id(), "default"));
-        assert!(server.log().contains("the lease of 'A' on 'broken' was ended by LOCK.BREAK (user default at 127.0.0.1:"));
-        assert!(cmd!(target.connect(), "LOCK.INFO", "sent").field("holders").array()[0].field("client").int() == 0);
-    }
+        assert!(
+            server
+                .log()
+                .contains("the lease of 'A' on 'broken' was ended by LOCK.BREAK (user default at 127.0.0.1:")
+        );
+        assert!(
+            cmd!(target.connect(), "LOCK.INFO", "sent").field("holders").array()[0].field("client").int()
+                == 0
+        );
+    });
+}
 
-    fn a_lock_that_another_value_replaces_is_an_entry(version) {
+#[test]
+fn a_lock_that_another_value_replaces_is_an_entry() {
+    on_every_server(|version| {
         // Redis 6.2 does not tell the database of the first one, so that is no entry there.
         let server = Server::start(version);
         let mut client = server.connect();
@@ -215,50 +271,67 @@ every_server! {
         let expected = if version.is_redis_6() { 1 } else { 2 };
         assert_eq!(log(&mut client, "broken").len(), expected);
         assert!(log(&mut client, "broken").iter().all(|entry| entry.field("how").text() == "overwritten"));
-    }
+    });
+}
 
-    fn long_waits_and_restored_locks_are_entries(version) {
+#[test]
+fn long_waits_and_restored_locks_are_entries() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["log-wait", "50", "log-max-len", "3"]).start();
         let (mut client, mut waiter) = (server.connect(), server.connect());
         cmd!(client, "LOCK.ACQUIRE", "k", "A", LONG).int();
         cmd!(waiter, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 20).nil();
         cmd!(waiter, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 60).nil();
         let waited = log(&mut client, "waited");
-        assert_eq!((waited.len(), waited[0].field("waited").int(), waited[0].field("granted").int()), (1, 60, 0));
+        assert_eq!(
+            (waited.len(), waited[0].field("waited").int(), waited[0].field("granted").int()),
+            (1, 60, 0)
+        );
         expire_early(&mut client, version, "k");
         eventually(SOON, || number(&server, "lock_restored") == 1);
         assert_eq!(log(&mut client, "restored")[0].field("how").text(), "expired");
         for _ in 0..5 {
             cmd!(waiter, "LOCK.ACQUIRE", "k", "B", LONG, "WAIT", 60).nil();
         }
-        assert_eq!((log(&mut client, "waited").len(), log(&mut client, "waited")[0].field("count").int()), (1, 6));
+        assert_eq!(
+            (log(&mut client, "waited").len(), log(&mut client, "waited")[0].field("count").int()),
+            (1, 6)
+        );
         for key in ["a", "b", "c", "d"] {
             cmd!(client, "LOCK.ACQUIRE", key, "A", LONG).int();
             cmd!(client, "DEL", key).int();
         }
         let keys = |client: &mut Client| -> Vec<String> {
-            cmd!(client, "LOCK.LOG").array().iter().map(|entry| entry.field("key").text().to_owned()).collect()
+            cmd!(client, "LOCK.LOG")
+                .array()
+                .iter()
+                .map(|entry| entry.field("key").text().to_owned())
+                .collect()
         };
         assert_eq!(keys(&mut client), ["d", "c", "b"]);
         assert!(cmd!(client, "LOCK.LOG", "RESET", "COUNT", 1).is_error());
         cmd!(client, "LOCK.LOG", "RESET").ok();
         assert!(keys(&mut client).is_empty());
-    }
+    });
+}
 
-    /// LOCK.BUSY and LOCK.LOG name everybody's keys, so an application's user may not ask.
-    fn only_administrators_see_everybodys_keys(version) {
+/// LOCK.BUSY and LOCK.LOG name everybody's keys, so an application's user may not ask.
+#[test]
+fn only_administrators_see_everybodys_keys() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let rules = match version.has_acl_categories() {
             true => "+@all -@dangerous",
             false => "+@all -@dangerous -lock.break -lock.busy -lock.log",
         };
-        let user: Vec<&str> = ["ACL", "SETUSER", "app", "on", "nopass", "~*"].into_iter().chain(rules.split(' ')).collect();
+        let user: Vec<&str> =
+            ["ACL", "SETUSER", "app", "on", "nopass", "~*"].into_iter().chain(rules.split(' ')).collect();
         client.cmd(&user).ok();
         cmd!(client, "AUTH", "app", "x").ok();
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", LONG).int() > 0);
         for command in [&["LOCK.BUSY"][..], &["LOCK.LOG"], &["LOCK.LOG", "RESET"]] {
             assert_eq!(client.cmd(command).error_code(), "NOPERM");
         }
-    }
+    });
 }

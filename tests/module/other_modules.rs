@@ -2,7 +2,7 @@
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, Server, Version, cmd, eventually, every_server, holders, send, until_waiting,
+    Client, Server, Version, cmd, eventually, holders, on_every_server, send, until_waiting,
 };
 use std::thread;
 use std::time::{Duration, Instant};
@@ -31,9 +31,10 @@ const REACTIONS: [Reaction; 5] = [
     Reaction { event: "lock.released", command: "LOCK.MACQUIRE 2 k other B 60000", cause: release },
 ];
 
-every_server! {
-    /// Another module calls our commands from within an event of ours.
-    fn another_module_locks_when_it_hears_of_a_lock(version) {
+/// Another module calls our commands from within an event of ours.
+#[test]
+fn another_module_locks_when_it_hears_of_a_lock() {
+    on_every_server(|version| {
         for Reaction { event, command, cause } in REACTIONS {
             let server = Server::builder(version).listener(event, command).start();
             let mut client = server.connect();
@@ -48,10 +49,13 @@ every_server! {
             }
             assert_eq!(server.info("lock_panics"), "0");
         }
-    }
+    });
+}
 
-    /// The same where no command of ours runs: an expiry is handed off by the module itself.
-    fn another_module_locks_when_it_hears_of_a_hand_off(version) {
+/// The same where no command of ours runs: an expiry is handed off by the module itself.
+#[test]
+fn another_module_locks_when_it_hears_of_a_hand_off() {
+    on_every_server(|version| {
         let server = Server::builder(version).listener("lock.granted", "LOCK.REENTER other C 60000").start();
         let [mut client, mut waiter] = [(); 2].map(|()| server.connect());
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 100).int();
@@ -60,38 +64,49 @@ every_server! {
         assert_eq!(cmd!(client, "LISTENER.REPLIES").ints(), [2, 0]);
         assert_eq!(holders(&mut client, "other"), ["C"]);
         assert_eq!(holders(&mut client, "k"), ["B"]);
-    }
+    });
+}
 
-    /// From Redis 7.2 on, a module can allow its call to block. Older servers refuse such a call.
-    fn wait_has_no_effect_in_a_call_from_another_module(version) {
+/// From Redis 7.2 on, a module can allow its call to block. Older servers refuse such a call.
+#[test]
+fn wait_has_no_effect_in_a_call_from_another_module() {
+    on_every_server(|version| {
         let (refused, integer, null) = (-1, 2, 4);
         let server = Server::builder(version).listener("no-event", "PING").start();
         let mut client = server.connect();
 
-        let types = ["A", "B"].map(|owner| cmd!(client, "LISTENER.CALL", "LOCK.ACQUIRE", "k", owner, 60_000, "WAIT", 0).int());
+        let types = ["A", "B"]
+            .map(|owner| cmd!(client, "LISTENER.CALL", "LOCK.ACQUIRE", "k", owner, 60_000, "WAIT", 0).int());
 
         assert_eq!(types, if version.release() >= (7, 2) { [integer, null] } else { [refused; 2] });
         assert_eq!(server.info("lock_waiters"), "0");
-    }
+    });
+}
 
-    /// Nobody hears of a lock before the whole request is done: the last of many keys can't be taken in its middle.
-    fn a_request_for_many_keys_is_done_before_others_hear_of_it(version) {
+/// Nobody hears of a lock before the whole request is done: the last of many keys can't be taken in its middle.
+#[test]
+fn a_request_for_many_keys_is_done_before_others_hear_of_it() {
+    on_every_server(|version| {
         // It works on a free key, and is an error on a lock.
         let server = Server::builder(version).listener("lock.granted", "INCR k39").start();
         let mut client = server.connect();
         let keys: Vec<String> = (0..40).map(|n| format!("k{n}")).collect();
         let count = keys.len().to_string();
-        let request = [&["LOCK.MACQUIRE".to_owned(), count], &keys[..], &["A".to_owned(), "60000".to_owned()]];
+        let request =
+            [&["LOCK.MACQUIRE".to_owned(), count], &keys[..], &["A".to_owned(), "60000".to_owned()]];
         assert!(client.cmd(&request.concat()).int() > 0);
         assert_eq!(cmd!(client, "LISTENER.REPLIES").ints(), [40, 40], "calls, and how many found k39 locked");
         for key in &keys {
             assert_eq!(holders(&mut client, key), ["A"], "{key}");
         }
-    }
+    });
+}
 
-    /// The end of a session is a write, and has to wait where the server takes none. Other connections that close
-    /// meanwhile leave nothing behind.
-    fn closed_connections_cost_nothing_while_writes_are_refused(version) {
+/// The end of a session is a write, and has to wait where the server takes none. Other connections that close
+/// meanwhile leave nothing behind.
+#[test]
+fn closed_connections_cost_nothing_while_writes_are_refused() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut control, mut session] = [(); 2].map(|()| server.connect());
         cmd!(session, "LOCK.ACQUIRE", "k", "A", 600_000, "SESSION").int();
@@ -109,10 +124,13 @@ every_server! {
         assert!(growth < 200_000, "{growth} bytes more after 10,000 connections");
         cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 0).ok();
         eventually(SOON, || holders(&mut control, "k").is_empty());
-    }
+    });
+}
 
-    /// A session ends with its connection, not when the server happens to wake up next.
-    fn a_session_ends_on_a_server_where_nothing_else_happens(version) {
+/// A session ends with its connection, not when the server happens to wake up next.
+#[test]
+fn a_session_ends_on_a_server_where_nothing_else_happens() {
+    on_every_server(|version| {
         let server = sleepy(version);
         let mut control = server.connect();
         let mut late = 0;
@@ -125,10 +143,13 @@ every_server! {
             eventually(SOON, || cmd!(control, "EXISTS", "k").int() == 0);
         }
         assert!(late <= ROUNDS / 2, "{late} of {ROUNDS} leases outlived their connections by 100 ms");
-    }
+    });
+}
 
-    /// A writer leaves the queue, and the reader behind it can join the one who holds.
-    fn a_waiter_that_disconnects_delays_no_other_waiter(version) {
+/// A writer leaves the queue, and the reader behind it can join the one who holds.
+#[test]
+fn a_waiter_that_disconnects_delays_no_other_waiter() {
+    on_every_server(|version| {
         let server = sleepy(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 600_000, "SHARED").int();
@@ -141,10 +162,13 @@ every_server! {
             began.elapsed()
         });
         assert_awake(took.sum());
-    }
+    });
+}
 
-    /// A writer is granted and leaves in the same event-loop iteration, so that it never hears of it.
-    fn a_waiter_that_disconnects_at_its_grant_delays_no_other_waiter(version) {
+/// A writer is granted and leaves in the same event-loop iteration, so that it never hears of it.
+#[test]
+fn a_waiter_that_disconnects_at_its_grant_delays_no_other_waiter() {
+    on_every_server(|version| {
         for end in ["CLIENT KILL ID <id>", "CLIENT UNBLOCK <id> ERROR"] {
             if end.contains("UNBLOCK") && !version.has_client_unblock() {
                 continue;
@@ -164,7 +188,7 @@ every_server! {
             });
             assert_awake(took.sum());
         }
-    }
+    });
 }
 
 const ROUNDS: i64 = 20;

@@ -4,15 +4,16 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::support::SOON;
-use redislock_testkit::{Client, Holder, LockInfo, Proxy, Server, cmd, eventually, every_server, send};
+use redislock_testkit::{Client, Holder, LockInfo, Proxy, Server, cmd, eventually, on_every_server, send};
 
 /// Waits until a lease of so many milliseconds, begun before now, is over.
 fn outlive(ttl: u64) {
     sleep(Duration::from_millis(ttl + 50));
 }
 
-every_server! {
-    fn b01_a_late_release_leaves_the_next_holder_alone(version) {
+#[test]
+fn b01_a_late_release_leaves_the_next_holder_alone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut c1, mut c2, mut c3] = [(); 3].map(|()| server.connect());
         let first = cmd!(c1, "LOCK.ACQUIRE", "k", "A", 100).int();
@@ -29,9 +30,12 @@ every_server! {
         assert_eq!(cmd!(c1, "DUMP", "k"), before, "fence, count and deadline of B stay");
         assert_eq!(Holder::of(&mut c2, "k").fence, second);
         assert_eq!(cmd!(c2, "LOCK.RELEASE", "k", "B").int(), 0);
-    }
+    });
+}
 
-    fn b03_a_renewal_checks_the_owner(version) {
+#[test]
+fn b03_a_renewal_checks_the_owner() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let proxy = Proxy::new(server.addr());
         let mut c1 = Client::connect(proxy.port());
@@ -48,9 +52,12 @@ every_server! {
         cmd!(c1, "LOCK.FENCE", "k", "A", 5).nil();
         cmd!(c1, "LOCK.DOWNGRADE", "k", "A").nil();
         assert_eq!(cmd!(c2, "DUMP", "k"), before);
-    }
+    });
+}
 
-    fn b04_nothing_revives_a_lease_that_has_ended(version) {
+#[test]
+fn b04_nothing_revives_a_lease_that_has_ended() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for ending in ["time", "DEL", "UNLINK", "LOCK.BREAK"] {
@@ -73,10 +80,13 @@ every_server! {
             assert!(again[0] == 1 && again[1] > fence, "{again:?} after {fence}");
             assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 0);
         }
-    }
+    });
+}
 
-    /// A lease is over for every command the moment it ends, whatever lies in memory: active expiry is off here.
-    fn b04_the_end_of_a_lease_needs_no_clean_up(version) {
+/// A lease is over for every command the moment it ends, whatever lies in memory: active expiry is off here.
+#[test]
+fn b04_the_end_of_a_lease_needs_no_clean_up() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
@@ -90,10 +100,13 @@ every_server! {
         cmd!(client, "LOCK.RENEW", "crowd", "A", 5000).nil();
         cmd!(client, "LOCK.RELEASE", "crowd", "A").nil();
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "B", 5000).int() > 0);
-    }
+    });
+}
 
-    /// Never earlier than asked: the clock starts before the request is sent, and stops when another one has it.
-    fn b10_a_lease_lasts_as_long_as_asked(version) {
+/// Never earlier than asked: the clock starts before the request is sent, and stops when another one has it.
+#[test]
+fn b10_a_lease_lasts_as_long_as_asked() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut holder, mut other] = [(); 2].map(|()| server.connect());
         let ttls = [1_u32, 2, 3, 5, 10].repeat(20).into_iter().chain([999, 1000, 1001, 1500]);
@@ -111,10 +124,13 @@ every_server! {
             assert!(lasted >= Duration::from_millis(u64::from(ttl)), "{ttl} ms lasted {lasted:?}");
             assert_eq!(cmd!(other, "LOCK.RELEASE", "k", "B").int(), 0);
         }
-    }
+    });
+}
 
-    /// The second ask of the same owner is told so, with its fence; nothing changes.
-    fn b23_b108_acquire_by_a_holder_gets_held(version) {
+/// The second ask of the same owner is told so, with its fence; nothing changes.
+#[test]
+fn b23_b108_acquire_by_a_holder_gets_held() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -136,10 +152,13 @@ every_server! {
         assert_eq!(cmd!(client, "DUMP", "k"), before);
         assert_eq!(cmd!(client, "EXISTS", "free").int(), 0);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 0, "one release frees it");
-    }
+    });
+}
 
-    /// Holds nest; HOLD n is safe to send again; the fence is the same all the while.
-    fn holds_nest_and_are_given_back_one_by_one(version) {
+/// Holds nest; HOLD n is safe to send again; the fence is the same all the while.
+#[test]
+fn holds_nest_and_are_given_back_one_by_one() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mut reenter = |hold: Option<i64>| {
@@ -172,10 +191,13 @@ every_server! {
         }
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A", "ALL").int(), 0);
         assert_eq!(cmd!(client, "EXISTS", "k").int(), 0);
-    }
+    });
+}
 
-    /// Only RENEW shortens; re-entry, releases and raised fences leave the longer lease.
-    fn a_lease_is_shortened_by_renewal_alone(version) {
+/// Only RENEW shortens; re-entry, releases and raised fences leave the longer lease.
+#[test]
+fn a_lease_is_shortened_by_renewal_alone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -200,10 +222,13 @@ every_server! {
         assert!((1..=9000).contains(&cmd!(client, "PTTL", "k").int()));
         cmd!(client, "LOCK.REENTER", "k", "A", 80_000, "SHARED").array();
         assert!(Holder::of(&mut client, "k").ttl > 60_000, "re-entry prolongs");
-    }
+    });
+}
 
-    /// Every grant has a higher fence than all before it, across keys and databases; nothing else changes it.
-    fn fences_rise_with_every_grant_and_stay_with_the_holder(version) {
+/// Every grant has a higher fence than all before it, across keys and databases; nothing else changes it.
+#[test]
+fn fences_rise_with_every_grant_and_stay_with_the_holder() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mut last = 0;
@@ -227,9 +252,12 @@ every_server! {
         });
         assert!(one > last && two > one);
         assert_eq!(Holder::of(&mut client, "x1").fence, Holder::of(&mut client, "x2").fence);
-    }
+    });
+}
 
-    fn info_lists_the_holders_or_replies_null(version) {
+#[test]
+fn info_lists_the_holders_or_replies_null() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.INFO", "k").nil();
@@ -237,7 +265,10 @@ every_server! {
         let info = LockInfo::of(&mut client, "k").unwrap();
         assert_eq!((info.mode.as_str(), info.limit, info.waiters), ("exclusive", None, 0));
         let holder = &info.holders[0];
-        assert_eq!((&holder.owner[..], holder.holds, holder.fence, holder.session), (&b"A"[..], 1, fence, false));
+        assert_eq!(
+            (&holder.owner[..], holder.holds, holder.fence, holder.session),
+            (&b"A"[..], 1, fence, false)
+        );
         assert!((1..=50_000).contains(&holder.ttl) && (0..40_000).contains(&holder.held), "{holder:?}");
         cmd!(client, "LOCK.RENEW", "k", "A", 50_000, "SESSION").int();
         assert!(Holder::of(&mut client, "k").session);
@@ -246,9 +277,12 @@ every_server! {
         cmd!(client, "LOCK.INFO", "k").nil();
         assert_eq!(cmd!(client, "TYPE", "k").text(), "none");
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
-    }
+    });
+}
 
-    fn b17_a_key_of_another_type_is_left_alone(version) {
+#[test]
+fn b17_a_key_of_another_type_is_left_alone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "SET", "k", "v").ok();
@@ -277,9 +311,12 @@ every_server! {
         }
         assert_eq!(cmd!(client, "GET", "k").text(), "v");
         assert_eq!(cmd!(client, "DBSIZE").int(), 1);
-    }
+    });
+}
 
-    fn b17_data_commands_get_wrongtype_and_an_overwritten_lock_is_lost(version) {
+#[test]
+fn b17_data_commands_get_wrongtype_and_an_overwritten_lock_is_lost() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -297,12 +334,16 @@ every_server! {
         }
         assert_eq!(cmd!(client, "PTTL", "k").int(), -1, "the data got no time to live from the lock");
         assert_eq!(cmd!(client, "GET", "k").text(), "v");
-    }
+    });
+}
 
-    fn an_operator_revokes_all_or_one_or_one_grant(version) {
+#[test]
+fn an_operator_revokes_all_or_one_or_one_grant() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
-        let fences = ["A", "B", "C"].map(|owner| cmd!(client, "LOCK.ACQUIRE", "k", owner, 50_000, "SHARED").int());
+        let fences =
+            ["A", "B", "C"].map(|owner| cmd!(client, "LOCK.ACQUIRE", "k", owner, 50_000, "SHARED").int());
         assert_eq!(cmd!(client, "LOCK.BREAK", "k", "A", fences[0] + 1).int(), 0, "another grant");
         assert_eq!(cmd!(client, "LOCK.BREAK", "k", "D").int(), 0);
         assert_eq!(cmd!(client, "LOCK.BREAK", "k", "A", fences[0]).int(), 1);
@@ -311,5 +352,5 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.BREAK", "k").int(), 0);
         cmd!(client, "LOCK.RELEASE", "k", "B").nil();
         assert_eq!(client.info("lock_revocations").as_deref(), Some("3"));
-    }
+    });
 }

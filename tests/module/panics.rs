@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redislock_testkit::{Client, Port, Server, Version, cmd, eventually, every_server, send, variant};
+use redislock_testkit::{Client, Port, Server, Version, cmd, eventually, on_every_server, send, variant};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -127,11 +127,15 @@ fn use_everything(server: &Server, callback: &str) {
     }
 }
 
-every_server! {
-    #[ignore = "needs `make variants`"]
-    fn b99_a_panic_in_any_callback_is_caught(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn b99_a_panic_in_any_callback_is_caught() {
+    on_every_server(|version| {
         for callback in callbacks() {
-            let builder = Server::builder(version).module(variant("panics")).env("REDISLOCK_PANIC", &callback).allow_bugs();
+            let builder = Server::builder(version)
+                .module(variant("panics"))
+                .env("REDISLOCK_PANIC", &callback)
+                .allow_bugs();
             // These panics are expected, and each backtrace takes a third of a second.
             let builder = builder.env("RUST_BACKTRACE", "0");
             let caught = format!("a bug in {callback}, caught: injected");
@@ -170,7 +174,7 @@ every_server! {
                 assert_ne!(server.info("lock_panics"), "0", "{callback}");
             }
         }
-    }
+    });
 }
 
 /// Whether this server surely calls it, in what is done here.

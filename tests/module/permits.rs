@@ -1,7 +1,7 @@
 //! Weighted permits: arguments, replies and storage. `crates/core/stories/permits.txt` has the rules for granting them.
 
 use crate::support::{SOON, say, wait};
-use redislock_testkit::{Fsync, Reply, Server, eventually, every_server, promote, wait_in_sync};
+use redislock_testkit::{Fsync, Reply, Server, eventually, on_every_server, promote, wait_in_sync};
 
 /// The name of the last field of each map.
 fn last_fields(maps: &Reply) -> Vec<&str> {
@@ -17,8 +17,9 @@ fn assert_three_permits_are_free(server: &Server) {
     say(&mut client, "LOCK.RELEASE k C").int();
 }
 
-every_server! {
-    fn wrong_permits_change_nothing(version) {
+#[test]
+fn wrong_permits_change_nothing() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let out_of_range = "ERR PERMITS must be between 1 and 10, the LIMIT";
@@ -35,17 +36,27 @@ every_server! {
             ("SHARED LIMIT 10 PERMITS 2 PERMITS 2", "ERR option PERMITS is given twice"),
         ] {
             for command in ["LOCK.ACQUIRE", "LOCK.REENTER"] {
-                assert_eq!(say(&mut client, &format!("{command} k A 600000 {options}")).error(), error, "{options}");
+                assert_eq!(
+                    say(&mut client, &format!("{command} k A 600000 {options}")).error(),
+                    error,
+                    "{options}"
+                );
             }
         }
-        assert_eq!(say(&mut client, "LOCK.MACQUIRE 1 k A 1000 PERMITS 1").error(), "ERR unknown option 'PERMITS'");
+        assert_eq!(
+            say(&mut client, "LOCK.MACQUIRE 1 k A 1000 PERMITS 1").error(),
+            "ERR unknown option 'PERMITS'"
+        );
         say(&mut client, "LOCK.INFO k").nil();
 
         say(&mut client, "LOCK.ACQUIRE k A 600000 permits 2147483647 limit 2147483647 shared").int();
         say(&mut client, "LOCK.ACQUIRE k B 600000 SHARED LIMIT 2147483647 PERMITS 2147483647").nil();
-    }
+    });
+}
 
-    fn replies_show_permits_only_above_one(version) {
+#[test]
+fn replies_show_permits_only_above_one() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         say(&mut client, "LOCK.ACQUIRE k A 600000 SHARED LIMIT 10 PERMITS 6").int();
@@ -57,13 +68,18 @@ every_server! {
         let busy = say(&mut client, "LOCK.BUSY");
         let waiters = say(&mut client, "LOCK.WAITERS k");
 
-        for (maps, permits) in [(info.field("holders"), 6), (busy.array()[0].field("holders"), 6), (&waiters, 5)] {
+        for (maps, permits) in
+            [(info.field("holders"), 6), (busy.array()[0].field("holders"), 6), (&waiters, 5)]
+        {
             assert_eq!(last_fields(maps), ["permits", "client"]);
             assert_eq!(maps.array()[0].field("permits").int(), permits);
         }
-    }
+    });
+}
 
-    fn permits_reach_replicas_and_files(version) {
+#[test]
+fn permits_reach_replicas_and_files() {
+    on_every_server(|version| {
         let primary = Server::builder(version).aof(Fsync::No).config("aof-use-rdb-preamble", "no").start();
         say(&mut primary.connect(), "LOCK.ACQUIRE k A 600000 SHARED LIMIT 10 PERMITS 5").int();
 
@@ -76,8 +92,10 @@ every_server! {
         assert_three_permits_are_free(&replica);
 
         say(&mut primary.connect(), "BGREWRITEAOF").text();
-        eventually(SOON, || primary.info("aof_rewrite_scheduled") == "0" && primary.info("aof_rewrite_in_progress") == "0");
+        eventually(SOON, || {
+            primary.info("aof_rewrite_scheduled") == "0" && primary.info("aof_rewrite_in_progress") == "0"
+        });
         primary.restart();
         assert_three_permits_are_free(&primary);
-    }
+    });
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::copies::{Snapshot, are_kept, snapshots};
 use crate::support::{SOON, at_once, short_native_ttl};
 use redislock_testkit::{
-    Builder, Client, Clock, Fsync, Holder, LockInfo, Server, Version, cmd, eventually, every_server, now_ms,
-    promote, wait_in_sync,
+    Builder, Client, Clock, Fsync, Holder, LockInfo, Server, Version, cmd, eventually, now_ms,
+    on_every_server, promote, wait_in_sync,
 };
 
 /// The ways in which a server keeps its data.
@@ -145,8 +145,9 @@ fn patch_file(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-every_server! {
-    fn locks_survive_a_restart_to_the_last_bit(version) {
+#[test]
+fn locks_survive_a_restart_to_the_last_bit() {
+    on_every_server(|version| {
         for keeps in ALL_WAYS {
             let server = keeps.builder(version).start();
             let mut client = server.connect();
@@ -158,13 +159,19 @@ every_server! {
             assert_eq!(all_locks(&mut client), before, "{keeps:?}");
             let nested = Holder::of(&mut client, "nested");
             assert_eq!((nested.owner, nested.holds), (b"A".to_vec(), 3), "{keeps:?}");
-            assert!(!Holder::of(&mut client, "bound").session, "{keeps:?}: a binding does not outlive the connection");
+            assert!(
+                !Holder::of(&mut client, "bound").session,
+                "{keeps:?}: a binding does not outlive the connection"
+            );
             assert_eq!(LockInfo::of(&mut client, "semaphore").unwrap().limit, Some(5));
             assert_eq!(cmd!(client, "LOCK.RELEASE", "nested", "A").int(), 2);
         }
-    }
+    });
+}
 
-    fn locks_survive_a_rewrite_of_the_aof(version) {
+#[test]
+fn locks_survive_a_rewrite_of_the_aof() {
+    on_every_server(|version| {
         for keeps in [Keeps::AofWithPreamble, Keeps::PlainAof] {
             let server = keeps.builder(version).start();
             let mut client = server.connect();
@@ -181,10 +188,13 @@ every_server! {
             server.restart();
             assert_eq!(all_locks(&mut server.connect()), before, "{keeps:?}");
         }
-    }
+    });
+}
 
-    /// A replica that is promoted and then crashes has all that its primary had granted.
-    fn locks_survive_the_crash_of_a_promoted_replica(version) {
+/// A replica that is promoted and then crashes has all that its primary had granted.
+#[test]
+fn locks_survive_the_crash_of_a_promoted_replica() {
+    on_every_server(|version| {
         for keeps in [Keeps::AofWithPreamble, Keeps::PlainAof] {
             let primary = Server::start(version);
             let replica = keeps.builder(version).replica_of(&primary).start();
@@ -206,9 +216,12 @@ every_server! {
             promote(&replica);
             assert_eq!(all_locks(&mut replica.connect()), before, "{keeps:?}");
         }
-    }
+    });
+}
 
-    fn a_start_from_a_dump_takes_little_more_memory_than_its_locks(version) {
+#[test]
+fn a_start_from_a_dump_takes_little_more_memory_than_its_locks() {
+    on_every_server(|version| {
         let server = Keeps::Rdb.builder(version).start();
         let number = |field: &str| server.info(field).parse::<usize>().expect("a number");
         let empty = number("used_memory");
@@ -230,10 +243,16 @@ every_server! {
         assert_eq!(number("lock_held"), takes.len());
 
         let (locks, loaded) = (number("used_memory") - empty, resident_peak());
-        assert!(loaded < before + locks * 3 / 10, "{loaded} bytes after the load, {before} before, {locks} in locks");
-    }
+        assert!(
+            loaded < before + locks * 3 / 10,
+            "{loaded} bytes after the load, {before} before, {locks} in locks"
+        );
+    });
+}
 
-    fn locks_survive_debug_reload(version) {
+#[test]
+fn locks_survive_debug_reload() {
+    on_every_server(|version| {
         let server = Keeps::AofWithPreamble.builder(version).start();
         let mut client = server.connect();
         make_locks(&mut client);
@@ -243,10 +262,13 @@ every_server! {
         cmd!(client, "DEBUG", "LOADAOF").ok();
         assert_eq!(all_locks(&mut client), before);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "nested", "A").int(), 2);
-    }
+    });
+}
 
-    /// What ended while the server was down is gone, and nothing brings it back.
-    fn b89_a_lease_ends_at_its_deadline_whenever_it_is_loaded(version) {
+/// What ended while the server was down is gone, and nothing brings it back.
+#[test]
+fn b89_a_lease_ends_at_its_deadline_whenever_it_is_loaded() {
+    on_every_server(|version| {
         for keeps in ALL_WAYS {
             let clock = Clock::new();
             let server = keeps.builder(version).clock(&clock).start();
@@ -278,18 +300,24 @@ every_server! {
                 assert!(cmd!(client, "LOCK.ACQUIRE", key, "C", 1000).int() > next, "{keeps:?}");
             }
         }
-    }
+    });
+}
 
-    fn b93_fences_go_on_after_a_restart(version) {
+#[test]
+fn b93_fences_go_on_after_a_restart() {
+    on_every_server(|version| {
         for keeps in ALL_WAYS {
             let server = keeps.builder(version).start();
             let last = raise_fences(&mut server.connect());
             server.restart();
             fences_are_above(&server, last);
         }
-    }
+    });
+}
 
-    fn b93_fences_go_on_after_a_rewrite_of_the_aof(version) {
+#[test]
+fn b93_fences_go_on_after_a_rewrite_of_the_aof() {
+    on_every_server(|version| {
         let server = Keeps::AofWithPreamble.builder(version).start();
         let last = raise_fences(&mut server.connect());
         rewrite_aof(&mut server.connect());
@@ -306,10 +334,13 @@ every_server! {
         server.kill9();
         server.restart();
         fences_are_above(&server, last);
-    }
+    });
+}
 
-    /// The one path on which the counter is lost, as the specification says: it falls back on the clock.
-    fn b93_a_plain_aof_rewritten_without_locks_falls_back_on_the_clock(version) {
+/// The one path on which the counter is lost, as the specification says: it falls back on the clock.
+#[test]
+fn b93_a_plain_aof_rewritten_without_locks_falls_back_on_the_clock() {
+    on_every_server(|version| {
         let server = Keeps::PlainAof.builder(version).start();
         let last = raise_fences(&mut server.connect());
         rewrite_aof(&mut server.connect());
@@ -318,9 +349,12 @@ every_server! {
         let clock = i64::try_from(now_ms()).unwrap() * 1000;
         let fence = cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
         assert!((clock..last).contains(&fence), "{fence}, with {clock} on the clock and {last} before");
-    }
+    });
+}
 
-    fn b93_fences_go_on_after_reload_and_flush(version) {
+#[test]
+fn b93_fences_go_on_after_reload_and_flush() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let mut last = raise_fences(&mut client);
@@ -337,9 +371,12 @@ every_server! {
             fences_are_above(&server, last);
             last = raise_fences(&mut client);
         }
-    }
+    });
+}
 
-    fn b93_fences_go_on_after_resync_and_promotion(version) {
+#[test]
+fn b93_fences_go_on_after_resync_and_promotion() {
+    on_every_server(|version| {
         for locked in [false, true] {
             let server = Server::start(version);
             let mut client = server.connect();
@@ -358,10 +395,13 @@ every_server! {
             promote(&replica);
             fences_are_above(&replica, last);
         }
-    }
+    });
+}
 
-    /// A payload may carry a token that this server has not seen.
-    fn b93_fences_go_on_after_restore(version) {
+/// A payload may carry a token that this server has not seen.
+#[test]
+fn b93_fences_go_on_after_restore() {
+    on_every_server(|version| {
         let [source, target] = [(); 2].map(|()| Server::start(version));
         let mut client = source.connect();
         let last = raise_fences(&mut client);
@@ -370,9 +410,12 @@ every_server! {
         let payload = cmd!(client, "DUMP", "k");
         cmd!(target.connect(), "RESTORE", "k", 0, payload.bytes()).ok();
         fences_are_above(&target, fence);
-    }
+    });
+}
 
-    fn an_encoding_newer_than_the_build_is_refused_with_a_line_in_the_log(version) {
+#[test]
+fn an_encoding_newer_than_the_build_is_refused_with_a_line_in_the_log() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "CONFIG", "SET", "rdbcompression", "no").ok();
@@ -396,10 +439,13 @@ every_server! {
         }
         assert_eq!(cmd!(client, "EXISTS", "k2").int(), 0);
         assert!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int() > 0);
-    }
+    });
+}
 
-    /// Bytes that no build wrote are refused as well, and nothing crashes.
-    fn b99_damaged_payloads_are_refused(version) {
+/// Bytes that no build wrote are refused as well, and nothing crashes.
+#[test]
+fn b99_damaged_payloads_are_refused() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -421,10 +467,13 @@ every_server! {
         // Where the changed byte is a part of a time or an owner, the lock is another one, but a lock.
         assert!(taken > 0);
         assert!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int() > 0);
-    }
+    });
+}
 
-    /// Tokens stay below 2^53. When there are none left, nobody new is let in, and who holds goes on.
-    fn exhausted_tokens_refuse_only_new_grants(version) {
+/// Tokens stay below 2^53. When there are none left, nobody new is let in, and who holds goes on.
+#[test]
+fn exhausted_tokens_refuse_only_new_grants() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = Server::builder(version).clock(&clock).start();
         let mut client = server.connect();
@@ -448,16 +497,23 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), fence);
         assert_eq!(cmd!(client, "LOCK.FENCE", "k", "A", highest).int(), highest);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A", "ALL").int(), 0);
-    }
+    });
+}
 
-    fn a_dump_file_of_a_newer_build_stops_the_start(version) {
+#[test]
+fn a_dump_file_of_a_newer_build_stops_the_start() {
+    on_every_server(|version| {
         for which in ["aux", "value", "both"] {
             let server = Server::builder(version).save().start();
             cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
             server.terminate();
             patch_file(&server.dir().join("dump.rdb"), |bytes| {
                 let mut found = places(bytes, &type_number(3));
-                assert_eq!(found.len(), 3, "one for the counter, one for the lock, one for the end of the keys");
+                assert_eq!(
+                    found.len(),
+                    3,
+                    "one for the counter, one for the lock, one for the end of the keys"
+                );
                 match which {
                     "aux" => found = vec![found[0]],
                     "value" => found = vec![found[1]],
@@ -473,10 +529,13 @@ every_server! {
             let log = server.try_restart().expect_err("a file of a newer build is loaded");
             assert!(log.contains("was written by a newer build"), "{which}: {log}");
         }
-    }
+    });
+}
 
-    /// A lock must not get lost silently: the server does not start without it.
-    fn a_record_of_a_newer_build_in_the_aof_stops_the_start(version) {
+/// A lock must not get lost silently: the server does not start without it.
+#[test]
+fn a_record_of_a_newer_build_in_the_aof_stops_the_start() {
+    on_every_server(|version| {
         let server = Keeps::PlainAof.builder(version).start();
         cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
         server.kill9();
@@ -489,9 +548,12 @@ every_server! {
         });
         let log = server.try_restart().expect_err("a record of a newer build is skipped");
         assert!(log.contains("newer"), "{log}");
-    }
+    });
+}
 
-    fn b96_restore_brings_holders_back_as_dumped(version) {
+#[test]
+fn b96_restore_brings_holders_back_as_dumped() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -502,13 +564,8 @@ every_server! {
         assert_eq!(cmd!(client, "RESTORE", "k", 0, &payload[..]).error_code(), "BUSYKEY");
         let absolute = deadline.to_string();
         // Whatever time to live comes with it: the lease ends when it said, and the native one tells so.
-        let ways: [&[&str]; 5] = [
-            &["0"],
-            &["0", "REPLACE"],
-            &["3600000"],
-            &["5000", "REPLACE"],
-            &[&absolute, "ABSTTL"],
-        ];
+        let ways: [&[&str]; 5] =
+            [&["0"], &["0", "REPLACE"], &["3600000"], &["5000", "REPLACE"], &[&absolute, "ABSTTL"]];
         for way in ways {
             cmd!(client, "LOCK.RELEASE", "k", "A", "ALL");
             if way.contains(&"REPLACE") {
@@ -535,10 +592,13 @@ every_server! {
         }
         wait_in_sync(&server, &replica);
         Snapshot::of(&mut client, b"k").expect("it is held").assert_kept(&mut replica.connect(), b"k");
-    }
+    });
+}
 
-    /// A copy gains no later deadline, so one that is over is over.
-    fn b96_a_lease_that_ended_is_not_restored(version) {
+/// A copy gains no later deadline, so one that is over is over.
+#[test]
+fn b96_a_lease_that_ended_is_not_restored() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let payload = at_once(&mut client, &["LOCK.ACQUIRE k A 300", "DUMP k"])[1].bytes().to_vec();
@@ -550,9 +610,12 @@ every_server! {
         // Nor does it stay in memory for good.
         cmd!(client, "RESTORE", "k4", 0, &payload[..]).ok();
         eventually(SOON, || cmd!(client, "EXISTS", "k4").int() == 0);
-    }
+    });
+}
 
-    fn b96_a_lock_follows_its_key_by_rename_and_move(version) {
+#[test]
+fn b96_a_lock_follows_its_key_by_rename_and_move() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -573,9 +636,12 @@ every_server! {
         let left = cmd!(client, "PTTL", "k3").int();
         assert!((1..=50_000).contains(&left), "{left}");
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k3", "A").int(), 0);
-    }
+    });
+}
 
-    fn a_lock_migrates(version) {
+#[test]
+fn a_lock_migrates() {
+    on_every_server(|version| {
         let [source, target] = [(); 2].map(|()| Server::builder(version).default_user_on().start());
         let mut client = source.connect();
         cmd!(client, "LOCK.REENTER", "k", "A", 50_000).array();
@@ -590,20 +656,28 @@ every_server! {
         assert!((native - left).abs() < 5000, "PTTL {native}, lease {left}");
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), fence);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 1);
-    }
+    });
+}
 
-    fn a_lock_is_not_copied(version) {
+#[test]
+fn a_lock_is_not_copied() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
-        for copy in [&["COPY", "k", "k2"][..], &["COPY", "k", "k2", "DB", "1"], &["COPY", "k", "k2", "REPLACE"]] {
+        for copy in
+            [&["COPY", "k", "k2"][..], &["COPY", "k", "k2", "DB", "1"], &["COPY", "k", "k2", "REPLACE"]]
+        {
             assert!(client.cmd(copy).is_error(), "{copy:?}");
         }
         assert_eq!(cmd!(client, "EXISTS", "k2").int(), 0);
         assert_eq!(cmd!(client, "DBSIZE").int(), 1);
-    }
+    });
+}
 
-    fn the_native_time_to_live_mirrors_the_lease(version) {
+#[test]
+fn the_native_time_to_live_mirrors_the_lease() {
+    on_every_server(|version| {
         let server = Keeps::AofWithPreamble.builder(version).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -633,9 +707,12 @@ every_server! {
         }
         server.restart();
         check(&mut server.connect(), "a restart");
-    }
+    });
+}
 
-    fn expire_and_persist_keep_the_lease_and_the_native_ttl_is_corrected(version) {
+#[test]
+fn expire_and_persist_keep_the_lease_and_the_native_ttl_is_corrected() {
+    on_every_server(|version| {
         let server = Keeps::AofWithPreamble.builder(version).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -672,9 +749,12 @@ every_server! {
         let mut client = server.connect();
         assert!((30_000..=50_000).contains(&cmd!(client, "PTTL", "k").int()));
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), fence);
-    }
+    });
+}
 
-    fn an_expiry_in_the_past_revokes(version) {
+#[test]
+fn an_expiry_in_the_past_revokes() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for expire in [["EXPIRE", "k", "-1"], ["PEXPIRE", "k", "0"], ["EXPIREAT", "k", "1"]] {
@@ -685,9 +765,12 @@ every_server! {
             assert!(cmd!(client, "LOCK.ACQUIRE", "k", "B", 50_000).int() > fence);
             assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "B").int(), 0);
         }
-    }
+    });
+}
 
-    fn the_servers_own_commands_know_the_lock_type(version) {
+#[test]
+fn the_servers_own_commands_know_the_lock_type() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         make_locks(&mut client);
@@ -704,10 +787,13 @@ every_server! {
         }
         // INFO looks, and does not count as a use; a renewal does.
         assert_eq!(cmd!(client, "TOUCH", "plain").int(), 1);
-    }
+    });
+}
 
-    /// Dataset digests tell owners, modes, counts and fences, and are the same wherever the data are.
-    fn digests_are_equal_where_the_locks_are(version) {
+/// Dataset digests tell owners, modes, counts and fences, and are the same wherever the data are.
+#[test]
+fn digests_are_equal_where_the_locks_are() {
+    on_every_server(|version| {
         let server = Keeps::AofWithPreamble.builder(version).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -728,10 +814,13 @@ every_server! {
         }
         let value = |client: &mut Client, key: &str| cmd!(client, "DEBUG", "DIGEST-VALUE", key);
         assert_ne!(value(&mut client, "plain"), value(&mut client, "nested"));
-    }
+    });
+}
 
-    /// Large crowds are freed in the background, small locks at once.
-    fn b99_locks_are_freed_in_the_background(version) {
+/// Large crowds are freed in the background, small locks at once.
+#[test]
+fn b99_locks_are_freed_in_the_background() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let crowd = |client: &mut Client, key: &str| {
@@ -744,7 +833,8 @@ every_server! {
         let before = freed(&mut client);
         assert_eq!(cmd!(client, "UNLINK", "k").int(), 1);
         eventually(SOON, || freed(&mut client) > before);
-        for flush in [&["FLUSHALL", "ASYNC"][..], &["FLUSHALL", "SYNC"], &["FLUSHDB", "ASYNC"], &["FLUSHDB"]] {
+        for flush in [&["FLUSHALL", "ASYNC"][..], &["FLUSHALL", "SYNC"], &["FLUSHDB", "ASYNC"], &["FLUSHDB"]]
+        {
             crowd(&mut client, "k");
             make_locks(&mut client);
             client.cmd(flush).ok();
@@ -758,10 +848,13 @@ every_server! {
         crowd(&mut client, "k2");
         cmd!(client, "RENAME", "k", "k2").ok();
         assert_eq!(cmd!(client, "GET", "k2").text(), "v");
-    }
+    });
+}
 
-    /// A forked child writes what there was, while grants go on.
-    fn b99_background_saves_succeed_during_grants(version) {
+/// A forked child writes what there was, while grants go on.
+#[test]
+fn b99_background_saves_succeed_during_grants() {
+    on_every_server(|version| {
         let server = Server::builder(version).save().start();
         let mut client = server.connect();
         make_locks(&mut client);
@@ -777,7 +870,7 @@ every_server! {
         let before = all_locks(&mut client);
         server.restart();
         assert_eq!(all_locks(&mut server.connect()), before);
-    }
+    });
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::group::{MAX_TTL, fail_over_in_cluster, until_field};
 use crate::support::{SOON, say};
-use redislock_testkit::{Builder, Cluster, Proxy, Server, cmd, eventually, every_server, wait_in_sync};
+use redislock_testkit::{Builder, Cluster, Proxy, Server, cmd, eventually, on_every_server, wait_in_sync};
 
 fn with_quarantine(builder: Builder) -> Builder {
     // During FAILOVER a period of 1 means ten pings a second, and the replica may never be seen to have them all.
@@ -26,8 +26,9 @@ fn fail_over(primary: &Server, replica: &Server) {
     wait_in_sync(replica, primary);
 }
 
-every_server! {
-    fn a_failover_continues_a_quarantine_and_begins_none(version) {
+#[test]
+fn a_failover_continues_a_quarantine_and_begins_none() {
+    on_every_server(|version| {
         let one = with_quarantine(Server::builder(version)).start();
         let other = with_quarantine(Server::builder(version)).replica_of(&one).start();
         wait_in_sync(&one, &other);
@@ -40,9 +41,12 @@ every_server! {
         fail_over(&other, &one);
         say(&mut one.connect(), "LOCK.ACQUIRE k B 600000").nil();
         say(&mut one.connect(), "LOCK.ACQUIRE other B 600000").int();
-    }
+    });
+}
 
-    fn a_forced_failover_to_a_lagging_replica_begins_a_quarantine(version) {
+#[test]
+fn a_forced_failover_to_a_lagging_replica_begins_a_quarantine() {
+    on_every_server(|version| {
         let primary = with_quarantine(Server::builder(version)).start();
         let link = Proxy::new(primary.addr());
         let replica = with_quarantine(Server::builder(version)).replica_of_port(link.port()).start();
@@ -54,16 +58,20 @@ every_server! {
 
         until_field(&replica, "role", "master");
         assert_eq!(say(&mut replica.connect(), "LOCK.ACQUIRE lost B 600000").error_code(), "QUARANTINE");
-    }
+    });
+}
 
-    fn a_cluster_failover_begins_a_quarantine_only_if_it_is_forced(version) {
+#[test]
+fn a_cluster_failover_begins_a_quarantine_only_if_it_is_forced() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 1, with_quarantine);
         let (one, other) = (cluster.node(0), &cluster.add_replica(0, with_quarantine));
         end_quarantine(one, other);
 
         let acquire = |server: &Server| {
             until_field(server, "role", "master");
-            let is_up = |reply: &redislock_testkit::Reply| !reply.is_error() || reply.error_code() != "CLUSTERDOWN";
+            let is_up =
+                |reply: &redislock_testkit::Reply| !reply.is_error() || reply.error_code() != "CLUSTERDOWN";
             eventually(SOON, || Some(say(&mut server.connect(), "LOCK.ACQUIRE other B 600000")).filter(is_up))
         };
 
@@ -73,5 +81,5 @@ every_server! {
         wait_in_sync(other, one);
         cmd!(one.connect(), "CLUSTER", "FAILOVER", "TAKEOVER").ok();
         assert_eq!(acquire(one).error_code(), "QUARANTINE");
-    }
+    });
 }

@@ -2,7 +2,7 @@
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, Clock, Fsync, LockInfo, Server, cmd, eventually, every_server, follow, holders, promote, send,
+    Client, Clock, Fsync, LockInfo, Server, cmd, eventually, follow, holders, on_every_server, promote, send,
     until_waiting, wait_in_sync,
 };
 use std::io::{BufRead, BufReader, Write};
@@ -49,9 +49,10 @@ fn newer_primary(data_set: Vec<u8>) -> u16 {
     port
 }
 
-every_server! {
-    /// It would grant that lock to somebody else after a promotion.
-    fn a_replica_that_cannot_read_a_lock_stops(version) {
+/// It would grant that lock to somebody else after a promotion.
+#[test]
+fn a_replica_that_cannot_read_a_lock_stops() {
+    on_every_server(|version| {
         let empty = Server::builder(version).default_user_on().without_module().save().start();
         cmd!(empty.connect(), "SAVE").ok();
         let data_set = std::fs::read(empty.dir().join("dump.rdb")).expect("a dump");
@@ -59,10 +60,13 @@ every_server! {
         cmd!(replica.connect(), "REPLICAOF", "127.0.0.1", newer_primary(data_set)).ok();
         assert!(replica.wait_for_exit(SOON).is_some(), "it goes on");
         assert!(replica.log().contains("the primary has locks that this build can't read"));
-    }
+    });
+}
 
-    /// A payload may carry any number. This one would use all tokens up.
-    fn a_payload_with_a_token_far_ahead_is_refused(version) {
+/// A payload may carry any number. This one would use all tokens up.
+#[test]
+fn a_payload_with_a_token_far_ahead_is_refused() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let ahead = Clock::new();
         let source = Server::builder(version).clock(&ahead).start();
@@ -73,14 +77,22 @@ every_server! {
         assert!(cmd!(client, "RESTORE", "k", 0, payload.bytes()).is_error());
         assert!(server.log().contains("more than a day ahead"));
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "B", LONG).int() < fence);
-    }
+    });
+}
 
-    /// A server that may have forgotten grants makes no new holder until max-ttl has passed. Who is on record goes on.
-    fn quarantine_after_a_start_refuses_new_holders(version) {
+/// A server that may have forgotten grants makes no new holder until max-ttl has passed. Who is on record goes on.
+#[test]
+fn quarantine_after_a_start_refuses_new_holders() {
+    on_every_server(|version| {
         let settings = ["quarantine", "yes", "max-ttl", "4000"];
         let server = Server::builder(version).module_args(settings).save().start();
         let mut client = server.connect();
-        for line in ["LOCK.ACQUIRE k A 1000", "LOCK.ACQUIRE k A 1000 WAIT 0", "LOCK.MACQUIRE 2 k l A 1000", "LOCK.REENTER k A 1000"] {
+        for line in [
+            "LOCK.ACQUIRE k A 1000",
+            "LOCK.ACQUIRE k A 1000 WAIT 0",
+            "LOCK.MACQUIRE 2 k l A 1000",
+            "LOCK.REENTER k A 1000",
+        ] {
             let left = quarantine(&mut client, line).unwrap_or_else(|| panic!("{line} is granted"));
             assert!((1..=4001).contains(&left), "{line}: {left}");
         }
@@ -103,19 +115,28 @@ every_server! {
             cmd!(client, "CONFIG", "SET", "lock.quarantine", "no").ok();
             assert!(cmd!(client, "LOCK.ACQUIRE", "k", "B", 1000).int() > fence);
         }
-    }
+    });
+}
 
-    fn a_restart_from_a_synced_aof_needs_no_quarantine(version) {
-        let server = Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "1000"]).aof(Fsync::Always).start();
+#[test]
+fn a_restart_from_a_synced_aof_needs_no_quarantine() {
+    on_every_server(|version| {
+        let server = Server::builder(version)
+            .module_args(["quarantine", "yes", "max-ttl", "1000"])
+            .aof(Fsync::Always)
+            .start();
         eventually(SOON, || quarantine(&mut server.connect(), "LOCK.ACQUIRE k A 1000").is_none());
         server.kill9();
         server.restart();
         assert_eq!(quarantine(&mut server.connect(), "LOCK.ACQUIRE other A 1000"), None);
         assert!(server.log().contains("no quarantine: the AOF was written with appendfsync always"));
-    }
+    });
+}
 
-    /// The append-only file has every grant since the first start, but not those that were forgotten before.
-    fn a_second_start_ends_no_quarantine(version) {
+/// The append-only file has every grant since the first start, but not those that were forgotten before.
+#[test]
+fn a_second_start_ends_no_quarantine() {
+    on_every_server(|version| {
         let settings = ["quarantine", "yes", "max-ttl", "60000"];
         let server = Server::builder(version).module_args(settings).aof(Fsync::Always).start();
         let first = quarantine(&mut server.connect(), "LOCK.ACQUIRE k A 1000").expect("it sits out");
@@ -130,11 +151,16 @@ every_server! {
             let left = quarantine(&mut server.connect(), "LOCK.ACQUIRE k A 1000").expect("it sits out");
             assert!(left < first, "{left} after {first}");
         }
-    }
+    });
+}
 
-    /// While it was a replica, it may have missed grants.
-    fn a_former_primary_does_not_trust_its_file(version) {
-        let settings = || Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "3000"]).aof(Fsync::Always);
+/// While it was a replica, it may have missed grants.
+#[test]
+fn a_former_primary_does_not_trust_its_file() {
+    on_every_server(|version| {
+        let settings = || {
+            Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "3000"]).aof(Fsync::Always)
+        };
         let (one, two) = (settings().start(), settings().start());
         eventually(SOON, || quarantine(&mut one.connect(), "LOCK.ACQUIRE k A 1000").is_none());
         follow(&two, &one);
@@ -144,11 +170,16 @@ every_server! {
         one.kill9();
         one.restart();
         assert!(quarantine(&mut one.connect(), "LOCK.ACQUIRE other A 1000").is_some());
-    }
+    });
+}
 
-    /// Valkey 9.1 makes the primary's dump the base of the replica's file, and that dump says that the quarantine is over.
-    fn a_former_replica_does_not_trust_the_dump_of_its_primary(version) {
-        let settings = || Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).aof(Fsync::Always);
+/// Valkey 9.1 makes the primary's dump the base of the replica's file, and that dump says that the quarantine is over.
+#[test]
+fn a_former_replica_does_not_trust_the_dump_of_its_primary() {
+    on_every_server(|version| {
+        let settings = || {
+            Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).aof(Fsync::Always)
+        };
         let (primary, replica) = (settings().config("repl-diskless-sync", "no").start(), settings().start());
         cmd!(primary.connect(), "LOCK.QUARANTINE", "END").int();
         assert_eq!(quarantine(&mut primary.connect(), "LOCK.ACQUIRE k A 1000"), None);
@@ -160,21 +191,30 @@ every_server! {
         replica.restart();
 
         assert!(quarantine(&mut replica.connect(), "LOCK.ACQUIRE other A 1000").is_some());
-    }
+    });
+}
 
-    fn quarantine_after_a_promotion_refuses_new_holders(version) {
+#[test]
+fn quarantine_after_a_promotion_refuses_new_holders() {
+    on_every_server(|version| {
         let primary = Server::start(version);
-        let replica = Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "60000"]).replica_of(&primary).start();
+        let replica = Server::builder(version)
+            .module_args(["quarantine", "yes", "max-ttl", "60000"])
+            .replica_of(&primary)
+            .start();
         let fence = cmd!(primary.connect(), "LOCK.ACQUIRE", "k", "A", LONG).int();
         wait_in_sync(&primary, &replica);
         promote(&replica);
         let mut client = replica.connect();
         assert!(quarantine(&mut client, "LOCK.ACQUIRE other B 1000").is_some_and(|left| left > 30_000));
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", LONG).int(), fence);
-    }
+    });
+}
 
-    /// Two teams give their workers the same names.
-    fn owners_of_two_users_are_unrelated(version) {
+/// Two teams give their workers the same names.
+#[test]
+fn owners_of_two_users_are_unrelated() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut login = |user: &str| {
@@ -195,10 +235,13 @@ every_server! {
         assert!(billing_waits.read().int() > 0);
         cmd!(orders, "LOCK.RELEASE", "order", "worker-1").int();
         assert!(orders_waits.read().int() > 0);
-    }
+    });
+}
 
-    /// Nobody pushes everybody's tokens far ahead, by LOCK.FENCE or by a payload.
-    fn tokens_from_outside_are_at_most_a_day_ahead(version) {
+/// Nobody pushes everybody's tokens far ahead, by LOCK.FENCE or by a payload.
+#[test]
+fn tokens_from_outside_are_at_most_a_day_ahead() {
+    on_every_server(|version| {
         let day = 24 * 3600 * 1_000_000;
         let server = Server::start(version);
         let mut client = server.connect();
@@ -207,22 +250,29 @@ every_server! {
         assert!(cmd!(client, "LOCK.FENCE", "k", "A", fence + 2 * day).error().contains("a day ahead"));
         assert_eq!(cmd!(client, "LOCK.FENCE", "k", "A", fence + day / 2).int(), fence + day / 2);
         assert!(cmd!(client, "LOCK.ACQUIRE", "l", "A", LONG).int() < fence + day);
-    }
+    });
+}
 
-    /// A module that was loaded and never used leaves no trace in a dump, from Redis 7.2 on.
-    fn a_dump_without_locks_loads_without_the_module(version) {
+/// A module that was loaded and never used leaves no trace in a dump, from Redis 7.2 on.
+#[test]
+fn a_dump_without_locks_loads_without_the_module() {
+    on_every_server(|version| {
         if version.release() < (7, 2) {
             return;
         }
         let server = Server::builder(version).save().start();
         cmd!(server.connect(), "SET", "data", "v").ok();
         server.terminate();
-        let plain = Server::builder(version).without_module().save().config("dir", server.dir().display()).start();
+        let plain =
+            Server::builder(version).without_module().save().config("dir", server.dir().display()).start();
         assert_eq!(cmd!(plain.connect(), "GET", "data").text(), "v");
-    }
+    });
+}
 
-    /// Where a script travels as it was sent, its locks would get lost on replicas, and all that comes after them.
-    fn scripts_that_are_replicated_verbatim_cannot_take_locks(version) {
+/// Where a script travels as it was sent, its locks would get lost on replicas, and all that comes after them.
+#[test]
+fn scripts_that_are_replicated_verbatim_cannot_take_locks() {
+    on_every_server(|version| {
         if !version.is_redis_6() {
             return;
         }
@@ -231,11 +281,14 @@ every_server! {
         let script = "return redis.call('LOCK.ACQUIRE', KEYS[1], 'A', 1000)";
         assert!(cmd!(client, "EVAL", script, 1, "k").error().contains("lua-replicate-commands"));
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000).int() > 0);
-    }
+    });
+}
 
-    /// The server does not report the end of an old client's lock. Those who wait for it get it all the same, even if
-    /// another client asks for it at that moment, or if they also wait for other keys.
-    fn waiters_for_foreign_locks_are_never_forgotten(version) {
+/// The server does not report the end of an old client's lock. Those who wait for it get it all the same, even if
+/// another client asks for it at that moment, or if they also wait for other keys.
+#[test]
+fn waiters_for_foreign_locks_are_never_forgotten() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["foreign-locks", "yes"]).start();
         let [mut old, mut holder, mut waiter] = [(); 3].map(|()| server.connect());
         cmd!(old, "SET", "k", "token", "NX", "PX", LONG).ok();
@@ -257,29 +310,36 @@ every_server! {
         assert_eq!(cmd!(holder, "LOCK.RELEASE", "l", "H").int(), 0);
         assert_eq!(cmd!(old, "DEL", "m").int(), 1);
         assert!(waiter.read().int() > 0);
-    }
+    });
+}
 
-    /// Locks of clients that know no better: a string by SET NX PX, a hash as Redisson makes it.
-    fn foreign_locks_are_waited_for(version) {
+/// Locks of clients that know no better: a string by SET NX PX, a hash as Redisson makes it.
+#[test]
+fn foreign_locks_are_waited_for() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["foreign-locks", "yes"]).start();
         let [mut old, mut new, mut waiter] = [(); 3].map(|()| server.connect());
         for kind in ["string", "hash", "sorted set"] {
-            let take = |old: &mut Client, ttl: u32| {
-                match kind {
-                    "string" => cmd!(old, "SET", "k", "token", "NX", "PX", ttl).ok(),
-                    "sorted set" => {
-                        cmd!(old, "ZADD", "k", 1, "token", 1, "__write__").int();
-                        cmd!(old, "PEXPIRE", "k", ttl).int();
-                    }
-                    _ => {
-                        cmd!(old, "HSET", "k", "client:1", 1).int();
-                        cmd!(old, "PEXPIRE", "k", ttl).int();
-                    }
+            let take = |old: &mut Client, ttl: u32| match kind {
+                "string" => cmd!(old, "SET", "k", "token", "NX", "PX", ttl).ok(),
+                "sorted set" => {
+                    cmd!(old, "ZADD", "k", 1, "token", 1, "__write__").int();
+                    cmd!(old, "PEXPIRE", "k", ttl).int();
+                }
+                _ => {
+                    cmd!(old, "HSET", "k", "client:1", 1).int();
+                    cmd!(old, "PEXPIRE", "k", ttl).int();
                 }
             };
             take(&mut old, 50_000);
             cmd!(new, "LOCK.ACQUIRE", "k", "N", LONG).nil();
-            for line in ["LOCK.RENEW k N 1000", "LOCK.RELEASE k N", "LOCK.DOWNGRADE k N", "LOCK.FENCE k N 5", "LOCK.MACQUIRE 2 k l N 1000"] {
+            for line in [
+                "LOCK.RENEW k N 1000",
+                "LOCK.RELEASE k N",
+                "LOCK.DOWNGRADE k N",
+                "LOCK.FENCE k N 5",
+                "LOCK.MACQUIRE 2 k l N 1000",
+            ] {
                 new.cmd(&line.split(' ').collect::<Vec<_>>()).nil();
             }
             assert_eq!(cmd!(new, "LOCK.BREAK", "k").error_code(), "WRONGTYPE");
@@ -305,5 +365,5 @@ every_server! {
         // What has no time to live is data.
         cmd!(old, "SET", "k", "data").ok();
         assert_eq!(cmd!(new, "LOCK.ACQUIRE", "k", "N", LONG, "WAIT", 0).error_code(), "WRONGTYPE");
-    }
+    });
 }

@@ -9,7 +9,7 @@
 
 use crate::support::{SOON, send_and_let_run};
 use redislock_testkit::{
-    Client, Reply, Server, Version, assert_clean_memory, cmd, eventually, every_server, send,
+    Client, Reply, Server, Version, assert_clean_memory, cmd, eventually, on_every_server, send,
     start_under_valgrind, until_blocked,
 };
 use std::fmt::Write as _;
@@ -270,23 +270,30 @@ fn play(server: Server, rounds: usize, free: Free, ends: &[End]) {
     assert_eq!(table.server.log().matches("a bug in").count(), 0);
 }
 
-every_server! {
-    /// A release against every way in which a wait can end.
-    fn b75_b77_release_against_the_end_of_a_wait(version) {
+/// A release against every way in which a wait can end.
+#[test]
+fn b75_b77_release_against_the_end_of_a_wait() {
+    on_every_server(|version| {
         play(Server::start(version), 1_800, Free::Release, &ALL);
-    }
+    });
+}
 
-    /// An expiry, which no command brings about, against every way in which a wait can end.
-    fn b75_b77_expiry_against_the_end_of_a_wait(version) {
+/// An expiry, which no command brings about, against every way in which a wait can end.
+#[test]
+fn b75_b77_expiry_against_the_end_of_a_wait() {
+    on_every_server(|version| {
         play(Server::start(version), 480, Free::Expiry, &ALL);
-    }
+    });
+}
 
-    /// The same for long.
-    #[ignore = "long: run by `make soak`"]
-    fn soak_b75_b77_a_hundred_thousand_rounds(version) {
+/// The same for long.
+#[test]
+#[ignore = "long: run by `make soak`"]
+fn soak_b75_b77_a_hundred_thousand_rounds() {
+    on_every_server(|version| {
         play(Server::start(version), 90_000, Free::Release, &ALL);
         play(Server::start(version), 10_000, Free::Expiry, &ALL);
-    }
+    });
 }
 
 /// The same under valgrind, on the servers that are built for it: no read or write of freed memory, no leak.
@@ -301,5 +308,5 @@ fn under_valgrind(version: Version) {
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
 fn valgrind_races() {
-    redislock_testkit::on_every_server(under_valgrind);
+    on_every_server(under_valgrind);
 }

@@ -3,8 +3,8 @@
 use crate::group::{Group, point, settled, until_field};
 use crate::support::{SOON, say, send_and_let_run};
 use redislock_testkit::{
-    Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, every_server, holders, promote, variant,
-    wait_in_sync,
+    Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, holders, on_every_server, promote,
+    variant, wait_in_sync,
 };
 
 fn reclaim(client: &mut Client, key: &str, owner: &str, token: i64) -> Reply {
@@ -40,8 +40,9 @@ fn pair(version: Version, primary_settings: &[&str], replica_settings: &[&str]) 
     (primary, replica)
 }
 
-every_server! {
-    fn in_a_quarantine_only_the_holder_on_record_reclaims(version) {
+#[test]
+fn in_a_quarantine_only_the_holder_on_record_reclaims() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let token = settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 300000").int();
         let lost_token = promote_lagging(&group);
@@ -65,10 +66,15 @@ every_server! {
         assert!(holders(&mut client, "lost").is_empty());
 
         assert_eq!(reclaim(&mut client, "k", "A", token).int(), token);
-        assert!(Holder::of(&mut group.replicas[1].connect(), "k").ttl > 300_000, "the replica lacks the reclaim");
+        assert!(
+            Holder::of(&mut group.replicas[1].connect(), "k").ttl > 300_000,
+            "the replica lacks the reclaim"
+        );
         assert_ne!(group.replicas[0].info("lock_reclaims"), "0");
 
-        for refused in ["LOCK.RENEW k A 600000", "LOCK.DOWNGRADE k A", "LOCK.FENCE k A 0", "LOCK.ACQUIRE other B 1000"] {
+        for refused in
+            ["LOCK.RENEW k A 600000", "LOCK.DOWNGRADE k A", "LOCK.FENCE k A 0", "LOCK.ACQUIRE other B 1000"]
+        {
             assert_eq!(settled(&mut client, refused).error_code(), "QUARANTINE", "{refused}");
         }
         if version.has_guard() {
@@ -78,18 +84,28 @@ every_server! {
         say(&mut client, "LOCK.QUARANTINE END").int();
         reclaim(&mut client, "lost", "L", lost_token).nil();
         assert_eq!(reclaim(&mut client, "k", "A", token).int(), token);
-    }
+    });
+}
 
-    fn a_retired_server_says_so_also_without_a_majority_and_in_a_quarantine(version) {
-        for (setting, value, transient) in [("replicas", "1", "NOREPLICAS"), ("quarantine", "yes", "QUARANTINE")] {
+#[test]
+fn a_retired_server_says_so_also_without_a_majority_and_in_a_quarantine() {
+    on_every_server(|version| {
+        for (setting, value, transient) in
+            [("replicas", "1", "NOREPLICAS"), ("quarantine", "yes", "QUARANTINE")]
+        {
             for (retire, code) in [("no", transient), ("yes", "RETIRED")] {
-                let server = Server::builder(version).module_args([setting, value, "max-ttl", "600000", "retire", retire]).start();
+                let server = Server::builder(version)
+                    .module_args([setting, value, "max-ttl", "600000", "retire", retire])
+                    .start();
                 assert_eq!(say(&mut server.connect(), "LOCK.ACQUIRE k A 1000").error_code(), code);
             }
         }
-    }
+    });
+}
 
-    fn a_reclaim_needs_a_majority(version) {
+#[test]
+fn a_reclaim_needs_a_majority() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         let token = settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -105,9 +121,12 @@ every_server! {
         say(&mut client, "MULTI").ok();
         say(&mut client, &request);
         assert!(say(&mut client, "EXEC").array()[0].error().contains("must wait for the replicas"));
-    }
+    });
+}
 
-    fn a_holder_reclaims_after_a_restart_of_either_server(version) {
+#[test]
+fn a_holder_reclaims_after_a_restart_of_either_server() {
+    on_every_server(|version| {
         let mut group = Group::start(version, 1);
         let token = settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
@@ -120,9 +139,12 @@ every_server! {
         group.primary.restart();
         until_field(&group.primary, "lock_quarantine_cause", "start");
         assert_eq!(reclaim(&mut group.primary.connect(), "k", "A", token).int(), token);
-    }
+    });
+}
 
-    fn a_renewal_that_waits_when_a_quarantine_begins_fails(version) {
+#[test]
+fn a_renewal_that_waits_when_a_quarantine_begins_fails() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -135,9 +157,12 @@ every_server! {
 
         assert!(["QUARANTINE", "NOREPLICAS"].contains(&client.read().error_code()));
         until_field(&group.primary, "lock_quarantine_cause", "full_sync");
-    }
+    });
+}
 
-    fn a_lost_upgrade_is_not_reclaimed(version) {
+#[test]
+fn a_lost_upgrade_is_not_reclaimed() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let mut client = group.primary.connect();
         let shared = settled(&mut client, "LOCK.ACQUIRE k A 600000 SHARED").int();
@@ -153,9 +178,12 @@ every_server! {
         let mut client = group.replicas[0].connect();
         assert_eq!(reclaim(&mut client, "k", "A", exclusive).error_code(), "QUARANTINE");
         assert_eq!(Holder::of(&mut client, "k").fence, shared);
-    }
+    });
+}
 
-    fn several_keys_are_reclaimed_all_or_none(version) {
+#[test]
+fn several_keys_are_reclaimed_all_or_none() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["quarantine", "yes"]).save().start();
         let mut client = server.connect();
         say(&mut client, "LOCK.QUARANTINE END").int();
@@ -175,9 +203,12 @@ every_server! {
 
         assert_eq!(say(&mut client, &request("2 a b")).ints(), [token, token]);
         assert!(Holder::of(&mut client, "a").ttl > 300_000);
-    }
+    });
+}
 
-    fn a_reclaim_works_without_any_setting_and_checks_its_arguments(version) {
+#[test]
+fn a_reclaim_works_without_any_setting_and_checks_its_arguments() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let token = say(&mut client, "LOCK.ACQUIRE k A 1000000").int();
@@ -199,9 +230,12 @@ every_server! {
 
         assert!((2..=600_000).contains(&Holder::of(&mut client, "k").ttl));
         assert!(holders(&mut client, "free").is_empty());
-    }
+    });
+}
 
-    fn a_long_lease_is_granted_beside_a_short_quarantine(version) {
+#[test]
+fn a_long_lease_is_granted_beside_a_short_quarantine() {
+    on_every_server(|version| {
         let settings = ["replicas", "1", "quarantine-time", "300"];
         let (primary, replica) = pair(version, &settings, &settings);
         let acquire = || say(&mut primary.connect(), "LOCK.ACQUIRE k A 3600000");
@@ -211,9 +245,12 @@ every_server! {
         assert!(primary.log().contains("quarantine after a start"));
         assert_eq!(primary.info("lock_quarantine_time"), "300");
         assert_eq!(replica.info("lock_settings_differ"), "0");
-    }
+    });
+}
 
-    fn a_promoted_server_uses_the_longer_of_the_two_times(version) {
+#[test]
+fn a_promoted_server_uses_the_longer_of_the_two_times() {
+    on_every_server(|version| {
         for (primary_time, replica_time) in [("600000", "100"), ("100", "600000")] {
             let settings = |time| ["quarantine", "yes", "quarantine-time", time];
             let (primary, replica) = pair(version, &settings(primary_time), &settings(replica_time));
@@ -226,18 +263,31 @@ every_server! {
             promote(&replica);
             assert!((300_000..=600_000).contains(&quarantine_left(&replica)));
         }
-    }
+    });
+}
 
-    fn another_quarantine_time_on_a_replica_is_reported(version) {
+#[test]
+fn another_quarantine_time_on_a_replica_is_reported() {
+    on_every_server(|version| {
         let settings = |time| ["replicas", "1", "quarantine-time", time];
         let (_primary, replica) = pair(version, &settings("30000"), &settings("20000"));
 
         until_field(&replica, "lock_settings_differ", "1");
-        assert!(replica.log().contains("max-ttl 86400000 and quarantine-time 30000, but"), "{}", replica.log());
-    }
+        assert!(
+            replica.log().contains("max-ttl 86400000 and quarantine-time 30000, but"),
+            "{}",
+            replica.log()
+        );
+    });
+}
 
-    fn an_unset_quarantine_time_follows_max_ttl(version) {
-        let server = Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "5000"]).aof(Fsync::No).start();
+#[test]
+fn an_unset_quarantine_time_follows_max_ttl() {
+    on_every_server(|version| {
+        let server = Server::builder(version)
+            .module_args(["quarantine", "yes", "max-ttl", "5000"])
+            .aof(Fsync::No)
+            .start();
         let mut client = server.connect();
         assert_eq!(server.info("lock_quarantine_time"), "5000");
         if !version.has_config() {
@@ -252,17 +302,30 @@ every_server! {
         assert_eq!(server.info("lock_quarantine_time"), "600000");
 
         let rewritten = std::fs::read_to_string(server.config_file()).unwrap();
-        assert!(rewritten.contains("lock.max-ttl 600000") && !rewritten.contains("quarantine-time"), "{rewritten}");
+        assert!(
+            rewritten.contains("lock.max-ttl 600000") && !rewritten.contains("quarantine-time"),
+            "{rewritten}"
+        );
 
         // Without either of them, `replicas` would mean quarantines of a day.
-        let server = Server::builder(version).module_args(["replicas", "1", "quarantine-time", "30000"]).start();
-        assert!(cmd!(server.connect(), "CONFIG", "SET", "lock.quarantine-time", 0).error().contains("needs 'max-ttl'"));
+        let server =
+            Server::builder(version).module_args(["replicas", "1", "quarantine-time", "30000"]).start();
+        assert!(
+            cmd!(server.connect(), "CONFIG", "SET", "lock.quarantine-time", 0)
+                .error()
+                .contains("needs 'max-ttl'")
+        );
         assert_eq!(server.info("lock_quarantine_time"), "30000");
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn a_group_with_replicas_is_upgraded_from_0_3_0_without_a_quarantine(version) {
-        let builder = || crate::group::with_replicas(Server::builder(version), 1).config("repl-ping-replica-period", 600);
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_group_with_replicas_is_upgraded_from_0_3_0_without_a_quarantine() {
+    on_every_server(|version| {
+        let builder = || {
+            crate::group::with_replicas(Server::builder(version), 1).config("repl-ping-replica-period", 600)
+        };
         let builder = || builder().config("repl-timeout", 1200);
         let old = builder().module(variant("ba12e22")).start();
         let new = builder().replica_of(&old).start();
@@ -277,5 +340,5 @@ every_server! {
             until_field(from, "lock_failover_ready", "1");
             assert_eq!(settled(&mut to.connect(), "LOCK.RENEW k A 600000").int(), token);
         }
-    }
+    });
 }

@@ -2,15 +2,16 @@
 //! the question whether it takes writes: too few replicas, a failed save, a cluster that is down.
 
 use crate::support::{SOON, say, waiter};
-use redislock_testkit::{Builder, Cluster, Server, cmd, eventually, every_server, holders};
+use redislock_testkit::{Builder, Cluster, Server, cmd, eventually, holders, on_every_server};
 
 fn with_quarantine(builder: Builder) -> Builder {
     builder.module_args(["quarantine", "yes", "max-ttl", "200"])
 }
 
-every_server! {
-    /// The module asks about the empty key, which is in slot 0.
-    fn a_node_without_slot_0_hands_off_guards_and_restores(version) {
+/// The module asks about the empty key, which is in slot 0.
+#[test]
+fn a_node_without_slot_0_hands_off_guards_and_restores() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 2);
         assert_eq!(cluster.node_for_key("foo"), 1);
         let (node, mut client) = (cluster.node(1), cluster.connect_for("foo"));
@@ -26,15 +27,21 @@ every_server! {
         eventually(SOON, || node.info("lock_restored") != "0");
         say(&mut client, "CONFIG SET maxmemory 0").ok();
         assert_eq!(holders(&mut client, "foo"), ["B"]);
-    }
+    });
+}
 
-    fn a_cluster_starts_with_a_quarantine(version) {
+#[test]
+fn a_cluster_starts_with_a_quarantine() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 2, with_quarantine);
         let mut client = cluster.connect_for("foo");
         eventually(SOON, || !say(&mut client, "LOCK.ACQUIRE foo A 200").is_error());
-    }
+    });
+}
 
-    fn a_server_starts_with_a_quarantine_and_too_few_replicas(version) {
+#[test]
+fn a_server_starts_with_a_quarantine_and_too_few_replicas() {
+    on_every_server(|version| {
         let server = with_quarantine(Server::builder(version)).config("min-replicas-to-write", 1).start();
         let mut client = server.connect();
 
@@ -43,9 +50,12 @@ every_server! {
         assert_eq!(say(&mut client, "LOCK.ACQUIRE k A 200").error_code(), "NOREPLICAS");
         say(&mut client, "CONFIG SET min-replicas-to-write 0").ok();
         assert!(say(&mut client, "LOCK.ACQUIRE k A 200").int() > 0);
-    }
+    });
+}
 
-    fn a_node_hands_off_without_the_commands_that_the_module_asks_with(version) {
+#[test]
+fn a_node_hands_off_without_the_commands_that_the_module_asks_with() {
+    on_every_server(|version| {
         let renamed = ["CONFIG \"\"", "EXISTS \"\"", "CLUSTER RENAMED"];
         let rename = |builder: Builder, names| builder.config("rename-command", names);
         let node = renamed.into_iter().fold(Server::builder(version).cluster(), rename).start();
@@ -57,9 +67,12 @@ every_server! {
         assert_eq!(cmd!(client, "DEL", "k").int(), 1);
         assert!(next.read().int() > 0);
         assert!(!cmd!(client, "EVAL", "return redis.call('LOCK.RELEASE', 'k', 'B')", 1, "k").is_error());
-    }
+    });
+}
 
-    fn a_guarded_command_is_refused_for_each_reason(version) {
+#[test]
+fn a_guarded_command_is_refused_for_each_reason() {
+    on_every_server(|version| {
         let server = Server::builder(version).default_user_on().start();
         let mut client = server.connect();
         say(&mut client, "LOCK.ACQUIRE k A 60000").int();
@@ -69,5 +82,5 @@ every_server! {
             assert!(say(&mut client, &format!("LOCK.GUARD k A {inner}")).is_error(), "{inner}");
         }
         assert_eq!(holders(&mut client, "k"), ["A"]);
-    }
+    });
 }

@@ -2,10 +2,11 @@
 
 use crate::group::{Group, settled};
 use crate::support::{SOON, ask, say};
-use redislock_testkit::{Holder, Reply, Server, eventually, every_server};
+use redislock_testkit::{Holder, Reply, Server, eventually, on_every_server};
 
-every_server! {
-    fn gt_decides_for_each_key_and_goes_with_the_other_options(version) {
+#[test]
+fn gt_decides_for_each_key_and_goes_with_the_other_options() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let token = say(&mut client, "LOCK.MACQUIRE 2 long short A 100000").int();
@@ -20,9 +21,12 @@ every_server! {
 
         let holder = Holder::of(&mut client, "long");
         assert!(holder.session && holder.ttl > 300_000, "{holder:?}");
-    }
+    });
+}
 
-    fn gt_waits_for_the_majority_even_if_it_changes_nothing(version) {
+#[test]
+fn gt_waits_for_the_majority_even_if_it_changes_nothing() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
         let token = settled(&mut client, "LOCK.ACQUIRE k A 600000").int();
@@ -33,9 +37,12 @@ every_server! {
         group.thaw();
         assert_eq!(settled(&mut client, "LOCK.RENEW k A 1 GT").int(), token);
         assert!(Holder::of(&mut client, "k").ttl > 300_000);
-    }
+    });
+}
 
-    fn gt_after_an_unconfirmed_shortening_ends_as_if_that_had_been_confirmed(version) {
+#[test]
+fn gt_after_an_unconfirmed_shortening_ends_as_if_that_had_been_confirmed() {
+    on_every_server(|version| {
         let group = Group::start(version, 1);
         let mut client = group.primary.connect();
 
@@ -52,5 +59,5 @@ every_server! {
         });
 
         eventually(SOON, || (100_001..=300_000).contains(&Holder::of(&mut client, "k").ttl));
-    }
+    });
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::copies::{Snapshot, are_kept, snapshots};
 use crate::support::{SOON, at_once, say};
 use redislock_testkit::{
-    Client, Fsync, Holder, Proxy, Reply, Server, Version, cmd, eventually, every_server, follow, now_ms,
+    Client, Fsync, Holder, Proxy, Reply, Server, Version, cmd, eventually, follow, now_ms, on_every_server,
     promote, send, wait_in_sync,
 };
 
@@ -103,8 +103,9 @@ fn names_since(server: &Server, from: usize) -> Vec<String> {
     commands.into_iter().map(|words| words[0].to_uppercase()).filter(|name| name != "SELECT").collect()
 }
 
-every_server! {
-    fn a_replica_has_the_same_locks_as_its_primary(version) {
+#[test]
+fn a_replica_has_the_same_locks_as_its_primary() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let mut client = primary.connect();
         churn(&mut client, 1, 2000);
@@ -114,12 +115,16 @@ every_server! {
         // By the stream.
         churn(&mut client, 2, 2000);
         are_equal(&primary, &replica);
-    }
+    });
+}
 
-    /// A replica keeps nothing of locks that have come and gone.
-    fn a_replica_does_not_grow_with_releases(version) {
+/// A replica keeps nothing of locks that have come and gone.
+#[test]
+fn a_replica_does_not_grow_with_releases() {
+    on_every_server(|version| {
         let primary = Server::start(version);
-        let replica = Server::builder(version).config("repl-backlog-size", "16kb").replica_of(&primary).start();
+        let replica =
+            Server::builder(version).config("repl-backlog-size", "16kb").replica_of(&primary).start();
         wait_in_sync(&primary, &replica);
         let mut client = primary.connect();
         let mut memory_after = |rounds: usize| {
@@ -139,9 +144,12 @@ every_server! {
         memory_after(200);
         // Buffers shrink only at later ticks of the server.
         eventually(SOON, || memory_after(0) < before + 1_000_000);
-    }
+    });
+}
 
-    fn a_partial_resync_brings_what_was_missed(version) {
+#[test]
+fn a_partial_resync_brings_what_was_missed() {
+    on_every_server(|version| {
         let primary = Server::builder(version).config("repl-backlog-size", "16mb").start();
         let proxy = Proxy::new(primary.addr());
         let replica = Server::builder(version).replica_of_port(proxy.port()).start();
@@ -158,11 +166,14 @@ every_server! {
         }
         assert!(stat(&primary, "sync_partial_ok") >= 3);
         assert_eq!(stat(&primary, "sync_full"), full);
-    }
+    });
+}
 
-    /// Only what became of a holder travels, and nothing where nothing changed. The only command of a client that is sent
-    /// on is a LOCK.RELEASE that ended a lease.
-    fn b82_b88_only_changes_are_replicated_and_only_as_records(version) {
+/// Only what became of a holder travels, and nothing where nothing changed. The only command of a client that is sent
+/// on is a LOCK.RELEASE that ended a lease.
+#[test]
+fn b82_b88_only_changes_are_replicated_and_only_as_records() {
+    on_every_server(|version| {
         let primary = Server::builder(version)
             .aof(Fsync::Always)
             .aof_preamble(false)
@@ -225,7 +236,13 @@ every_server! {
         }
         // A script and a transaction are one unit, too.
         let from = appended(&primary).len();
-        cmd!(client, "EVAL", "redis.call('LOCK.ACQUIRE', KEYS[1], 'A', 50000) redis.call('LOCK.RELEASE', KEYS[1], 'A')", 1, "k");
+        cmd!(
+            client,
+            "EVAL",
+            "redis.call('LOCK.ACQUIRE', KEYS[1], 'A', 50000) redis.call('LOCK.RELEASE', KEYS[1], 'A')",
+            1,
+            "k"
+        );
         cmd!(client, "MULTI").ok();
         for key in ["x", "y"] {
             cmd!(client, "LOCK.ACQUIRE", key, "A", 50_000);
@@ -264,9 +281,12 @@ every_server! {
         }
         assert!(seen > 20, "{seen} records");
         are_equal(&primary, &replica);
-    }
+    });
+}
 
-    fn a_replica_takes_no_writes_and_shows_what_is_held(version) {
+#[test]
+fn a_replica_takes_no_writes_and_shows_what_is_held() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).replica_of(&primary).start();
         let fence = cmd!(primary.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -294,10 +314,13 @@ every_server! {
         cmd!(client, "LOCK.INFO", "free").nil();
         assert!(cmd!(client, "LOCK.WAITERS", "k").array().is_empty());
         assert_eq!(replica.info("blocked_clients"), "0");
-    }
+    });
+}
 
-    /// A replica deletes nothing by itself, but what is over is over there, too.
-    fn b04_a_lease_that_ended_is_not_shown_on_a_replica(version) {
+/// A replica deletes nothing by itself, but what is over is over there, too.
+#[test]
+fn b04_a_lease_that_ended_is_not_shown_on_a_replica() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).replica_of(&primary).start();
         let mut client = primary.connect();
@@ -315,10 +338,13 @@ every_server! {
         let fence = cmd!(primary.connect(), "LOCK.ACQUIRE", "k", "B", 50_000).int();
         wait_in_sync(&primary, &replica);
         assert_eq!(Holder::of(&mut client, "k").fence, fence);
-    }
+    });
+}
 
-    /// Records are for the replication link and the AOF: no client can forge one, by any way.
-    fn records_are_refused_from_clients(version) {
+/// Records are for the replication link and the AOF: no client can forge one, by any way.
+#[test]
+fn records_are_refused_from_clients() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).aof_preamble(false).start();
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -342,11 +368,14 @@ every_server! {
         let before = cmd!(replica.connect(), "DUMP", "k");
         assert!(cmd!(replica.connect(), "LOCK.APPLY", "k", record).error().contains("internal"));
         assert_eq!(cmd!(replica.connect(), "DUMP", "k"), before);
-    }
+    });
+}
 
-    /// Fences rise above every one that any client saw; what was replicated keeps its owner and its deadline.
-    /// Whatever lies there, the lock counts.
-    fn a_record_replaces_what_only_the_replica_has(version) {
+/// Fences rise above every one that any client saw; what was replicated keeps its owner and its deadline.
+/// Whatever lies there, the lock counts.
+#[test]
+fn a_record_replaces_what_only_the_replica_has() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).config("replica-read-only", "no").replica_of(&primary).start();
         wait_in_sync(&primary, &replica);
@@ -354,9 +383,12 @@ every_server! {
         cmd!(primary.connect(), "LOCK.ACQUIRE", "k", "A", 50_000).int();
         wait_in_sync(&primary, &replica);
         are_equal(&primary, &replica);
-    }
+    });
+}
 
-    fn promotion_under_load_keeps_fences_rising_and_deadlines(version) {
+#[test]
+fn promotion_under_load_keeps_fences_rising_and_deadlines() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).replica_of(&primary).start();
         let mut client = primary.connect();
@@ -380,7 +412,9 @@ every_server! {
                         let mut last = 0;
                         while !stop.load(Ordering::Relaxed) {
                             // The link ends with the primary.
-                            let Ok(reply) = client.try_cmd(&["LOCK.ACQUIRE", &key, &owner, "50000"]) else { break };
+                            let Ok(reply) = client.try_cmd(&["LOCK.ACQUIRE", &key, &owner, "50000"]) else {
+                                break;
+                            };
                             if let Reply::Int(fence) = reply {
                                 assert!(fence > last);
                                 last = fence;
@@ -394,7 +428,8 @@ every_server! {
             thread::sleep(Duration::from_millis(300));
             // With more grants than hammers, one of them has seen a fence.
             let end = Instant::now() + SOON;
-            while stat(&primary, "lock_grants") <= (held.len() + hammers.len()) as i64 && Instant::now() < end {
+            while stat(&primary, "lock_grants") <= (held.len() + hammers.len()) as i64 && Instant::now() < end
+            {
                 thread::sleep(Duration::from_millis(10));
             }
             primary.kill9();
@@ -410,10 +445,13 @@ every_server! {
             cmd!(client, "LOCK.ACQUIRE", key, "B", 1000).nil();
             assert_eq!(cmd!(client, "LOCK.RENEW", key, "A", 50_000).int(), *fence);
         }
-    }
+    });
+}
 
-    /// The same with a counter far ahead of the clock, which can't come from the clock.
-    fn b93_tokens_keep_rising_on_a_promoted_replica(version) {
+/// The same with a counter far ahead of the clock, which can't come from the clock.
+#[test]
+fn b93_tokens_keep_rising_on_a_promoted_replica() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).replica_of(&primary).start();
         let mut client = primary.connect();
@@ -434,10 +472,13 @@ every_server! {
         let mut client = primary.connect();
         assert_eq!(cmd!(client, "LOCK.RENEW", "next", "A", 50_000).int(), next);
         assert!(cmd!(client, "LOCK.ACQUIRE", "last", "A", 50_000).int() > next);
-    }
+    });
+}
 
-    /// A failover in order loses nothing, and neither does the way back.
-    fn a_failover_keeps_all_locks(version) {
+/// A failover in order loses nothing, and neither does the way back.
+#[test]
+fn a_failover_keeps_all_locks() {
+    on_every_server(|version| {
         let [one, other] = [(); 2].map(|()| Server::start(version));
         follow(&other, &one);
         let mut client = one.connect();
@@ -455,10 +496,13 @@ every_server! {
             assert_eq!(cmd!(primary.connect(), "LOCK.RENEW", "k", "A", 50_000).error_code(), "READONLY");
         }
         assert_eq!(cmd!(one.connect(), "LOCK.RENEW", "k", "A", 50_000).int(), fence);
-    }
+    });
+}
 
-    /// A replica can't tell a late record from a clock that is behind. So the lease is longer by the delay, and no more.
-    fn b89_a_lease_grows_only_by_the_delay_on_a_replica_that_lags(version) {
+/// A replica can't tell a late record from a clock that is behind. So the lease is longer by the delay, and no more.
+#[test]
+fn b89_a_lease_grows_only_by_the_delay_on_a_replica_that_lags() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let proxy = Proxy::new(primary.addr());
         let replica = Server::builder(version).replica_of_port(proxy.port()).start();
@@ -483,10 +527,13 @@ every_server! {
         });
         assert!(granted - before >= Duration::from_millis(4000), "after {:?}", granted - before);
         assert!(granted - after < Duration::from_secs(10), "after {:?}", granted - after);
-    }
+    });
+}
 
-    /// A replica whose primary is gone for long keeps what it was told, and its clock runs on.
-    fn leases_end_on_a_replica_that_was_promoted_late(version) {
+/// A replica whose primary is gone for long keeps what it was told, and its clock runs on.
+#[test]
+fn leases_end_on_a_replica_that_was_promoted_late() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let replica = Server::builder(version).replica_of(&primary).start();
         let mut client = primary.connect();
@@ -503,16 +550,22 @@ every_server! {
         let deadline = now_ms() + u64::try_from(Holder::of(&mut client, "long").ttl).unwrap();
         assert!(deadline <= end + 5, "{} ms later than it was", deadline - end);
         assert_eq!(cmd!(client, "LOCK.RENEW", "long", "A", 50_000).int(), long);
-    }
+    });
+}
 
-    /// What is done after a MOVE is done in the right database: here, on replicas and from the AOF.
-    fn b95_moves_are_replicated_to_the_right_database(version) {
+/// What is done after a MOVE is done in the right database: here, on replicas and from the AOF.
+#[test]
+fn b95_moves_are_replicated_to_the_right_database() {
+    on_every_server(|version| {
         // Without the default user, some servers drop the MOVE in a MULTI block when they load the file.
-        let primary = Server::builder(version).default_user_on().aof(Fsync::Always).aof_preamble(false).start();
+        let primary =
+            Server::builder(version).default_user_on().aof(Fsync::Always).aof_preamble(false).start();
         let replica = Server::builder(version).default_user_on().replica_of(&primary).start();
         let mut client = primary.connect();
         wait_in_sync(&primary, &replica);
-        for (line, database) in [("SET data v", 0), ("LOCK.ACQUIRE k A 50000", 0), ("SET here 1", 0), ("SET there 1", 1)] {
+        for (line, database) in
+            [("SET data v", 0), ("LOCK.ACQUIRE k A 50000", 0), ("SET here 1", 0), ("SET there 1", 1)]
+        {
             cmd!(client, "SELECT", database).ok();
             say(&mut client, line);
         }
@@ -542,10 +595,13 @@ every_server! {
         primary.kill9();
         primary.restart();
         assert_eq!(digest(&primary), before);
-    }
+    });
+}
 
-    /// A full resync replaces whatever the replica had, with or without waiting for it in the background.
-    fn b99_a_full_resync_replaces_the_locks_of_the_replica(version) {
+/// A full resync replaces whatever the replica had, with or without waiting for it in the background.
+#[test]
+fn b99_a_full_resync_replaces_the_locks_of_the_replica() {
+    on_every_server(|version| {
         let [one, other] = [(); 2].map(|()| Server::start(version));
         churn(&mut one.connect(), 9, 500);
         churn(&mut other.connect(), 10, 500);
@@ -559,7 +615,7 @@ every_server! {
         churn(&mut client, 11, 500);
         follow(&one, &other);
         are_equal(&other, &one);
-    }
+    });
 }
 
 /// One build, every server: a newer server takes the locks of an older one over, as in an upgrade.

@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, assert_waits_after, at_once, expire_early, number};
 use redislock_testkit::{
-    Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, every_server,
-    holders, now_ms, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
+    Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, holders, now_ms,
+    on_every_server, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
 };
 use std::time::{Duration, Instant};
 
@@ -81,11 +81,18 @@ fn fill_cache(client: &mut Client, prefix: &str) -> usize {
     }
 }
 
-every_server! {
-    /// Whatever the policy: held locks stay, and the server stays quick and within its limit.
-    fn evicted_locks_are_restored(version) {
+/// Whatever the policy: held locks stay, and the server stays quick and within its limit.
+#[test]
+fn evicted_locks_are_restored() {
+    on_every_server(|version| {
         let policies = [
-            "allkeys-random", "allkeys-lru", "allkeys-lfu", "volatile-random", "volatile-lru", "volatile-lfu", "volatile-ttl",
+            "allkeys-random",
+            "allkeys-lru",
+            "allkeys-lfu",
+            "volatile-random",
+            "volatile-lru",
+            "volatile-lfu",
+            "volatile-ttl",
         ];
         for policy in policies {
             for lazy in ["no", "yes"] {
@@ -107,10 +114,13 @@ every_server! {
                 assert_held(&mut server.connect(), &fences);
             }
         }
-    }
+    });
+}
 
-    /// Nothing is left to evict but locks: writes are refused as without them, and the server answers.
-    fn a_full_server_answers_oom(version) {
+/// Nothing is left to evict but locks: writes are refused as without them, and the server answers.
+#[test]
+fn a_full_server_answers_oom() {
+    on_every_server(|version| {
         // With a time limit for eviction, a slow machine takes writes for as long as a lock is left to evict.
         let builder = Server::builder(version).config("maxmemory-eviction-tenacity", 100);
         let server = builder.config("maxmemory-policy", "allkeys-random").start();
@@ -137,10 +147,13 @@ every_server! {
         assert!(restored(&server) as u128 <= 200 * ticks, "each lock once a tick at the most");
         cmd!(client, "CONFIG", "SET", "maxmemory", 0).ok();
         assert_held(&mut client, &fences);
-    }
+    });
+}
 
-    /// Locks that came back take no room from the cache, so the server comes to rest.
-    fn eviction_settles_and_keeps_the_cache(version) {
+/// Locks that came back take no room from the cache, so the server comes to rest.
+#[test]
+fn eviction_settles_and_keeps_the_cache() {
+    on_every_server(|version| {
         const LOCKS: usize = 10_000;
         const ROOM: i64 = 1_500_000;
         const INFO_BYTES: i64 = 20_000;
@@ -188,7 +201,10 @@ every_server! {
 
             // The server evicts before a command, so the memory that INFO itself takes can be above the limit.
             let used = number(&mut client, "used_memory");
-            assert!(used <= raised_limit + INFO_BYTES, "{policy}: {used} bytes, with a limit of {raised_limit}");
+            assert!(
+                used <= raised_limit + INFO_BYTES,
+                "{policy}: {used} bytes, with a limit of {raised_limit}"
+            );
 
             let kept = cmd!(client, "KEYS", "cache*").array().len();
             assert!(2 * kept >= room_for, "{policy}: {kept} of {room_for} keys survived the peak");
@@ -205,10 +221,13 @@ every_server! {
                 "{policy}: room for {room_after} keys, and for {room_for} before the evictions"
             );
         }
-    }
+    });
+}
 
-    /// Under this policy an evicted lock comes back without a native TTL, and is in the dump without one.
-    fn an_evicted_lock_ends_also_after_a_restart(version) {
+/// Under this policy an evicted lock comes back without a native TTL, and is in the dump without one.
+#[test]
+fn an_evicted_lock_ends_also_after_a_restart() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("maxmemory-policy", "volatile-random").start();
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 4_000).int();
@@ -219,10 +238,13 @@ every_server! {
         assert_eq!(cmd!(client, "EXISTS", "k").int(), 1);
         eventually(SOON, || cmd!(client, "EXISTS", "k").int() == 0);
         assert_eq!(holders(&mut client, "other"), ["A"]);
-    }
+    });
+}
 
-    /// The wall clock leaps past the native TTL, by a little and by a lot.
-    fn a_stepped_clock_ends_no_lease(version) {
+/// The wall clock leaps past the native TTL, by a little and by a lot.
+#[test]
+fn a_stepped_clock_ends_no_lease() {
+    on_every_server(|version| {
         for step in [61_000, 10 * HOUR, 1_000 * HOUR] {
             let clock = Clock::new();
             let server = Server::builder(version).clock(&clock).start();
@@ -244,10 +266,13 @@ every_server! {
             // It still ends when it should.
             eventually(SOON, || !cmd!(client, "LOCK.ACQUIRE", "short", "next", 1000).is_nil());
         }
-    }
+    });
+}
 
-    /// A time to live that others set on the key, and that is over before the module can set it right.
-    fn a_short_native_ttl_ends_no_lease(version) {
+/// A time to live that others set on the key, and that is over before the module can set it right.
+#[test]
+fn a_short_native_ttl_ends_no_lease() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fences = take(&mut client, 1);
@@ -261,10 +286,13 @@ every_server! {
         assert_eq!(waiters(&mut client, "lock0"), ["W"]);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "lock0", "A0").int(), 0);
         assert!(waiter.read().int() > fences[0]);
-    }
+    });
+}
 
-    /// A lock that loses its native TTL and moves to another key in the same step still ends there.
-    fn a_lock_without_native_ttl_ends_where_it_moves(version) {
+/// A lock that loses its native TTL and moves to another key in the same step still ends there.
+#[test]
+fn a_lock_without_native_ttl_ends_where_it_moves() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for way in ["RENAME k l", "MOVE k 0"] {
@@ -275,16 +303,30 @@ every_server! {
             }
             eventually(SOON, || server.info("lock_held") == "0");
         }
-    }
+    });
+}
 
-    /// What was meant to go goes, and does not come back.
-    fn a_deleted_lock_is_not_restored(version) {
+/// What was meant to go goes, and does not come back.
+#[test]
+fn a_deleted_lock_is_not_restored() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let past = now_ms() - 1000;
         let ways = [
-            "DEL k", "UNLINK k", "SET k v", "RENAME k other", "RENAME data k", "FLUSHDB", "FLUSHALL ASYNC", "PEXPIRE k -1",
-            &format!("PEXPIREAT k {past}"), "EXPIRE k 0", "LOCK.BREAK k", "MOVE k 3", "SWAPDB 0 5",
+            "DEL k",
+            "UNLINK k",
+            "SET k v",
+            "RENAME k other",
+            "RENAME data k",
+            "FLUSHDB",
+            "FLUSHALL ASYNC",
+            "PEXPIRE k -1",
+            &format!("PEXPIREAT k {past}"),
+            "EXPIRE k 0",
+            "LOCK.BREAK k",
+            "MOVE k 3",
+            "SWAPDB 0 5",
         ];
         for way in ways {
             cmd!(client, "FLUSHALL").ok();
@@ -296,10 +338,13 @@ every_server! {
             assert!(info.is_nil() || info.error_code() == "WRONGTYPE", "{way}: {info:?}");
         }
         assert_eq!(restored(&server), 0);
-    }
+    });
+}
 
-    /// Sessions, holds and the queue are as before.
-    fn a_restored_lock_is_unchanged(version) {
+/// Sessions, holds and the queue are as before.
+#[test]
+fn a_restored_lock_is_unchanged() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let [mut client, mut session, mut waiter] = [(); 3].map(|()| server.connect());
         cmd!(session, "LOCK.REENTER", "k", "A", LONG, "SESSION").array();
@@ -318,10 +363,13 @@ every_server! {
         assert_eq!((info.limit, info.holders.len()), (Some(2), 2));
         session.close();
         assert!(waiter.read().int() > held[1]);
-    }
+    });
+}
 
-    /// A lock that came back, with or without a native TTL, still ends by its lease, though nobody asks for it.
-    fn an_evicted_lock_ends_by_its_lease(version) {
+/// A lock that came back, with or without a native TTL, still ends by its lease, though nobody asks for it.
+#[test]
+fn an_evicted_lock_ends_by_its_lease() {
+    on_every_server(|version| {
         for policy in ["allkeys-random", "volatile-random"] {
             let server = Server::builder(version).config("maxmemory-policy", policy).start();
             let mut client = server.connect();
@@ -334,11 +382,14 @@ every_server! {
             cmd!(client, "CONFIG", "SET", "maxmemory-policy", "noeviction").ok();
             eventually(SOON, || (0..50).all(|n| cmd!(client, "EXISTS", format!("short{n}")).int() == 0));
         }
-    }
+    });
+}
 
-    /// Locks are evicted in the turn in which a failover begins, and nothing can be written after that. On older
-    /// servers that is too late, and eviction must end first.
-    fn a_failover_keeps_what_was_just_evicted(version) {
+/// Locks are evicted in the turn in which a failover begins, and nothing can be written after that. On older
+/// servers that is too late, and eviction must end first.
+#[test]
+fn a_failover_keeps_what_was_just_evicted() {
+    on_every_server(|version| {
         let old = Server::builder(version).config("maxmemory-policy", "allkeys-random").start();
         let new = Server::builder(version).replica_of(&old).start();
         let mut client = old.connect();
@@ -352,14 +403,19 @@ every_server! {
         eventually(SOON, || new.info("role") == "master");
         assert!(restored(&old) > 0);
         assert_held(&mut new.connect(), &fences);
-    }
+    });
+}
 
-    /// A lock that was evicted twice comes back with the server's next tick. A copy of the keys that is made before that
-    /// has the lock, too.
-    fn rdb_aof_and_full_sync_include_evicted_locks(version) {
+/// A lock that was evicted twice comes back with the server's next tick. A copy of the keys that is made before that
+/// has the lock, too.
+#[test]
+fn rdb_aof_and_full_sync_include_evicted_locks() {
+    on_every_server(|version| {
         for way in ["a dump", "a new AOF", "a replica"] {
-            let settings = Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1);
-            let server = if way == "a new AOF" { settings.aof(Fsync::Always) } else { settings.save() }.start();
+            let settings =
+                Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1);
+            let server =
+                if way == "a new AOF" { settings.aof(Fsync::Always) } else { settings.save() }.start();
             let mut client = server.connect();
             let fences = take(&mut client, 20);
             until_all_are_away(&mut client);
@@ -380,10 +436,13 @@ every_server! {
             server.restart();
             assert_held(&mut server.connect(), &fences);
         }
-    }
+    });
+}
 
-    /// Another value takes the place of a lock that is away. Who waits for it gets the next lock there.
-    fn a_waiter_outlives_an_evicted_lock_that_is_replaced(version) {
+/// Another value takes the place of a lock that is away. Who waits for it gets the next lock there.
+#[test]
+fn a_waiter_outlives_an_evicted_lock_that_is_replaced() {
+    on_every_server(|version| {
         let settings = Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1);
         let server = settings.start();
         let mut client = server.connect();
@@ -397,11 +456,15 @@ every_server! {
         assert_eq!(waiting.read().error_code(), "WRONGTYPE");
         assert!(cmd!(client, "DEL", "k").int() == 1);
         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "B", 1_000).int() > 0);
-    }
+    });
+}
 
-    /// The server that hands over stays a copy of the new primary, and may be promoted again.
-    fn a_failover_leaves_the_old_primary_all_locks(version) {
-        let old = Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1).start();
+/// The server that hands over stays a copy of the new primary, and may be promoted again.
+#[test]
+fn a_failover_leaves_the_old_primary_all_locks() {
+    on_every_server(|version| {
+        let old =
+            Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1).start();
         let new = Server::builder(version).replica_of(&old).start();
         let mut client = old.connect();
         let fences = take(&mut client, 20);
@@ -415,11 +478,15 @@ every_server! {
         new.kill9();
         promote(&old);
         assert_held(&mut old.connect(), &fences);
-    }
+    });
+}
 
-    /// Locks that are away go with their database.
-    fn evicted_locks_follow_swapdb(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1).start();
+/// Locks that are away go with their database.
+#[test]
+fn evicted_locks_follow_swapdb() {
+    on_every_server(|version| {
+        let server =
+            Server::builder(version).config("maxmemory-policy", "allkeys-random").config("hz", 1).start();
         let mut client = server.connect();
         let fences = take(&mut client, 20);
         take_away(&mut client);
@@ -427,11 +494,15 @@ every_server! {
         assert!(cmd!(client, "LOCK.INFO", "lock0").is_nil());
         cmd!(client, "SELECT", 1).ok();
         assert_held(&mut client, &fences);
-    }
+    });
+}
 
-    /// A server that refuses writes evicts all the same. Its replicas and its AOF get the locks back, too.
-    fn evicted_locks_are_restored_while_writes_are_refused(version) {
-        let server = Server::builder(version).config("maxmemory-policy", "allkeys-random").aof(Fsync::Always).start();
+/// A server that refuses writes evicts all the same. Its replicas and its AOF get the locks back, too.
+#[test]
+fn evicted_locks_are_restored_while_writes_are_refused() {
+    on_every_server(|version| {
+        let server =
+            Server::builder(version).config("maxmemory-policy", "allkeys-random").aof(Fsync::Always).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
         let fences = take(&mut client, 20);
@@ -448,15 +519,20 @@ every_server! {
         std::fs::remove_dir_all(server.dir().join("dump.rdb")).expect("a folder");
         server.restart();
         assert_held(&mut server.connect(), &fences);
-    }
+    });
+}
 
-    /// The module asks the server in a way that no renamed command hides.
-    fn nothing_is_handed_off_where_writes_are_refused_and_config_is_renamed(version) {
+/// The module asks the server in a way that no renamed command hides.
+#[test]
+fn nothing_is_handed_off_where_writes_are_refused_and_config_is_renamed() {
+    on_every_server(|version| {
         if version.is_redis_6() {
             // It can't be asked otherwise. What can't be read counts as a refusal.
             return;
         }
-        let server = Server::builder(version).config("rename-command", "CONFIG hidden").config("min-replicas-to-write", 1);
+        let server = Server::builder(version)
+            .config("rename-command", "CONFIG hidden")
+            .config("min-replicas-to-write", 1);
         let replica_of = server.start();
         let replica = Server::builder(version).replica_of(&replica_of).start();
         let mut client = replica_of.connect();
@@ -472,7 +548,7 @@ every_server! {
         assert_waits_after(&mut waiter, 3_500);
         replica.restart();
         assert!(waiter.read().int() > 0);
-    }
+    });
 }
 
 #[track_caller]
@@ -511,5 +587,5 @@ fn restore_under_valgrind(version: Version) {
 #[test]
 #[ignore = "slow: run by `make valgrind`"]
 fn valgrind_restore() {
-    redislock_testkit::on_every_server(restore_under_valgrind);
+    on_every_server(restore_under_valgrind);
 }

@@ -2,7 +2,7 @@
 
 use crate::support::SOON;
 use redislock_testkit::{
-    Client, Fsync, Holder, LockInfo, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync,
+    Client, Fsync, Holder, LockInfo, Reply, Server, cmd, eventually, on_every_server, promote, wait_in_sync,
 };
 
 /// Every command, with arguments that it takes.
@@ -65,9 +65,10 @@ fn lives(client: &mut Client) {
     assert_eq!(client.info("lock_panics").as_deref(), Some("0"));
 }
 
-every_server! {
-    /// Where a user is bound to keys, the keys are looked for before the arguments are counted.
-    fn b86_too_few_arguments_of_a_user_that_is_bound_to_keys(version) {
+/// Where a user is bound to keys, the keys are looked for before the arguments are counted.
+#[test]
+fn b86_too_few_arguments_of_a_user_that_is_bound_to_keys() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "ACL", "SETUSER", "u", "on", ">p", "~k*", "+@all").ok();
@@ -80,16 +81,23 @@ every_server! {
             }
         }
         lives(&mut client);
-    }
+    });
+}
 
-    fn b86_too_few_and_too_many_arguments_are_errors(version) {
+#[test]
+fn b86_too_few_and_too_many_arguments_are_errors() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for shape in SHAPES {
             let whole = words(shape);
             for count in 1..whole.len() {
                 let reply = client.cmd(&whole[..count]);
-                assert!(reply.error().contains("wrong number of arguments"), "{:?}: {reply:?}", &whole[..count]);
+                assert!(
+                    reply.error().contains("wrong number of arguments"),
+                    "{:?}: {reply:?}",
+                    &whole[..count]
+                );
                 let mut getkeys = vec!["COMMAND", "GETKEYS"];
                 getkeys.extend(&whole[..count]);
                 let reply = client.cmd(&getkeys);
@@ -108,16 +116,36 @@ every_server! {
         }
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
         lives(&mut client);
-    }
+    });
+}
 
-    fn b86_key_counts_that_do_not_fit_are_errors(version) {
+#[test]
+fn b86_key_counts_that_do_not_fit_are_errors() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for command in ["LOCK.MACQUIRE", "LOCK.MRENEW", "LOCK.MRELEASE"] {
-            for count in ["0", "-1", "2147483647", "2147483648", "4294967297", "9223372036854775807", "18446744073709551617", "x", "", "1.0", "+1", "01", "4"] {
+            for count in [
+                "0",
+                "-1",
+                "2147483647",
+                "2147483648",
+                "4294967297",
+                "9223372036854775807",
+                "18446744073709551617",
+                "x",
+                "",
+                "1.0",
+                "+1",
+                "01",
+                "4",
+            ] {
                 let line = [command, count, "a", "A", "1000"];
                 let reply = client.cmd(&line);
-                assert!(reply.error().starts_with("ERR numkeys must be between 1 and"), "{line:?}: {reply:?}");
+                assert!(
+                    reply.error().starts_with("ERR numkeys must be between 1 and"),
+                    "{line:?}: {reply:?}"
+                );
                 let getkeys = [&["COMMAND", "GETKEYS"][..], &line].concat();
                 let reply = client.cmd(&getkeys);
                 // Servers that count the keys themselves do it with 32 bits.
@@ -138,10 +166,13 @@ every_server! {
         assert_eq!(reply.error(), "ERR numkeys must be between 1 and 2, the number of keys that follow");
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
         lives(&mut client);
-    }
+    });
+}
 
-    /// Bytes are compared as they are: before and after a restart, and on a promoted replica.
-    fn b15_keys_and_owners_are_any_bytes(version) {
+/// Bytes are compared as they are: before and after a restart, and on a promoted replica.
+#[test]
+fn b15_keys_and_owners_are_any_bytes() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).aof_preamble(false).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let names = odd_names();
@@ -173,7 +204,11 @@ every_server! {
                         cmd!(client, "LOCK.ACQUIRE", key, other, 1000).nil();
                     }
                 }
-                assert!(cmd!(client, "LOCK.ACQUIRE", key, owner, 1000).error().starts_with(&format!("HELD {fence} ")));
+                assert!(
+                    cmd!(client, "LOCK.ACQUIRE", key, owner, 1000)
+                        .error()
+                        .starts_with(&format!("HELD {fence} "))
+                );
                 assert_eq!(cmd!(client, "LOCK.RELEASE", key, owner).int(), 1);
                 assert_eq!(cmd!(client, "LOCK.RELEASE", key, owner).int(), 0);
                 cmd!(client, "LOCK.INFO", key).nil();
@@ -181,10 +216,13 @@ every_server! {
             assert_eq!(cmd!(client, "DBSIZE").int(), 0);
             lives(&mut client);
         }
-    }
+    });
+}
 
-    /// Many owners of one key, told apart by every byte.
-    fn b15_holders_of_one_key_are_told_apart_by_every_byte(version) {
+/// Many owners of one key, told apart by every byte.
+#[test]
+fn b15_holders_of_one_key_are_told_apart_by_every_byte() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let names = odd_names();
@@ -192,7 +230,8 @@ every_server! {
             cmd!(client, "LOCK.ACQUIRE", "k", owner, 500_000, "SHARED").int();
         }
         cmd!(client, "DEBUG", "RELOAD").ok();
-        let mut held: Vec<_> = LockInfo::of(&mut client, "k").unwrap().holders.into_iter().map(|holder| holder.owner).collect();
+        let mut held: Vec<_> =
+            LockInfo::of(&mut client, "k").unwrap().holders.into_iter().map(|holder| holder.owner).collect();
         let mut wanted = names.clone();
         held.sort();
         wanted.sort();
@@ -201,10 +240,13 @@ every_server! {
             assert_eq!(cmd!(client, "LOCK.RELEASE", "k", owner).int(), 0, "{owner:?}");
         }
         cmd!(client, "LOCK.INFO", "k").nil();
-    }
+    });
+}
 
-    /// The empty key is a key like any other, for every command.
-    fn b15_the_empty_key_is_a_key(version) {
+/// The empty key is a key like any other, for every command.
+#[test]
+fn b15_the_empty_key_is_a_key() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "", "A", 50_000).int();
@@ -219,9 +261,12 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.BREAK", "").int(), 1);
         assert!(cmd!(client, "LOCK.MACQUIRE", 1, "", "A", 50_000).int() > fence);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "", "A").int(), 0);
-    }
+    });
+}
 
-    fn counts_up_to_two_to_the_31_are_taken(version) {
+#[test]
+fn counts_up_to_two_to_the_31_are_taken() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -231,17 +276,41 @@ every_server! {
         let fence = cmd!(client, "LOCK.ACQUIRE", "k2", "A", 50_000, "SHARED", "LIMIT", 2_147_483_647).int();
         assert_eq!(LockInfo::of(&mut client, "k2").unwrap().limit, Some(2_147_483_647));
         assert_eq!(cmd!(client, "LOCK.RENEW", "k2", "A", 50_000).int(), fence);
-    }
+    });
+}
 
-    /// Words at random, from those that mean something and those that don't. The server answers each.
-    fn b99_random_words_are_answered(version) {
+/// Words at random, from those that mean something and those that don't. The server answers each.
+#[test]
+fn b99_random_words_are_answered() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let names: Vec<Vec<u8>> = SHAPES.iter().map(|shape| words(shape)[0].as_bytes().to_vec()).collect();
-        let mut others: Vec<Vec<u8>> =
-            ["k", "k2", "A", "B", "1", "2", "1000", "SHARED", "LIMIT", "SESSION", "HOLD", "ALL", "COUNT", "GET", "SET", "DEL", "EXPIRE", "LOCK.RELEASE", "LOCK.BREAK", "0", "-1"]
-                .map(|word| word.as_bytes().to_vec())
-                .to_vec();
+        let mut others: Vec<Vec<u8>> = [
+            "k",
+            "k2",
+            "A",
+            "B",
+            "1",
+            "2",
+            "1000",
+            "SHARED",
+            "LIMIT",
+            "SESSION",
+            "HOLD",
+            "ALL",
+            "COUNT",
+            "GET",
+            "SET",
+            "DEL",
+            "EXPIRE",
+            "LOCK.RELEASE",
+            "LOCK.BREAK",
+            "0",
+            "-1",
+        ]
+        .map(|word| word.as_bytes().to_vec())
+        .to_vec();
         others.extend(odd_names());
         let mut state = 42_u64;
         let mut pick = |of: usize| {
@@ -268,10 +337,13 @@ every_server! {
             }
         }
         lives(&mut client);
-    }
+    });
+}
 
-    /// Every kind of record, through everything that a server does to a value.
-    fn b99_every_kind_of_lock_survives_every_kind_of_copy(version) {
+/// Every kind of record, through everything that a server does to a value.
+#[test]
+fn b99_every_kind_of_lock_survives_every_kind_of_copy() {
+    on_every_server(|version| {
         let server = Server::builder(version).save().aof(Fsync::EverySec).start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -322,10 +394,13 @@ every_server! {
             lives(&mut client);
         }
         lives(&mut replica.connect());
-    }
+    });
+}
 
-    /// A crash report is asked for without a crash: the module's part of it must not stand in its way.
-    fn info_is_shown_whenever_it_is_asked_for(version) {
+/// A crash report is asked for without a crash: the module's part of it must not stand in its way.
+#[test]
+fn info_is_shown_whenever_it_is_asked_for() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for section in ["lock", "everything", "modules", "all"] {
@@ -333,5 +408,5 @@ every_server! {
             assert!(matches!(reply, Reply::Bulk(_)), "{section}");
         }
         lives(&mut client);
-    }
+    });
 }

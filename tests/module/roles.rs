@@ -3,7 +3,7 @@
 use crate::stream::Stream;
 use crate::support::{SOON, ask, assert_waits, assert_waits_after, at_once, send_at_once, waiter};
 use redislock_testkit::{
-    Client, Fsync, Server, cmd, eventually, every_server, follow, holders, now_ms, promote, until_blocked,
+    Client, Fsync, Server, cmd, eventually, follow, holders, now_ms, on_every_server, promote, until_blocked,
     wait_in_sync,
 };
 use std::time::Duration;
@@ -69,11 +69,16 @@ fn number(server: &Server, field: &str) -> i64 {
     server.info(field).parse().expect("a number")
 }
 
-every_server! {
-    /// With `repl-diskless-load swapdb` a replica keeps its old keys until it has all new ones.
-    fn a_replica_that_loads_beside_its_old_keys_has_the_old_locks_or_the_new(version) {
+/// With `repl-diskless-load swapdb` a replica keeps its old keys until it has all new ones.
+#[test]
+fn a_replica_that_loads_beside_its_old_keys_has_the_old_locks_or_the_new() {
+    on_every_server(|version| {
         let primary = Server::builder(version).default_user_on().config("rdbcompression", "no").start();
-        let replica = Server::builder(version).default_user_on().config("repl-diskless-load", "swapdb").replica_of(&primary).start();
+        let replica = Server::builder(version)
+            .default_user_on()
+            .config("repl-diskless-load", "swapdb")
+            .replica_of(&primary)
+            .start();
         let (mut writer, mut reader) = (primary.connect(), replica.connect());
         cmd!(writer, "LOCK.ACQUIRE", "k", "old", 600_000).int();
         wait_in_sync(&primary, &replica);
@@ -108,10 +113,13 @@ every_server! {
         let mut next = waiter(&replica, "k", "next");
         assert_eq!(cmd!(reader, "LOCK.RENEW", "k", "new", 1).int(), fence);
         assert!(next.read().int() > fence);
-    }
+    });
+}
 
-    /// Waiters on a server that becomes a replica are told so at once, and nothing is granted from the stream.
-    fn b83_replicaof_ends_all_waits(version) {
+/// Waiters on a server that becomes a replica are told so at once, and nothing is granted from the stream.
+#[test]
+fn b83_replicaof_ends_all_waits() {
+    on_every_server(|version| {
         let (one, two) = (Server::start(version), Server::start(version));
         let mut control = one.connect();
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -140,18 +148,20 @@ every_server! {
         assert!(next.read().int() > new);
         assert_eq!(one.info("lock_panics"), "0");
         until_blocked(&one, 0);
-    }
+    });
+}
 
-    /// A request and a release and a demotion in one piece: one answer each, and nobody holds here unseen.
-    fn b83_each_waiter_gets_one_reply_in_a_demotion_after_a_release(version) {
+/// A request and a release and a demotion in one piece: one answer each, and nobody holds here unseen.
+#[test]
+fn b83_each_waiter_gets_one_reply_in_a_demotion_after_a_release() {
+    on_every_server(|version| {
         let (one, two) = (Server::start(version), Server::start(version));
         for _ in 0..20 {
             let mut control = one.connect();
             cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
             let mut b = waiter(&one, "k", "B");
-            control.send_raw(
-                format!("LOCK.RELEASE k A\r\nREPLICAOF 127.0.0.1 {}\r\n", two.port()).as_bytes(),
-            );
+            control
+                .send_raw(format!("LOCK.RELEASE k A\r\nREPLICAOF 127.0.0.1 {}\r\n", two.port()).as_bytes());
             assert_eq!(control.read().int(), 0);
             control.read().ok();
             let answer = b.read();
@@ -162,10 +172,13 @@ every_server! {
         }
         assert_eq!(one.info("lock_panics"), "0");
         assert_eq!(one.info("lock_waiters"), "0");
-    }
+    });
+}
 
-    /// FAILOVER with hand-offs that are due: no abort; waiters look for the new primary, and wait there.
-    fn b83_failover_with_due_hand_offs_sends_waiters_to_the_new_primary(version) {
+/// FAILOVER with hand-offs that are due: no abort; waiters look for the new primary, and wait there.
+#[test]
+fn b83_failover_with_due_hand_offs_sends_waiters_to_the_new_primary() {
+    on_every_server(|version| {
         let one = Server::start(version);
         let two = Server::builder(version).replica_of(&one).start();
         wait_in_sync(&one, &two);
@@ -179,7 +192,10 @@ every_server! {
         for client in &mut due.queue {
             // Served before the pause began, or sent away by it.
             let answer = client.read();
-            assert!(answer.is_error() && answer.error_code() == "UNBLOCKED" || answer.int() > 0, "{answer:?}");
+            assert!(
+                answer.is_error() && answer.error_code() == "UNBLOCKED" || answer.int() > 0,
+                "{answer:?}"
+            );
         }
         eventually(SOON, || two.info("role") == "master");
         wait_in_sync(&two, &one);
@@ -191,10 +207,13 @@ every_server! {
         assert!(one.is_alive());
         assert_eq!(one.info("lock_waiters"), "0");
         assert_eq!((one.info("lock_panics"), two.info("lock_panics")), ("0".into(), "0".into()));
-    }
+    });
+}
 
-    /// A FAILOVER that is called off: what became due meanwhile is handed off after it.
-    fn hand_offs_resume_after_an_aborted_failover(version) {
+/// A FAILOVER that is called off: what became due meanwhile is handed off after it.
+#[test]
+fn hand_offs_resume_after_an_aborted_failover() {
+    on_every_server(|version| {
         let one = Server::start(version);
         let two = Server::builder(version).replica_of(&one).start();
         wait_in_sync(&one, &two);
@@ -209,10 +228,13 @@ every_server! {
         due.all_is_handed_off();
         two.resume();
         wait_in_sync(&one, &two);
-    }
+    });
+}
 
-    /// A replica that is promoted after the deadlines of its locks: they are not held, and nobody is granted twice.
-    fn expired_locks_are_free_after_a_promotion(version) {
+/// A replica that is promoted after the deadlines of its locks: they are not held, and nobody is granted twice.
+#[test]
+fn expired_locks_are_free_after_a_promotion() {
+    on_every_server(|version| {
         let one = Server::start(version);
         let two = Server::builder(version).replica_of(&one).start();
         let mut control = one.connect();
@@ -228,10 +250,13 @@ every_server! {
         let mut next = waiter(&two, "long", "B");
         cmd!(client, "LOCK.RELEASE", "long", "A").int();
         assert!(next.read().int() > fence);
-    }
+    });
+}
 
-    /// While clients are paused nothing is handed off, and nothing aborts; after it all is.
-    fn client_pause_defers_hand_offs(version) {
+/// While clients are paused nothing is handed off, and nothing aborts; after it all is.
+#[test]
+fn client_pause_defers_hand_offs() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let replica = Server::builder(version).replica_of(&server).start();
         wait_in_sync(&server, &replica);
@@ -255,10 +280,13 @@ every_server! {
         }
         wait_in_sync(&server, &replica);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
+}
 
-    /// A wait whose time is up ends in a pause as well: that writes nothing.
-    fn waits_end_while_clients_are_paused(version) {
+/// A wait whose time is up ends in a pause as well: that writes nothing.
+#[test]
+fn waits_end_while_clients_are_paused() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -274,10 +302,13 @@ every_server! {
         }
         cmd!(control, "CLIENT", "UNPAUSE").ok();
         assert!(c.read().int() > 0);
-    }
+    });
+}
 
-    /// With fewer good replicas than asked for, nothing is handed off until there are enough.
-    fn too_few_replicas_defer_hand_offs(version) {
+/// With fewer good replicas than asked for, nothing is handed off until there are enough.
+#[test]
+fn too_few_replicas_defer_hand_offs() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut due = Due::begin(&server);
         let mut control = server.connect();
@@ -297,10 +328,13 @@ every_server! {
         due.nothing_is_handed_off(400);
         cmd!(control, "CONFIG", "SET", "min-replicas-to-write", 0).ok();
         due.all_is_handed_off();
-    }
+    });
+}
 
-    /// A failed save makes the server refuse writes, and hand nothing on.
-    fn a_failed_save_defers_hand_offs(version) {
+/// A failed save makes the server refuse writes, and hand nothing on.
+#[test]
+fn a_failed_save_defers_hand_offs() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("save", "86400 1000000").start();
         let mut control = server.connect();
         let in_the_way = server.dir().join("dump.rdb");
@@ -332,10 +366,13 @@ every_server! {
         run_out(&mut control, &[]);
         due.close();
         due.all_is_handed_off();
-    }
+    });
+}
 
-    /// SHUTDOWN while hand-offs become due: the server ends in order, and what it saved is what it answered.
-    fn shutdown_saves_exactly_the_answered_grants(version) {
+/// SHUTDOWN while hand-offs become due: the server ends in order, and what it saved is what it answered.
+#[test]
+fn shutdown_saves_exactly_the_answered_grants() {
+    on_every_server(|version| {
         let server = Server::builder(version).save().start();
         let replica = Server::builder(version).replica_of(&server).start();
         wait_in_sync(&server, &replica);
@@ -348,9 +385,10 @@ every_server! {
         assert!(control.try_read().is_ok() || version.is_redis_6());
         due.close();
         if !version.is_redis_6() {
-            let granted = due.queue.iter_mut().filter_map(|client| {
-                client.try_read_timeout(Duration::from_millis(100)).ok().flatten()
-            });
+            let granted = due
+                .queue
+                .iter_mut()
+                .filter_map(|client| client.try_read_timeout(Duration::from_millis(100)).ok().flatten());
             assert_eq!(granted.collect::<Vec<_>>(), [], "handed off while it shuts down");
         }
         std::thread::sleep(Duration::from_millis(300));
@@ -363,10 +401,13 @@ every_server! {
             eventually(SOON, || holders(&mut control, key).is_empty());
         }
         assert_eq!(cmd!(control, "GET", "unheard").text(), "1");
-    }
+    });
+}
 
-    /// What a timer brings about travels as one unit: the end of one lease, and the grant to the next.
-    fn b88_hand_offs_without_a_command_are_one_unit(version) {
+/// What a timer brings about travels as one unit: the end of one lease, and the grant to the next.
+#[test]
+fn b88_hand_offs_without_a_command_are_one_unit() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut control = server.connect();
         let mut stream = Stream::of(&server);
@@ -383,7 +424,12 @@ every_server! {
         // Its native TTL may have ended it first, and said so by itself. If that was early, it came back until its end.
         let (last, before) = told.split_last().expect("a record");
         assert_eq!(last, "expiry: B alone x1");
-        assert!(before.iter().all(|queue| ["DEL expiry", "UNLINK expiry", "expiry: A alone x1"].contains(&queue.as_str())), "{before:?}");
+        assert!(
+            before
+                .iter()
+                .all(|queue| ["DEL expiry", "UNLINK expiry", "expiry: A alone x1"].contains(&queue.as_str())),
+            "{before:?}"
+        );
         let mut holder = server.connect();
         cmd!(holder, "LOCK.ACQUIRE", "bound", "A", 60_000, "SESSION").int();
         let mut c = waiter(&server, "bound", "C");
@@ -397,10 +443,13 @@ every_server! {
         cmd!(control, "DEL", "bound").int();
         assert!(d.read().int() > 0);
         assert_eq!(records(stream.told()), ["DEL bound", "bound: D alone x1"]);
-    }
+    });
+}
 
-    /// Three releases in one transaction, with waiters behind each: one unit, in order.
-    fn b88_several_hand_offs_in_one_transaction(version) {
+/// Three releases in one transaction, with waiters behind each: one unit, in order.
+#[test]
+fn b88_several_hand_offs_in_one_transaction() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let keys = ["x", "y", "z"];
@@ -420,10 +469,13 @@ every_server! {
         assert_eq!(told.first().map(String::as_str), Some("MULTI"));
         assert_eq!(told.last().map(String::as_str), Some("EXEC"));
         assert_eq!(told[1..told.len() - 1], each);
-    }
+    });
+}
 
-    /// After hand-offs of every kind the replica, and what the AOF makes of it, agree with what was answered.
-    fn b88_replica_and_aof_agree_after_hand_offs(version) {
+/// After hand-offs of every kind the replica, and what the AOF makes of it, agree with what was answered.
+#[test]
+fn b88_replica_and_aof_agree_after_hand_offs() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let replica = Server::builder(version).replica_of(&server).start();
         wait_in_sync(&server, &replica);
@@ -442,5 +494,5 @@ every_server! {
                 assert_eq!(cmd!(client, "LOCK.RENEW", key, "B", 60_000).int(), *fence);
             }
         }
-    }
+    });
 }

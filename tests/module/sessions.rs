@@ -2,7 +2,7 @@
 
 use crate::support::{SOON, assert_waits, waiter, waits};
 use redislock_testkit::{
-    Client, Server, cmd, eventually, every_server, follow, holders, promote, send, until_waiting,
+    Client, Server, cmd, eventually, follow, holders, on_every_server, promote, send, until_waiting,
     wait_in_sync,
 };
 use std::process::{Command, Stdio};
@@ -14,21 +14,29 @@ fn is_bound(client: &mut Client, key: &str) -> bool {
     cmd!(client, "LOCK.INFO", key).field("holders").array()[0].field("session").int() == 1
 }
 
-every_server! {
-    /// Valkey 9 finds the client of a script or of a guarded command by its id, as if it were a connection.
-    fn scripts_and_guarded_commands_do_not_count_as_connections(version) {
+/// Valkey 9 finds the client of a script or of a guarded command by its id, as if it were a connection.
+#[test]
+fn scripts_and_guarded_commands_do_not_count_as_connections() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let script = "redis.call('LOCK.ACQUIRE', 'g', 'A', 60000) return redis.call('LOCK.INFO', 'g')";
         let info = cmd!(client, "EVAL", script, 0);
         assert_eq!(info.field("holders").array()[0].field("client").int(), 0);
         let reply = cmd!(client, "LOCK.GUARD", "g", "A", "LOCK.ACQUIRE", "s", "A", 60_000, "SESSION");
-        assert!(reply.error().contains(if version.has_guard() { "needs a connection" } else { "needs Redis 7.0" }));
+        assert!(reply.error().contains(if version.has_guard() {
+            "needs a connection"
+        } else {
+            "needs Redis 7.0"
+        }));
         assert_eq!(cmd!(client, "EXISTS", "s").int(), 0);
-    }
+    });
+}
 
-    /// A process that holds a lock is killed: whoever waits has it.
-    fn the_lock_of_a_killed_process_is_handed_off(version) {
+/// A process that holds a lock is killed: whoever waits has it.
+#[test]
+fn the_lock_of_a_killed_process_is_handed_off() {
+    on_every_server(|version| {
         let server = Server::builder(version).default_user_on().start();
         let mut control = server.connect();
         // A process whose connection is all it has: bash, which can talk to a socket.
@@ -36,7 +44,8 @@ every_server! {
             "exec 3<>/dev/tcp/127.0.0.1/{}; printf 'LOCK.ACQUIRE k A 60000 SESSION\\r\\n' >&3; read -r reply <&3; exec sleep 600",
             server.port()
         );
-        let mut holder = Command::new("bash").args(["-c", &script]).stdin(Stdio::null()).spawn().expect("bash");
+        let mut holder =
+            Command::new("bash").args(["-c", &script]).stdin(Stdio::null()).spawn().expect("bash");
         eventually(SOON, || holders(&mut control, "k") == ["A"]);
         let mut next = waiter(&server, "k", "B");
         assert_waits(&mut next);
@@ -44,10 +53,13 @@ every_server! {
         holder.wait().expect("it has ended");
         assert!(next.read().int() > 0);
         assert_eq!(holders(&mut control, "k"), ["B"]);
-    }
+    });
+}
 
-    /// What ends is exactly what was bound to the connection that was killed.
-    fn b109_exactly_the_killed_connections_locks_end(version) {
+/// What ends is exactly what was bound to the connection that was killed.
+#[test]
+fn b109_exactly_the_killed_connections_locks_end() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let (mut one, mut two) = (server.connect(), server.connect());
@@ -60,7 +72,8 @@ every_server! {
         cmd!(one, "LOCK.ACQUIRE", "shared", "X", 60_000, "SHARED", "SESSION").int();
         cmd!(two, "LOCK.ACQUIRE", "shared", "Y", 60_000, "SHARED", "SESSION").int();
         cmd!(one, "LOCK.MACQUIRE", 2, "m1", "m2", "X", 60_000, "SESSION").int();
-        let mut queue: Vec<Client> = ["a", "a-b", "m1", "m2"].iter().map(|key| waiter(&server, key, "N")).collect();
+        let mut queue: Vec<Client> =
+            ["a", "a-b", "m1", "m2"].iter().map(|key| waiter(&server, key, "N")).collect();
         let mut others: Vec<Client> =
             ["a-lock-b", "unbound", "shared"].iter().map(|key| waiter(&server, key, "N")).collect();
         assert_eq!(server.info("lock_sessions"), "7");
@@ -78,10 +91,13 @@ every_server! {
         two.close();
         assert!(others[0].read().int() > 0);
         assert!(others[2].read().int() > 0);
-    }
+    });
+}
 
-    /// The connection lives on through RESET, AUTH and SELECT, and so does the binding.
-    fn b109_reset_auth_and_select_keep_the_binding(version) {
+/// The connection lives on through RESET, AUTH and SELECT, and so does the binding.
+#[test]
+fn b109_reset_auth_and_select_keep_the_binding() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "ACL", "SETUSER", "guest", "on", ">secret", "~*", "&*", "+@all").ok();
@@ -95,10 +111,13 @@ every_server! {
         assert!(is_bound(&mut control, "k"));
         holder.close();
         assert!(next.read().int() > 0);
-    }
+    });
+}
 
-    /// The last command with SESSION decides; those without it leave the binding.
-    fn b109_a_lock_is_bound_anew_on_another_connection(version) {
+/// The last command with SESSION decides; those without it leave the binding.
+#[test]
+fn b109_a_lock_is_bound_anew_on_another_connection() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let (mut one, mut two) = (server.connect(), server.connect());
@@ -119,10 +138,13 @@ every_server! {
         let mut after = waiter(&server, "r", "B");
         three.close();
         assert!(after.read().int() > 0);
-    }
+    });
+}
 
-    /// A waiter's lease is bound to the connection that it waited on.
-    fn a_waiters_lease_is_bound_to_its_connection(version) {
+/// A waiter's lease is bound to the connection that it waited on.
+#[test]
+fn a_waiters_lease_is_bound_to_its_connection() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -136,10 +158,13 @@ every_server! {
         second.close_hard();
         assert!(third.read().int() > 0);
         assert!(!is_bound(&mut control, "k"));
-    }
+    });
+}
 
-    /// SESSION works in a transaction, and is an error in scripts, where nothing is changed by it.
-    fn session_works_in_transactions_and_is_refused_in_scripts(version) {
+/// SESSION works in a transaction, and is an error in scripts, where nothing is changed by it.
+#[test]
+fn session_works_in_transactions_and_is_refused_in_scripts() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut holder = server.connect();
@@ -154,10 +179,13 @@ every_server! {
         let mut next = waiter(&server, "k", "B");
         holder.close();
         assert!(next.read().int() > 0);
-    }
+    });
+}
 
-    /// The binding follows the lock through RENAME, MOVE and SWAPDB.
-    fn the_binding_follows_the_lock(version) {
+/// The binding follows the lock through RENAME, MOVE and SWAPDB.
+#[test]
+fn the_binding_follows_the_lock() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut holder = server.connect();
@@ -186,10 +214,13 @@ every_server! {
         assert_eq!(holders(&mut in_two, "renamed"), ["Z"]);
         // The queue stayed in its database, whose key is free now.
         assert!(next.read().int() > 0);
-    }
+    });
+}
 
-    /// A transaction first looks at what happened in other databases, and then takes locks in its own one.
-    fn locks_are_taken_in_the_database_of_the_client(version) {
+/// A transaction first looks at what happened in other databases, and then takes locks in its own one.
+#[test]
+fn locks_are_taken_in_the_database_of_the_client() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut client, mut holder) = (server.connect(), server.connect());
         for key in ["moved", "released", "several"] {
@@ -213,10 +244,13 @@ every_server! {
         }
         assert_eq!(holders(&mut client, "taken"), ["B"]);
         assert_eq!(cmd!(client, "DBSIZE").int(), 2);
-    }
+    });
+}
 
-    /// A binding is not kept through a restart, and does not go to replicas: the ttl alone bounds the lease then.
-    fn bindings_are_not_persisted(version) {
+/// A binding is not kept through a restart, and does not go to replicas: the ttl alone bounds the lease then.
+#[test]
+fn bindings_are_not_persisted() {
+    on_every_server(|version| {
         let server = Server::builder(version).save().start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut holder = server.connect();
@@ -235,10 +269,13 @@ every_server! {
             let mut control = server.connect();
             eventually(SOON, || holders(&mut control, "k").is_empty());
         }
-    }
+    });
+}
 
-    /// On a server that was demoted and promoted again, bindings of before mean nothing.
-    fn bindings_end_with_the_role(version) {
+/// On a server that was demoted and promoted again, bindings of before mean nothing.
+#[test]
+fn bindings_end_with_the_role() {
+    on_every_server(|version| {
         let (one, two) = (Server::start(version), Server::start(version));
         let mut holder = one.connect();
         cmd!(holder, "LOCK.ACQUIRE", "k", "A", 60_000, "SESSION").int();
@@ -253,5 +290,5 @@ every_server! {
         assert_eq!(cmd!(client, "PING").text(), "PONG");
         std::thread::sleep(Duration::from_millis(50));
         assert_eq!(holders(&mut control, "k"), ["A"]);
-    }
+    });
 }

@@ -7,7 +7,7 @@ use crate::stream::{Stream, append_only_file, appended};
 use crate::support::{SOON, ask, say, send_and_let_run, wait, waits};
 use redislock_testkit::{
     Client, Cluster, Fsync, HistoryChecker, Holder, LockInfo, Mode, Reply, Server, Version, cmd, eventually,
-    every_server, holders, promote, send, until_blocked, until_waiting, wait_in_sync, waiters,
+    holders, on_every_server, promote, send, until_blocked, until_waiting, wait_in_sync, waiters,
 };
 
 /// The holders of keys, a text for each.
@@ -59,16 +59,20 @@ fn opposite_orders(version: Version, seconds: u64) {
     assert_eq!(server.info("lock_deadlocks"), "0");
 }
 
-every_server! {
-    /// B43 a: one key that can't be had, and none is taken.
-    fn b43_macquire_takes_all_keys_or_none(version) {
+/// B43 a: one key that can't be had, and none is taken.
+#[test]
+fn b43_macquire_takes_all_keys_or_none() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "y", "B", 50_000).int();
         cmd!(client, "LOCK.ACQUIRE", "s", "B", 50_000, "SHARED").int();
         for line in [
-            "LOCK.MACQUIRE 2 x y A 5000", "LOCK.MACQUIRE 2 y x A 5000", "LOCK.MACQUIRE 3 x s z A 5000",
-            "LOCK.MACQUIRE 2 x y A 5000 WAIT 1", "LOCK.MACQUIRE 1 y A 5000",
+            "LOCK.MACQUIRE 2 x y A 5000",
+            "LOCK.MACQUIRE 2 y x A 5000",
+            "LOCK.MACQUIRE 3 x s z A 5000",
+            "LOCK.MACQUIRE 2 x y A 5000 WAIT 1",
+            "LOCK.MACQUIRE 1 y A 5000",
         ] {
             say(&mut client, line).nil();
             assert_eq!(cmd!(client, "DBSIZE").int(), 2, "{line}");
@@ -78,26 +82,37 @@ every_server! {
         for key in ["x", "y", "z"] {
             let holder = Holder::of(&mut client, key);
             assert_eq!((holder.fence, holder.holds, &holder.owner[..]), (fence, 1, &b"A"[..]));
-            assert!((1..=5000).contains(&holder.ttl) && (1..=5000).contains(&cmd!(client, "PTTL", key).int()));
+            assert!(
+                (1..=5000).contains(&holder.ttl) && (1..=5000).contains(&cmd!(client, "PTTL", key).int())
+            );
         }
         let next = cmd!(client, "LOCK.MACQUIRE", 1, "w", "A", 5000, "SESSION").int();
         assert!(next > fence && Holder::of(&mut client, "w").session);
-    }
+    });
+}
 
-    /// B43 b: opposite orders, under load: both progress.
-    fn b43_b_opposite_orders_make_progress(version) {
+/// B43 b: opposite orders, under load: both progress.
+#[test]
+fn b43_b_opposite_orders_make_progress() {
+    on_every_server(|version| {
         opposite_orders(version, 4);
-    }
+    });
+}
 
-    /// The same for as long as SOAK_SECONDS says.
-    #[ignore = "long: make soak"]
-    fn soak_b43_b_opposite_orders_make_progress(version) {
+/// The same for as long as SOAK_SECONDS says.
+#[test]
+#[ignore = "long: make soak"]
+fn soak_b43_b_opposite_orders_make_progress() {
+    on_every_server(|version| {
         let seconds = std::env::var("SOAK_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
         opposite_orders(version, seconds.unwrap_or(60));
-    }
+    });
+}
 
-    /// B43 c: a key of the set is lost, and another owner has it: it is left alone, and the answer says which.
-    fn b43_mrenew_and_mrelease_reply_null_for_a_lost_key(version) {
+/// B43 c: a key of the set is lost, and another owner has it: it is left alone, and the answer says which.
+#[test]
+fn b43_mrenew_and_mrelease_reply_null_for_a_lost_key() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
@@ -112,7 +127,11 @@ every_server! {
                 line => assert!(!say(&mut client, line).is_error()),
             }
             let replies = say(&mut client, "LOCK.MRENEW 3 y x z A 60000");
-            assert_eq!(replies, Reply::Array(vec![Reply::Int(fence), Reply::Nil, Reply::Int(fence)]), "{loss}");
+            assert_eq!(
+                replies,
+                Reply::Array(vec![Reply::Int(fence), Reply::Nil, Reply::Int(fence)]),
+                "{loss}"
+            );
             let other = cmd!(client, "LOCK.ACQUIRE", "x", "B", 50_000).int();
             let before = cmd!(client, "DUMP", "x");
             let replies = say(&mut client, "LOCK.MRENEW 3 y x z A 60000");
@@ -126,10 +145,13 @@ every_server! {
             cmd!(client, "LOCK.RELEASE", "x", "B").int();
             assert_eq!(cmd!(client, "DBSIZE").int(), 0);
         }
-    }
+    });
+}
 
-    /// B43 d, and every other mistake in the arguments: nothing happens.
-    fn b43_d_wrong_keys_are_errors(version) {
+/// B43 d, and every other mistake in the arguments: nothing happens.
+#[test]
+fn b43_d_wrong_keys_are_errors() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let errors = [
@@ -165,7 +187,9 @@ every_server! {
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
         cmd!(client, "SET", "data", "v").ok();
         for line in [
-            "LOCK.MACQUIRE 2 x data A 500", "LOCK.MACQUIRE 2 data x A 500 WAIT 0", "LOCK.MRENEW 2 x data A 500",
+            "LOCK.MACQUIRE 2 x data A 500",
+            "LOCK.MACQUIRE 2 data x A 500 WAIT 0",
+            "LOCK.MRENEW 2 x data A 500",
             "LOCK.MRELEASE 2 x data A",
         ] {
             assert_eq!(say(&mut client, line).error_code(), "WRONGTYPE", "{line}");
@@ -180,9 +204,12 @@ every_server! {
         }
         assert_eq!(cmd!(client, "DUMP", "x"), before);
         assert_eq!(cmd!(client, "DBSIZE").int(), 2);
-    }
+    });
+}
 
-    fn the_keys_are_known_to_the_server(version) {
+#[test]
+fn the_keys_are_known_to_the_server() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for (line, keys) in [
@@ -197,12 +224,18 @@ every_server! {
         for line in ["LOCK.MACQUIRE 0 x A 500", "LOCK.MACQUIRE 9 x A 500", "LOCK.MRELEASE x y z"] {
             let words: Vec<&str> = line.split(' ').collect();
             let reply = client.cmd(&[&["COMMAND", "GETKEYS"], &words[..]].concat());
-            assert!(reply.is_error() || reply.array().is_empty() || !reply.texts().contains(&"A"), "{line}: {reply:?}");
+            assert!(
+                reply.is_error() || reply.array().is_empty() || !reply.texts().contains(&"A"),
+                "{line}: {reply:?}"
+            );
         }
-    }
+    });
+}
 
-    /// One place in the queue: nobody who came later passes in any of the queues, even while a key is free.
-    fn macquire_has_one_position_in_every_queue(version) {
+/// One place in the queue: nobody who came later passes in any of the queues, even while a key is free.
+#[test]
+fn macquire_has_one_position_in_every_queue() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -213,7 +246,10 @@ every_server! {
         assert_eq!((free.mode.as_str(), free.waiters, free.holders.len(), free.limit), ("free", 1, 0, None));
         assert_eq!(cmd!(client, "EXISTS", "y", "z").int(), 0, "it holds nothing meanwhile");
         for line in [
-            "LOCK.ACQUIRE y B 500", "LOCK.ACQUIRE z B 500 SHARED", "LOCK.REENTER y B 500", "LOCK.MACQUIRE 2 y q B 500",
+            "LOCK.ACQUIRE y B 500",
+            "LOCK.ACQUIRE z B 500 SHARED",
+            "LOCK.REENTER y B 500",
+            "LOCK.MACQUIRE 2 y q B 500",
             "LOCK.MACQUIRE 1 z B 500 WAIT 1",
         ] {
             say(&mut client, line).nil();
@@ -230,10 +266,13 @@ every_server! {
         assert_eq!(say(&mut client, "LOCK.MRELEASE 3 x y z M").ints(), [0, 0, 0]);
         assert!(behind.read().int() > fence && last.read().int() > fence);
         assert_eq!(held(&mut client, &["x", "y", "z", "q"]), ["", "B", "L", "L"]);
-    }
+    });
+}
 
-    /// Sets that overlap: the later one does not pass the earlier one at the key that they share, free though it is.
-    fn a_later_macquire_does_not_overtake_an_earlier_one(version) {
+/// Sets that overlap: the later one does not pass the earlier one at the key that they share, free though it is.
+#[test]
+fn a_later_macquire_does_not_overtake_an_earlier_one() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "q", "A", 50_000).int();
@@ -255,10 +294,13 @@ every_server! {
         assert_eq!(held(&mut client, &["q", "x", "y", "z"]), ["", "L", "L", ""]);
         say(&mut client, "LOCK.MRELEASE 2 x y L").array();
         last.read().int();
-    }
+    });
+}
 
-    /// It expires, gives up, is unblocked, or its connection is closed or killed: whoever stood behind is served.
-    fn waiters_behind_macquire_are_granted_when_it_leaves(version) {
+/// It expires, gives up, is unblocked, or its connection is closed or killed: whoever stood behind is served.
+#[test]
+fn waiters_behind_macquire_are_granted_when_it_leaves() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -303,10 +345,13 @@ every_server! {
             assert_eq!(say(&mut client, "LOCK.MRELEASE 2 y z B").ints(), [0, 0]);
             assert_eq!(client.info("lock_waiters").as_deref(), Some("0"), "{way}");
         }
-    }
+    });
+}
 
-    /// Leases that end one after the other, without any command: granted when the last one has.
-    fn macquire_is_granted_when_the_last_lease_has_ended(version) {
+/// Leases that end one after the other, without any command: granted when the last one has.
+#[test]
+fn macquire_is_granted_when_the_last_lease_has_ended() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let start = Instant::now();
@@ -317,10 +362,13 @@ every_server! {
         assert!(several.read().int() > 0);
         assert!(start.elapsed() >= Duration::from_millis(599), "y was held");
         assert_eq!(held(&mut client, &["x", "y", "z"]), ["M", "M", "M"]);
-    }
+    });
+}
 
-    /// The same request from another connection takes over all its places; another one of this owner is an error.
-    fn a_repeated_macquire_takes_over_its_queue_positions(version) {
+/// The same request from another connection takes over all its places; another one of this owner is an error.
+#[test]
+fn a_repeated_macquire_takes_over_its_queue_positions() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -332,7 +380,9 @@ every_server! {
         assert_eq!(older.read().error_code(), "REPLACED");
         assert_eq!(waiters(&mut client, "y"), ["M", "B"]);
         for line in [
-            "LOCK.MACQUIRE 3 x y z M 50000 WAIT 0", "LOCK.MACQUIRE 1 x M 50000 WAIT 0", "LOCK.ACQUIRE y M 50000 WAIT 0",
+            "LOCK.MACQUIRE 3 x y z M 50000 WAIT 0",
+            "LOCK.MACQUIRE 1 x M 50000 WAIT 0",
+            "LOCK.ACQUIRE y M 50000 WAIT 0",
             "LOCK.MACQUIRE 2 x z M 50000 WAIT 0",
         ] {
             assert_eq!(say(&mut client, line).error_code(), "ERR", "{line}");
@@ -341,10 +391,13 @@ every_server! {
         cmd!(client, "LOCK.RELEASE", "x", "A").int();
         assert!(newer.read().int() > 0);
         assert!(waits(&mut behind));
-    }
+    });
+}
 
-    /// A grant of several keys whose client is gone is taken back from all of them.
-    fn an_undelivered_grant_is_handed_off_to_the_next_waiter(version) {
+/// A grant of several keys whose client is gone is taken back from all of them.
+#[test]
+fn an_undelivered_grant_is_handed_off_to_the_next_waiter() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -352,7 +405,8 @@ every_server! {
         let id = several.client_id();
         send!(several, "LOCK.MACQUIRE", 2, "x", "y", "M", 50_000, "WAIT", 0);
         until_waiting(&server, "y", 1);
-        let mut behind = ["x", "y"].map(|key| wait(&server, key, &format!("LOCK.ACQUIRE {key} B 50000 WAIT 0")));
+        let mut behind =
+            ["x", "y"].map(|key| wait(&server, key, &format!("LOCK.ACQUIRE {key} B 50000 WAIT 0")));
         cmd!(client, "MULTI").ok();
         cmd!(client, "LOCK.RELEASE", "x", "A").text();
         cmd!(client, "CLIENT", "KILL", "ID", id).text();
@@ -361,10 +415,13 @@ every_server! {
             client.read().int();
         }
         assert_eq!(held(&mut client, &["x", "y"]), ["B", "B"]);
-    }
+    });
+}
 
-    /// A connection ends, and with it its leases of all keys.
-    fn a_session_ends_all_of_its_keys(version) {
+/// A connection ends, and with it its leases of all keys.
+#[test]
+fn a_session_ends_all_of_its_keys() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut client, mut session] = [(); 2].map(|()| server.connect());
         cmd!(session, "LOCK.MACQUIRE", 2, "x", "y", "A", 50_000, "SESSION").int();
@@ -375,13 +432,19 @@ every_server! {
         assert_eq!(held(&mut client, &["x", "y", "z"]), ["B", "B", "A"]);
         // MRENEW binds as well.
         let mut session = server.connect();
-        assert_eq!(cmd!(session, "LOCK.MRENEW", 3, "x", "y", "z", "B", 50_000, "SESSION").array()[2], Reply::Nil);
+        assert_eq!(
+            cmd!(session, "LOCK.MRENEW", 3, "x", "y", "z", "B", 50_000, "SESSION").array()[2],
+            Reply::Nil
+        );
         session.close();
         eventually(SOON, || held(&mut client, &["x", "y", "z"]) == ["", "", "A"]);
-    }
+    });
+}
 
-    /// What happens to several keys is one unit, for replicas and in the AOF: no half of it is ever seen.
-    fn macquire_is_replicated_as_one_transaction(version) {
+/// What happens to several keys is one unit, for replicas and in the AOF: no half of it is ever seen.
+#[test]
+fn macquire_is_replicated_as_one_transaction() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
@@ -408,10 +471,13 @@ every_server! {
         server.kill9();
         server.restart();
         assert_eq!(held(&mut server.connect(), &["q", "x", "a", "b"]), ["M", "M", "M", ""]);
-    }
+    });
+}
 
-    /// A crash in the middle of writing leaves half a unit in the AOF: it counts for nothing.
-    fn a_truncated_transaction_in_the_aof_grants_no_key(version) {
+/// A crash in the middle of writing leaves half a unit in the AOF: it counts for nothing.
+#[test]
+fn a_truncated_transaction_in_the_aof_grants_no_key() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 500_000).int();
@@ -426,16 +492,24 @@ every_server! {
         for cut in cuts {
             std::fs::write(&file, &whole[..cut]).unwrap();
             server.restart();
-            assert_eq!(held(&mut server.connect(), &["x", "a", "b", "c"]), ["A", "", "", ""], "{cut} of {}", whole.len());
+            assert_eq!(
+                held(&mut server.connect(), &["x", "a", "b", "c"]),
+                ["A", "", "", ""],
+                "{cut} of {}",
+                whole.len()
+            );
             server.kill9();
         }
         std::fs::write(&file, &whole).unwrap();
         server.restart();
         assert_eq!(held(&mut server.connect(), &["x", "a", "b", "c"]), ["A", "M", "M", "M"]);
-    }
+    });
+}
 
-    /// A replica that is promoted at any moment has all of a set or nothing.
-    fn a_promoted_replica_has_all_or_none(version) {
+/// A replica that is promoted at any moment has all of a set or nothing.
+#[test]
+fn a_promoted_replica_has_all_or_none() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -448,11 +522,19 @@ every_server! {
                 let mut client = server.connect();
                 for n in 0.. {
                     let keys = [n, n + 1, n + 2].map(|n| format!("key{n}"));
-                    let request = [vec!["LOCK.MACQUIRE".to_owned(), "3".to_owned()], keys.to_vec(), vec![format!("owner{n}"), "50000".to_owned()]];
+                    let request = [
+                        vec!["LOCK.MACQUIRE".to_owned(), "3".to_owned()],
+                        keys.to_vec(),
+                        vec![format!("owner{n}"), "50000".to_owned()],
+                    ];
                     if client.try_cmd(&request.concat()).is_err() {
                         return;
                     }
-                    let request = [vec!["LOCK.MRELEASE".to_owned(), "3".to_owned()], keys.to_vec(), vec![format!("owner{n}")]];
+                    let request = [
+                        vec!["LOCK.MRELEASE".to_owned(), "3".to_owned()],
+                        keys.to_vec(),
+                        vec![format!("owner{n}")],
+                    ];
                     if n % 3 == 0 && client.try_cmd(&request.concat()).is_err() {
                         return;
                     }
@@ -473,16 +555,21 @@ every_server! {
         }
         assert!(!sets.is_empty(), "nothing was replicated");
         assert!(sets.values().all(|count| *count == 3), "{sets:?}");
-    }
+    });
+}
 
-    /// More keys than are kept open at a time, in a database of their own.
-    fn macquire_works_with_hundreds_of_keys(version) {
+/// More keys than are kept open at a time, in a database of their own.
+#[test]
+fn macquire_works_with_hundreds_of_keys() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "SELECT", 5).ok();
         let keys: Vec<String> = (0..300).map(|n| format!("key {n}")).collect();
         let request = |name: &str, owner: &str, rest: &[&str]| {
-            let words = [&[name, "300"][..], &keys.iter().map(String::as_str).collect::<Vec<_>>(), &[owner], rest].concat();
+            let words =
+                [&[name, "300"][..], &keys.iter().map(String::as_str).collect::<Vec<_>>(), &[owner], rest]
+                    .concat();
             words.into_iter().map(str::to_owned).collect::<Vec<_>>()
         };
         let fence = client.cmd(&request("LOCK.MACQUIRE", "A", &["50000"])).int();
@@ -501,16 +588,23 @@ every_server! {
         assert!(several.read().int() > fence);
         assert_eq!(client.cmd(&request("LOCK.MRELEASE", "M", &[])).ints(), vec![0; 300]);
         assert_eq!(cmd!(client, "DBSIZE").int(), 0);
-    }
+    });
+}
 
-    /// A cycle through several keys, and one through a place in the queue, is told to who closes it.
-    fn deadlocks_through_several_keys_are_detected(version) {
+/// A cycle through several keys, and one through a place in the queue, is told to who closes it.
+#[test]
+fn deadlocks_through_several_keys_are_detected() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut client, mut b] = [(); 2].map(|()| server.connect());
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
         cmd!(client, "LOCK.ACQUIRE", "y", "B", 50_000).int();
         let mut a = wait(&server, "z", "LOCK.MACQUIRE 2 z y A 50000 WAIT 0");
-        for line in ["LOCK.ACQUIRE x B 50000 WAIT 0", "LOCK.MACQUIRE 2 q x B 50000 WAIT 0", "LOCK.ACQUIRE x B 50000 SHARED WAIT 0"] {
+        for line in [
+            "LOCK.ACQUIRE x B 50000 WAIT 0",
+            "LOCK.MACQUIRE 2 q x B 50000 WAIT 0",
+            "LOCK.ACQUIRE x B 50000 SHARED WAIT 0",
+        ] {
             let reply = say(&mut b, line);
             assert_eq!(reply.error_code(), "DEADLOCK", "{line}");
             assert!(reply.error().contains("'A'") && reply.error().contains("'B'"), "{line}: {reply:?}");
@@ -528,15 +622,22 @@ every_server! {
         say(&mut client, "LOCK.MRELEASE 3 x y z A").array();
         m.read().int();
         assert_eq!(server.info("lock_waiters"), "0");
-    }
+    });
+}
 
-    /// Where nothing may block, to wait means to try; in a transaction all keys are taken or none.
-    fn nothing_blocks_in_transactions_and_scripts(version) {
+/// Where nothing may block, to wait means to try; in a transaction all keys are taken or none.
+#[test]
+fn nothing_blocks_in_transactions_and_scripts() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "x", "A", 50_000).int();
         cmd!(client, "MULTI").ok();
-        for line in ["LOCK.MACQUIRE 2 x y B 50000 WAIT 0", "LOCK.MACQUIRE 2 y z B 50000 WAIT 0", "LOCK.MRELEASE 2 y z B"] {
+        for line in [
+            "LOCK.MACQUIRE 2 x y B 50000 WAIT 0",
+            "LOCK.MACQUIRE 2 y z B 50000 WAIT 0",
+            "LOCK.MRELEASE 2 y z B",
+        ] {
             assert_eq!(say(&mut client, line).text(), "QUEUED");
         }
         let replies = cmd!(client, "EXEC");
@@ -546,15 +647,20 @@ every_server! {
         cmd!(client, "EVAL", script, 2, "y", "x").nil();
         assert!(cmd!(client, "EVAL", script, 2, "y", "z").int() > 0);
         assert_eq!(held(&mut client, &["x", "y", "z"]), ["A", "B", "B"]);
-    }
+    });
+}
 
-    /// B45: keys of several slots are refused at once, with WAIT or without; those of one slot are served.
-    fn b45_all_keys_are_in_one_slot(version) {
+/// B45: keys of several slots are refused at once, with WAIT or without; those of one slot are served.
+#[test]
+fn b45_all_keys_are_in_one_slot() {
+    on_every_server(|version| {
         let cluster = Cluster::start(version, 2);
         for key in ["a", "b"] {
             let mut client = cluster.connect_for(key);
             for line in [
-                "LOCK.MACQUIRE 2 a b A 50000", "LOCK.MACQUIRE 2 b a A 50000 WAIT 0", "LOCK.MRENEW 2 a b A 50000",
+                "LOCK.MACQUIRE 2 a b A 50000",
+                "LOCK.MACQUIRE 2 b a A 50000 WAIT 0",
+                "LOCK.MRENEW 2 a b A 50000",
                 "LOCK.MRELEASE 2 a b A",
             ] {
                 let first = line.split(' ').nth(2).unwrap();
@@ -583,21 +689,28 @@ every_server! {
             until_blocked(cluster.node(node), 1);
             client
         }
-    }
+    });
+}
 
-    /// B101: one key that the user may not touch, and nothing happens to the others.
-    fn b101_one_forbidden_key_forbids_all(version) {
+/// B101: one key that the user may not touch, and nothing happens to the others.
+#[test]
+fn b101_one_forbidden_key_forbids_all() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
-        say(&mut client, "ACL SETUSER u on nopass ~lock:* -@all +lock.macquire +lock.mrenew +lock.mrelease").ok();
+        say(&mut client, "ACL SETUSER u on nopass ~lock:* -@all +lock.macquire +lock.mrenew +lock.mrelease")
+            .ok();
         let mut user = server.connect();
         say(&mut user, "AUTH u nothing").ok();
         let fence = say(&mut user, "LOCK.MACQUIRE 2 lock:a lock:b A 50000").int();
         cmd!(client, "LOCK.ACQUIRE", "other", "A", 50_000).int();
         let before = ["lock:a", "lock:b", "other"].map(|key| cmd!(client, "DUMP", key));
         for line in [
-            "LOCK.MACQUIRE 2 lock:c other2 A 50000", "LOCK.MACQUIRE 2 other2 lock:c A 50000 WAIT 0",
-            "LOCK.MRENEW 3 lock:a lock:b other A 500", "LOCK.MRELEASE 3 lock:a lock:b other A", "LOCK.RELEASE lock:a A",
+            "LOCK.MACQUIRE 2 lock:c other2 A 50000",
+            "LOCK.MACQUIRE 2 other2 lock:c A 50000 WAIT 0",
+            "LOCK.MRENEW 3 lock:a lock:b other A 500",
+            "LOCK.MRELEASE 3 lock:a lock:b other A",
+            "LOCK.RELEASE lock:a A",
         ] {
             assert_eq!(say(&mut user, line).error_code(), "NOPERM", "{line}");
         }
@@ -612,17 +725,23 @@ every_server! {
             assert_eq!(say(&mut reader, "LOCK.MACQUIRE 2 lock:c lock:d B 500").error_code(), "NOPERM");
             assert!(LockInfo::of(&mut reader, "lock:a").is_some());
         }
-    }
+    });
+}
 
-    /// B108: one owner for two tasks: the second is told so with the same fence, and never gets a grant of its own.
-    fn b108_two_tasks_with_one_owner_get_held_or_replaced(version) {
+/// B108: one owner for two tasks: the second is told so with the same fence, and never gets a grant of its own.
+#[test]
+fn b108_two_tasks_with_one_owner_get_held_or_replaced() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut first, mut second] = [(); 2].map(|()| server.connect());
         let fence = cmd!(first, "LOCK.MACQUIRE", 2, "x", "y", "worker", 50_000).int();
         let held = format!("HELD {fence} ");
         for line in [
-            "LOCK.MACQUIRE 2 x y worker 50000", "LOCK.MACQUIRE 2 y z worker 50000 WAIT 0", "LOCK.ACQUIRE x worker 50000",
-            "LOCK.ACQUIRE y worker 50000 WAIT 0", "LOCK.ACQUIRE y worker 50000 SHARED LIMIT 2",
+            "LOCK.MACQUIRE 2 x y worker 50000",
+            "LOCK.MACQUIRE 2 y z worker 50000 WAIT 0",
+            "LOCK.ACQUIRE x worker 50000",
+            "LOCK.ACQUIRE y worker 50000 WAIT 0",
+            "LOCK.ACQUIRE y worker 50000 SHARED LIMIT 2",
         ] {
             assert!(say(&mut second, line).error().starts_with(&held), "{line}");
         }
@@ -635,6 +754,10 @@ every_server! {
         assert_eq!(one.read().error_code(), "REPLACED");
         cmd!(first, "LOCK.RELEASE", "x", "A").int();
         let fence = two.read().int();
-        assert!(say(&mut one, "LOCK.MACQUIRE 2 x y worker 50000 WAIT 0").error().starts_with(&format!("HELD {fence} ")));
-    }
+        assert!(
+            say(&mut one, "LOCK.MACQUIRE 2 x y worker 50000 WAIT 0")
+                .error()
+                .starts_with(&format!("HELD {fence} "))
+        );
+    });
 }

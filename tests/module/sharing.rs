@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::stream::{self, Stream, appended, size};
 use crate::support::{SOON, say, wait, waits};
 use redislock_testkit::{
-    Client, Fsync, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, every_server, holders,
+    Client, Fsync, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, holders, on_every_server,
     promote, send, until_blocked, until_waiting, wait_in_sync, waiters,
 };
 
@@ -14,9 +14,10 @@ fn info(client: &mut Client, key: &str) -> LockInfo {
     LockInfo::of(client, key).expect("somebody holds or waits")
 }
 
-every_server! {
-    /// B18: each reader has its own lease, and a writer waits for the longest.
-    fn b18_a_shorter_reader_leaves_a_longer_one_alone(version) {
+/// B18: each reader has its own lease, and a writer waits for the longest.
+#[test]
+fn b18_a_shorter_reader_leaves_a_longer_one_alone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED").int();
@@ -34,16 +35,18 @@ every_server! {
         assert!(writer.read().int() > 0);
         assert!(start.elapsed() >= Duration::from_millis(500), "A was protected until its own deadline");
         cmd!(client, "LOCK.RENEW", "k", "A", 1000).nil();
-    }
+    });
+}
 
-    /// B20: readers at the head get in together, and those behind a writer after it.
-    fn b20_readers_are_admitted_together_and_in_order(version) {
+/// B20: readers at the head get in together, and those behind a writer after it.
+#[test]
+fn b20_readers_are_admitted_together_and_in_order() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "W1", 50_000).int();
-        let mut readers = ["R1", "R2", "R3"].map(|owner| {
-            wait(&server, "k", &format!("LOCK.ACQUIRE k {owner} 50000 SHARED WAIT 0"))
-        });
+        let mut readers = ["R1", "R2", "R3"]
+            .map(|owner| wait(&server, "k", &format!("LOCK.ACQUIRE k {owner} 50000 SHARED WAIT 0")));
         let mut writer = wait(&server, "k", "LOCK.ACQUIRE k W2 50000 WAIT 0");
         let mut last = wait(&server, "k", "LOCK.ACQUIRE k R4 50000 SHARED WAIT 0");
         assert_eq!(waiters(&mut client, "k"), ["R1", "R2", "R3", "W2", "R4"]);
@@ -62,10 +65,13 @@ every_server! {
         assert_eq!(holders(&mut client, "k"), ["W2"]);
         cmd!(client, "LOCK.RELEASE", "k", "W2").int();
         last.read().int();
-    }
+    });
+}
 
-    /// Readers join all the time, one every millisecond; a writer gets its turn when those before it have left.
-    fn b20_no_writer_starves_while_readers_keep_arriving(version) {
+/// Readers join all the time, one every millisecond; a writer gets its turn when those before it have left.
+#[test]
+fn b20_no_writer_starves_while_readers_keep_arriving() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "first", 50_000, "SHARED").int();
@@ -88,10 +94,13 @@ every_server! {
             assert!(reader.read().int() > fence);
         }
         assert_eq!(holders(&mut client, "k").len(), 100, "all together");
-    }
+    });
+}
 
-    /// B21: one hold record, one mode; SHARED by an exclusive holder is one more hold, and none waits for itself.
-    fn b21_a_shared_request_by_an_exclusive_holder_nests(version) {
+/// B21: one hold record, one mode; SHARED by an exclusive holder is one more hold, and none waits for itself.
+#[test]
+fn b21_a_shared_request_by_an_exclusive_holder_nests() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut client, mut other] = [(); 2].map(|()| server.connect());
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
@@ -107,7 +116,11 @@ every_server! {
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
         say(&mut client, "LOCK.REENTER k A 50000 SHARED").array();
         assert_eq!(cmd!(client, "LOCK.DOWNGRADE", "k", "A").int(), fence);
-        assert_eq!(cmd!(client, "LOCK.DOWNGRADE", "k", "A").int(), fence, "a shared holder just gets its fence");
+        assert_eq!(
+            cmd!(client, "LOCK.DOWNGRADE", "k", "A").int(),
+            fence,
+            "a shared holder just gets its fence"
+        );
         cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000, "SHARED").int();
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 60_000).int(), fence);
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 1);
@@ -115,15 +128,18 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.RELEASE", "k", "A").int(), 0);
         cmd!(client, "LOCK.DOWNGRADE", "k", "A").nil();
         assert_eq!(holders(&mut client, "k"), ["B"]);
-    }
+    });
+}
 
-    /// DOWNGRADE leaves no gap: readers at the head of the queue join in the same step, a writer does not get in.
-    fn a_downgrade_lets_waiting_readers_join(version) {
+/// DOWNGRADE leaves no gap: readers at the head of the queue join in the same step, a writer does not get in.
+#[test]
+fn a_downgrade_lets_waiting_readers_join() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000).int();
-        let mut readers =
-            ["B", "C"].map(|owner| wait(&server, "k", &format!("LOCK.ACQUIRE k {owner} 50000 SHARED WAIT 0")));
+        let mut readers = ["B", "C"]
+            .map(|owner| wait(&server, "k", &format!("LOCK.ACQUIRE k {owner} 50000 SHARED WAIT 0")));
         let mut writer = wait(&server, "k", "LOCK.ACQUIRE k W 50000 WAIT 0");
         let mut late = wait(&server, "k", "LOCK.ACQUIRE k D 50000 SHARED WAIT 0");
         assert_eq!(cmd!(client, "LOCK.DOWNGRADE", "k", "A").int(), fence);
@@ -137,10 +153,13 @@ every_server! {
         }
         writer.read().int();
         assert!(waits(&mut late));
-    }
+    });
+}
 
-    /// LIMIT n: granted while the number of holders exceeds neither the newcomer's n nor that of any holder.
-    fn a_limit_applies_to_holders_and_to_new_requests(version) {
+/// LIMIT n: granted while the number of holders exceeds neither the newcomer's n nor that of any holder.
+#[test]
+fn a_limit_applies_to_holders_and_to_new_requests() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let grants = |client: &mut Client, owner: &str, words: &str| {
@@ -171,13 +190,22 @@ every_server! {
         assert_eq!(info(&mut client, "k").limit, None, "nobody is left who set one");
         let shape = cmd!(client, "LOCK.INFO", "k");
         assert_eq!(shape.get("limit"), None, "{shape:?}");
-        for words in ["LIMIT 2", "SHARED LIMIT 0", "SHARED LIMIT 2147483648", "SHARED LIMIT", "SHARED LIMIT 2 LIMIT 2"] {
-            assert_eq!(say(&mut client, &format!("LOCK.ACQUIRE k X 500 {words}")).error_code(), "ERR", "{words}");
+        for words in
+            ["LIMIT 2", "SHARED LIMIT 0", "SHARED LIMIT 2147483648", "SHARED LIMIT", "SHARED LIMIT 2 LIMIT 2"]
+        {
+            assert_eq!(
+                say(&mut client, &format!("LOCK.ACQUIRE k X 500 {words}")).error_code(),
+                "ERR",
+                "{words}"
+            );
         }
-    }
+    });
+}
 
-    /// B38: those who wait with other limits: one queue, and whoever can be served without passing is, at once.
-    fn b38_waiters_with_different_limits_use_the_free_permits(version) {
+/// B38: those who wait with other limits: one queue, and whoever can be served without passing is, at once.
+#[test]
+fn b38_waiters_with_different_limits_use_the_free_permits() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for owner in ["A1", "A2", "B1", "B2"] {
@@ -202,10 +230,13 @@ every_server! {
         assert!(waits(&mut c) && waits(&mut d));
         c.close();
         d.read().int();
-    }
+    });
+}
 
-    /// A place that becomes free goes to the next in the queue, once each, and the limit holds all the while.
-    fn a_semaphore_never_exceeds_its_limit(version) {
+/// A place that becomes free goes to the next in the queue, once each, and the limit holds all the while.
+#[test]
+fn a_semaphore_never_exceeds_its_limit() {
+    on_every_server(|version| {
         const LIMIT: i64 = 3;
         let server = Server::start(version);
         let stop = Instant::now() + Duration::from_secs(2);
@@ -217,8 +248,18 @@ every_server! {
                         let owner = format!("worker {n}");
                         let mut count = 0;
                         while Instant::now() < stop {
-                            let granted =
-                                cmd!(client, "LOCK.ACQUIRE", "k", &owner, 30_000, "SHARED", "LIMIT", LIMIT, "WAIT", 0);
+                            let granted = cmd!(
+                                client,
+                                "LOCK.ACQUIRE",
+                                "k",
+                                &owner,
+                                30_000,
+                                "SHARED",
+                                "LIMIT",
+                                LIMIT,
+                                "WAIT",
+                                0
+                            );
                             assert!(granted.int() > 0);
                             let inside = cmd!(client, "INCR", "inside").int();
                             assert!(inside <= LIMIT, "{inside} at a time");
@@ -236,10 +277,13 @@ every_server! {
         });
         assert!(acquired > 12);
         cmd!(server.connect(), "LOCK.INFO", "k").nil();
-    }
+    });
+}
 
-    /// Readers and writers with leases of their own, from many connections: a writer is alone, fences rise.
-    fn a_writer_excludes_all_others_under_load(version) {
+/// Readers and writers with leases of their own, from many connections: a writer is alone, fences rise.
+#[test]
+fn a_writer_excludes_all_others_under_load() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let history = HistoryChecker::new();
         let stop = Instant::now() + Duration::from_secs(2);
@@ -254,8 +298,11 @@ every_server! {
                             return;
                         }
                         let writes = (round + n) % 4 == 0;
-                        let (mode, words) =
-                            if writes { (Mode::Exclusive, &["WAIT", "0"][..]) } else { (Mode::Shared, &["SHARED", "WAIT", "0"][..]) };
+                        let (mode, words) = if writes {
+                            (Mode::Exclusive, &["WAIT", "0"][..])
+                        } else {
+                            (Mode::Shared, &["SHARED", "WAIT", "0"][..])
+                        };
                         let request = [&["LOCK.ACQUIRE", "k", &owner, "30000"], words].concat();
                         let asked = Instant::now();
                         let fence = client.cmd(&request).int();
@@ -269,10 +316,13 @@ every_server! {
         });
         history.check();
         cmd!(server.connect(), "LOCK.INFO", "k").nil();
-    }
+    });
+}
 
-    /// From shared to exclusive: at once when alone, with a new fence; the mode stays until DOWNGRADE or the end.
-    fn an_upgrade_is_a_new_grant(version) {
+/// From shared to exclusive: at once when alone, with a new fence; the mode stays until DOWNGRADE or the end.
+#[test]
+fn an_upgrade_is_a_new_grant() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut client, mut other] = [(); 2].map(|()| server.connect());
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED", "LIMIT", 7).int();
@@ -290,10 +340,13 @@ every_server! {
         assert_eq!(cmd!(client, "LOCK.DOWNGRADE", "k", "A").int(), upgraded[1]);
         cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000, "SHARED").int();
         assert_eq!(cmd!(client, "LOCK.RENEW", "k", "A", 50_000).int(), upgraded[1]);
-    }
+    });
+}
 
-    /// A waiting upgrade goes ahead of all who wait, the second one is told of the cycle, and its lease is its own.
-    fn a_waiting_upgrade_goes_first_and_a_second_one_is_a_deadlock(version) {
+/// A waiting upgrade goes ahead of all who wait, the second one is told of the cycle, and its lease is its own.
+#[test]
+fn a_waiting_upgrade_goes_first_and_a_second_one_is_a_deadlock() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let [mut client, mut b] = [(); 2].map(|()| server.connect());
         for owner in ["A", "B", "C"] {
@@ -315,10 +368,13 @@ every_server! {
         assert!(waits(&mut writer));
         cmd!(client, "LOCK.RELEASE", "k", "A", "ALL").int();
         writer.read().int();
-    }
+    });
+}
 
-    /// What was to be upgraded has ended: Null, whether by time, by release or by an operator; and the queue goes on.
-    fn an_upgrade_whose_shared_lease_ends_gets_null(version) {
+/// What was to be upgraded has ended: Null, whether by time, by release or by an operator; and the queue goes on.
+#[test]
+fn an_upgrade_whose_shared_lease_ends_gets_null() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for ending in ["LOCK.RENEW k A 50", "LOCK.RELEASE k A", "LOCK.BREAK k A", "LOCK.RELEASE k A ALL"] {
@@ -343,10 +399,13 @@ every_server! {
         cmd!(client, "DEL", "k").int();
         upgrade.read().nil();
         cmd!(client, "LOCK.INFO", "k").nil();
-    }
+    });
+}
 
-    /// A client that upgraded by waiting and is gone before it hears: it is as shared as it was.
-    fn an_undelivered_upgrade_is_undone(version) {
+/// A client that upgraded by waiting and is gone before it hears: it is as shared as it was.
+#[test]
+fn an_undelivered_upgrade_is_undone() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED", "LIMIT", 4).int();
@@ -362,16 +421,30 @@ every_server! {
         assert!(upgrade.is_closed_within(SOON));
         eventually(SOON, || {
             let seen = info(&mut client, "k");
-            (seen.mode.as_str(), seen.limit, seen.holders.len(), seen.holders[0].holds) == ("shared", Some(4), 1, 1)
+            (seen.mode.as_str(), seen.limit, seen.holders.len(), seen.holders[0].holds)
+                == ("shared", Some(4), 1, 1)
         });
-    }
+    });
+}
 
-    /// LOCK.INFO and LOCK.WAITERS, in both protocols.
-    fn info_lists_all_of_many_shared_holders(version) {
+/// LOCK.INFO and LOCK.WAITERS, in both protocols.
+#[test]
+fn info_lists_all_of_many_shared_holders() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fences = ["A", "B"].map(|owner| {
-            cmd!(client, "LOCK.ACQUIRE", "k", owner, 50_000, "SHARED", "LIMIT", if owner == "A" { 2 } else { 9 }).int()
+            cmd!(
+                client,
+                "LOCK.ACQUIRE",
+                "k",
+                owner,
+                50_000,
+                "SHARED",
+                "LIMIT",
+                if owner == "A" { 2 } else { 9 }
+            )
+            .int()
         });
         cmd!(client, "LOCK.REENTER", "k", "B", 50_000, "SHARED", "SESSION").array();
         let _waiter = wait(&server, "k", "LOCK.ACQUIRE k C 50000 SHARED LIMIT 2 WAIT 40000");
@@ -379,23 +452,33 @@ every_server! {
             // The connection stays, and with it the binding.
             client.hello(protocol);
             let reply = cmd!(client, "LOCK.INFO", "k");
-            assert_eq!(matches!(reply, Reply::Map(_)), protocol == 3 && version.has_command_docs(), "{reply:?}");
+            assert_eq!(
+                matches!(reply, Reply::Map(_)),
+                protocol == 3 && version.has_command_docs(),
+                "{reply:?}"
+            );
             let names: Vec<_> = reply.pairs().iter().map(|(name, _)| name.text().to_owned()).collect();
             assert_eq!(names, ["mode", "limit", "waiters", "holders"]);
             let seen = LockInfo::read(&reply).unwrap();
             assert_eq!((seen.mode.as_str(), seen.limit, seen.waiters), ("shared", Some(2), 1));
-            let told: Vec<_> =
-                seen.holders.iter().map(|holder| (&holder.owner[..], holder.holds, holder.fence, holder.session)).collect();
+            let told: Vec<_> = seen
+                .holders
+                .iter()
+                .map(|holder| (&holder.owner[..], holder.holds, holder.fence, holder.session))
+                .collect();
             assert_eq!(told, [(&b"A"[..], 1, fences[0], false), (b"B", 2, fences[1], true)]);
             assert!(seen.holders.iter().all(|holder| holder.held <= 50_000 && holder.ttl > 0));
             let queue = cmd!(client, "LOCK.WAITERS", "k");
             assert_eq!(queue.array()[0].field("mode").text(), "shared");
             assert!((1..=40_000).contains(&queue.array()[0].field("timeout").int()));
         }
-    }
+    });
+}
 
-    /// B40: permits come back when their lease ends, whoever died meanwhile: clients and the server, with SIGKILL.
-    fn b40_no_permit_is_lost_when_holders_and_the_server_die(version) {
+/// B40: permits come back when their lease ends, whoever died meanwhile: clients and the server, with SIGKILL.
+#[test]
+fn b40_no_permit_is_lost_when_holders_and_the_server_die() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let take = |client: &mut Client, owner: &str, ttl: u32| {
             cmd!(client, "LOCK.ACQUIRE", "k", owner, ttl, "SHARED", "LIMIT", 3)
@@ -424,10 +507,13 @@ every_server! {
             assert!(all.is_sorted());
             cmd!(client, "LOCK.BREAK", "k").int();
         }
-    }
+    });
+}
 
-    /// B42: what nobody gives back goes by itself: keys, memory, and the module's own tables.
-    fn b42_expired_shared_leases_are_removed(version) {
+/// B42: what nobody gives back goes by itself: keys, memory, and the module's own tables.
+#[test]
+fn b42_expired_shared_leases_are_removed() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         let fill = |client: &mut Client, round: usize, count: usize| {
@@ -461,10 +547,13 @@ every_server! {
         // Buffers and tables shrink only at later ticks of the server.
         eventually(SOON, || empty(&mut client) - base < 1_000_000);
         assert_eq!(client.info("lock_waiters").as_deref(), Some("0"));
-    }
+    });
+}
 
-    /// A crowd outlives a restart from RDB, from AOF, from a rewritten AOF, a promotion, and DUMP and RESTORE.
-    fn many_shared_holders_survive_a_restart(version) {
+/// A crowd outlives a restart from RDB, from AOF, from a rewritten AOF, a promotion, and DUMP and RESTORE.
+#[test]
+fn many_shared_holders_survive_a_restart() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).save().start();
         let replica = Server::builder(version).replica_of(&server).start();
         let mut client = server.connect();
@@ -478,8 +567,11 @@ every_server! {
         let check = |client: &mut Client, key: &str, way: &str| {
             let seen = info(client, key);
             assert_eq!((seen.mode.as_str(), seen.limit, seen.waiters), ("shared", Some(4), 0), "{way}");
-            let told: Vec<_> =
-                seen.holders.iter().map(|holder| (holder.owner.clone(), holder.holds, holder.fence)).collect();
+            let told: Vec<_> = seen
+                .holders
+                .iter()
+                .map(|holder| (holder.owner.clone(), holder.holds, holder.fence))
+                .collect();
             assert_eq!(told, expected, "{way}");
             let bounds = [40_000, 50_000, 60_000];
             for (holder, most) in seen.holders.iter().zip(bounds) {
@@ -497,8 +589,10 @@ every_server! {
         check(&mut server.connect(), "k", "from the AOF");
         let mut client = server.connect();
         cmd!(client, "BGREWRITEAOF").text();
-        eventually(SOON, || client.info("aof_rewrite_in_progress").as_deref() == Some("0")
-            && client.info("aof_rewrite_scheduled").as_deref() == Some("0"));
+        eventually(SOON, || {
+            client.info("aof_rewrite_in_progress").as_deref() == Some("0")
+                && client.info("aof_rewrite_scheduled").as_deref() == Some("0")
+        });
         server.kill9();
         server.restart();
         check(&mut server.connect(), "k", "from a rewritten AOF");
@@ -515,10 +609,13 @@ every_server! {
             assert_eq!(cmd!(client, "DUMP", "copy"), payload);
             assert_eq!(cmd!(client, "DEL", "copy").int(), 1);
         }
-    }
+    });
+}
 
-    /// An AOF that is rewritten as plain commands has one record a holder.
-    fn many_shared_holders_survive_an_aof_rewrite_without_preamble(version) {
+/// An AOF that is rewritten as plain commands has one record a holder.
+#[test]
+fn many_shared_holders_survive_an_aof_rewrite_without_preamble() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).aof_preamble(false).start();
         let mut client = server.connect();
         for n in 0..300 {
@@ -526,16 +623,21 @@ every_server! {
         }
         let before = cmd!(client, "DUMP", "k");
         cmd!(client, "BGREWRITEAOF").text();
-        eventually(SOON, || client.info("aof_rewrite_in_progress").as_deref() == Some("0")
-            && client.info("aof_rewrite_scheduled").as_deref() == Some("0"));
+        eventually(SOON, || {
+            client.info("aof_rewrite_in_progress").as_deref() == Some("0")
+                && client.info("aof_rewrite_scheduled").as_deref() == Some("0")
+        });
         server.kill9();
         server.restart();
         assert_eq!(info(&mut server.connect(), "k").holders.len(), 300);
         assert_eq!(cmd!(server.connect(), "DUMP", "k").bytes().len(), before.bytes().len());
-    }
+    });
+}
 
-    /// Of 10,000 holders only the one that changes travels, and it is small.
-    fn only_the_changed_holder_is_replicated(version) {
+/// Of 10,000 holders only the one that changes travels, and it is small.
+#[test]
+fn only_the_changed_holder_is_replicated() {
+    on_every_server(|version| {
         const CROWD: usize = 10_000;
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
@@ -547,7 +649,11 @@ every_server! {
         let fence = cmd!(client, "LOCK.ACQUIRE", "k", "A", 50_000, "SHARED", "LIMIT", CROWD + 2).int();
         let steps = [
             ("LOCK.RENEW k A 50000", Reply::Int(fence), "k: A shared/10002 x1"),
-            ("LOCK.REENTER k A 50000 SHARED", Reply::Array(vec![Reply::Int(2), Reply::Int(fence)]), "k: A shared/10002 x2"),
+            (
+                "LOCK.REENTER k A 50000 SHARED",
+                Reply::Array(vec![Reply::Int(2), Reply::Int(fence)]),
+                "k: A shared/10002 x2",
+            ),
             ("LOCK.RELEASE k A", Reply::Int(1), "k: A shared/10002 x1"),
             ("LOCK.RELEASE k A", Reply::Int(0), "k: A gone"),
         ];
@@ -567,10 +673,13 @@ every_server! {
         cmd!(client, "LOCK.ACQUIRE", "k", "W", 500).nil();
         assert_eq!(stream.told(), Vec::<String>::new());
         assert_eq!(client.info("lock_panics").as_deref(), Some("0"));
-    }
+    });
+}
 
-    /// What ended and whom it was handed off to is one unit, whoever began it: a command, a timer, an event.
-    fn a_batch_of_grants_is_replicated_as_one_transaction(version) {
+/// What ended and whom it was handed off to is one unit, whoever began it: a command, a timer, an event.
+#[test]
+fn a_batch_of_grants_is_replicated_as_one_transaction() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
         for ending in ["release", "expiry", "close", "delete"] {
@@ -603,7 +712,9 @@ every_server! {
                     return text;
                 }
                 // The renewal comes first, on Redis 6.2 as a unit.
-                let text = text.trim_start_matches("MULTI\nk: A alone x1\nEXEC\n").trim_start_matches("k: A alone x1\n");
+                let text = text
+                    .trim_start_matches("MULTI\nk: A alone x1\nEXEC\n")
+                    .trim_start_matches("k: A alone x1\n");
                 let text = text.replace("k: A gone\nMULTI", "MULTI\nk: A gone");
                 // Where the server's clock is a millisecond ahead, the key expires before the lease ends. The lock then
                 // comes back until its end, and is handed off after that.
@@ -613,10 +724,13 @@ every_server! {
             assert_eq!(plain(&appended(&server)[before..]), unit.join("\n"), "{ending}, in the AOF");
             assert_eq!(cmd!(client, "LOCK.BREAK", "k").int(), 2);
         }
-    }
+    });
+}
 
-    /// Waiters for places of a semaphore are served as leases end, each in its turn, without any command.
-    fn leases_of_a_semaphore_end_one_by_one(version) {
+/// Waiters for places of a semaphore are served as leases end, each in its turn, without any command.
+#[test]
+fn leases_of_a_semaphore_end_one_by_one() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         for owner in ["A", "B", "C"] {
@@ -639,7 +753,7 @@ every_server! {
         cmd!(client, "PERSIST", "k").int();
         eventually(SOON, || (1..=50_000).contains(&cmd!(client, "PTTL", "k").int()));
         assert_eq!(holders(&mut client, "k"), ["C", "D", "E"]);
-    }
+    });
 }
 
 /// A unit that holds one command is as good as the command alone.

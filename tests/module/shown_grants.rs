@@ -2,7 +2,7 @@
 //! taken from somebody else.
 
 use crate::support::{SOON, assert_waits_after, at_once, say, send_at_once, waiter};
-use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, promote, wait_in_sync};
+use redislock_testkit::{Client, Reply, Server, cmd, eventually, on_every_server, promote, wait_in_sync};
 
 /// Lets B wait for the key k, with these bytes behind its request, and C behind B.
 fn queue_b_and_c(server: &Server, control: &mut Client, behind: &str) -> (Client, Client) {
@@ -14,10 +14,11 @@ fn queue_b_and_c(server: &Server, control: &mut Client, behind: &str) -> (Client
     (first, waiter(server, "k", "C"))
 }
 
-every_server! {
-    /// A protocol error makes the server write the pending replies and close the connection in one iteration. Redis 8.8
-    /// leaves the connection open.
-    fn b75_a_grant_stays_when_the_server_writes_it_and_closes_the_connection(version) {
+/// A protocol error makes the server write the pending replies and close the connection in one iteration. Redis 8.8
+/// leaves the connection open.
+#[test]
+fn b75_a_grant_stays_when_the_server_writes_it_and_closes_the_connection() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let (mut first, mut second) = queue_b_and_c(&server, &mut control, "*1\r\nwrong\r\n");
@@ -27,10 +28,13 @@ every_server! {
 
         assert_waits_after(&mut second, 200);
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), token);
-    }
+    });
+}
 
-    /// The owner learns of its grant on a second connection, before the first one is closed.
-    fn b75_a_grant_stays_when_another_command_has_shown_it(version) {
+/// The owner learns of its grant on a second connection, before the first one is closed.
+#[test]
+fn b75_a_grant_stays_when_another_command_has_shown_it() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let (_first, mut second) = queue_b_and_c(&server, &mut control, "");
@@ -41,12 +45,18 @@ every_server! {
 
         assert_waits_after(&mut second, 200);
         assert_eq!(cmd!(control, "LOCK.RENEW", "k", "B", 600_000).int(), replies[1].ints()[1]);
-    }
+    });
+}
 
-    /// The server writes the grant and evicts its client in the same iteration.
-    fn a_client_memory_limit_undoes_no_grant_that_was_written(version) {
+/// The server writes the grant and evicts its client in the same iteration.
+#[test]
+fn a_client_memory_limit_undoes_no_grant_that_was_written() {
+    on_every_server(|version| {
         if version.is_redis_6() {
-            assert!(cmd!(Server::start(version).connect(), "CONFIG", "SET", "maxmemory-clients", "1mb").is_error());
+            assert!(
+                cmd!(Server::start(version).connect(), "CONFIG", "SET", "maxmemory-clients", "1mb")
+                    .is_error()
+            );
             return;
         }
         let server = Server::builder(version).config("maxmemory-clients", "100mb").start();
@@ -57,7 +67,9 @@ every_server! {
         let (mut first, mut second) = queue_b_and_c(&server, &mut control, &unfinished);
         eventually(SOON, || {
             let list = cmd!(control, "CLIENT", "LIST");
-            list.text().split(' ').any(|field| field.strip_prefix("qbuf=").is_some_and(|size| size.len() >= 7 && size >= "2000000"))
+            list.text().split(' ').any(|field| {
+                field.strip_prefix("qbuf=").is_some_and(|size| size.len() >= 7 && size >= "2000000")
+            })
         });
 
         at_once(&mut control, &["MULTI", "LOCK.RELEASE k A", "CONFIG SET maxmemory-clients 1mb", "EXEC"]);
@@ -75,13 +87,18 @@ every_server! {
                 assert!(second.read().int() > 0);
             }
         }
-    }
+    });
+}
 
-    /// The replica misses the release of host-1 and the grant to host-2.
-    fn a_quarantine_refuses_a_former_holder_that_asks_anew(version) {
+/// The replica misses the release of host-1 and the grant to host-2.
+#[test]
+fn a_quarantine_refuses_a_former_holder_that_asks_anew() {
+    on_every_server(|version| {
         let primary = Server::start(version);
-        let replica =
-            Server::builder(version).module_args(["quarantine", "yes", "max-ttl", "600000"]).replica_of(&primary).start();
+        let replica = Server::builder(version)
+            .module_args(["quarantine", "yes", "max-ttl", "600000"])
+            .replica_of(&primary)
+            .start();
         let mut old = primary.connect();
         let token = cmd!(old, "LOCK.ACQUIRE", "job", "host-1", 600_000).int();
         wait_in_sync(&primary, &replica);
@@ -104,5 +121,5 @@ every_server! {
         // These come only from an owner that has not released.
         assert_eq!(say(&mut new, "LOCK.REENTER job host-1 30000 HOLD 2").ints(), [2, token]);
         assert_eq!(say(&mut new, "LOCK.RENEW job host-1 30000").int(), token);
-    }
+    });
 }

@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Builder, Client, Clock, Cluster, Fsync, LockInfo, Server, Version, cmd, eventually, every_server, follow,
-    promote, slot_of, wait_in_sync,
+    Builder, Client, Clock, Cluster, Fsync, LockInfo, Server, Version, cmd, eventually, follow,
+    on_every_server, promote, slot_of, wait_in_sync,
 };
 use std::time::{Duration, Instant};
 
@@ -149,8 +149,9 @@ fn move_slot(version: Version, skew: i64, is_atomic: bool) {
     }
 }
 
-every_server! {
-    fn a_promoted_replica_whose_clock_is_ahead_grants_no_second_holder(version) {
+#[test]
+fn a_promoted_replica_whose_clock_is_ahead_grants_no_second_holder() {
+    on_every_server(|version| {
         let clock = clock_at(2_000);
         let primary = Server::start(version);
         let replica = Server::builder(version).clock(&clock).replica_of(&primary).start();
@@ -164,30 +165,43 @@ every_server! {
 
         say(&mut replica.connect(), "LOCK.ACQUIRE k B 4000 WAIT 0").int();
         assert!(asked.elapsed() >= Duration::from_millis(4_000), "granted after {:?}", asked.elapsed());
-    }
+    });
+}
 
-    fn a_failover_keeps_the_time_that_is_left(version) {
+#[test]
+fn a_failover_keeps_the_time_that_is_left() {
+    on_every_server(|version| {
         for skew in SKEWS {
             fail_over(version, skew, &[("repl-diskless-sync", "no")]);
             fail_over(version, skew, &[("repl-diskless-sync", "yes"), ("repl-diskless-load", "swapdb")]);
         }
         if version.is_valkey() {
-            fail_over(version, HOUR, &[("repl-diskless-sync", "yes"), ("dual-channel-replication-enabled", "yes")]);
+            fail_over(
+                version,
+                HOUR,
+                &[("repl-diskless-sync", "yes"), ("dual-channel-replication-enabled", "yes")],
+            );
         }
-    }
+    });
+}
 
-    fn a_slot_that_moves_keeps_the_time_that_is_left(version) {
+#[test]
+fn a_slot_that_moves_keeps_the_time_that_is_left() {
+    on_every_server(|version| {
         for skew in [HOUR, -HOUR] {
             move_slot(version, skew, false);
             if version.has_atomic_migration() {
                 move_slot(version, skew, true);
             }
         }
-    }
+    });
+}
 
-    /// A child writes the same dump for a replica and for the disk, and in a cluster DUMP and MIGRATE write the same
-    /// payload. Only who reads them knows whether time has passed.
-    fn leases_run_on_in_a_background_save_and_in_the_payload_of_a_cluster(version) {
+/// A child writes the same dump for a replica and for the disk, and in a cluster DUMP and MIGRATE write the same
+/// payload. Only who reads them knows whether time has passed.
+#[test]
+fn leases_run_on_in_a_background_save_and_in_the_payload_of_a_cluster() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let cluster = Cluster::start_with(version, 1, |builder| builder.clock(&clock));
         let node = cluster.node(0);
@@ -209,5 +223,5 @@ every_server! {
             let left = LockInfo::of(&mut client, key).expect("it is held").holders[0].ttl;
             assert!((HOUR..=2 * HOUR).contains(&left), "{key}: {left} ms");
         }
-    }
+    });
 }

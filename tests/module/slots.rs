@@ -3,7 +3,7 @@
 
 use crate::support::{SOON, at_once};
 use redislock_testkit::{
-    Client, Cluster, Version, cmd, eventually, every_server, holders, send, slot_of, until_blocked,
+    Client, Cluster, Version, cmd, eventually, holders, on_every_server, send, slot_of, until_blocked,
     until_waiting,
 };
 
@@ -21,9 +21,10 @@ fn single(version: Version) -> Cluster {
     Cluster::start(version, 1)
 }
 
-every_server! {
-    /// A key has moved away, and before the node has looked at its queue, a command for another key comes.
-    fn b84_a_command_for_another_slot_grants_nothing_that_has_moved(version) {
+/// A key has moved away, and before the node has looked at its queue, a command for another key comes.
+#[test]
+fn b84_a_command_for_another_slot_grants_nothing_that_has_moved() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 2, |node| node.default_user_on());
         let from = cluster.node_for_key("k");
         let to = 1 - from;
@@ -36,10 +37,10 @@ every_server! {
         let other = (0..).map(|n| format!("other{n}")).find(|key| cluster.node_for_key(key) == from).unwrap();
         // Same slot, and there already: served here while the slot moves.
         let port = cluster.node(to).port();
-        let replies = at_once(&mut client, &[
-            format!("MIGRATE 127.0.0.1 {port} k 0 10000"),
-            format!("LOCK.ACQUIRE {other} C 50000"),
-        ]);
+        let replies = at_once(
+            &mut client,
+            &[format!("MIGRATE 127.0.0.1 {port} k 0 10000"), format!("LOCK.ACQUIRE {other} C 50000")],
+        );
         assert_eq!(replies[0].text(), "OK");
         assert!(replies[1].int() > fence);
         assert!(matches!(waiter.read().error_code(), "TRYAGAIN" | "MOVED"));
@@ -47,10 +48,13 @@ every_server! {
         assert_eq!(cmd!(cluster.node(to).connect(), "LOCK.RENEW", "k", "A", 50_000).int(), fence);
         is_in_order(&cluster, to, &["k"]);
         is_in_order(&cluster, from, &[&other]);
-    }
+    });
+}
 
-    /// The same with a command for a key of the very slot that moves.
-    fn b84_a_command_for_the_same_slot_grants_nothing_that_has_moved(version) {
+/// The same with a command for a key of the very slot that moves.
+#[test]
+fn b84_a_command_for_the_same_slot_grants_nothing_that_has_moved() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 2, |node| node.default_user_on());
         let from = cluster.node_for_key("{k}");
         let to = 1 - from;
@@ -61,10 +65,10 @@ every_server! {
         until_waiting(cluster.node(from), "{k}1", 1);
         cluster.begin_migration(slot_of("{k}"), from, to);
         let port = cluster.node(to).port();
-        let replies = at_once(&mut client, &[
-            format!("MIGRATE 127.0.0.1 {port} {{k}}1 0 10000"),
-            "LOCK.RENEW {k}2 A 50000".to_owned(),
-        ]);
+        let replies = at_once(
+            &mut client,
+            &[format!("MIGRATE 127.0.0.1 {port} {{k}}1 0 10000"), "LOCK.RENEW {k}2 A 50000".to_owned()],
+        );
         assert_eq!((replies[0].text(), replies[1].int()), ("OK", fences[1]));
         assert!(matches!(waiter.read().error_code(), "TRYAGAIN" | "MOVED"));
         cluster.migrate_keys(slot_of("{k}"), from, to);
@@ -72,11 +76,14 @@ every_server! {
         let mut client = cluster.node(to).connect();
         assert_eq!(cmd!(client, "LOCK.MRENEW", 2, "{k}1", "{k}2", "A", 50_000).ints(), fences);
         assert_eq!(cmd!(cluster.node(from).connect(), "DBSIZE").int(), 0);
-    }
+    });
+}
 
-    /// A connection ends that held locks in many slots: each ends, whichever slot the next command is for, and those
-    /// who wait are served in the slots where they wait.
-    fn the_end_of_a_session_reaches_every_slot(version) {
+/// A connection ends that held locks in many slots: each ends, whichever slot the next command is for, and those
+/// who wait are served in the slots where they wait.
+#[test]
+fn the_end_of_a_session_reaches_every_slot() {
+    on_every_server(|version| {
         let cluster = single(version);
         let node = cluster.node(0);
         let keys = ["a", "b", "c", "d", "e"];
@@ -94,24 +101,33 @@ every_server! {
             })
             .collect();
         until_blocked(node, 4);
-        let replies = at_once(&mut client, &[
-            format!("CLIENT KILL ID {id}"),
-            "LOCK.ACQUIRE a C 50000".to_owned(),
-            "LOCK.ACQUIRE b C 50000".to_owned(),
-            "LOCK.RENEW c A 50000".to_owned(),
-        ]);
+        let replies = at_once(
+            &mut client,
+            &[
+                format!("CLIENT KILL ID {id}"),
+                "LOCK.ACQUIRE a C 50000".to_owned(),
+                "LOCK.ACQUIRE b C 50000".to_owned(),
+                "LOCK.RENEW c A 50000".to_owned(),
+            ],
+        );
         assert!(replies[1].int() > 0, "a is free the moment that the session ends");
-        assert!(replies[2].is_nil() && replies[3].is_nil(), "b was waited for, c is no longer held by A: {replies:?}");
+        assert!(
+            replies[2].is_nil() && replies[3].is_nil(),
+            "b was waited for, c is no longer held by A: {replies:?}"
+        );
         for waiter in &mut waiters {
             assert!(waiter.read().int() > 0);
         }
         let held: Vec<_> = keys.iter().map(|key| holders(&mut client, *key).join("+")).collect();
         assert_eq!(held, ["C", "B", "B", "B", "B"]);
         is_in_order(&cluster, 0, &keys);
-    }
+    });
+}
 
-    /// Waits that end, and locks that are deleted, while commands for other slots go on without a pause.
-    fn queues_of_other_slots_are_served_between_commands(version) {
+/// Waits that end, and locks that are deleted, while commands for other slots go on without a pause.
+#[test]
+fn queues_of_other_slots_are_served_between_commands() {
+    on_every_server(|version| {
         let cluster = single(version);
         let node = cluster.node(0);
         let mut client = node.connect();
@@ -128,11 +144,13 @@ every_server! {
             assert!(at_once(&mut client, &deletion).iter().all(|reply| reply.int() > 0));
             writer.read().nil();
             assert!(reader.read().int() > 0 && next.read().int() > 0, "round {round}");
-            eventually(SOON, || holders(&mut client, "a") == ["A", "R"] && holders(&mut client, "b") == ["N"]);
+            eventually(SOON, || {
+                holders(&mut client, "a") == ["A", "R"] && holders(&mut client, "b") == ["N"]
+            });
             let keys: Vec<String> = (0..50).map(|n| format!("key{n}")).collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).chain(["a", "b"]).collect();
             is_in_order(&cluster, 0, &keys);
             cmd!(client, "FLUSHALL").ok();
         }
-    }
+    });
 }

@@ -1,7 +1,7 @@
 //! What the module logs at its start: a warning for each setting that can lose a lock, and none for a safe setup.
 
 use crate::group::Group;
-use redislock_testkit::{Fsync, Server, every_server};
+use redislock_testkit::{Fsync, Server, on_every_server};
 
 /// Warnings that no setup of ours causes: about a bug of Valkey, and about the tests' production configuration.
 const UNRELATED: [&str; 2] = ["COPY with DB", "maxmemory-clients"];
@@ -14,8 +14,9 @@ fn warnings(server: &Server) -> Vec<String> {
     server.log().lines().filter(is_warning).map(str::to_owned).collect()
 }
 
-every_server! {
-    fn the_recommended_setups_start_without_a_warning(version) {
+#[test]
+fn the_recommended_setups_start_without_a_warning() {
+    on_every_server(|version| {
         let server = Server::builder(version).default_user_on();
         let with_aof = server.clone().aof(Fsync::EverySec);
 
@@ -28,7 +29,8 @@ every_server! {
             assert_eq!(warnings(&setup.start()), [""; 0]);
         }
 
-        let group = Group::start_with(&with_aof.module_args(["replicas", "2", "quarantine-time", "30000"]), 2);
+        let group =
+            Group::start_with(&with_aof.module_args(["replicas", "2", "quarantine-time", "30000"]), 2);
         assert!(group.primary.log().contains("quarantine after a start"));
 
         // The test has ended the first quarantine by hand, and a busy machine can delay the replicas.
@@ -37,16 +39,23 @@ every_server! {
             lines.retain(|line| !line.contains("LOCK.QUARANTINE END") && !line.contains("no majority"));
             assert_eq!(lines, [""; 0]);
         }
-    }
+    });
+}
 
-    fn the_advice_for_a_server_without_an_aof_keeps_its_data(version) {
+#[test]
+fn the_advice_for_a_server_without_an_aof_keeps_its_data() {
+    on_every_server(|version| {
         let lines = warnings(&Server::builder(version).config("appendonly", "no").start());
 
         assert!(lines.iter().any(|line| line.contains("CONFIG SET appendonly yes")), "{lines:?}");
-    }
+    });
+}
 
-    fn an_error_about_a_time_names_the_unit(version) {
-        let refusal = |name: &str| Server::builder(version).module_args([name, "30s"]).try_start().unwrap_err();
+#[test]
+fn an_error_about_a_time_names_the_unit() {
+    on_every_server(|version| {
+        let refusal =
+            |name: &str| Server::builder(version).module_args([name, "30s"]).try_start().unwrap_err();
 
         for name in ["max-ttl", "quarantine-time", "log-wait"] {
             let log = refusal(name);
@@ -56,5 +65,5 @@ every_server! {
         }
 
         assert!(!refusal("max-waiters").contains("milliseconds"));
-    }
+    });
 }

@@ -1,6 +1,6 @@
 //! What each release stored opens, whole. `tests/stored/make.sh` makes a folder for each format. None is ever removed.
 
-use redislock_testkit::{Client, Fsync, Holder, Reply, Server, cmd, every_server, holders};
+use redislock_testkit::{Client, Fsync, Holder, Reply, Server, cmd, holders, on_every_server};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -65,23 +65,28 @@ fn assert_whole(server: &Server, release: &Path) {
     assert_eq!(holders(&mut client, "plain"), ["db3"]);
 }
 
-every_server! {
-    fn the_dump_and_the_aof_of_each_release_open(version) {
+#[test]
+fn the_dump_and_the_aof_of_each_release_open() {
+    on_every_server(|version| {
         for release in releases() {
             for file in ["dump.rdb", "appendonly.aof"] {
                 let mut server = Server::start(version);
                 server.kill9();
                 fs::copy(release.join(file), server.dir().join(file)).expect("a stored file");
-                server.reconfigure(|builder| if file == "dump.rdb" { builder } else { builder.aof(Fsync::No) });
+                server
+                    .reconfigure(|builder| if file == "dump.rdb" { builder } else { builder.aof(Fsync::No) });
                 server.restart();
                 assert_whole(&server, &release);
                 cmd!(server.connect(), "DEBUG", "RELOAD").ok();
                 assert_whole(&server, &release);
             }
         }
-    }
+    });
+}
 
-    fn the_payloads_of_each_release_are_restored(version) {
+#[test]
+fn the_payloads_of_each_release_are_restored() {
+    on_every_server(|version| {
         for release in releases() {
             let server = Server::start(version);
             let mut client = server.connect();
@@ -93,5 +98,5 @@ every_server! {
             }
             assert_as_stored(&mut client, &release, |key| key != "several:b");
         }
-    }
+    });
 }

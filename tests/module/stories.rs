@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use crate::stream::{self, Command, Stream};
 use crate::support::SOON;
-use redislock_testkit::{Client, LockInfo, Reply, Server, Version, cmd, eventually, every_server, waiters};
+use redislock_testkit::{
+    Client, LockInfo, Reply, Server, Version, cmd, eventually, on_every_server, waiters,
+};
 
 /// The steps that a real server can play beside requests.
 const STEPS: [&str; 13] = [
@@ -487,24 +489,37 @@ fn play(version: Version, file: &str, least: usize) {
     }
 }
 
-every_server! {
-    fn stories_of_holding(version) {
+#[test]
+fn stories_of_holding() {
+    on_every_server(|version| {
         play(version, "holding", 10);
-    }
+    });
+}
 
-    fn stories_of_waiting(version) {
+#[test]
+fn stories_of_waiting() {
+    on_every_server(|version| {
         play(version, "waiting", 10);
-    }
+    });
+}
 
-    fn stories_of_sharing(version) {
+#[test]
+fn stories_of_sharing() {
+    on_every_server(|version| {
         play(version, "sharing", 10);
-    }
+    });
+}
 
-    fn stories_of_permits(version) {
+#[test]
+fn stories_of_permits() {
+    on_every_server(|version| {
         play(version, "permits", 9);
-    }
+    });
+}
 
-    fn stories_of_retiring(version) {
+#[test]
+fn stories_of_retiring() {
+    on_every_server(|version| {
         // Redis 6.2 has no CONFIG SET for modules.
         if version.is_redis_6() {
             let server = Server::builder(version).module_args(["retire", "yes"]).start();
@@ -512,17 +527,26 @@ every_server! {
         } else {
             play(version, "retiring", 3);
         }
-    }
+    });
+}
 
-    fn stories_of_several_keys(version) {
+#[test]
+fn stories_of_several_keys() {
+    on_every_server(|version| {
         play(version, "several", 8);
-    }
+    });
+}
 
-    fn stories_of_sessions(version) {
+#[test]
+fn stories_of_sessions() {
+    on_every_server(|version| {
         play(version, "sessions", 4);
-    }
+    });
+}
 
-    fn stories_of_events(version) {
+#[test]
+fn stories_of_events() {
+    on_every_server(|version| {
         play(version, "events", 4);
-    }
+    });
 }

@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, say, waiter};
 use redislock_testkit::{
-    Builder, Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, every_server, holders,
-    module_path, variant, wait_in_sync,
+    Builder, Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, holders, module_path,
+    on_every_server, variant, wait_in_sync,
 };
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
@@ -117,9 +117,10 @@ fn rewrite_aof(server: &Server) {
     eventually(SOON, || server.info("aof_rewrite_in_progress") == "0");
 }
 
-every_server! {
-    #[ignore = "needs `make variants`"]
-    fn a_replica_of_0_4_0_follows_until_the_first_weight(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_replica_of_0_4_0_follows_until_the_first_weight() {
+    on_every_server(|version| {
         let primary = Server::start(version);
         let mut client = primary.connect();
         take_all_kinds(&mut client, "dumped:");
@@ -131,16 +132,22 @@ every_server! {
         say(&mut client, "LOCK.RENEW k A 1000 GT").int();
 
         wait_in_sync(&primary, &replica);
-        assert_eq!(digests(&replica, &["dumped:", "streamed:"]), digests(&primary, &["dumped:", "streamed:"]));
+        assert_eq!(
+            digests(&replica, &["dumped:", "streamed:"]),
+            digests(&primary, &["dumped:", "streamed:"])
+        );
         assert_eq!(holders(&mut replica.connect(), "k"), ["A"]);
 
         say(&mut client, "LOCK.ACQUIRE k B 600000 SHARED LIMIT 10 PERMITS 2").int();
         assert!(replica.wait_for_exit(SOON).is_some());
         assert!(replica.log().contains("Load a newer module"), "{}", replica.log());
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn a_server_goes_back_to_0_4_0_unless_its_files_have_a_weight(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_server_goes_back_to_0_4_0_unless_its_files_have_a_weight() {
+    on_every_server(|version| {
         let mut server = Server::builder(version).aof(Fsync::No).start();
         take_all_kinds(&mut server.connect(), "dumped:");
         rewrite_aof(&server);
@@ -162,19 +169,25 @@ every_server! {
         downgrade(&mut server).expect("the weight is gone");
         assert_eq!(digests(&server, &["dumped:", "appended:"]), before);
         assert_eq!(holders(&mut server.connect(), "k"), ["A"]);
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn replicas_first_then_a_failover_then_the_old_primary(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn replicas_first_then_a_failover_then_the_old_primary() {
+    on_every_server(|version| {
         for release in releases(version).into_iter().chain(RECENT_RELEASES) {
             replicas_first(version, release, "disabled");
             replicas_first(version, release, "swapdb");
         }
-    }
+    });
+}
 
-    /// The AOF begins with a dump of the earlier release, and goes on with records of both.
-    #[ignore = "needs `make variants`"]
-    fn one_server_is_upgraded_by_a_restart(version) {
+/// The AOF begins with a dump of the earlier release, and goes on with records of both.
+#[test]
+#[ignore = "needs `make variants`"]
+fn one_server_is_upgraded_by_a_restart() {
+    on_every_server(|version| {
         for release in releases(version).into_iter().chain(RECENT_RELEASES) {
             let mut server = earlier(version, release).aof(Fsync::Always).start();
             take_all_kinds(&mut server.connect(), "dumped:");
@@ -187,10 +200,13 @@ every_server! {
             assert_eq!(digests(&server, &["dumped:", "appended:"]), before);
             assert_eq!(Holder::of(&mut server.connect(), "k").fence, fence);
         }
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn an_earlier_release_refuses_new_files_and_says_why(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn an_earlier_release_refuses_new_files_and_says_why() {
+    on_every_server(|version| {
         for release in releases(version) {
             for builder in [Server::builder(version).save(), Server::builder(version).aof(Fsync::Always)] {
                 let mut server = builder.start();
@@ -200,5 +216,5 @@ every_server! {
                 assert!(log.contains("Load a newer module"), "{log}");
             }
         }
-    }
+    });
 }

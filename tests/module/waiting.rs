@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, assert_waits, at_once};
 use redislock_testkit::{
-    Client, Proxy, Reply, Server, Version, cmd, eventually, every_server, holders, raw, send, until_blocked,
-    until_waiting, waiters,
+    Client, Proxy, Reply, Server, Version, cmd, eventually, holders, on_every_server, raw, send,
+    until_blocked, until_waiting, waiters,
 };
 use std::thread;
 use std::time::{Duration, Instant};
@@ -40,9 +40,10 @@ fn release_while_another_asks(version: Version, rounds: u64) {
     until_blocked(&server, 0);
 }
 
-every_server! {
-    /// A lock passes along the queue, in the order in which they came, one at a time.
-    fn waiters_are_granted_in_fifo_order(version) {
+/// A lock passes along the queue, in the order in which they came, one at a time.
+#[test]
+fn waiters_are_granted_in_fifo_order() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let mut fence = cmd!(control, "LOCK.ACQUIRE", "k", "W0", 60_000).int();
@@ -60,10 +61,13 @@ every_server! {
         for mut client in queue {
             assert_eq!(cmd!(client, "PING").text(), "PONG", "each was answered once");
         }
-    }
+    });
+}
 
-    /// The lease of a waiter is as long as it asked for, from its grant on, not from when it asked.
-    fn a_lease_begins_at_its_grant(version) {
+/// The lease of a waiter is as long as it asked for, from its grant on, not from when it asked.
+#[test]
+fn a_lease_begins_at_its_grant() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -75,10 +79,13 @@ every_server! {
         let holder = &info.field("holders").array()[0];
         let (ttl, held) = (holder.field("ttl").int(), holder.field("held").int());
         assert!(ttl <= 50_000 && ttl + held >= 49_990, "ttl {ttl}, held {held}");
-    }
+    });
+}
 
-    /// Waits of one millisecond, without limit, too long, negative: each has one meaning.
-    fn b12_extreme_timeouts_are_exact_or_refused(version) {
+/// Waits of one millisecond, without limit, too long, negative: each has one meaning.
+#[test]
+fn b12_extreme_timeouts_are_exact_or_refused() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let deadline = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
@@ -86,9 +93,14 @@ every_server! {
         let mut client = server.connect();
         cmd!(client, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", 1).nil();
         let longest = (1_u64 << 53) - 1;
-        for bad in ["-1", "9007199254740992", "9223372036854775807", "18446744073709551616", "1.5", "", " 1", "01"] {
+        for bad in
+            ["-1", "9007199254740992", "9223372036854775807", "18446744073709551616", "1.5", "", " 1", "01"]
+        {
             let reply = cmd!(client, "LOCK.ACQUIRE", "k", "B", 60_000, "WAIT", bad);
-            assert!(reply.error().starts_with("ERR WAIT must be between 0 and 9007199254740991"), "{reply:?}");
+            assert!(
+                reply.error().starts_with("ERR WAIT must be between 0 and 9007199254740991"),
+                "{reply:?}"
+            );
         }
         let mut endless = waiter(&server, "k", "C", 60_000, 0);
         let mut huge = waiter(&server, "k", "D", 60_000, longest);
@@ -102,10 +114,13 @@ every_server! {
         assert!(endless.read().int() > 0);
         cmd!(control, "LOCK.RELEASE", "k", "C");
         assert!(huge.read().int() > 0);
-    }
+    });
+}
 
-    /// A wait that ends by its timeout is a Null, in each protocol's form, and nothing was granted.
-    fn a_wait_ends_with_null(version) {
+/// A wait that ends by its timeout is a Null, in each protocol's form, and nothing was granted.
+#[test]
+fn a_wait_ends_with_null() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -118,21 +133,30 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["A"]);
         assert_eq!(waiters(&mut control, "k"), [""; 0]);
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    /// A release and a request that comes at the same time: the request is granted, and none sleeps on.
-    fn b25_no_wakeup_is_lost(version) {
+/// A release and a request that comes at the same time: the request is granted, and none sleeps on.
+#[test]
+fn b25_no_wakeup_is_lost() {
+    on_every_server(|version| {
         release_while_another_asks(version, 400);
-    }
+    });
+}
 
-    /// The same for long.
-    #[ignore = "long: run by `make soak`"]
-    fn soak_b25_no_wakeup_is_lost(version) {
+/// The same for long.
+#[test]
+#[ignore = "long: run by `make soak`"]
+fn soak_b25_no_wakeup_is_lost() {
+    on_every_server(|version| {
         release_while_another_asks(version, 10_000);
-    }
+    });
+}
 
-    /// Nobody is thrown out of the queue before the end of its own wait, however long the holder renews.
-    fn b26_live_waiters_stay_queued(version) {
+/// Nobody is thrown out of the queue before the end of its own wait, however long the holder renews.
+#[test]
+fn b26_live_waiters_stay_queued() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "T1", 10_000);
@@ -149,10 +173,13 @@ every_server! {
             cmd!(control, "LOCK.RELEASE", "k", owner);
             assert!(next.read().int() > 0);
         }
-    }
+    });
+}
 
-    /// A lease that ends by time wakes the waiter, though no command comes.
-    fn b28_expiry_wakes_waiters_on_an_idle_server(version) {
+/// A lease that ends by time wakes the waiter, though no command comes.
+#[test]
+fn b28_expiry_wakes_waiters_on_an_idle_server() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut a = server.connect();
         let mut b = server.connect();
@@ -163,10 +190,13 @@ every_server! {
         // A millisecond is what the server's clock rounds away.
         assert!(began.elapsed() >= Duration::from_millis(699), "granted early: {:?}", began.elapsed());
         cmd!(a, "LOCK.RENEW", "k", "A", 1_000).nil();
-    }
+    });
+}
 
-    /// A client that gives up leaves the queue at once.
-    fn b29_an_abandoned_wait_leaves_the_queue(version) {
+/// A client that gives up leaves the queue at once.
+#[test]
+fn b29_an_abandoned_wait_leaves_the_queue() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -179,11 +209,14 @@ every_server! {
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(next.read().int() > 0);
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    /// A waiter behind a link that swallows everything holds for its ttl at the most; with another one it keeps its
-    /// turn.
-    fn b33_a_vanished_client_holds_no_longer_than_its_lease(version) {
+/// A waiter behind a link that swallows everything holds for its ttl at the most; with another one it keeps its
+/// turn.
+#[test]
+fn b33_a_vanished_client_holds_no_longer_than_its_lease() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let proxy = Proxy::new(server.addr());
         let mut control = server.connect();
@@ -200,10 +233,13 @@ every_server! {
         assert_eq!(phantom.field("owner").text(), "B");
         assert!(next.read().int() > phantom.field("fence").int());
         assert_eq!(holders(&mut control, "k"), ["C"]);
-    }
+    });
+}
 
-    /// The same owner asks again elsewhere: it keeps its place, and the older request is told so.
-    fn a_repeated_request_takes_over_its_queue_position(version) {
+/// The same owner asks again elsewhere: it keeps its place, and the older request is told so.
+#[test]
+fn a_repeated_request_takes_over_its_queue_position() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -225,10 +261,13 @@ every_server! {
         let left = cmd!(control, "PTTL", "k").int();
         assert!((30_000..=44_000).contains(&left), "the newer request's ttl counts: {left}");
         assert_waits(&mut last);
-    }
+    });
+}
 
-    /// As many wait as may wait; the others are told to come back.
-    fn the_queue_is_bounded(version) {
+/// As many wait as may wait; the others are told to come back.
+#[test]
+fn the_queue_is_bounded() {
+    on_every_server(|version| {
         let server = Server::builder(version).module_args(["max-waiters", "2"]).start();
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -250,10 +289,13 @@ every_server! {
         }
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(again.read().int() > 0, "those who wait stay");
-    }
+    });
+}
 
-    /// Who would close a cycle is told at once, with the cycle; the others go on.
-    fn the_request_that_closes_a_cycle_gets_deadlock(version) {
+/// Who would close a cycle is told at once, with the cycle; the others go on.
+#[test]
+fn the_request_that_closes_a_cycle_gets_deadlock() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let (left, right) = (b"le\xfft \r\n".to_vec(), b"ri\"ght".to_vec());
@@ -270,10 +312,13 @@ every_server! {
         cmd!(control, "LOCK.RELEASE", "y", &right);
         assert!(waits.read().int() > 0);
         assert_eq!(server.info("lock_deadlocks"), "1");
-    }
+    });
+}
 
-    /// Cycles of three to five owners are found as well.
-    fn deadlocks_of_several_owners_are_detected(version) {
+/// Cycles of three to five owners are found as well.
+#[test]
+fn deadlocks_of_several_owners_are_detected() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         for size in 3..=5 {
@@ -298,10 +343,13 @@ every_server! {
             }
         }
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    /// The queue can be looked at, in order, with what each waits for.
-    fn the_queue_can_be_seen(version) {
+/// The queue can be looked at, in order, with what each waits for.
+#[test]
+fn the_queue_can_be_seen() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         assert_eq!(cmd!(control, "LOCK.WAITERS", "k").array(), []);
@@ -324,17 +372,24 @@ every_server! {
             assert_eq!(cmd!(control, "LOCK.INFO", "k").field("waiters").int(), 2);
         }
         assert_eq!(cmd!(control, "LOCK.WAITERS", "k", "COUNT", 0).error_code(), "ERR");
-    }
+    });
+}
 
-    /// An operator revokes all, or one, or one grant of it, and waiters are served.
-    fn a_lock_can_be_broken(version) {
+/// An operator revokes all, or one, or one grant of it, and waiters are served.
+#[test]
+fn a_lock_can_be_broken() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         assert_eq!(cmd!(control, "LOCK.BREAK", "k").int(), 0);
         let fence = cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000).int();
         let mut b = waiter(&server, "k", "B", 60_000, 0);
         assert_eq!(cmd!(control, "LOCK.BREAK", "k", "B").int(), 0);
-        assert_eq!(cmd!(control, "LOCK.BREAK", "k", "A", fence + 1).int(), 0, "a changed holder is not touched");
+        assert_eq!(
+            cmd!(control, "LOCK.BREAK", "k", "A", fence + 1).int(),
+            0,
+            "a changed holder is not touched"
+        );
         assert_waits(&mut b);
         assert_eq!(cmd!(control, "LOCK.BREAK", "k", "A", fence).int(), 1);
         assert!(b.read().int() > fence);
@@ -350,10 +405,13 @@ every_server! {
         assert_waits(&mut w);
         assert_eq!(cmd!(control, "LOCK.BREAK", "s").int(), 2);
         assert!(w.read().int() > 0);
-    }
+    });
+}
 
-    /// RELEASE ALL takes the owner's waiting request back, too.
-    fn release_all_withdraws_the_request(version) {
+/// RELEASE ALL takes the owner's waiting request back, too.
+#[test]
+fn release_all_withdraws_the_request() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -366,10 +424,13 @@ every_server! {
         assert_eq!(waiters(&mut control, "k"), ["C"]);
         cmd!(control, "LOCK.RELEASE", "k", "A", "ALL");
         assert!(c.read().int() > 0);
-    }
+    });
+}
 
-    /// A key of another type is told at once; a lock that is overwritten sends its waiters away.
-    fn b17_waiters_get_wrongtype_for_another_value(version) {
+/// A key of another type is told at once; a lock that is overwritten sends its waiters away.
+#[test]
+fn b17_waiters_get_wrongtype_for_another_value() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "SET", "k", "v").ok();
@@ -391,10 +452,13 @@ every_server! {
         assert_eq!(cmd!(control, "LOCK.RELEASE", "k", "A").error_code(), "WRONGTYPE");
         assert_eq!(cmd!(control, "GET", "k").text(), "v");
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    /// Where nothing may block, to wait means to try.
-    fn b87_nothing_blocks_in_transactions_and_scripts(version) {
+/// Where nothing may block, to wait means to try.
+#[test]
+fn b87_nothing_blocks_in_transactions_and_scripts() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -420,16 +484,20 @@ every_server! {
         assert_eq!(waiters(&mut control, "k"), [""; 0]);
         assert_eq!(server.info("blocked_clients"), "0");
         assert_eq!(cmd!(control, "EXISTS", "free").int(), 0);
-    }
+    });
+}
 
-    /// A release in a script or a transaction hands off; those who wait pass whoever comes later in it.
-    fn a_release_in_a_script_or_transaction_hands_off_at_once(version) {
+/// A release in a script or a transaction hands off; those who wait pass whoever comes later in it.
+#[test]
+fn a_release_in_a_script_or_transaction_hands_off_at_once() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
         let mut b = waiter(&server, "k", "B", 60_000, 0);
         let mut c = waiter(&server, "k", "C", 60_000, 0);
-        let swap = "redis.call('LOCK.RELEASE', KEYS[1], 'A') return redis.call('LOCK.ACQUIRE', KEYS[1], 'X', 60000)";
+        let swap =
+            "redis.call('LOCK.RELEASE', KEYS[1], 'A') return redis.call('LOCK.ACQUIRE', KEYS[1], 'X', 60000)";
         cmd!(control, "EVAL", swap, 1, "k").nil();
         assert!(b.read().int() > 0);
         cmd!(control, "MULTI").ok();
@@ -442,10 +510,13 @@ every_server! {
         // It was granted, and by somebody else's release it lost the lock again; it is told the first, once.
         assert!(c.read().int() > 0);
         assert_eq!(holders(&mut control, "k"), ["D"]);
-    }
+    });
+}
 
-    /// A transaction that watches a lock fails when it was handed over, or expired.
-    fn b87_watch_notices_hand_off_and_expiry(version) {
+/// A transaction that watches a lock fails when it was handed over, or expired.
+#[test]
+fn b87_watch_notices_hand_off_and_expiry() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let (mut control, mut watcher) = (server.connect(), server.connect());
         let mut try_after = |watch: &[&str], event: &mut dyn FnMut()| {
@@ -465,10 +536,13 @@ every_server! {
         let mut c = waiter(&server, "k", "C", 60_000, 0);
         let watch = ["LOCK.RENEW k B 300", "WATCH k"];
         assert!(try_after(&watch, &mut || assert!(c.read().int() > 0)), "it expired, and was handed off");
-    }
+    });
+}
 
-    /// CLIENT UNBLOCK ends a wait, in both its forms.
-    fn a_wait_can_be_unblocked(version) {
+/// CLIENT UNBLOCK ends a wait, in both its forms.
+#[test]
+fn a_wait_can_be_unblocked() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -498,10 +572,13 @@ every_server! {
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert_eq!(holders(&mut control, "k"), [""; 0]);
         assert!(cmd!(b, "LOCK.ACQUIRE", "k", "B", 60_000).int() > 0);
-    }
+    });
+}
 
-    /// A waiter that is killed leaves the queue; so does one whose user is deleted.
-    fn killed_waiters_leave_the_queue(version) {
+/// A waiter that is killed leaves the queue; so does one whose user is deleted.
+#[test]
+fn killed_waiters_leave_the_queue() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -523,10 +600,13 @@ every_server! {
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(c.read().int() > 0);
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    /// A client that wants no replies waits and holds all the same.
-    fn a_client_with_replies_off_can_wait_and_hold(version) {
+/// A client that wants no replies waits and holds all the same.
+#[test]
+fn a_client_with_replies_off_can_wait_and_hold() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -548,11 +628,14 @@ every_server! {
         cmd!(off, "CLIENT", "REPLY", "ON").ok();
         assert_eq!(cmd!(skip, "PING").text(), "PONG");
         assert_eq!(holders(&mut control, "k"), ["C"]);
-    }
+    });
+}
 
-    /// A waiter whose connection is closed for what piles up in its output buffer leaves the queue. If it is
-    /// granted before the server has closed it, it may keep the lease.
-    fn b75_a_waiter_over_its_output_buffer_limit_leaves_the_queue(version) {
+/// A waiter whose connection is closed for what piles up in its output buffer leaves the queue. If it is
+/// granted before the server has closed it, it may keep the lease.
+#[test]
+fn b75_a_waiter_over_its_output_buffer_limit_leaves_the_queue() {
+    on_every_server(|version| {
         let limit = 2_000_000;
         let server = Server::builder(version)
             .config("client-output-buffer-limit", format!("normal {limit} 0 0"))
@@ -583,14 +666,18 @@ every_server! {
         assert_eq!(holders(&mut control, "k"), ["C"]);
         until_blocked(&server, 0);
         assert!(b.is_closed_within(SOON));
-    }
+    });
+}
 
-    /// A server that takes no more connections goes on serving those it has.
-    fn waiters_are_served_at_maxclients(version) {
+/// A server that takes no more connections goes on serving those it has.
+#[test]
+fn waiters_are_served_at_maxclients() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("maxclients", 12).start();
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A0", 60_000);
-        let mut queue: Vec<Client> = (1..=8).map(|n| waiter(&server, "k", &format!("A{n}"), 60_000, 0)).collect();
+        let mut queue: Vec<Client> =
+            (1..=8).map(|n| waiter(&server, "k", &format!("A{n}"), 60_000, 0)).collect();
         let mut more = Vec::new();
         eventually(SOON, || {
             let mut client = server.try_connect().expect("the system still connects");
@@ -602,10 +689,13 @@ every_server! {
             assert_eq!(cmd!(control, "LOCK.RELEASE", "k", format!("A{n}")).int(), 0);
             assert!(next.read().int() > 0);
         }
-    }
+    });
+}
 
-    /// The server's `timeout` for idle connections spares those that wait.
-    fn the_idle_timeout_does_not_close_waiters(version) {
+/// The server's `timeout` for idle connections spares those that wait.
+#[test]
+fn the_idle_timeout_does_not_close_waiters() {
+    on_every_server(|version| {
         let server = Server::builder(version).config("timeout", 2).start();
         let mut control = server.connect();
         let mut idle = server.connect();
@@ -619,10 +709,13 @@ every_server! {
         assert_eq!(waiters(&mut control, "k"), ["B"]);
         cmd!(control, "LOCK.RELEASE", "k", "A");
         assert!(b.read().int() > 0);
-    }
+    });
+}
 
-    /// A client that asks, and sends its release behind the request without waiting: the next one is served.
-    fn a_release_pipelined_behind_a_wait_serves_the_next_waiter(version) {
+/// A client that asks, and sends its release behind the request without waiting: the next one is served.
+#[test]
+fn a_release_pipelined_behind_a_wait_serves_the_next_waiter() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         for _ in 0..20 {
@@ -646,10 +739,13 @@ every_server! {
             assert_eq!(holders(&mut control, "k"), ["D"]);
             cmd!(control, "LOCK.RELEASE", "k", "D").int();
         }
-    }
+    });
+}
 
-    /// With hours to go until anything is due, the server has nothing to do.
-    fn a_long_wait_keeps_no_server_busy(version) {
+/// With hours to go until anything is due, the server has nothing to do.
+#[test]
+fn a_long_wait_keeps_no_server_busy() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 3_600_000).int();
@@ -665,10 +761,13 @@ every_server! {
         assert!(seconds < 0.15, "an idle server has used {seconds} s of processor time in a second");
         cmd!(control, "LOCK.RELEASE", "k", "A").int();
         assert!(b.read().int() > 0);
-    }
+    });
+}
 
-    /// What is pushed to a waiter comes between, and its answer is the answer.
-    fn a_waiter_survives_push_messages(version) {
+/// What is pushed to a waiter comes between, and its answer is the answer.
+#[test]
+fn a_waiter_survives_push_messages() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "A", 60_000);
@@ -690,10 +789,13 @@ every_server! {
         assert_eq!(cmd!(b, "PING").text(), "PONG");
         let pushes = b.take_pushes();
         assert!(format!("{pushes:?}").contains("\"k\""), "a tracked lock that changes is told: {pushes:?}");
-    }
+    });
+}
 
-    /// Readers at the head of the queue are let in together; nobody passes a waiting writer.
-    fn b20_waiting_readers_are_granted_together(version) {
+/// Readers at the head of the queue are let in together; nobody passes a waiting writer.
+#[test]
+fn b20_waiting_readers_are_granted_together() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "k", "W1", 60_000);
@@ -716,10 +818,13 @@ every_server! {
         assert_waits(&mut late);
         cmd!(control, "LOCK.RELEASE", "k", "W2");
         assert!(late.read().int() > 0);
-    }
+    });
+}
 
-    /// A request for several keys waits in every queue and holds nothing meanwhile.
-    fn several_keys_are_waited_for_together(version) {
+/// A request for several keys waits in every queue and holds nothing meanwhile.
+#[test]
+fn several_keys_are_waited_for_together() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         cmd!(control, "LOCK.ACQUIRE", "x", "A", 60_000);
@@ -738,10 +843,13 @@ every_server! {
         }
         cmd!(control, "LOCK.MRELEASE", 2, "x", "y", "B");
         assert!(c.read().int() > fence);
-    }
+    });
+}
 
-    /// A module with waiters, locks, or nothing stays loaded; loading it twice fails, and all goes on.
-    fn b79_the_module_stays_loaded(version) {
+/// A module with waiters, locks, or nothing stays loaded; loading it twice fails, and all goes on.
+#[test]
+fn b79_the_module_stays_loaded() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut control = server.connect();
         let unload = |control: &mut Client| cmd!(control, "MODULE", "UNLOAD", "lock");
@@ -756,10 +864,13 @@ every_server! {
         assert!(b.read().int() > 0);
         thread::sleep(Duration::from_millis(300));
         assert_eq!(holders(&mut control, "k"), ["B"]);
-    }
+    });
+}
 
-    /// Many clients on one key: each gets its turn, by about as many commands as it needs.
-    fn b114_a_hot_key_is_not_polled(version) {
+/// Many clients on one key: each gets its turn, by about as many commands as it needs.
+#[test]
+fn b114_a_hot_key_is_not_polled() {
+    on_every_server(|version| {
         let (clients, turns) = (40, 10);
         let server = Server::start(version);
         let mut control = server.connect();
@@ -781,5 +892,5 @@ every_server! {
         assert!(each <= 3, "{each} commands for each acquisition");
         assert_eq!(waiters(&mut control, "k"), [""; 0]);
         assert_eq!(server.info("lock_panics"), "0");
-    }
+    });
 }

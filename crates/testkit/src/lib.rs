@@ -2,20 +2,17 @@
 //!
 //! A test starts a [`Server`] (or a [`Cluster`]), talks to it through a [`Client`] that can also look at raw bytes,
 //! and causes faults: [`Server::kill9`], [`Server::stop_signal`], a [`Proxy`] between the two, a [`Clock`] that steps.
-//! [`every_server!`](crate::every_server) makes tests that run on each selected server.
+//! [`on_every_server`] runs the body of a test on each selected server.
 //!
 //! ```no_run
-//! use redislock_testkit::{Server, cmd, every_server};
+//! use redislock_testkit::{Server, cmd, on_every_server};
 //!
-//! every_server! {
-//!     fn a_lock_is_exclusive(version) {
-//!         let server = Server::start(version);
-//!         let mut client = server.connect();
-//!         assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000).int() > 0);
-//!         cmd!(client, "LOCK.ACQUIRE", "k", "B", 1000).nil();
-//!     }
-//! }
-//! # fn main() {}
+//! on_every_server(|version| {
+//!     let server = Server::start(version);
+//!     let mut client = server.connect();
+//!     assert!(cmd!(client, "LOCK.ACQUIRE", "k", "A", 1000).int() > 0);
+//!     cmd!(client, "LOCK.ACQUIRE", "k", "B", 1000).nil();
+//! });
 //! ```
 
 mod builder;

@@ -178,16 +178,3 @@ pub fn on_every_server(body: impl Fn(Version)) {
     let failed: Vec<_> = Version::selected().into_iter().filter(fails).map(Version::name).collect();
     assert!(failed.is_empty(), "failed on {}", failed.join(", "));
 }
-
-/// Makes a test of each function, which runs it [`on_every_server`]. The functions take the [`Version`].
-#[macro_export]
-macro_rules! every_server {
-    ($($(#[$meta:meta])* fn $name:ident($version:ident $(: $type:ty)?) $body:block)*) => {$(
-        $(#[$meta])*
-        #[test]
-        fn $name() {
-            fn body($version: $crate::Version) $body
-            $crate::on_every_server(body);
-        }
-    )*};
-}

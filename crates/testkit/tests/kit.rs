@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use redislock_testkit::{
-    Builder, Client, Clock, Cluster, Fsync, Proxy, Reply, Server, Version, cmd, eventually, every_server,
-    follow, now_ms, promote, raw, send, slot_of, wait_in_sync,
+    Builder, Client, Clock, Cluster, Fsync, Proxy, Reply, Server, Version, cmd, eventually, follow, now_ms,
+    on_every_server, promote, raw, send, slot_of, wait_in_sync,
 };
 
 const SOON: Duration = Duration::from_secs(20);
@@ -13,9 +13,10 @@ fn plain(version: Version) -> Builder {
     Server::builder(version).without_module()
 }
 
-every_server! {
-    /// Starts, answers in both protocols, and is gone after the drop.
-    fn starts_and_answers(version) {
+/// Starts, answers in both protocols, and is gone after the drop.
+#[test]
+fn starts_and_answers() {
+    on_every_server(|version| {
         let server = plain(version).start();
         let mut client = server.connect();
         assert_eq!(raw!(client, "GET", "k"), b"$-1\r\n");
@@ -30,22 +31,31 @@ every_server! {
         drop(server);
         assert!(client.is_closed_within(SOON));
         assert!(Client::try_connect(port).is_err());
-    }
+    });
+}
 
-    fn says_why_it_does_not_start(version) {
+#[test]
+fn says_why_it_does_not_start() {
+    on_every_server(|version| {
         let log = plain(version).config("maxmemory", "nonsense").try_start().unwrap_err();
         assert!(log.contains("maxmemory"), "{log}");
-    }
+    });
+}
 
-    fn asks_for_a_password(version) {
+#[test]
+fn asks_for_a_password() {
+    on_every_server(|version| {
         let server = plain(version).requires_password("se cret".replace(' ', "-").as_str()).start();
         cmd!(server.connect(), "SET", "k", "v").ok();
         assert_eq!(cmd!(Client::connect(server.port()), "GET", "k").error_code(), "NOAUTH");
         let replica = plain(version).replica_of(&server).start();
         wait_in_sync(&server, &replica);
-    }
+    });
+}
 
-    fn restarts_with_its_data(version) {
+#[test]
+fn restarts_with_its_data() {
+    on_every_server(|version| {
         let server = plain(version).aof(Fsync::Always).aof_preamble(false).start();
         cmd!(server.connect(), "SET", "k", "v").ok();
         let pid = server.pid();
@@ -60,9 +70,12 @@ every_server! {
         assert!(server.terminate().success());
         server.restart();
         assert_eq!(cmd!(server.connect(), "GET", "k").text(), "v");
-    }
+    });
+}
 
-    fn a_stopped_server_says_nothing(version) {
+#[test]
+fn a_stopped_server_says_nothing() {
+    on_every_server(|version| {
         let server = plain(version).start();
         let mut client = server.connect();
         server.stop_signal();
@@ -71,20 +84,30 @@ every_server! {
         assert!(server.is_alive());
         server.resume();
         assert_eq!(client.read().text(), "PONG");
-    }
+    });
+}
 
-    fn blocked_clients_are_seen_and_closed(version) {
+#[test]
+fn blocked_clients_are_seen_and_closed() {
+    on_every_server(|version| {
         let server = plain(version).start();
         for hard in [false, true] {
             let mut blocked = server.connect();
             send!(blocked, "BLPOP", "list", 0);
             eventually(SOON, || server.info("blocked_clients") == "1");
-            if hard { blocked.close_hard() } else { blocked.close() }
+            if hard {
+                blocked.close_hard()
+            } else {
+                blocked.close()
+            }
             eventually(SOON, || server.info("blocked_clients") == "0");
         }
-    }
+    });
+}
 
-    fn replicas_follow_and_are_promoted(version) {
+#[test]
+fn replicas_follow_and_are_promoted() {
+    on_every_server(|version| {
         let primary = plain(version).start();
         let replica = plain(version).replica_of(&primary).start();
         cmd!(primary.connect(), "SET", "k", "v").ok();
@@ -95,9 +118,12 @@ every_server! {
         cmd!(replica.connect(), "SET", "k", "w").ok();
         follow(&primary, &replica);
         assert_eq!(cmd!(primary.connect(), "GET", "k").text(), "w");
-    }
+    });
+}
 
-    fn a_slot_moves_with_its_keys(version) {
+#[test]
+fn a_slot_moves_with_its_keys() {
+    on_every_server(|version| {
         let cluster = Cluster::start_with(version, 3, Builder::without_module);
         let slot = slot_of("{t}1");
         let from = cluster.node_for_slot(slot);
@@ -109,9 +135,12 @@ every_server! {
         assert_eq!(cmd!(source, "GET", "{t}1").error_code(), "MOVED");
         assert_eq!(cluster.node_for_slot(slot), to);
         assert_eq!(cmd!(cluster.connect_for("{t}2"), "GET", "{t}2").text(), "v");
-    }
+    });
+}
 
-    fn a_proxy_delays_swallows_freezes_and_cuts(version) {
+#[test]
+fn a_proxy_delays_swallows_freezes_and_cuts() {
+    on_every_server(|version| {
         let server = plain(version).start();
         let proxy = Proxy::new(server.addr());
         let mut client = Client::connect(proxy.port());
@@ -148,9 +177,12 @@ every_server! {
         assert!(client.is_closed_within(SOON));
         assert_eq!(cmd!(Client::connect(proxy.port()), "GET", "k").text(), "w");
         assert_eq!(proxy.connections(), 3);
-    }
+    });
+}
 
-    fn the_wall_clock_steps_and_the_monotonic_one_does_not(version) {
+#[test]
+fn the_wall_clock_steps_and_the_monotonic_one_does_not() {
+    on_every_server(|version| {
         let clock = Clock::new();
         let server = plain(version).clock(&clock).start();
         let mut client = server.connect();
@@ -172,5 +204,5 @@ every_server! {
         // A block, which newer servers time by their monotonic clock.
         send!(client, "BLPOP", "list", 1);
         assert_eq!(client.read_timeout(Duration::from_secs(10)), Some(Reply::Nil));
-    }
+    });
 }

@@ -1,12 +1,13 @@
 //! Work that the module must not do. `benches/growth` has the figures.
 
 use crate::support::{SOON, ask, at_once, say};
-use redislock_testkit::{Cluster, Fsync, Server, Version, cmd, eventually, every_server, until_blocked};
+use redislock_testkit::{Cluster, Fsync, Server, Version, cmd, eventually, on_every_server, until_blocked};
 use std::time::{Duration, Instant};
 
-every_server! {
-    /// Events are ruled out by the key's name, so the module must know each name that a lock has come to.
-    fn a_changed_ttl_is_corrected_however_the_lock_has_come_to_its_key(version) {
+/// Events are ruled out by the key's name, so the module must know each name that a lock has come to.
+#[test]
+fn a_changed_ttl_is_corrected_however_the_lock_has_come_to_its_key() {
+    on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
         let mut client = server.connect();
         at_once(&mut client, &["LOCK.ACQUIRE first A 600000", "LOCK.ACQUIRE k B 600000"]);
@@ -25,7 +26,7 @@ every_server! {
             assert_eq!(say(&mut client, "PERSIST k").int(), 1, "{way:?}");
             eventually(SOON, || cmd!(client, "PTTL", "k").int() > 0);
         }
-    }
+    });
 }
 
 /// The instructions in an idle second of a node with so many waiters, each for 1,000 keys.

@@ -4,7 +4,7 @@ use super::full_memory::{for_each, until_at_rest};
 use crate::group::{fail_over_in_cluster, until_field};
 use crate::support::{SOON, at_once, number, say, send_at_once};
 use redislock_testkit::{
-    Client, Cluster, Server, Version, cmd, eventually, every_server, holders, slot_of, until_blocked,
+    Client, Cluster, Server, Version, cmd, eventually, holders, on_every_server, slot_of, until_blocked,
     wait_in_sync,
 };
 
@@ -65,9 +65,10 @@ fn wake_worker(node: &Server, wait: &str, commands: &[&str]) {
     until_blocked(node, 0);
 }
 
-every_server! {
-    /// While a node resumes a blocked command, it replicates evictions that it does not carry out.
-    fn a_full_node_with_a_worker_keeps_its_locks_in_a_failover(version) {
+/// While a node resumes a blocked command, it replicates evictions that it does not carry out.
+#[test]
+fn a_full_node_with_a_worker_keeps_its_locks_in_a_failover() {
+    on_every_server(|version| {
         let cluster = cluster_with_locks(version, "allkeys-lru");
         let replica = cluster.add_replica(0, |builder| builder);
         say(&mut cluster.node(0).connect(), "CONFIG SET maxmemory-eviction-tenacity 0").ok();
@@ -78,10 +79,13 @@ every_server! {
         fail_over_in_cluster(&replica);
         assert_all_held(&replica, "{bar}");
         assert_all_held(&replica, "{b}");
-    }
+    });
+}
 
-    /// The node evicts until it hits the large key, which is in the worker's slot.
-    fn replicas_keep_the_locks_if_the_worker_blocks_again_or_a_pause_follows(version) {
+/// The node evicts until it hits the large key, which is in the worker's slot.
+#[test]
+fn replicas_keep_the_locks_if_the_worker_blocks_again_or_a_pause_follows() {
+    on_every_server(|version| {
         // Older servers don't evict when they resume a command.
         if version.release() < (7, 2) {
             return;
@@ -96,17 +100,23 @@ every_server! {
         for (wait, push, next) in [
             ("XREAD BLOCK 0 STREAMS {f}events 9-0", "XADD {f}events 1-* a b", "PING"),
             ("BLPOP {f}jobs 0", "LPUSH {f}jobs job", "CLIENT PAUSE 600000 WRITE"),
-        ].repeat(4) {
-            let commands = ["MULTI", push, "SETRANGE {f}large 30000000 x", "EXPIRE {f}large 900", "EXEC", next];
+        ]
+        .repeat(4)
+        {
+            let commands =
+                ["MULTI", push, "SETRANGE {f}large 30000000 x", "EXPIRE {f}large 900", "EXEC", next];
             wake_worker(cluster.node(0), wait, &commands);
 
             wait_in_sync(cluster.node(0), &replica);
             until_field(&replica, "lock_held", &(2 * LOCKS).to_string());
             say(&mut client, "CLIENT UNPAUSE").ok();
         }
-    }
+    });
+}
 
-    fn locks_that_were_evicted_before_migrate_key_by_key(version) {
+#[test]
+fn locks_that_were_evicted_before_migrate_key_by_key() {
+    on_every_server(|version| {
         let cluster = cluster_with_locks(version, "allkeys-lfu");
         let slot = slot_of("bar");
         let mut old = fill_until_empty(cluster.node(0));
@@ -114,7 +124,10 @@ every_server! {
 
         // No timer runs between the commands of a pipeline.
         let begin = format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.text());
-        send_at_once(&mut old, &[begin.as_str(), "LOCK.RENEW {bar}7 A 600000", "LOCK.RENEW {bar}free A 600000"]);
+        send_at_once(
+            &mut old,
+            &[begin.as_str(), "LOCK.RENEW {bar}7 A 600000", "LOCK.RENEW {bar}free A 600000"],
+        );
         old.read().ok();
         assert!(old.read().int() > 0);
         assert_eq!(old.read().error_code(), "ASK");
@@ -123,9 +136,12 @@ every_server! {
         assert_eq!(cluster.migrate_slot(slot, 0, 1), LOCKS);
         assert_all_held(cluster.node(1), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
-    }
+    });
+}
 
-    fn both_nodes_keep_the_locks_that_they_evict_during_a_migration(version) {
+#[test]
+fn both_nodes_keep_the_locks_that_they_evict_during_a_migration() {
+    on_every_server(|version| {
         for policy in ["allkeys-random", "volatile-lru"] {
             let cluster = cluster_with_locks(version, policy);
             let replica = cluster.add_replica(1, |builder| builder);
@@ -144,9 +160,12 @@ every_server! {
             wait_in_sync(cluster.node(1), &replica);
             assert_eq!(cmd!(replica.connect(), "CLUSTER", "COUNTKEYSINSLOT", slot).int(), LOCKS as i64);
         }
-    }
+    });
+}
 
-    fn locks_that_are_evicted_while_the_cluster_is_down_migrate_afterwards(version) {
+#[test]
+fn locks_that_are_evicted_while_the_cluster_is_down_migrate_afterwards() {
+    on_every_server(|version| {
         let cluster = cluster_with_locks(version, "allkeys-lru");
         let slot = slot_of("bar");
         cluster.begin_migration(slot, 0, 1);
@@ -163,9 +182,12 @@ every_server! {
 
         assert_eq!(cluster.migrate_slot(slot, 0, 1), LOCKS);
         assert_all_held(cluster.node(1), "{bar}");
-    }
+    });
+}
 
-    fn evicted_locks_move_in_an_atomic_migration(version) {
+#[test]
+fn evicted_locks_move_in_an_atomic_migration() {
+    on_every_server(|version| {
         if !version.has_atomic_migration() {
             return;
         }
@@ -185,10 +207,13 @@ every_server! {
         cluster.migrate_atomically(slot_of("bar"), 1, 0);
         until_field(&replica, "lock_held", &(2 * LOCKS).to_string());
         assert_all_held(cluster.node(0), "{bar}");
-    }
+    });
+}
 
-    /// For a node that has just started, the cluster is down.
-    fn evicted_locks_survive_the_restart_of_a_node(version) {
+/// For a node that has just started, the cluster is down.
+#[test]
+fn evicted_locks_survive_the_restart_of_a_node() {
+    on_every_server(|version| {
         let cluster = cluster_with_locks(version, "allkeys-lru");
         let mut client = fill_until_empty(cluster.node(0));
 
@@ -200,9 +225,12 @@ every_server! {
         cluster.wait_until_ok();
 
         assert_all_held(cluster.node(0), "{bar}");
-    }
+    });
+}
 
-    fn a_node_that_evicts_without_a_time_limit_still_answers_during_a_migration(version) {
+#[test]
+fn a_node_that_evicts_without_a_time_limit_still_answers_during_a_migration() {
+    on_every_server(|version| {
         let cluster = cluster_with_locks(version, "allkeys-lru");
 
         // An emulated node can evict for longer than the tests' usual timeout, which would take the cluster down.
@@ -219,5 +247,5 @@ every_server! {
 
         assert_all_held(cluster.node(0), "{bar}");
         assert_all_held(cluster.node(0), "{b}");
-    }
+    });
 }

@@ -3,7 +3,9 @@
 use super::ordinary_commands::{DATABASES, Generator};
 use crate::group::{open, settled, with_replicas};
 use crate::support::{SOON, at_once, number, say, send_and_let_run, send_at_once};
-use redislock_testkit::{Client, Reply, Server, cmd, eventually, every_server, until_blocked, wait_in_sync};
+use redislock_testkit::{
+    Client, Reply, Server, cmd, eventually, on_every_server, until_blocked, wait_in_sync,
+};
 
 const STEPS: usize = 1_200;
 
@@ -108,8 +110,9 @@ fn digest(server: &Server) -> Reply {
     say(&mut server.connect(), "DEBUG DIGEST")
 }
 
-every_server! {
-    fn a_worker_that_is_blocked_in_another_database_disconnects(version) {
+#[test]
+fn a_worker_that_is_blocked_in_another_database_disconnects() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut worker = server.connect();
         send_at_once(&mut worker, &["SELECT 1", "BLPOP jobs 0"]);
@@ -117,19 +120,25 @@ every_server! {
 
         worker.close();
         until_blocked(&server, 0);
-    }
+    });
+}
 
-    fn the_log_warns_exactly_where_copy_changes_the_database(version) {
+#[test]
+fn the_log_warns_exactly_where_copy_changes_the_database() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut client = server.connect();
         at_once(&mut client, &["LOCK.ACQUIRE k A 600000", "SET a 1", "COPY a b DB 3"]);
 
         let is_in_wrong_database = say(&mut client, "EXISTS b").int() == 1;
         assert_eq!(server.log().contains("COPY with DB"), is_in_wrong_database);
-    }
+    });
+}
 
-    /// A server that can't report them is asked about a few connections at a time.
-    fn closed_sessions_are_found_among_many_open_ones(version) {
+/// A server that can't report them is asked about a few connections at a time.
+#[test]
+fn closed_sessions_are_found_among_many_open_ones() {
+    on_every_server(|version| {
         let server = Server::start(version);
         let mut sessions: Vec<_> = (0..200).map(|_| server.connect()).collect();
         for (index, session) in sessions.iter_mut().enumerate() {
@@ -141,10 +150,13 @@ every_server! {
             sessions.truncate(left);
             eventually(SOON, || number(&mut client, "lock_held") == left as i64);
         }
-    }
+    });
+}
 
-    /// With `replicas`, the replica has the module's command filter, and the primary has it now and then.
-    fn ordinary_commands_give_the_same_replies_and_data(version) {
+/// With `replicas`, the replica has the module's command filter, and the primary has it now and then.
+#[test]
+fn ordinary_commands_give_the_same_replies_and_data() {
+    on_every_server(|version| {
         let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
         let plain = Server::builder(version).without_module().start();
         let server = with_replicas(Server::builder(version), 1).start();
@@ -179,5 +191,5 @@ every_server! {
         assert!(say(&mut holder, "DBSIZE").int() > 0);
         assert_eq!(digest(&server), digest(&plain), "seed {seed}");
         assert_eq!(digest(&replica), digest(&plain), "seed {seed}");
-    }
+    });
 }

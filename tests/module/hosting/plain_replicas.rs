@@ -3,7 +3,7 @@
 use crate::group::{Group, MAX_TTL, open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, at_once, number, say};
 use redislock_testkit::{
-    Builder, Fsync, Proxy, Server, Version, cmd, eventually, every_server, holders, promote, variant,
+    Builder, Fsync, Proxy, Server, Version, cmd, eventually, holders, on_every_server, promote, variant,
     wait_in_sync,
 };
 use std::thread;
@@ -71,8 +71,9 @@ fn promoted_among(version: Version, second: Builder) {
     until_field(&new, "lock_failover_ready", "1");
 }
 
-every_server! {
-    fn a_replica_that_synced_before_the_setting_counts_only_with_the_module(version) {
+#[test]
+fn a_replica_that_synced_before_the_setting_counts_only_with_the_module() {
+    on_every_server(|version| {
         // Older servers put the module's data into every dump, so no other replica can sync.
         if version.release() < (7, 2) {
             return;
@@ -90,10 +91,13 @@ every_server! {
         until_field(&primary, "lock_majority", "0");
         assert_no_majority(&primary);
         assert_eq!(say(&mut plain.connect(), "GET data").text(), "60");
-    }
+    });
+}
 
-    /// While that replica is away, the primary's beacon is complete.
-    fn a_replica_without_the_module_does_not_count_after_a_clean_failover(version) {
+/// While that replica is away, the primary's beacon is complete.
+#[test]
+fn a_replica_without_the_module_does_not_count_after_a_clean_failover() {
+    on_every_server(|version| {
         let old = Server::builder(version).without_module().config("repl-ping-replica-period", 600).start();
         let [first, second] = [(); 2].map(|()| replica(with_replicas(Server::builder(version), 2), &old));
         wait_in_sync(&old, &first);
@@ -114,13 +118,19 @@ every_server! {
         promote(&second);
         point(&old, &second);
         assert_no_majority(&second);
-    }
+    });
+}
 
-    fn a_promoted_server_counts_only_replicas_with_the_module(version) {
+#[test]
+fn a_promoted_server_counts_only_replicas_with_the_module() {
+    on_every_server(|version| {
         promoted_among(version, with_replicas(Server::builder(version), 2));
-    }
+    });
+}
 
-    fn a_distant_replica_counts_after_a_stall_of_its_link(version) {
+#[test]
+fn a_distant_replica_counts_after_a_stall_of_its_link() {
+    on_every_server(|version| {
         let group = Group::start(version, 2);
         let [new, other] = &group.replicas[..] else { unreachable!() };
         group.wait_in_sync();
@@ -138,19 +148,26 @@ every_server! {
 
         assert_grants(new, other);
         assert_eq!(new.info("sync_full"), "0");
-    }
+    });
+}
 
-    #[ignore = "needs `make variants`"]
-    fn a_replica_with_a_released_module_counts(version) {
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_replica_with_a_released_module_counts() {
+    on_every_server(|version| {
         for release in ["ba12e22", "d0a2a87"] {
             promoted_among(version, with_replicas(Server::builder(version).module(variant(release)), 2));
         }
-    }
+    });
+}
 
-    /// An idle primary has no command filter. If it missed the sync, it would have to doubt all replicas.
-    fn an_idle_primary_sees_which_replica_has_a_full_sync(version) {
+/// An idle primary has no command filter. If it missed the sync, it would have to doubt all replicas.
+#[test]
+fn an_idle_primary_sees_which_replica_has_a_full_sync() {
+    on_every_server(|version| {
         for diskless in ["yes", "no"] {
-            let builder = || with_replicas(Server::builder(version), 2).config("repl-diskless-sync", diskless);
+            let builder =
+                || with_replicas(Server::builder(version), 2).config("repl-diskless-sync", diskless);
             let primary = builder().config("repl-timeout", 600).start();
             let [steady, restarted] = [(); 2].map(|()| builder().replica_of(&primary).start());
             open(&primary, &[&steady, &restarted]);
@@ -167,5 +184,5 @@ every_server! {
             resync("4");
             eventually(SOON, || primary.info("lock_quarantine_cause") == "full_sync");
         }
-    }
+    });
 }
