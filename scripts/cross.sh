@@ -11,6 +11,8 @@ folder=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/cross
 command=$1 target=$2
 shift 2
 rust_target=${target%%.*}
+# shellcheck source=scripts/python.sh
+. "$root/scripts/python.sh"
 
 ZIG_PACKAGES=(ziglang==0.15.2 cargo-zigbuild==0.24.1)
 # The newest Rust for which conda-forge has all the standard libraries below.
@@ -20,17 +22,6 @@ CONDA_PACKAGES=(rust rust-src rust-std-{aarch64-unknown-linux-gnu,aarch64-apple-
 die() {
     echo "cross: $*" >&2
     exit 1
-}
-
-use_zig() {
-    local stamp=$folder/zig/packages
-
-    if [[ $(cat "$stamp" 2>/dev/null) != "${ZIG_PACKAGES[*]}" ]]; then
-        python3 -m venv "$folder/zig"
-        "$folder/zig/bin/pip" install --quiet --no-compile --disable-pip-version-check "${ZIG_PACKAGES[@]}"
-        echo "${ZIG_PACKAGES[*]}" >"$stamp"
-    fi
-    PATH=$folder/zig/bin:$PATH
 }
 
 has_standard_library() {
@@ -49,7 +40,7 @@ use_rust_from_conda() {
 }
 
 mkdir -p "$folder"
-use_zig >&2
+use_python "${ZIG_PACKAGES[@]}" >&2
 if [[ $command == cc ]]; then
     # Zig's names of targets have no vendor.
     exec python3 -m ziglang cc -target "${target/-unknown/}" "$@"

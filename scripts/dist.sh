@@ -5,6 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/platforms.sh
 . scripts/platforms.sh
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 dist=$target/dist
@@ -64,8 +66,8 @@ make_debian_packages() {
 }
 
 make_wheel() {
-    python3 -m venv "$work/python"
-    "$work/python/bin/pip" wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$dist" ./clients/python
+    use_python
+    pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$dist" ./clients/python
 }
 
 # npm builds in the package's folder, so it gets a copy.

@@ -2,11 +2,10 @@
 # Checks the format, lints and types of all Python outside clients/python: scripts, tests and benchmarks.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-environment=$(realpath -m "${CARGO_TARGET_DIR:-target}")/lint
-
-[[ -x $environment/bin/pip ]] || python3 -m venv "$environment"
-export PATH=$environment/bin:$PATH MYPY_CACHE_DIR=$environment/mypy MYPYPATH=tests:clients/python/src
-pip install --quiet --disable-pip-version-check 'mypy>=2,<3' 'ruff>=0.14,<1' 'redis>=8,<9' 'valkey>=6,<7'
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
+export MYPY_CACHE_DIR=${CARGO_TARGET_DIR:-target}/mypy/scripts MYPYPATH=tests:clients/python/src
 
 ruff check --no-cache
 ruff format --no-cache --check

@@ -9,13 +9,9 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$target/release/libredislock.so}")
-export PACKAGES=$target/peers REDISLOCK_MODULE PYTHONPATH=$PWD/tests PYTHONDONTWRITEBYTECODE=1
-
-bring_python() {
-    [[ -x $PACKAGES/python/bin/pip ]] || python3 -m venv "$PACKAGES/python"
-    "$PACKAGES/python/bin/pip" install --quiet --disable-pip-version-check \
-        --requirement benches/peers/requirements.txt ./clients/python
-}
+export PACKAGES=$target/peers REDISLOCK_MODULE
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
 
 # The package finds itself by its name there, and the others beside it.
 bring_node() (
@@ -65,9 +61,10 @@ bring_delay() { rustc --edition 2024 -O -o "$PACKAGES/delay" benches/peers/delay
 
 bring_growth() { build_bench redislock growth; }
 
-bring_python
-needs=$("$PACKAGES/python/bin/python" benches/peers/run.py --needs "$@")
+mkdir -p "$PACKAGES"
+use_separate_python benchmarks --requirement benches/peers/requirements.txt "$PWD/clients/python"
+needs=$(python benches/peers/run.py --needs "$@")
 for need in $needs; do
     "bring_$need"
 done
-exec "$PACKAGES/python/bin/python" benches/peers/run.py "$@"
+exec python benches/peers/run.py "$@"

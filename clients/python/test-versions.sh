@@ -8,15 +8,17 @@ for path in REDISLOCK_MODULE REDISLOCK_SERVERS_DIR; do
 done
 servers=${REDISLOCK_SERVERS:-default}
 export REDISLOCK_SERVERS=${servers%%,*}
-unset PYTHONDONTWRITEBYTECODE PYTHONPATH
 export PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
+# shellcheck source=scripts/python.sh
+. "$(dirname "$0")/../../scripts/python.sh"
 cd "$(dirname "$0")"
 package=$PWD
-rm -rf "$target"
-python3 -m venv "$target/environment"
-export PATH=$target/environment/bin:$PATH
-pip install --no-compile 'pytest>=9,<10' 'pytest-xdist>=3,<4' 'redis>=8,<9' 'valkey>=6,<7'
+
+# The steps below change the environment, so each run begins with a new one.
+rm -rf "$target" "$python_environments/versions"
+mkdir -p "$target"
+use_separate_python versions 'pytest>=9,<10' 'pytest-xdist>=3,<4' 'redis>=8,<9' 'valkey>=6,<7'
 
 # The tests of the README's first lock run in a folder of their own, so they find only the installed package.
 run_tests() {

@@ -7,13 +7,14 @@
 # run.sh --scenes [WORD...]       runs all scenes, or some (--help). Those of an upgrade need `make variants`
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-# shellcheck source=tests/containers/environment.sh
-. tests/containers/environment.sh
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
 
 as_root=()
-[[ $(id -u) == 0 ]] || as_root=(sudo --preserve-env env "PATH=$PATH")
-python=(env PYTHONPATH=tests:tests/dist:clients/python/src python)
-pytest=("${python[@]}" -m pytest -p no:cacheprovider --rootdir tests/containers)
+[[ $(id -u) == 0 ]] || as_root=(sudo --preserve-env env "PATH=$PATH" PYTHONDONTWRITEBYTECODE=1)
+python=(env PYTHONPATH=tests:tests/dist python)
+pytest=("${python[@]}" -m pytest)
 scenes=("${as_root[@]}" "${python[@]}" tests/containers/run_scenes.py)
 unprivileged=(tests/containers/test_manifest.py tests/containers/test_hooks.py)
 images=(tests/containers/test_images.py)

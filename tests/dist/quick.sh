@@ -5,8 +5,10 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/platforms.sh
 . scripts/platforms.sh
-# shellcheck source=tests/dist/python.sh
-. tests/dist/python.sh
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 # Neither is needed here, and both take time.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
@@ -24,4 +26,4 @@ tests/dist/server.sh $platform
 
 export FOREIGN_PLATFORM=$platform
 FOREIGN_MODULE=$target/cross/$(rust_target $platform)/debug/libredislock.so \
-    run_pytest tests/dist/test_module.py tests/dist/test_scripts.py
+    pytest tests/dist/test_module.py tests/dist/test_scripts.py

@@ -5,8 +5,10 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/platforms.sh
 . scripts/platforms.sh
-# shellcheck source=tests/dist/python.sh
-. tests/dist/python.sh
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 # The files of tests/module that run on every platform. Most others load a library of this machine into the server, to
 # step its clock or to watch its disk.
@@ -45,7 +47,7 @@ test_archive() { # PLATFORM
     tests/dist/server.sh "$1"
 
     echo "dist-test: $1"
-    FOREIGN_PLATFORM=$1 FOREIGN_MODULE=$folder/libredislock.so run_pytest tests/dist/test_{archive,module}.py
+    FOREIGN_PLATFORM=$1 FOREIGN_MODULE=$folder/libredislock.so pytest tests/dist/test_{archive,module}.py
     REDISLOCK_SERVERS_DIR=$target/cross/servers REDISLOCK_SERVERS=$1 REDISLOCK_MODULE=$folder/libredislock.so \
         "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${MODULE_TESTS[@]/%/::}" "${SKIPPED[@]/#/--skip=}"
 }
@@ -67,7 +69,7 @@ for platform in "${@:-${PLATFORMS[@]}}"; do
 done
 
 if [[ $# == 0 ]]; then
-    run_pytest tests/dist/test_clients.py
+    pytest tests/dist/test_clients.py
     BUILT=$target/dist-work/redislock-$version-linux-$native tests/package/run.sh "$dist/redislock_$version-1_${native%-*}.deb"
     tests/containers/run.sh --release
 fi

@@ -9,6 +9,8 @@ root=$(realpath "$here/../..")
 work=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/released
 release=${RELEASE:-b99ae1e}
 servers=${REDISLOCK_SERVERS:-default}
+# shellcheck source=scripts/python.sh
+. "$root/scripts/python.sh"
 
 REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$root/target/release/libredislock.so}")
 REDISLOCK_SERVERS_DIR=$(realpath -e "${REDISLOCK_SERVERS_DIR:-$root/target/servers}")
@@ -34,10 +36,10 @@ test_python() {
             >"src/redislock/$old.py"
     done < <(sed '/^#/d' "$here/moved-modules.txt")
 
-    [[ -x $work/venv/bin/pip ]] || python3 -m venv "$work/venv"
-    export PATH=$work/venv/bin:$PATH
-    unset PYTHONDONTWRITEBYTECODE PYTHONPATH
-    pip install --quiet --disable-pip-version-check --no-compile '.[test]'
+    # This copy, with the moved modules, hides the package of the shared environment.
+    use_python
+    pip install --quiet --disable-pip-version-check --no-compile --no-deps --target installed .
+    export PYTHONPATH=$PWD/installed
 
     pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" || (($? == 1))
 }
