@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds other modules that tests need, into target/variants: earlier releases, and today's source with each patch below
-# tests/. The arguments are cargo's flags of the usual build, so that no library is built again for a patch.
+# Builds other modules that tests need, into target/variants: those of releases.txt, and today's source with each
+# patch below tests/. The arguments are cargo's flags of the usual build, so that no library is built again for a patch.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
@@ -25,13 +25,13 @@ keep() { # NAME [FILE]
     echo "variants: $1"
 }
 
-for release in 6422243 9dd6133 e8e90cb ba12e22 d0a2a87 4b6d9ef b99ae1e; do
+while read -r -u 3 release commit; do
     [[ ! -f $variants/$release ]] || continue
-    git cat-file -e "$release" || { echo "variants: get the history first: git fetch --unshallow" >&2 && exit 1; }
-    git archive "$release" | unpack "$release"
+    git cat-file -e "$commit" || { echo "variants: get the history first: git fetch --unshallow" >&2 && exit 1; }
+    git archive "$commit" | unpack "$commit"
     (cd "$copy" && "${build[@]}" --config profile.dev.debug=false --package redislock)
     keep "$release"
-done
+done 3< <(grep -v '^#' scripts/releases.txt)
 
 git ls-files -z --cached --others --exclude-standard | tar --create --null --ignore-failed-read --files-from - | unpack patched
 cd "$copy"

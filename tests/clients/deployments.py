@@ -73,7 +73,7 @@ async def a_process_that_vanishes_with_a_hundred_waiters_delays_the_queue_once(s
 
 @deployment(*WITHOUT_MAILBOXES)
 async def without_mailboxes_a_waiter_is_served_in_order(s: Stage, lack: str) -> None:
-    module = released_module("e8e90cb") if lack == "older-module" else None
+    module = released_module("0.2.0") if lack == "older-module" else None
     async with start(s.server_name, module=module) as server:
         if lack == "no-right":
             await ask(server, "ACL", "SETUSER", "default", "-lock.next")

@@ -10,7 +10,7 @@ from stage import LONG, Stage, until
 from kit.aio import ask, start
 from kit.paths import released_module
 
-MODULE_0_4_0 = released_module("d0a2a87")
+MODULE_0_4_0 = released_module("0.4.0")
 
 
 @asynccontextmanager

@@ -16,13 +16,13 @@ from standin.kubectl import Kubectl
 from standin.pod import Pod
 from standin.system import run
 
-from kit.paths import MODULE, ROOT, released_module
+from kit.paths import MODULE, ROOT, released_commit, released_module
 from kit.resp import info_fields
 from kit.waiting import until
 
 PASSWORD = 'a "hard" \\ $password #ä'
-RELEASED = "d0a2a87"
-"""Version 0.4.0, whose manifest gives Sentinel names."""
+RELEASED = "0.4.0"
+"""The release whose manifest gives Sentinel names."""
 
 
 def wait(what: str, condition: Callable[[], Any]) -> Any:
@@ -50,12 +50,13 @@ class Installation:
     def use_current_files(self) -> None:
         self._use("current", ROOT / "packaging", MODULE)
 
-    def use_released_files(self, commit: str = RELEASED) -> None:
+    def use_released_files(self, release: str = RELEASED) -> None:
+        commit = released_commit(release)
         archive = self.folder / "released.tar"
         run("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "archive", "-o", archive, f"{commit}:packaging")
-        shutil.unpack_archive(archive, self.folder / commit)
+        shutil.unpack_archive(archive, self.folder / release)
 
-        self._use("released", self.folder / commit, released_module(commit))
+        self._use("released", self.folder / release, released_module(release))
 
     def _use(self, name: str, packaging: Path, module: Path) -> None:
         if name not in self.cluster.images:

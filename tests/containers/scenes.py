@@ -21,8 +21,6 @@ NEW_PASSWORD = "new 'password'"
 DAMAGE = b"\0\0\0damage\r\n"
 # In seconds: longer than a server with data waits.
 LONGER_THAN_THE_WAIT = 20
-VERSION_0_5_0 = "4b6d9ef"
-VERSION_0_6_0 = "b99ae1e"
 
 
 def scene(play: Scene) -> Scene:
@@ -433,12 +431,12 @@ def tls_is_switched_on(site: Installation) -> None:
 
 @scene
 def an_upgrade_from_0_5_0_is_a_plain_apply(site: Installation) -> None:
-    upgrade_by_plain_apply(site, VERSION_0_5_0, unused_config_map="locks-config")
+    upgrade_by_plain_apply(site, "0.5.0", unused_config_map="locks-config")
 
 
 @scene
 def an_upgrade_from_0_6_0_is_a_plain_apply(site: Installation) -> None:
-    upgrade_by_plain_apply(site, VERSION_0_6_0)
+    upgrade_by_plain_apply(site, "0.6.0")
 
 
 def upgrade_by_plain_apply(site: Installation, release: str, unused_config_map: str | None = None) -> None:

@@ -16,6 +16,13 @@ def server_program(version: str) -> Path:
     return SERVERS / version / "redis-server"
 
 
-def released_module(commit: str) -> Path:
-    """The module of an earlier release. `make variants` builds it."""
-    return TARGET / "variants" / commit
+def released_module(release: str) -> Path:
+    """The module of a release in scripts/releases.txt, such as `0.4.0`. `make variants` builds it."""
+    return TARGET / "variants" / release
+
+
+def released_commit(release: str) -> str:
+    """The commit of a release in scripts/releases.txt."""
+    lines = (ROOT / "scripts/releases.txt").read_text().splitlines()
+    commits = dict(line.split() for line in lines if not line.startswith("#"))
+    return commits[release]

@@ -327,7 +327,7 @@ fn a_group_with_replicas_is_upgraded_from_0_3_0_without_a_quarantine() {
             crate::group::with_replicas(Server::builder(version), 1).config("repl-ping-replica-period", 600)
         };
         let builder = || builder().config("repl-timeout", 1200);
-        let old = builder().module(variant("ba12e22")).start();
+        let old = builder().module(variant("0.3.0")).start();
         let new = builder().replica_of(&old).start();
 
         crate::group::open(&old, &[&new]);

@@ -9,22 +9,28 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// Release 0.4.0. It reads all that this build writes, except weighted locks.
-const WITHOUT_WEIGHTS: &str = "d0a2a87";
+/// This release reads all that this build writes, except weighted locks.
+const WITHOUT_WEIGHTS: &str = "0.4.0";
 
-/// Releases 0.4.0, 0.5.0 and 0.6.0, which load on every supported server.
-const RECENT_RELEASES: [&str; 3] = [WITHOUT_WEIGHTS, "4b6d9ef", "b99ae1e"];
+/// That release and all later ones, which load on every supported server.
+fn recent_releases() -> Vec<&'static str> {
+    let names = include_str!("../../scripts/releases.txt").lines().filter_map(|line| line.split(' ').next());
+    let recent: Vec<_> = names.skip_while(|name| *name != WITHOUT_WEIGHTS).collect();
+
+    assert!(recent.len() > 1, "{recent:?}");
+    recent
+}
 
 /// The releases with an earlier format that load on this server: the first two do not before Redis 6.2.8, and the
 /// first one not on 7.2. For those servers `stored.rs` shows that the files open.
 fn releases(version: Version) -> Vec<&'static str> {
     let loads = |release: &&str| {
         let Err(log) = earlier(version, release).try_start() else { return true };
-        assert_ne!(*release, "e8e90cb", "{log}");
+        assert_ne!(*release, "0.2.0", "{log}");
         assert!(version.is_redis_6() || (version.release(), *release) == ((7, 2), "6422243"), "{log}");
         false
     };
-    ["6422243", "9dd6133", "e8e90cb"].into_iter().filter(loads).collect()
+    ["6422243", "9dd6133", "0.2.0"].into_iter().filter(loads).collect()
 }
 
 fn earlier(version: Version, release: &str) -> Builder {
@@ -176,7 +182,7 @@ fn a_server_goes_back_to_0_4_0_unless_its_files_have_a_weight() {
 #[ignore = "needs `make variants`"]
 fn replicas_first_then_a_failover_then_the_old_primary() {
     on_every_server(|version| {
-        for release in releases(version).into_iter().chain(RECENT_RELEASES) {
+        for release in releases(version).into_iter().chain(recent_releases()) {
             replicas_first(version, release, "disabled");
             replicas_first(version, release, "swapdb");
         }
@@ -188,7 +194,7 @@ fn replicas_first_then_a_failover_then_the_old_primary() {
 #[ignore = "needs `make variants`"]
 fn one_server_is_upgraded_by_a_restart() {
     on_every_server(|version| {
-        for release in releases(version).into_iter().chain(RECENT_RELEASES) {
+        for release in releases(version).into_iter().chain(recent_releases()) {
             let mut server = earlier(version, release).aof(Fsync::Always).start();
             take_all_kinds(&mut server.connect(), "dumped:");
             rewrite_aof(&server);

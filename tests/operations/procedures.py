@@ -85,7 +85,7 @@ async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
 async def sentinel_upgrade_from_0_5_0_and_back(site: Site) -> None:
     """The files are edited, not written anew, so a CONFIG REWRITE at the wrong moment would undo the change."""
     installed = site.folder / "libredislock.so"
-    old_module = released_module("4b6d9ef")
+    old_module = released_module("0.5.0")
     new_setting = " sync-long-leases yes"
 
     def install(module: Path) -> None:

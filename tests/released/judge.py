@@ -1,4 +1,4 @@
-"""judge.py PACKAGE FOLDER: compares the reports in the folder with expected.toml."""
+"""judge.py PACKAGE FOLDER [RELEASE]: compares the reports in the folder with expected.toml."""
 
 import os
 import re
@@ -37,8 +37,9 @@ def gaps(results: list[Result], expected: list[str]) -> Iterator[str]:
         yield f"no test of the file '{file}' passes"
 
 
-def main(package: str, folder: str) -> bool:
+def main(package: str, folder: str, release: str | None = None) -> bool:
     entries = tomllib.loads(Path(__file__).with_name("expected.toml").read_text())[package]
+    entries = [entry for entry in entries if entry.get("release", release) == release]
     expected = [pattern for entry in entries for pattern in entry["tests"]]
     problems = [f"is listed without a reason: {entry['tests']}" for entry in entries if not entry.get("reason")]
 

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
 # run.sh [PACKAGE...]: runs a release's own tests, from git and unchanged, against the packages of this checkout.
 # expected.toml lists those that fail. It uses REDISLOCK_MODULE, and the first of REDISLOCK_SERVERS.
-#   RELEASE  the commit of the release
+#   RELEASE  a version of scripts/releases.txt, or a commit; the last release by default
 #   ONLY     runs only the tests with this word in their name; for Node.js and Java, in the name of their file
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 root=$(realpath "$here/../..")
 work=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/released
-release=${RELEASE:-b99ae1e}
 servers=${REDISLOCK_SERVERS:-default}
 # shellcheck source=scripts/python.sh
 . "$root/scripts/python.sh"
@@ -16,12 +15,22 @@ REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$root/target/release/libredi
 REDISLOCK_SERVERS_DIR=$(realpath -e "${REDISLOCK_SERVERS_DIR:-$root/target/servers}")
 export REDISLOCK_MODULE REDISLOCK_SERVERS_DIR REDISLOCK_SERVERS=${servers%%,*} ONLY=${ONLY:-}
 
+# `release` is the version, if the commit has one. expected.toml names releases by it.
+release=${RELEASE:-$(awk 'END { print $1 }' "$root/scripts/releases.txt")}
+commit=$release
+while read -r its_version its_commit; do
+    if [[ $release == "$its_version" || $release == "$its_commit"* ]]; then
+        release=$its_version
+        commit=$its_commit
+    fi
+done < <(grep -v '^#' "$root/scripts/releases.txt")
+
 # Replaces these paths below the current folder by the release's. A README counts as a test, since its examples run.
 take_from_release() {
     local paths=("${@/#/${PWD#"$tree/"}/}")
 
     git -C "$root" ls-files -z --cached --others --exclude-standard -- "${paths[@]}" | (cd "$tree" && xargs -0 rm -f)
-    git -C "$root" archive "$release" -- "${paths[@]}" | tar --extract --touch --directory "$tree"
+    git -C "$root" archive "$commit" -- "${paths[@]}" | tar --extract --touch --directory "$tree"
 }
 
 # Each of the following functions writes to $reports. It fails if the tests can't run, but not if one of them fails.
@@ -158,4 +167,4 @@ trap 'echo "FAILED $package: the tests of $release did not run to their end"' EX
 "test_$package"
 trap - EXIT
 
-python3 -B "$here/judge.py" "$package" "$reports"
+python3 -B "$here/judge.py" "$package" "$reports" "$release"

@@ -18,13 +18,14 @@ REPORTS = {
 }
 
 
-def complaints(folder: Path, name: str, report: str, *listed: str) -> str:
+def complaints(folder: Path, name: str, report: str, *listed: str, release: str = "0.6.0") -> str:
     shutil.copytree(SOURCES, folder, dirs_exist_ok=True)
-    (folder / "expected.toml").write_text(f"package = [{{ reason = 'corrected', tests = {list(listed)} }}]")
+    entry = f"release = '0.6.0', reason = 'corrected', tests = {list(listed)}"
+    (folder / "expected.toml").write_text(f"package = [{{ {entry} }}]")
     (folder / "run").mkdir(exist_ok=True)
     (folder / "run" / name).write_text(report)
 
-    command = [sys.executable, folder / "judge.py", "package", folder / "run"]
+    command = [sys.executable, folder / "judge.py", "package", folder / "run", release]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     return result.stdout + result.stderr if result.returncode else ""
 
@@ -41,3 +42,8 @@ def test_the_list_must_match_a_complete_run(tmp_path: Path, name: str, report: s
 
 def test_no_whole_file_is_excused(tmp_path: Path) -> None:
     assert "no test of the file" in complaints(tmp_path, "a.tap", "not ok 1 - TestB\n1..1", "*TestB")
+
+
+def test_an_entry_of_another_release_excuses_nothing(tmp_path: Path) -> None:
+    assert not complaints(tmp_path, "a.xml", REPORTS["a.xml"], "*TestB", release="0.6.0")
+    assert "is not listed" in complaints(tmp_path, "a.xml", REPORTS["a.xml"], "*TestB", release="0.7.0")

@@ -73,7 +73,7 @@ fn build(profile_dir: &Path) {
     assert!(status.success(), "the module does not build");
 }
 
-/// A file that `scripts/variants.sh` has built: an earlier release, or today's source with a patch.
+/// A file that `scripts/variants.sh` has built: a release such as `0.4.0`, or today's source with a patch.
 ///
 /// # Panics
 /// When it isn't there.

@@ -155,7 +155,7 @@ fn a_distant_replica_counts_after_a_stall_of_its_link() {
 #[ignore = "needs `make variants`"]
 fn a_replica_with_a_released_module_counts() {
     on_every_server(|version| {
-        for release in ["ba12e22", "d0a2a87"] {
+        for release in ["0.3.0", "0.4.0"] {
             promoted_among(version, with_replicas(Server::builder(version).module(variant(release)), 2));
         }
     });
