@@ -80,4 +80,6 @@ pub enum Event {
     Closed,
     /// The holder is unchanged. It is written again to correct a native TTL that another command has changed.
     TtlCorrected,
+    /// The holder is unchanged. It is replicated again, because a reply about it must wait for a new acknowledgement.
+    Resent,
 }

@@ -3,6 +3,10 @@
 //! An error tells the client that nothing has changed. So a provisional request does nothing that could end a lease
 //! earlier than its holder believes: a renewal shortens its lease only when it is confirmed, and a failure unbinds the
 //! leases that the request has bound to its connection. A longer lease harms nobody, and stays.
+//!
+//! Each such reply needs a write that is later than its request, even if nothing has changed. A reply is confirmed when a
+//! majority has the replication stream up to its end. Without a new write, acknowledgements from before a failover
+//! would do for that, and a partitioned old primary would confirm a lease that has ended at the new one.
 
 use super::events::{DeferredEvent, Shortening};
 use super::reads::{LeaseLookup, shortest_lease};
@@ -116,7 +120,21 @@ impl<K: Keyspace> Transaction<'_, K> {
         let length = leases.map(|lease| lease.left(now)).max().unwrap_or(0);
 
         self.engine.check_length(length)?;
+
+        for name in names {
+            self.resend(*name, owner);
+        }
+
         Ok(Provisional { length, ..Provisional::default() })
+    }
+
+    /// Replicates the owner's lease as it is, if it has one, so that the replicas have something new to acknowledge.
+    fn resend(&mut self, name: Key<'_>, owner: &[u8]) {
+        let key = self.keys.open(name);
+
+        if let Ok(Some(lease)) = self.lease_at(key, owner) {
+            self.write(key, owner, Change::Set(lease), Event::Resent);
+        }
     }
 
     fn after_grant(
@@ -175,6 +193,26 @@ impl<K: Keyspace> Transaction<'_, K> {
         self.extend(name, owner, ttl, client)
     }
 
+    /// As [`raise`](Self::raise), on a primary that waits for its replicas.
+    ///
+    /// # Errors
+    /// Those of [`raise`](Self::raise).
+    pub fn raise_provisionally(
+        &mut self,
+        name: Key<'_>,
+        owner: &[u8],
+        token: Fence,
+    ) -> Result<Option<Fence>, Fault> {
+        let before = self.lease(name, owner)?.map(|lease| lease.fence);
+        let after = self.raise(name, owner, token)?;
+
+        if after == before {
+            self.resend(name, owner);
+        }
+
+        Ok(after)
+    }
+
     /// Keeps an earlier renewal, which shortens the lease once it is confirmed, from ending it before `deadline`.
     fn limit_shortening(&mut self, name: Key<'_>, owner: &[u8], deadline: Millis) {
         if !self.engine.shortenings.is_empty()
@@ -223,7 +261,8 @@ impl Engine {
     ) -> Option<Provisional> {
         let grant = match completion.outcome {
             Outcome::Granted(grant) => grant,
-            // RENAME or RESTORE has brought the waiter's own lease, which may have any length.
+            // RENAME or RESTORE has brought the waiter's own lease, which may have any length. That command is the
+            // write which is later than the request.
             Outcome::Fault(Fault::AlreadyHeld(_)) => {
                 return Some(Provisional { length: u64::MAX, ..Provisional::default() });
             }

@@ -153,6 +153,7 @@ fn event(event: Event) -> &'static str {
         Event::Revoked => "revoked",
         Event::Closed => "closed",
         Event::TtlCorrected => "mirrored",
+        Event::Resent => "resent",
     }
 }
 
