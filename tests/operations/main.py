@@ -14,10 +14,10 @@ from nodes import BOUND, Site
 from registry import PROCEDURES, Procedure, servers_of
 
 # Importing these files adds their procedures. The longest ones start first.
-import_module("removal")
-import_module("existing_servers")
-import_module("lost_majority")
-import_module("procedures")
+import_module("test_removal")
+import_module("test_existing_servers")
+import_module("test_lost_majority")
+import_module("test_procedures")
 
 # Each procedure has six to nine servers, which mostly wait.
 RUNNING = asyncio.Semaphore(11)
