@@ -24,6 +24,7 @@ OPERATOR = "operator"
 OPERATOR_PASSWORD = "an-operators-password"
 BOUND = 90
 """How long a test waits for what must happen soon, in seconds."""
+IS_THOROUGH = os.environ.get("THOROUGH") == "yes"
 NO_ANSWER = (OSError, EOFError, ServerError)
 CERTIFICATES = {"cert": "server.crt", "key": "server.key", "ca-cert": "ca.crt"}
 

@@ -1,10 +1,28 @@
 #!/usr/bin/env bash
-# Runs the procedures of the manual on real servers. An argument chooses those that have it in their name.
+# run.sh [WORD] [ARGUMENT...]: runs the procedures of the manual on real servers, or those that have WORD in their name.
+# Further arguments go to pytest.
+#
 # THOROUGH=yes adds further servers and deployments, and the upgrades from earlier releases, which need `make variants`.
 # It needs Python 3.11 or later, openssl, and the debug build of the command-line tool.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
+
+# Each procedure has six to nine servers, which mostly wait.
+MOST_WORKERS=16
 
 # Some steps of the manual are only for this server, so each run needs it.
 scripts/servers.sh redis-7.0 >/dev/null
-PYTHONPATH=tests exec python3 -B tests/operations/main.py "$@"
+
+pytest=(pytest tests/operations)
+[[ ${THOROUGH:-} == yes ]] || pytest+=(-m "not thorough")
+if [[ $# != 0 && $1 != -* ]]; then
+    pytest+=(-k "$1")
+    shift
+fi
+
+# An idle worker would only cost its start.
+tests=$("${pytest[@]}" --collect-only --quiet | grep -c :: || true)
+exec "${pytest[@]}" --numprocesses $((tests < MOST_WORKERS ? tests : MOST_WORKERS)) --maxschedchunk 1 "$@"

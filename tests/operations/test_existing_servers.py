@@ -6,10 +6,10 @@ import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import pytest
 from groups import NO_MODULE, Cluster, Deployment, SentinelGroup, SingleServer, key_in, would_promote
 from load import Sender
 from nodes import PASSWORD, Node, Site, run, until
-from registry import on_every_server, on_redis_7_0, procedure, thoroughly_on_redis_7_0
 from removal import beside_other_applications, follow_the_page, unload
 from restarts import follows_its_primary, module_line, ready_without_module, restart, restart_all
 
@@ -196,37 +196,32 @@ async def existing_cluster(site: Site) -> Deployment:
     return cluster
 
 
-@procedure
-@on_every_server
-@on_redis_7_0
-async def an_existing_sentinel_group_gets_locks_and_goes_back(site: Site) -> None:
+@pytest.mark.on_every_server
+@pytest.mark.on_redis_7_0
+async def test_an_existing_sentinel_group_gets_locks_and_goes_back(site: Site) -> None:
     await go_back_after_step_2(await existing_group(site))
 
 
-@procedure
-@on_every_server
-@on_redis_7_0
-async def an_existing_sentinel_group_fails_over_in_step_1_and_goes_back(site: Site) -> None:
+@pytest.mark.on_every_server
+@pytest.mark.on_redis_7_0
+async def test_an_existing_sentinel_group_fails_over_in_step_1_and_goes_back(site: Site) -> None:
     await go_back_after_step_1(await existing_group(site))
 
 
-@procedure
-@on_every_server
-@thoroughly_on_redis_7_0
-async def an_existing_cluster_gets_locks_and_goes_back(site: Site) -> None:
+@pytest.mark.on_every_server
+@pytest.mark.thoroughly_on_redis_7_0
+async def test_an_existing_cluster_gets_locks_and_goes_back(site: Site) -> None:
     await go_back_after_step_2(await existing_cluster(site))
 
 
-@procedure
-@on_every_server
-@thoroughly_on_redis_7_0
-async def an_existing_cluster_fails_over_in_step_1_and_goes_back(site: Site) -> None:
+@pytest.mark.on_every_server
+@pytest.mark.thoroughly_on_redis_7_0
+async def test_an_existing_cluster_fails_over_in_step_1_and_goes_back(site: Site) -> None:
     await go_back_after_step_1(await existing_cluster(site))
 
 
-@procedure
-@on_every_server
-@thoroughly_on_redis_7_0
-async def an_existing_server_goes_back_after_each_step(site: Site) -> None:
+@pytest.mark.on_every_server
+@pytest.mark.thoroughly_on_redis_7_0
+async def test_an_existing_server_goes_back_after_each_step(site: Site) -> None:
     await go_back_after_step_1(await existing_server(site))
     await go_back_after_step_2(await existing_server(site))

@@ -2,9 +2,9 @@
 
 import re
 
+import pytest
 from groups import SentinelGroup
 from nodes import PASSWORD, Node, Site, until
-from registry import on_every_server, procedure, thorough_procedure
 
 from kit.paths import ROOT
 from kit.resp import ServerError
@@ -58,9 +58,8 @@ async def grants_only_after_a_quarantine(server: Node) -> None:
     await until("the quarantine ends", grants)
 
 
-@procedure
-@on_every_server
-async def a_survivor_with_new_replicas_waits_for_the_lost_leases(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_a_survivor_with_new_replicas_waits_for_the_lost_leases(site: Site) -> None:
     group = SentinelGroup(site)
     survivor = await promote_a_lagging_survivor(group)
 
@@ -72,8 +71,8 @@ async def a_survivor_with_new_replicas_waits_for_the_lost_leases(site: Site) -> 
     await group.satisfies_the_doctor()
 
 
-@thorough_procedure
-async def a_survivor_that_goes_on_alone_waits_for_the_lost_leases(site: Site) -> None:
+@pytest.mark.thorough
+async def test_a_survivor_that_goes_on_alone_waits_for_the_lost_leases(site: Site) -> None:
     survivor = await promote_a_lagging_survivor(SentinelGroup(site))
 
     page = (ROOT / "docs/maintenance.md").read_text()

@@ -6,10 +6,10 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from groups import ADVISED_SETTINGS, OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup, would_promote
 from load import under_load
 from nodes import PASSWORD, Node, Site, succeeds, until
-from registry import on_every_server, on_redis_7_0, procedure, thorough_procedure
 from restarts import follows_its_primary, restart_all
 
 from kit.aio import read
@@ -63,26 +63,25 @@ async def upgrade_primaries_first(deployment: Deployment) -> None:
     await deployment.satisfies_the_doctor()
 
 
-@procedure
-@on_every_server
-async def sentinel_rolling_restart_over_tls(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_sentinel_rolling_restart_over_tls(site: Site) -> None:
     await site.use_tls()
     group = SentinelGroup(site)
     await group.start()
     await restart_replicas_first(group)
 
 
-@thorough_procedure
-async def sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
+@pytest.mark.thorough
+async def test_sentinel_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
     group = SentinelGroup(site, OLD_MODULE)
     await group.start()
     await upgrade_primaries_first(group)
 
 
-@thorough_procedure
-@on_every_server
-@on_redis_7_0
-async def sentinel_upgrade_from_0_5_0_and_back(site: Site) -> None:
+@pytest.mark.thorough
+@pytest.mark.on_every_server
+@pytest.mark.on_redis_7_0
+async def test_sentinel_upgrade_from_0_5_0_and_back(site: Site) -> None:
     """The files are edited, not written anew, so a CONFIG REWRITE at the wrong moment would undo the change."""
     installed = site.folder / "libredislock.so"
     old_module = released_module("0.5.0")
@@ -116,8 +115,7 @@ async def sentinel_upgrade_from_0_5_0_and_back(site: Site) -> None:
         assert await have_the_setting() == [False] * 3
 
 
-@procedure
-async def the_hook_lets_clients_retry_between_the_switch_and_the_stop(site: Site) -> None:
+async def test_the_hook_lets_clients_retry_between_the_switch_and_the_stop(site: Site) -> None:
     """The stop refuses long leases again, so a client that the switch has held up must get its turn before that."""
     group = SentinelGroup(site)
     await group.start()
@@ -144,8 +142,8 @@ async def the_hook_lets_clients_retry_between_the_switch_and_the_stop(site: Site
     assert await promoted.ask("LOCK.INFO", "report"), "the client had no time to retry"
 
 
-@thorough_procedure
-async def max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
+@pytest.mark.thorough
+async def test_max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
     """Redis 6.2 can't change the module's settings while it runs, so the default server stands in for it."""
     if site.server == "redis-6.2":
         site.server = "default"
@@ -172,8 +170,7 @@ async def max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
     assert await (await group.primary_of("long")).ask("LOCK.ACQUIRE", "long", "owner", 600_000)
 
 
-@procedure
-async def sentinel_switches_in_quick_succession(site: Site) -> None:
+async def test_sentinel_switches_in_quick_succession(site: Site) -> None:
     """Each switch goes back to a server that the Sentinels have just seen as a primary."""
     group = SentinelGroup(site)
     await group.start()
@@ -188,24 +185,22 @@ async def sentinel_switches_in_quick_succession(site: Site) -> None:
             assert not await primary.is_primary()
 
 
-@procedure
-@on_every_server
-async def cluster_rolling_restart(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_cluster_rolling_restart(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
     await restart_replicas_first(cluster)
 
 
-@thorough_procedure
-async def cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
+@pytest.mark.thorough
+async def test_cluster_upgrade_in_the_order_of_a_statefulset(site: Site) -> None:
     cluster = Cluster(site, OLD_MODULE)
     await cluster.start()
     await upgrade_primaries_first(cluster)
 
 
-@procedure
-@on_every_server
-async def a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     old = group.servers[0]
@@ -261,9 +256,8 @@ async def set_replicas(group: SentinelGroup, count: int) -> Node:
     return primary
 
 
-@procedure
-@on_every_server
-async def more_and_fewer_replicas(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_more_and_fewer_replicas(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
 
@@ -286,9 +280,8 @@ async def more_and_fewer_replicas(site: Site) -> None:
     await group.satisfies_the_doctor()
 
 
-@procedure
-@on_every_server
-async def adding_and_removing_a_shard(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_adding_and_removing_a_shard(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
     member = cluster.servers[0]
@@ -330,8 +323,7 @@ async def adding_and_removing_a_shard(site: Site) -> None:
     await cluster.satisfies_the_doctor()
 
 
-@procedure
-async def tools_that_attach_as_a_replica(site: Site) -> None:
+async def test_tools_that_attach_as_a_replica(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     primary, replica, _ = group.servers
@@ -379,8 +371,7 @@ async def stays_an_unpaused_primary(server: Node) -> None:
     await has_the_usual_ping_period(server)
 
 
-@procedure
-async def a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site) -> None:
+async def test_a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     primary = group.servers[0]
@@ -408,8 +399,7 @@ async def a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site) -> 
     await stays_an_unpaused_primary(primary)
 
 
-@procedure
-async def the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> None:
+async def test_the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> None:
     group = SentinelGroup(site, f"{MODULE} replicas 1 quarantine-time 30000")
     primary = await group.add_server()
     replica = await group.add_server()
@@ -423,8 +413,7 @@ async def the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> No
     assert (await replica.script("stop-hook.sh")).status == 0
 
 
-@procedure
-async def the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
+async def test_the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
     group = SentinelGroup(site, f"{MODULE} quarantine yes quarantine-time 30000")
     await group.start()
     primary, replica, _ = group.servers
@@ -436,8 +425,7 @@ async def the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
     assert (await replica.script("stop-hook.sh")).status == 0
 
 
-@procedure
-async def the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site: Site) -> None:
+async def test_the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     primary, first, second = group.servers

@@ -4,9 +4,9 @@ import re
 import shlex
 from contextlib import suppress
 
+import pytest
 from groups import Cluster, SentinelGroup, SingleServer
-from nodes import PASSWORD, Node, Site, succeeds
-from registry import IS_THOROUGH, on_every_server, procedure, thorough_procedure
+from nodes import IS_THOROUGH, PASSWORD, Node, Site, succeeds
 from removal import PAGE, STEPS, beside_other_applications, follow_the_doctor, follow_the_page, unload
 
 from kit.paths import MODULE, server_program
@@ -18,9 +18,8 @@ async def one_server(site: Site) -> SingleServer:
     return single
 
 
-@procedure
-@on_every_server
-async def removal_from_a_sentinel_group_with_restarts(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_from_a_sentinel_group_with_restarts(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
 
@@ -29,9 +28,8 @@ async def removal_from_a_sentinel_group_with_restarts(site: Site) -> None:
         await unload(group)
 
 
-@procedure
-@on_every_server
-async def removal_from_one_server_with_a_restart_after_any_step(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_from_one_server_with_a_restart_after_any_step(site: Site) -> None:
     for number in STEPS:
         single = await one_server(site)
 
@@ -40,9 +38,8 @@ async def removal_from_one_server_with_a_restart_after_any_step(site: Site) -> N
             await unload(single)
 
 
-@procedure
-@on_every_server
-async def removal_without_persistence(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_without_persistence(site: Site) -> None:
     for restarts_after in ([], STEPS):
         single = await one_server(site)
         (server,) = single.servers
@@ -57,31 +54,28 @@ async def removal_without_persistence(site: Site) -> None:
         assert await server.ask("KEYS", "*") == []
 
 
-@procedure
-@on_every_server
-async def removal_from_one_server(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_from_one_server(site: Site) -> None:
     await follow_the_doctor(await one_server(site))
 
 
-@thorough_procedure
-@on_every_server
-async def removal_from_a_sentinel_group(site: Site) -> None:
+@pytest.mark.thorough
+@pytest.mark.on_every_server
+async def test_removal_from_a_sentinel_group(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
     await follow_the_doctor(group)
 
 
-@procedure
-@on_every_server
-async def removal_from_a_cluster(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_from_a_cluster(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
     await follow_the_doctor(cluster)
 
 
-@procedure
-@on_every_server
-async def removal_from_an_old_backup(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_removal_from_an_old_backup(site: Site) -> None:
     node = Node(site)
     node.configure(f"requirepass {PASSWORD}\nloadmodule {MODULE}")
     await node.start()
