@@ -53,6 +53,7 @@ PLACES = [
     Place("clients/java/README.md", MAVEN_ARTIFACT),
     Place("clients/java/README.md", rf"redislock:redislock-\w+:{VERSION}"),
     Place("packaging/kubernetes.yaml", rf"image: redislock:{VERSION}"),
+    Place("docs/charts.md", rf"(?:\bredislock(?:-modules)?:|\btag: ){VERSION}"),
     Place("docs/containers.md", rf"\bredislock(?:-modules)?:{VERSION}"),
 ]
 
