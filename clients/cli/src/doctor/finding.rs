@@ -2,6 +2,10 @@
 
 use super::facts::Facts;
 
+/// For each finding that a lone survivor shows. "Start the missing servers" alone could erase the survivor's data.
+pub(super) const LOST_SERVERS: &str = "If two of three servers are lost, read \"When two of three servers are lost\" in \
+    docs/maintenance.md before you start any of them: an outdated one can become the primary, and erase newer data.";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     /// The rule that found it. Scripts match this name, so it never changes.

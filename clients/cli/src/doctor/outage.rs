@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::facts::{Facts, Trial};
-use super::finding::Finding;
+use super::finding::{Finding, LOST_SERVERS};
 use super::usage::Use;
 
 const SLOTS: u64 = 16_384;
@@ -62,6 +62,9 @@ fn cluster(server: &Facts) -> Option<Finding> {
 
     let why = "Requests get CLUSTERDOWN, and holders lose their locks within one TTL. Start the cluster nodes that \
                are down, or assign the missing slots. `redis-cli --cluster check HOST:PORT` names them.";
+    let has_failed_primary = server.count("cluster_slots_fail") + server.count("cluster_slots_pfail") > 0;
+    let why = if has_failed_primary { format!("{why} {LOST_SERVERS}") } else { why.to_owned() };
+
     Some(server.finding("cluster", problem, why, Vec::new()))
 }
 
@@ -90,6 +93,7 @@ fn too_few_replicas(server: &Facts) -> Option<Finding> {
     })
 }
 
+/// There is no command to paste, since only the operator knows whether a client can still hold a lock.
 fn quarantine(server: &Facts) -> Option<Finding> {
     let left = server.count("lock_quarantine");
 
@@ -98,7 +102,8 @@ fn quarantine(server: &Facts) -> Option<Finding> {
         let problem = format!("a quarantine ({}) runs for another {time}", server.info("lock_quarantine_cause"));
 
         let why = "The server may have lost locks, so it grants no new ones until their leases have expired. Wait \
-                   until the quarantine ends. A new installation has one quarantine, too.";
+                   until the quarantine ends. You may end it early with LOCK.QUARANTINE END only if no client can still \
+                   hold a lock, as on a new installation. Otherwise two clients can hold the same lock.";
         server.finding("in-quarantine", problem, why, Vec::new())
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::detection::{ADVISED, too_slow};
 use super::facts::Facts;
 use super::failover;
-use super::finding::{Finding, Severity, redis_cli};
+use super::finding::{Finding, LOST_SERVERS, Severity, redis_cli};
 use super::places::Place;
 use crate::ask::Fields;
 use crate::client::redis::{RedisResult, cmd, from_redis_value};
@@ -34,13 +34,14 @@ impl Sentinel {
             reply.extract_error()
         };
 
-        let (no_quorum, primary) = match send("CKQUORUM").await {
-            Ok(_) => (None, from_redis_value(send("MASTER").await?)?),
+        let no_quorum = match send("CKQUORUM").await {
+            Ok(_) => None,
             Err(error) if error.code() == Some("NOQUORUM") => {
-                (Some(error.detail().unwrap_or_default().to_owned()), Fields::default())
+                Some(error.detail().unwrap_or_default().to_owned())
             }
             Err(error) => return Err(error),
         };
+        let primary = from_redis_value(send("MASTER").await?)?;
 
         Ok(Self {
             node,
@@ -65,16 +66,28 @@ impl Sentinel {
         let reason = self.no_quorum.as_ref()?;
 
         let problem = format!("the Sentinels have no quorum for {}", self.service);
-        let why = format!(
+        let advice = if self.is_primary_down() {
+            format!(
+                "The primary is down, too, and too few Sentinels are left to promote a replica. {LOST_SERVERS}"
+            )
+        } else {
             "If the primary fails, no replica is promoted, and all locks expire. Start the missing Sentinels, and check \
-             that they can log in to each other. This Sentinel says: {reason}"
-        );
+             that they can log in to each other."
+                .to_owned()
+        };
+        let why = format!("{advice} This Sentinel says: {reason}");
 
         Some(self.finding("sentinel-quorum", problem, why, None))
     }
 
+    fn is_primary_down(&self) -> bool {
+        self.primary.get::<String>("flags").is_some_and(|flags| flags.contains("_down"))
+    }
+
     fn primary_down(&self) -> Option<Finding> {
-        self.primary.get::<String>("flags").filter(|flags| flags.contains("_down"))?;
+        if !self.is_primary_down() {
+            return None;
+        }
 
         let problem = format!("this Sentinel takes the primary of {} for down", self.service);
         let why = "Some clients refuse to use such a primary, and the Sentinels may replace it. If the primary is \

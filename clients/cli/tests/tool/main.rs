@@ -3,6 +3,7 @@
 mod cron;
 mod doctor;
 mod doctor_groups;
+mod hints;
 mod hold_times;
 mod jobs;
 mod kept_by_majority;

@@ -1,0 +1,123 @@
+//! Hints that an operator depends on: each names the cause, and following it works.
+
+use redislock_testkit::{Server, Version, cmd, follow, on_every_server};
+
+use crate::support::diagnosis::*;
+use crate::support::*;
+
+const PROCEDURE: &str = "When two of three servers are lost";
+
+/// The explanation of the finding of this rule.
+#[track_caller]
+fn why<'a>(found: &'a Diagnosis, rule: &str) -> &'a str {
+    let finding = found.findings.iter().find(|finding| finding["rule"] == rule);
+    finding.unwrap_or_else(|| panic!("no {rule} in {:?}", found.findings))["why"].as_str().unwrap()
+}
+
+#[track_caller]
+fn names_the_procedure(why: &str) {
+    assert!(why.contains(PROCEDURE) && why.contains("docs/maintenance.md"), "{why}");
+    assert!(include_str!("../../../../docs/maintenance.md").contains(&format!("\n## {PROCEDURE}\n")));
+}
+
+fn group_member() -> Server {
+    good(Version::first()).module_args(["replicas", "2", "quarantine-time", "30000"]).start()
+}
+
+#[test]
+fn a_new_server_with_only_quarantine_yes_is_advised_quarantine_time() {
+    on_every_server(|version| {
+        for fsync in ["always", "everysec"] {
+            let server =
+                good(version).config("appendfsync", fsync).module_args(["quarantine", "yes"]).start();
+            let url = server.url();
+
+            let found = doctor(&[&url], &[]);
+            assert!(why(&found, "quarantine").contains("does not shorten a quarantine that is running"));
+            assert!(why(&found, "in-quarantine").contains(
+                "LOCK.QUARANTINE END only if no client can still hold a lock, as on a new installation"
+            ));
+
+            let commands: String =
+                found.findings.iter().map(|finding| finding["commands"].to_string()).collect();
+            assert!(commands.contains("quarantine-time 30000"), "{commands}");
+            assert!(!commands.contains("max-ttl") && !commands.contains("LOCK.QUARANTINE"), "{commands}");
+
+            if version.has_config() {
+                found.fix("");
+                assert!(server.info("lock_quarantine").parse::<u64>().unwrap() > 80_000_000);
+                assert_eq!(doctor(&[&url], &[]).rules(), ["in-quarantine"]);
+
+                cmd!(server.connect(), "LOCK.QUARANTINE", "END");
+                is_well(&[&url]);
+            }
+        }
+    });
+}
+
+#[test]
+fn the_advised_quarantine_time_covers_the_ttl() {
+    let server = good(Version::first()).module_args(["quarantine", "yes"]).start();
+    let found = doctor(&[&server.url()], &["--ttl", "10m"]);
+
+    assert!(why(&found, "quarantine").contains("The command sets 600000,"));
+}
+
+#[test]
+fn a_sentinel_that_wants_a_password_names_sentinel_password() {
+    let primary = good(Version::first()).start();
+    let sentinel = Server::builder(Version::first()).sentinel_of(&primary).requires_password("watch").start();
+    let url = format!("redis-sentinel://{}/primary", sentinel.addr());
+
+    // No password, the password in the place of the servers', and a wrong one.
+    for wrong in [url.clone(), url.replace("://", "://:watch@"), format!("{url}?sentinel_password=wrong")] {
+        for command in ["exec -n -k k true", "list", "info k", "doctor", "doctor --probe"] {
+            let (status, _, told) = shell(&format!("redislock -u '{wrong}' {command}"), &primary);
+
+            assert!(status != 0 && told.contains("own"), "{wrong} {command}: {status} {told}");
+            assert!(
+                told.contains("sentinel_password") && !told.contains("://:PASSWORD"),
+                "{command}: {told}"
+            );
+        }
+    }
+
+    succeeds(&format!("redislock -u '{url}?sentinel_password=watch' exec -n -k k true"), &primary);
+}
+
+#[test]
+fn a_primary_that_survives_alone_is_shown_the_procedure() {
+    let (primary, replica) = (group_member(), group_member());
+    follow(&replica, &primary);
+    wait_until("there is a majority", || primary.info("lock_majority") == "1");
+    assert!(!format!("{:?}", doctor(&[&primary.url()], &[]).findings).contains(PROCEDURE));
+
+    replica.kill9();
+    wait_until("it is alone", || {
+        primary.info("connected_slaves") == "0" && primary.info("lock_majority") == "0"
+    });
+
+    names_the_procedure(why(&doctor(&[&primary.url()], &[]), "majority"));
+}
+
+#[test]
+fn a_replica_that_survives_alone_is_shown_the_procedure() {
+    let (primary, survivor) = (group_member(), group_member());
+    follow(&survivor, &primary);
+
+    let sentinel = sentinel(&primary);
+    let url = format!("redis-sentinel://{}/primary", sentinel.addr());
+    cmd!(sentinel.connect(), "SENTINEL", "SET", "primary", "quorum", 2).ok();
+    assert!(why(&doctor(&[&url], &[]), "sentinel-quorum").contains("Start the missing Sentinels"));
+
+    primary.kill9();
+    cmd!(sentinel.connect(), "SENTINEL", "SET", "primary", "down-after-milliseconds", 100).ok();
+    wait_until("it is down", || cmd!(sentinel.connect(), "INFO", "sentinel").text().contains("status=sdown"));
+    wait_until("the link is down", || survivor.info("master_link_status") == "down");
+
+    // With another Sentinel, an outdated replica could be promoted.
+    let found = doctor(&[&url], &[]);
+    assert!(!why(&found, "sentinel-quorum").contains("Start the missing Sentinels"));
+    names_the_procedure(why(&found, "sentinel-quorum"));
+    names_the_procedure(why(&doctor(&[&survivor.url()], &[]), "link"));
+}
