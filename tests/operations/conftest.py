@@ -1,6 +1,7 @@
 """Gives each procedure its servers, and runs it in an event loop of its own."""
 
 import asyncio
+import inspect
 import os
 import tempfile
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ MARKERS = {
     "on_every_server": "servers behave differently here, so a thorough run uses all of REDISLOCK_SERVERS",
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
     "thoroughly_on_redis_7_0": "only a thorough run adds Redis 7.0",
+    "only_on_valkey_9": "needs a command of Valkey 9",
 }
 # All these servers sync their files to the disk. In memory, that does not stall them or other tests.
 MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
@@ -36,6 +38,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     needs_redis_7_0 = "on_redis_7_0" in markers or (IS_THOROUGH and "thoroughly_on_redis_7_0" in markers)
     if needs_redis_7_0 and "redis-7.0" not in servers:
         servers = [*servers, "redis-7.0"]
+
+    if "only_on_valkey_9" in markers:
+        servers = ["valkey-9.1"]
 
     metafunc.parametrize("site", servers, indirect=True)
 
@@ -57,7 +62,8 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool:
     """Runs a test, which is a coroutine that takes the site."""
-    procedure = pyfuncitem.obj(pyfuncitem.funcargs["site"])
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
+    procedure = pyfuncitem.obj(**arguments)
     pyfuncitem.stash[EVENT_LOOP].run(asyncio.wait_for(procedure, 5 * BOUND))
 
     return True

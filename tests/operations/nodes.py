@@ -211,8 +211,13 @@ class Node:
 
     async def script(self, name: str, *options: str, **environment: str) -> Outcome:
         """Runs a script of packaging/ for this server."""
+        return await run(ROOT / "packaging" / name, *options, **self.script_environment() | environment)
+
+    def script_environment(self) -> dict[str, str]:
+        """The variables with which the scripts act on this server."""
         sentinels = [node.address for node in self.site.nodes if node.is_sentinel]
-        usual = {
+
+        return {
             "PATH": str(self.site.path),
             "REDISLOCK_PORT": str(self.port),
             "REDISLOCK_USER": OPERATOR,
@@ -223,8 +228,6 @@ class Node:
             "REDISLOCK_SENTINEL_AUTH": OPERATOR_PASSWORD,
             "REDISLOCK_WAIT": str(BOUND),
         }
-
-        return await run(ROOT / "packaging" / name, *options, **usual | environment)
 
     async def becomes_ready(self, *options: str) -> None:
         async def is_ready() -> bool:

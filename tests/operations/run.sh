@@ -15,6 +15,7 @@ MOST_WORKERS=16
 
 # Some steps of the manual are only for this server, so each run needs it.
 scripts/servers.sh redis-7.0 >/dev/null
+[[ ${THOROUGH:-} != yes ]] || scripts/servers.sh valkey-9.1 >/dev/null
 
 pytest=(pytest tests/operations)
 [[ ${THOROUGH:-} == yes ]] || pytest+=(-m "not thorough")

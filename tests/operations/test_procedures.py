@@ -7,13 +7,23 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from groups import ADVISED_SETTINGS, OLD_MODULE, UPGRADED_MODULE, Cluster, Deployment, SentinelGroup, would_promote
+from groups import (
+    ADVISED_SETTINGS,
+    NO_MODULE,
+    OLD_MODULE,
+    UPGRADED_MODULE,
+    Cluster,
+    Deployment,
+    SentinelGroup,
+    redis_commands,
+    would_promote,
+)
 from load import under_load
 from nodes import PASSWORD, Node, Site, succeeds, until
 from restarts import follows_its_primary, restart_all
 
 from kit.aio import read
-from kit.paths import MODULE, released_module
+from kit.paths import MODULE, ROOT, released_module
 from kit.resp import encode
 
 
@@ -225,6 +235,22 @@ async def test_a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> N
     assert int((await promoted.info())["lock_reclaims"]) > 0
 
 
+@pytest.mark.thorough
+@pytest.mark.only_on_valkey_9
+async def test_a_coordinated_sentinel_failover_begins_no_quarantine(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    old = group.servers[0]
+    [command] = redis_commands("sentinel", "Fail over on Valkey 9")
+
+    async with under_load(group):
+        await until("the failover begins", lambda: group.sentinels[0].ask(*command))
+        await old.shows(role="slave", master_link_status="up")
+
+        for server in group.servers:
+            await server.shows(lock_failover_ready=1, lock_quarantine=0)
+
+
 async def set_replicas(group: SentinelGroup, count: int) -> Node:
     """Changes the setting, which begins a quarantine. Returns the primary."""
     group.module = group.module.replace(f"replicas {5 - count}", f"replicas {count}")
@@ -411,6 +437,41 @@ async def test_the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) 
     await primary.stop()
     await replica.shows(master_link_status="down")
     assert (await replica.script("stop-hook.sh")).status == 0
+
+
+async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: Site) -> None:
+    group = SentinelGroup(site, NO_MODULE)
+    await group.start()
+    primary = group.servers[0]
+    login = {"REDISLOCK_USER": "", "REDISCLI_AUTH": PASSWORD}
+
+    await primary.ask("ACL", "SETUSER", "default", "-config")
+    hook = await primary.script("stop-hook.sh", **login)
+    assert (hook.status, "ACL permissions" in hook.output) == (1, True), hook
+
+    await primary.stop()
+    primary.edit("requirepass ", 'rename-command CONFIG ""\nrequirepass ')
+    await primary.start()
+    await until("the replicas are back", lambda: has_online_replicas(primary, 2))
+
+    hook = await primary.script("stop-hook.sh", **login)
+    assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
+    assert 'See "The stop hook fails" in docs/troubleshooting.md' in hook.output
+    assert "\n## The stop hook fails\n" in (ROOT / "docs/troubleshooting.md").read_text()
+
+    # The page says to delete the line.
+    await primary.stop()
+    primary.edit("rename-command .*", "")
+    await primary.start()
+    await until("the replicas are back", lambda: has_online_replicas(primary, 2))
+
+    hook = await primary.script("stop-hook.sh", **login)
+    assert hook.status == 0, hook
+
+
+async def has_online_replicas(primary: Node, count: int) -> bool:
+    replication: str = await primary.ask("INFO", "replication")
+    return replication.count("state=online") == count
 
 
 async def test_the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
