@@ -115,6 +115,7 @@ for_all() {
     for_platforms
     for_php
     ruby -e 'require "redis"' 2>/dev/null || echo ruby ruby-redis
+    [[ -x /usr/sbin/mariadbd ]] || echo mariadb-server-core
     has ip || echo iproute2
     has iptables || echo iptables
 }

@@ -1,19 +1,25 @@
-"""The programs of docs/patterns.md do what the page says."""
+"""The semaphore and the fenced write of docs/patterns.md do what the page says."""
 
+import getpass
 import re
-import sqlite3
+import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
+from typing import Any
 
+import pymysql
 import pytest
-import redis
 import redislock
 
 from kit.paths import ROOT
 from kit.server import Server
 from kit.waiting import until
 
-LEADER, SEMAPHORE, FENCING = re.findall(r"```python\n(.*?)```", (ROOT / "docs/patterns.md").read_text(), re.DOTALL)
+PAGE = (ROOT / "docs/patterns.md").read_text()
+SEMAPHORE, FENCING, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+[COLUMNS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.fixture
@@ -22,15 +28,41 @@ def client() -> Iterator[redislock.Redis]:
         yield client
 
 
-def test_a_leader_stops_when_it_has_lost_the_lock(client: redislock.Redis) -> None:
-    def lose_the_lock() -> None:
-        assert client.execute_command("LOCK.BREAK", "leader") == 1
-        until(lambda: names["lock"].lost)
+@pytest.fixture(scope="module")
+def mariadb() -> Iterator[Path]:
+    """The socket of a MariaDB server. Its `rowcount` leaves out rows that an update has found but not changed."""
+    with tempfile.TemporaryDirectory(prefix="redislock-") as folder:
+        socket = Path(folder) / "socket"
+        options = [f"--datadir={folder}", f"--socket={socket}", f"--user={getpass.getuser()}"]
+        command = ["/usr/sbin/mariadbd", "--no-defaults", "--skip-networking", "--skip-grant-tables", *options]
 
-    names = {"client": client, "do_one_step": lose_the_lock}
+        with subprocess.Popen(command) as server:
+            try:
+                until(lambda: socket.exists() or server.poll() is not None, "MariaDB starts", 120)
+                yield socket
+            finally:
+                server.kill()
 
-    with pytest.raises(redis.exceptions.LockNotOwnedError):
-        exec(LEADER, names)
+
+@pytest.fixture
+def database(mariadb: Path) -> Iterator[pymysql.Connection]:
+    """A database in which account 7 has a balance of 100."""
+    with closing(pymysql.connect(unix_socket=str(mariadb))) as database:
+        query(database, "CREATE OR REPLACE DATABASE bank")
+        database.select_db("bank")
+
+        query(database, "CREATE TABLE account AS SELECT 7 AS id, 100 AS balance")
+        query(database, COLUMNS)
+        yield database
+
+
+def query(database: pymysql.Connection, statement: str) -> Any:
+    """Runs and commits a statement, and returns its first row."""
+    with database.cursor() as cursor:
+        cursor.execute(statement)
+        database.commit()
+
+        return cursor.fetchone()
 
 
 def test_a_semaphore_leaves_the_other_permits(client: redislock.Redis) -> None:
@@ -45,14 +77,26 @@ def test_a_semaphore_leaves_the_other_permits(client: redislock.Redis) -> None:
     assert granted == {5: False, 4: True}
 
 
-def test_fencing_refuses_a_write_after_that_of_a_later_holder(client: redislock.Redis) -> None:
-    with closing(sqlite3.connect(":memory:")) as database:
-        database.execute("CREATE TABLE account AS SELECT 7 AS id, 100 AS balance, 0 AS fence")
-        names = {"client": client, "database": database}
+def test_fencing_refuses_a_write_after_that_of_a_later_holder(
+    client: redislock.Redis, database: pymysql.Connection
+) -> None:
+    names: dict[str, Any] = {"client": client, "database": database}
 
+    exec(FENCING, names)
+    assert query(database, "SELECT balance, fence FROM account") == (90, client.info("lock")["lock_last_fence"])
+
+    query(database, "UPDATE account SET balance = 80, fence = 2 * fence")
+    with pytest.raises(RuntimeError, match="a later holder"):
         exec(FENCING, names)
-        assert database.execute("SELECT balance FROM account").fetchone() == (90,)
 
-        database.execute("UPDATE account SET fence = 2 * fence")
-        with pytest.raises(RuntimeError, match="a later holder"):
-            exec(FENCING, names)
+    assert query(database, "SELECT balance FROM account") == (80,)
+
+
+def test_fencing_accepts_the_same_write_twice_from_one_holder(
+    client: redislock.Redis, database: pymysql.Connection
+) -> None:
+    start, header, write = re.split(r"(?m)^(with .*\n)", FENCING)
+
+    exec(start + header + write + write, {"client": client, "database": database})
+
+    assert query(database, "SELECT balance FROM account") == (90,)

@@ -1,0 +1,152 @@
+"""The leader recipe of docs/patterns.md, in each language."""
+
+import re
+import subprocess
+import sys
+import textwrap
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from conftest import NODE
+
+from kit.paths import ROOT, TARGET
+from kit.server import Server
+from kit.waiting import until
+
+SECTION = (ROOT / "docs/patterns.md").read_text().partition("\n## A leader\n")[2]
+RECIPES = dict(re.findall(r"```(\w+)\n(.*?)```", SECTION, re.DOTALL))
+# In seconds. It is longer than any library's default wait, and than its default time for retries.
+OUTAGE = 12
+
+Command = list[str | Path]
+
+
+def program(language: str, name: str, folder: Path) -> Path:
+    """Writes the recipe into the program that surrounds it."""
+    frame = (Path(__file__).with_name("leaders") / f"{name}.in").read_text()
+    file = folder / name
+    file.write_text(frame.replace("RECIPE\n", RECIPES[language]))
+
+    return file
+
+
+def python(folder: Path) -> Command:
+    return [sys.executable, program("python", "leader.py", folder)]
+
+
+def node(folder: Path) -> Command:
+    (folder / "node_modules").symlink_to(NODE / "node_modules")
+    (folder.parent / "node_modules").symlink_to(NODE.parent / "node_modules")
+
+    return ["node", program("js", "leader.mjs", folder)]
+
+
+def java(folder: Path) -> Command:
+    classpath = subprocess.check_output([ROOT / "clients/java/build.sh"], text=True).strip()
+
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, program("java", "Leader.java", folder)]
+
+
+def go(folder: Path) -> Command:
+    # With the flags of the library's own tests, Go compiles no dependency again.
+    build = '. ./versions.sh && with_newest go build -race -o "$0" "$1"'
+    source = program("go", "leader.go", folder)
+    subprocess.run(["bash", "-c", build, folder / "leader", source], cwd=ROOT / "clients/go/redislock", check=True)
+
+    return [folder / "leader"]
+
+
+def rust(_: Path) -> Command:
+    example = (ROOT / "clients/rust/examples/leader.rs").read_text()
+    assert textwrap.indent(RECIPES["rust"], "    ") in example
+
+    return [TARGET / "debug/examples/leader"]
+
+
+def php(folder: Path) -> Command:
+    autoload = ROOT / "clients/php/tests/autoload.php"
+
+    return ["php", "-d", f"auto_prepend_file={autoload}", program("php", "leader.php", folder)]
+
+
+BUILDERS: dict[str, Callable[[Path], Command]] = {
+    "python": python,
+    "js": node,
+    "java": java,
+    "go": go,
+    "rust": rust,
+    "php": php,
+}
+
+
+class Candidate:
+    """A program that takes a server's URL. It prints `waiting to lead` first, and `leading` for each step."""
+
+    def __init__(self, command: Command, server: Server, log: Path) -> None:
+        self._log = log
+
+        with log.open("w") as file:
+            self.process = subprocess.Popen([*command, server.url], stdout=file, stderr=file)
+
+    def printed(self) -> str:
+        text = self._log.read_text()
+        assert self.process.poll() is None, f"the candidate has ended:\n{text}"
+
+        return text
+
+    def steps(self) -> int:
+        return self.printed().splitlines().count("leading")
+
+
+def take_turns_with_a_rival(candidate: Candidate, server: Server) -> None:
+    def is_queued() -> bool:
+        candidate.printed()
+        return len(server.call("LOCK.WAITERS", "leader")) == 1
+
+    until(lambda: "waiting to lead" in candidate.printed(), "it starts", 120)
+    time.sleep(OUTAGE)
+    assert candidate.steps() == 0
+
+    server.start()
+    until(candidate.steps, "it leads after the outage")
+
+    take_the_lock = "redis.call('LOCK.BREAK', KEYS[1]); return redis.call('LOCK.ACQUIRE', KEYS[1], 'rival', 600000)"
+    assert server.call("EVAL", take_the_lock, 1, "leader") is not None
+    until(is_queued, "it notices the loss, and queues again")
+
+    steps = candidate.steps()
+    time.sleep(1)
+    assert candidate.steps() == steps
+
+    assert server.call("LOCK.RELEASE", "leader", "rival") == 0
+    until(lambda: candidate.steps() > steps, "it leads again")
+
+
+def run(language: str, folder: Path) -> None:
+    folder.mkdir()
+    command = BUILDERS[language](folder)
+
+    with Server() as server:
+        server.stop()
+        candidate = Candidate(command, server, folder / "log")
+
+        try:
+            take_turns_with_a_rival(candidate, server)
+        finally:
+            candidate.process.kill()
+            candidate.process.wait()
+
+
+def test_a_leader_outlasts_an_outage_and_queues_again_after_a_loss(tmp_path: Path, subtests: pytest.Subtests) -> None:
+    assert RECIPES.keys() == BUILDERS.keys()
+
+    # Each run mostly waits, so all run concurrently.
+    with ThreadPoolExecutor(len(RECIPES)) as pool:
+        runs = {language: pool.submit(run, language, tmp_path / language) for language in RECIPES}
+
+    for language, result in runs.items():
+        with subtests.test(language):
+            result.result()
