@@ -1,4 +1,4 @@
-"""The application code on the first screen of the README runs as it stands there."""
+"""The application code of the README and the tutorial runs as it stands there."""
 
 import re
 import sys
@@ -10,13 +10,32 @@ from conftest import output, port_of, start
 from kit.paths import ROOT
 
 
+def run_example(page: str, client: redis.Redis) -> str:
+    """Runs the page's only Python program on this client's server, and returns what it printed."""
+    [code] = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    assert "Redis()" in code
+    code = code.replace("Redis()", f"Redis(port={port_of(client)})")
+
+    return output(start([sys.executable, "-c", code], client))
+
+
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
 def test_the_first_example_takes_and_releases_a_lock(readme: str, mixed_first: redis.Redis) -> None:
-    [code] = re.findall(r"```python\n(.*?)```", (ROOT / readme).read_text(), re.DOTALL)
-    assert "Redis()" in code
-    code = code.replace("Redis()", f"Redis(port={port_of(mixed_first)})")
-
-    printed = output(start([sys.executable, "-c", code], mixed_first))
+    printed = run_example(readme, mixed_first)
 
     assert printed.split()[-1] == str(mixed_first.info("lock")["lock_last_fence"])
     assert not mixed_first.exists("order:42")
+
+
+@pytest.mark.parametrize(
+    ("page", "stock", "answers"),
+    [
+        ("docs/tutorial.md", "tutorial:lamps", {"the lamp is yours", "sold out"}),
+        ("docs/tutorial.zh-CN.md", "tutorial:stock", {"购买成功", "已售罄"}),
+    ],
+)
+def test_the_shop_sells_its_last_item_once(page: str, stock: str, answers: set[str], mixed_first: redis.Redis) -> None:
+    printed = run_example(page, mixed_first)
+
+    assert {line.partition(": ")[2] for line in printed.splitlines()} == answers
+    assert mixed_first.get(stock) == "0"
