@@ -1,21 +1,32 @@
 #!/usr/bin/env bash
 # Tests the package with the PHP and the libraries of Debian's newest suite. With an argument, only the tests with that
-# text in their name run.
+# text in their name run; further arguments go to pytest.
 #   THOROUGH=yes          also tests with this machine's PHP and an older suite, and runs PHPUnit on all REDISLOCK_SERVERS
 #   REDISLOCK_PHP_SUITES  the newer suites; it may be empty
 #   REDISLOCK_LATEST=yes  downloads them again, to get their newest versions
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
 
 [[ ${REDISLOCK_LATEST:-} != yes ]] || rm -rf "${CARGO_TARGET_DIR:-target}/php"
 
 suites=sid
 [[ ${THOROUGH:-} != yes ]] || suites="trixie sid"
 
-newer=()
+export REDISLOCK_PHP_PROGRAMS=
 for suite in ${REDISLOCK_PHP_SUITES-$suites}; do
-    program=$(clients/php/tests/debian-php.sh "$suite")
-    newer+=(--newer "$program")
+    REDISLOCK_PHP_PROGRAMS+=$(clients/php/tests/debian-php.sh "$suite"):
 done
 
-PYTHONPATH=tests PYTHONDONTWRITEBYTECODE=1 python3 clients/php/tests/run.py "${newer[@]}" "$@"
+# To pytest, all tests in PHP are one. PHPUnit selects among them.
+selection=${1:-}
+names_in_php=$(sed -nE 's/.*(class \w+Test|function test\w+)\b.*/\1/p' clients/php/tests/*Test.php | cut -d ' ' -f 2)
+if [[ -n $selection && ${names_in_php,,} == *"${selection,,}"* ]]; then
+    export PHPUNIT_FILTER=$selection
+    selection+=" or test_phpunit"
+fi
+
+# Most tests wait more than they compute.
+pytest clients/php/tests --numprocesses 8 --dist worksteal -k "$selection" "${@:2}"

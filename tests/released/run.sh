@@ -33,6 +33,11 @@ take_from_release() {
     git -C "$root" archive "$commit" -- "${paths[@]}" | tar --extract --touch --directory "$tree"
 }
 
+# pytest exits with 1 if a test has failed, and with 5 if ONLY selects none.
+run_pytest() { # ARGUMENT...
+    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" "$@" || (($? == 1 || $? == 5))
+}
+
 # Each of the following functions writes to $reports. It fails if the tests can't run, but not if one of them fails.
 
 test_python() {
@@ -50,7 +55,7 @@ test_python() {
     pip install --quiet --disable-pip-version-check --no-compile --no-deps --target installed .
     export PYTHONPATH=$PWD/installed
 
-    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" || (($? == 1))
+    run_pytest
 }
 
 test_node() {
@@ -119,7 +124,16 @@ test_php() {
     cd clients/php
     take_from_release tests README.md ../../tests/kit
 
-    REPORTS=$reports PYTHONPATH=tests:../../tests python3 -B "$here/php.py" "$ONLY"
+    # Up to 0.7.0, these tests had a runner of their own.
+    if [[ -f tests/run.py ]]; then
+        REPORTS=$reports PYTHONPATH=tests:../../tests python3 -B "$here/php.py" "$ONLY"
+        return
+    fi
+
+    use_python
+    REDISLOCK_PHP_PROGRAMS=$("$root/clients/php/tests/debian-php.sh" sid)
+    export REDISLOCK_PHP_PROGRAMS PHPUNIT_REPORTS=$reports PYTHONPATH=$tree/tests
+    run_pytest tests
 }
 
 test_rust() {

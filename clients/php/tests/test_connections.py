@@ -5,8 +5,8 @@ import socket
 import time
 from contextlib import ExitStack, suppress
 
-from failovers import form_cluster
-from support import Worker, end_quarantine, readme_block
+from support import Worker, end_quarantine, form_cluster, readme_block
+from versions import with_each_library, with_each_php, with_oldest_and_newest_php, with_recent_libraries
 
 from kit.proxy import Proxy
 from kit.server import Server
@@ -33,7 +33,8 @@ def silent_port(stack: ExitStack) -> int:
     return int(listener.getsockname()[1])
 
 
-def a_lazy_client_gives_up_on_a_silent_host(stack: ExitStack, php: str) -> None:
+@with_recent_libraries
+def test_a_lazy_client_gives_up_on_a_silent_host(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     worker = Worker(stack, php)
 
@@ -50,7 +51,9 @@ def a_lazy_client_gives_up_on_a_silent_host(stack: ExitStack, php: str) -> None:
     assert try_lock(silent_port(stack))["transient"]
 
 
-def expired_sessions_close_their_connections(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_expired_sessions_close_their_connections(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     worker = connected(stack, php, library, server.port)
 
@@ -74,7 +77,9 @@ def expired_sessions_close_their_connections(stack: ExitStack, php: str, library
     assert worker.run("return !$lock->release() && $lock->acquire() && $lock->release() && $lasting->release()")
 
 
-def a_guarded_write_survives_a_closed_idle_connection(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_a_guarded_write_survives_a_closed_idle_connection(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     proxy = stack.enter_context(Proxy(server.port))
     server.call("ACL", "SETUSER", "default", "-ping", "-lock.info", "-lock.fence")
@@ -96,7 +101,9 @@ def a_guarded_write_survives_a_closed_idle_connection(stack: ExitStack, php: str
     assert proxy.count(b"PING") < 10
 
 
-def a_nested_call_retries_until_its_own_limit(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_a_nested_call_retries_until_its_own_limit(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     worker = connected(stack, php, library, server.port, "retryFor: 0")
     assert worker.run("$lock = $locks->lock('k', 600); return $lock->acquire()")
@@ -111,7 +118,7 @@ def a_nested_call_retries_until_its_own_limit(stack: ExitStack, php: str, librar
     assert worker.value()
 
 
-def the_last_attempt_gets_no_full_timeout(stack: ExitStack, php: str) -> None:
+def test_the_last_attempt_gets_no_full_timeout(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     proxy = stack.enter_context(Proxy(server.port))
     proxy.delay = 2.2
@@ -131,7 +138,8 @@ def the_last_attempt_gets_no_full_timeout(stack: ExitStack, php: str) -> None:
     until(lambda: ask_after_an_outage(0) == {"value": []}, "the slow reply counts at the beginning of a call")
 
 
-def cached_slots_do_not_hide_a_new_primary(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_cached_slots_do_not_hide_a_new_primary(stack: ExitStack, php: str) -> None:
     config = "cluster-enabled yes\ncluster-allow-replica-migration no"
     other, primary, replica = [stack.enter_context(Server(config=config)) for _ in range(3)]
     form_cluster(other, primary, replica)
@@ -151,7 +159,7 @@ def cached_slots_do_not_hide_a_new_primary(stack: ExitStack, php: str) -> None:
     assert worker.run("return ini_get('redis.clusters.cache_slots')") == "1"
 
 
-def the_readmes_timeout_outlasts_the_wait_for_a_silent_replica(stack: ExitStack, php: str) -> None:
+def test_the_readmes_timeout_outlasts_the_wait_for_a_silent_replica(stack: ExitStack, php: str) -> None:
     config = "cluster-enabled yes\ncluster-allow-replica-migration no\ncluster-node-timeout 600000"
     settings = ["replicas", 2, "quarantine-time", 30_000, "sync-long-leases", "yes"]
     primary, *replicas = [stack.enter_context(Server(config=config, settings=settings)) for _ in range(3)]

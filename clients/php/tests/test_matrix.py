@@ -2,7 +2,9 @@
 
 from contextlib import ExitStack
 
+import pytest
 from support import LIBRARIES, Worker, address_of
+from versions import with_oldest_and_newest_php
 
 from kit.states import Group
 from kit.waiting import until
@@ -60,7 +62,9 @@ MUST_WORK = {"quarantine": QUERIES + HOLDERS, "full_memory": QUERIES + HOLDERS +
 MUST_FAIL = {"quarantine": GRANTS + HANDED_OVER}
 
 
-def every_method_in(stack: ExitStack, php: str, state: str) -> None:
+@with_oldest_and_newest_php
+@pytest.mark.parametrize("state", STATES)
+def test_every_method_in(stack: ExitStack, php: str, state: str) -> None:
     group = Group(stack)
     address = {"host": "127.0.0.1", "port": group.proxy.port}
     store = {"retry_for": 0, "default_ttl": 600}
@@ -95,7 +99,7 @@ def call_all(worker: Worker, state: str) -> None:
             assert cell not in MUST_FAIL.get(state, GRANTS), cell
 
 
-def a_lost_majority_ends_symfonys_wait(stack: ExitStack, php: str) -> None:
+def test_a_lost_majority_ends_symfonys_wait(stack: ExitStack, php: str) -> None:
     group = Group(stack)
     worker = Worker(stack, php).boot({"client": "phpredis", "default": address_of(group.primary)}, retry_for=2)
     group.primary.call("LOCK.ACQUIRE", "k", "rival", 600_000)

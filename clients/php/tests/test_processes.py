@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from support import HERE, Worker
+from versions import with_each_library, with_each_php, with_oldest_and_newest_php
 
 from kit.server import Server
 from kit.waiting import until
@@ -35,7 +36,7 @@ ENDINGS = [
 ]
 
 
-def under_fpm(stack: ExitStack) -> None:
+def test_under_fpm(stack: ExitStack) -> None:
     server = stack.enter_context(Server())
     socket = server.folder / "fpm.socket"
     config = server.folder / "fpm.conf"
@@ -73,7 +74,9 @@ def holding_a_session(stack: ExitStack, php: str, server: Server, library: str) 
     return worker
 
 
-def with_children(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_with_children(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     parent = holding_a_session(stack, php, server, library)
 
@@ -95,7 +98,8 @@ def with_children(stack: ExitStack, php: str, library: str) -> None:
     until(lambda: not server.call("EXISTS", "k"))
 
 
-def with_a_child_and_a_persistent_connection(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_with_a_child_and_a_persistent_connection(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     parent = Worker(stack, php)
     parent.run(rf"""
@@ -121,7 +125,9 @@ def with_a_child_and_a_persistent_connection(stack: ExitStack, php: str) -> None
         """), "each process has a socket of its own"
 
 
-def with_renewals_in_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_with_renewals_in_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     worker = holding_a_session(stack, php, server, library)
     worker.run("$plain = $locks->lock('plain', 600); $plain->acquire(); pcntl_async_signals(true)")
@@ -138,7 +144,9 @@ def with_renewals_in_a_signal_handler(stack: ExitStack, php: str, library: str) 
         assert 0 < worker.run(f"return {lock}->timeLeft()") < 300
 
 
-def with_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_with_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     worker = holding_a_session(stack, php, server, library)
     server.call("LOCK.ACQUIRE", "wanted", "rival", 600_000)
@@ -157,7 +165,9 @@ def with_a_signal_handler(stack: ExitStack, php: str, library: str) -> None:
     assert worker.value()
 
 
-def with_a_release_that_never_arrives(stack: ExitStack, php: str, library: str) -> None:
+@with_oldest_and_newest_php
+@with_each_library
+def test_with_a_release_that_never_arrives(stack: ExitStack, php: str, library: str) -> None:
     server = stack.enter_context(Server())
     worker = Worker(stack, php)
     assert worker.run(rf"""

@@ -5,7 +5,7 @@ import re
 import signal
 from contextlib import ExitStack, suppress
 
-from support import LIBRARIES, Worker, address_of, end_quarantine, readme_block, refusal, start_group
+from support import LIBRARIES, Worker, address_of, end_quarantine, form_cluster, readme_block, refusal, start_group
 
 from kit.resp import ServerError
 from kit.server import Server
@@ -23,7 +23,7 @@ RENEW = "$symfony->refresh(); return $plain->renew() && $laravel->refresh()"
 RELEASE = "$symfony->release(); return $plain->release() && $laravel->release()"
 
 
-def under_sentinel(stack: ExitStack, programs: list[str]) -> None:
+def test_under_sentinel(stack: ExitStack, programs: list[str]) -> None:
     primary, *replicas = start_group(stack, 2)
     config = f"""
         sentinel monitor locks {primary.host} {primary.port} 2
@@ -56,7 +56,7 @@ def under_sentinel(stack: ExitStack, programs: list[str]) -> None:
     renew_and_hand_off(pairs, replicas)
 
 
-def in_a_cluster(stack: ExitStack, programs: list[str]) -> None:
+def test_in_a_cluster(stack: ExitStack, programs: list[str]) -> None:
     config = "cluster-enabled yes\ncluster-allow-replica-migration no"
     settings = ["replicas", 1, "quarantine-time", 30_000]
     primary, replica = [stack.enter_context(Server(config=config, settings=settings)) for _ in range(2)]
@@ -92,20 +92,7 @@ def in_a_cluster(stack: ExitStack, programs: list[str]) -> None:
     renew_and_hand_off(pairs, [replica])
 
 
-def form_cluster(first: Server, second: Server, *others: Server) -> None:
-    members = [first, second, *others]
-    first.call("CLUSTER", "ADDSLOTS", *range(8192))
-    second.call("CLUSTER", "ADDSLOTS", *range(8192, 16384))
-
-    for epoch, member in enumerate(reversed(members), 1):
-        member.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
-    for member, peer in itertools.combinations(members, 2):
-        member.call("CLUSTER", "MEET", peer.host, peer.port)
-
-    until(lambda: all("state:ok" in each.call("CLUSTER", "INFO") for each in members), pause=0.2)
-
-
-def while_a_slot_migrates(stack: ExitStack, programs: list[str]) -> None:
+def test_while_a_slot_migrates(stack: ExitStack, programs: list[str]) -> None:
     target, source = [stack.enter_context(Server(config="cluster-enabled yes")) for _ in range(2)]
     form_cluster(target, source)
 

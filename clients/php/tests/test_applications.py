@@ -3,8 +3,8 @@
 import subprocess
 from contextlib import ExitStack
 
-from failovers import form_cluster
-from support import LIBRARIES, README, Worker
+from support import LIBRARIES, README, Worker, form_cluster
+from versions import with_each_php, with_recent_libraries
 
 from kit.ports import reserved_port
 from kit.server import Server
@@ -28,7 +28,8 @@ services:
 """
 
 
-def symfony_outlasts_a_restart(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_symfony_outlasts_a_restart(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     worker = Worker(stack, php).boot_symfony(server.folder, server.url)
     server.call("LOCK.ACQUIRE", "k", "rival", 600_000)
@@ -42,7 +43,8 @@ def symfony_outlasts_a_restart(stack: ExitStack, php: str) -> None:
     assert server.call("TYPE", "k") == "redislock"
 
 
-def symfony_tells_an_outage_from_a_wrong_dsn(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_symfony_tells_an_outage_from_a_wrong_dsn(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     nobody = f"127.0.0.1:{stack.enter_context(reserved_port())}"
     worker = Worker(stack, php)
@@ -60,7 +62,8 @@ def symfony_tells_an_outage_from_a_wrong_dsn(stack: ExitStack, php: str) -> None
         assert not answer["transient"], answer
 
 
-def messenger_deduplicates_with_json(stack: ExitStack, php: str) -> None:
+@with_recent_libraries
+def test_messenger_deduplicates_with_json(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     worker = Worker(stack, php).boot_symfony(server.folder, server.url, yaml=MESSENGER)
 
@@ -80,7 +83,8 @@ def messenger_deduplicates_with_json(stack: ExitStack, php: str) -> None:
         assert not server.call("EXISTS", "k")
 
 
-def a_daily_schedule_says_what_to_set(stack: ExitStack, php: str) -> None:
+@with_recent_libraries
+def test_a_daily_schedule_says_what_to_set(stack: ExitStack, php: str) -> None:
     def run_schedule(*settings: str) -> dict[str, object]:
         server = stack.enter_context(Server(settings=settings))
         worker = Worker(stack, php).boot_symfony(server.folder, server.url)
@@ -110,7 +114,8 @@ def start_with_tls(stack: ExitStack) -> tuple[Server, dict[str, object]]:
     return stack.enter_context(server), {"scheme": "tls", "host": "127.0.0.1", "port": port, "database": 0}
 
 
-def a_child_ends_its_parents_tls_session(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_a_child_ends_its_parents_tls_session(stack: ExitStack, php: str) -> None:
     """The README warns of this: PHP shuts down each TLS connection that an exiting process has inherited."""
     server, address = start_with_tls(stack)
     trust = {"cafile": str(server.folder / "cert")}
@@ -129,7 +134,8 @@ def a_child_ends_its_parents_tls_session(stack: ExitStack, php: str) -> None:
         assert worker.run("return !$session->isHeld() && $plain->renew()")
 
 
-def an_untrusted_certificate_is_named(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_an_untrusted_certificate_is_named(stack: ExitStack, php: str) -> None:
     server, address = start_with_tls(stack)
     trust = {"cafile": str(server.folder / "cert")}
     worker = Worker(stack, php)
@@ -142,7 +148,8 @@ def an_untrusted_certificate_is_named(stack: ExitStack, php: str) -> None:
         assert worker.run("return $cache->lock('k')->get(fn () => true)")
 
 
-def pooled_sockets_keep_their_timeout(stack: ExitStack, php: str) -> None:
+@with_each_php
+def test_pooled_sockets_keep_their_timeout(stack: ExitStack, php: str) -> None:
     server = stack.enter_context(Server())
     first, second = [stack.enter_context(Server(config="cluster-enabled yes")) for _ in range(2)]
     form_cluster(first, second)
