@@ -1,4 +1,4 @@
-"""The images that several tests use."""
+"""The images that several tests use, and the option of the scenes."""
 
 import os
 import shutil
@@ -11,6 +11,10 @@ from images import ARCHITECTURE, Store, add_busybox
 from support import VERSION, output
 
 from kit.paths import MODULE
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--released", action="store_true", help="give the scenes the files of 0.4.0, which have faults")
 
 
 @pytest.fixture(scope="session")
