@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Tests the files of monitoring/ with real servers, Debian's exporter and Debian's Prometheus. Nothing is installed: the
 # two programs are unpacked below the target folder. REDISLOCK_MODULE is the module, REDISLOCK_SERVERS names some of the
-# servers.
+# servers; arguments go to pytest.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/python.sh
+. scripts/python.sh
+use_python
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}")/monitoring
 
 for package in prometheus prometheus-redis-exporter; do
@@ -23,7 +26,4 @@ for package in prometheus prometheus-redis-exporter; do
 done
 export PATH=$programs/usr/bin:$PATH
 
-promtool check rules monitoring/alerts.yml
-promtool test rules tests/monitoring/alerts.test.yml
-PYTHONPATH=tests python3 -B tests/monitoring/check.py
-PYTHONPATH=tests python3 -B tests/monitoring/recommended.py
+pytest tests/monitoring "$@"

@@ -7,7 +7,7 @@ import shlex
 import tempfile
 from pathlib import Path
 
-from check import get, start
+from test_metrics import get, start
 
 from kit.paths import MODULE, ROOT
 from kit.ports import free_port
@@ -56,7 +56,7 @@ def start_prometheus(running: contextlib.ExitStack, folder: Path, exporters: lis
     return f"http://{address}/api/v1/query"
 
 
-def main() -> None:
+def test_the_recommended_setup_has_metrics_and_an_unreachable_server_has_an_alert() -> None:
     with contextlib.ExitStack() as running:
         folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="redislock-")))
         server = running.enter_context(Server(config=recommended_configuration(), module=None))
@@ -80,9 +80,3 @@ def main() -> None:
 
         server.kill()
         until(lambda: instances(alert) == {as_documented, without_password}, "the crash is noticed", pause=0.2)
-
-    print("monitoring: the recommended setup has metrics, and an unreachable server has an alert")
-
-
-if __name__ == "__main__":
-    main()

@@ -4,7 +4,6 @@ import contextlib
 import json
 import re
 import subprocess
-import sys
 import tempfile
 import urllib.parse
 import urllib.request
@@ -126,7 +125,7 @@ def questions():
             yield panel["title"], expression
 
 
-def main():
+def test_every_server_has_the_metrics_of_the_alerts_and_the_dashboard() -> None:
     with contextlib.ExitStack() as running:
         folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="redislock-")))
         servers = {}
@@ -170,12 +169,3 @@ def main():
             "the rules work",
             pause=0.2,
         )
-        print(f"monitoring: {len(rules)} alerts and {len(list(questions()))} expressions of the dashboard use "
-              f"{len(selectors)} metrics, and {len(servers)} servers have them all")  # fmt: skip
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    except AssertionError as failure:
-        sys.exit(f"monitoring: {failure}")
