@@ -12,6 +12,7 @@ ruff format --no-cache --check
 
 mypy --strict tests/kit tests/clients
 mypy --strict tests/operations
+mypy --strict tests/sentinel
 mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py
 mypy --strict tests/released

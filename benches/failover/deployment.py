@@ -4,11 +4,10 @@ import contextlib
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from kit.paths import MODULE, TARGET
+from kit.polling import ask, says
 from kit.proxy import Proxy
-from kit.resp import Connection, ServerError
 from kit.server import Server
 from kit.waiting import until
 
@@ -19,18 +18,6 @@ PACKAGES = Path(os.environ.get("PACKAGES", TARGET / "peers"))
 DOWN_AFTER = 1_500
 # As long as the owners of the client libraries: the host, the process, the program, and 32 random digits.
 OWNER_PREFIX = "web-7d9f8c6b5-x2k4p/1/app/"
-
-
-def ask(port: int, *words: object) -> Any:
-    """The reply to one command, or None if there is none or an error."""
-    with contextlib.suppress(OSError, ServerError), contextlib.closing(Connection(port, 2)) as connection:
-        return connection.call(*words)
-    return None
-
-
-def says(server: Server, text: str) -> bool:
-    """Whether INFO has this text about replication."""
-    return text in (ask(server.port, "INFO", "replication") or "")
 
 
 class Deployment:

@@ -22,10 +22,11 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from deployment import OWNER_PREFIX, Deployment, ask, deployment, says
+from deployment import OWNER_PREFIX, Deployment, deployment
 from redisson import redisson
 
 from kit.paths import MODULE, VERSIONS
+from kit.polling import ask, says
 from kit.resp import Connection, ServerError
 from kit.waiting import until
 

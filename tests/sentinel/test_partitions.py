@@ -1,17 +1,15 @@
-"""Twenty partitions under load, which heal just after Sentinel's promotion. Fails if a held key is granted again.
+"""Twenty partitions under load, which heal just after Sentinel's promotion.
 
 The old primary then gets a majority back for a moment, from the replica that Sentinel has not moved yet. It must not
 confirm a lease of ten minutes in that moment. The servers have the settings of docs/setups.md.
 """
 
 import contextlib
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from deployment import ask, says
-from switches import Load, count_overlaps, is_settled, recommended_settings, start_sentinels
+from group import Load, count_overlaps, is_settled, module_settings, start_sentinels
 
-from kit.paths import VERSIONS
+from kit.polling import ask, says
 from kit.proxy import Proxy
 from kit.server import Server
 from kit.waiting import until
@@ -49,7 +47,7 @@ def try_partition(resets_connections: bool) -> int | None:
 
     Returns how many held keys the new primary does not refuse, or None if the old primary has not granted again.
     """
-    settings = recommended_settings()
+    settings = module_settings()
 
     with contextlib.ExitStack() as running:
         # Only the clients reach the primary directly.
@@ -105,14 +103,8 @@ def partition(number: int) -> int:
     raise TimeoutError("no old primary got its majority back")
 
 
-def main() -> None:
-    print(f"{VERSIONS[0]}:", *recommended_settings())
-
+def test_no_healed_partition_grants_a_held_key_again() -> None:
     with ThreadPoolExecutor(CONCURRENT_GROUPS) as groups:
         overlaps = sum(groups.map(partition, range(PARTITIONS)))
 
-    sys.exit(f"{overlaps} keys had two holders" if overlaps else 0)
-
-
-if __name__ == "__main__":
-    main()
+    assert overlaps == 0, f"{overlaps} keys had two holders"

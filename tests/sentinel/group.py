@@ -1,23 +1,17 @@
-"""Twenty plain Sentinel failovers under load, with leases of ten minutes. Fails if a held key is granted again.
-
-The servers have the settings of docs/setups.md, or those that are given as arguments.
-"""
+"""A primary with two replicas and three Sentinels, and the load on it."""
 
 import contextlib
 import itertools
+import os
 import re
-import sys
 import threading
-import time
 
-from deployment import ask
-
-from kit.paths import ROOT, VERSIONS
+from kit.paths import ROOT
+from kit.polling import ask
 from kit.resp import Connection
 from kit.server import Server
 from kit.waiting import until
 
-SWITCHES = 20
 TTL = 600_000
 KEYS = itertools.count()
 
@@ -46,8 +40,11 @@ class Load(threading.Thread):
         self.join()
 
 
-def recommended_settings() -> list[str]:
-    """The module's arguments in docs/setups.md."""
+def module_settings() -> list[str]:
+    """The module's arguments in docs/setups.md. Others in the variable SETTINGS show what happens without one."""
+    if "SETTINGS" in os.environ:
+        return os.environ["SETTINGS"].split()
+
     lines: list[str] = re.findall(r"^loadmodule \S+ (.*)", (ROOT / "docs/setups.md").read_text(), re.MULTILINE)
     return next(line for line in lines if "replicas 2" in line).split()
 
@@ -71,55 +68,8 @@ def count_overlaps(port: int, held: list[int]) -> int:
         return sum(connection.call("LOCK.ACQUIRE", key, "second", TTL) is not None for key in held)
 
 
-def primary_port(sentinel: Server) -> int:
-    address = until(lambda: ask(sentinel.port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"), "Sentinel answers")
-    return int(address[1])
-
-
 def is_settled(port: int) -> bool:
     """Whether this primary has both replicas. Its quarantine is ended, since it would not outlast the leases."""
     info = ask(port, "INFO", "lock") or ""
     is_complete = "lock_replicas_online:2" in info and "lock_failover_ready:1" in info
     return is_complete and ask(port, "LOCK.QUARANTINE", "END") is not None
-
-
-def switch(sentinel: Server) -> int:
-    """Makes one failover, and returns how many held keys the new primary does not refuse."""
-    load = Load(primary_port(sentinel))
-    load.start()
-    until(lambda: len(load.held) >= 50, "the primary grants")
-
-    until(lambda: ask(sentinel.port, "SENTINEL", "FAILOVER", "locks"), "a failover begins")
-    began = time.monotonic()
-    until(lambda: "lock_majority:1" not in (ask(load.port, "INFO", "lock") or ""), "the majority is lost")
-    took = time.monotonic() - began
-
-    load.stop()
-
-    until(lambda: primary_port(sentinel) != load.port, "Sentinel names the new primary")
-    port = primary_port(sentinel)
-    until(lambda: is_settled(port), "all servers follow it")
-
-    overlaps = count_overlaps(port, load.held)
-    print(f"{overlaps} of {len(load.held)} held keys granted again; the majority lasted for {took:.1f} s", flush=True)
-    return overlaps
-
-
-def main() -> None:
-    settings = sys.argv[1:] or recommended_settings()
-    print(f"{VERSIONS[0]}:", *settings)
-
-    with contextlib.ExitStack() as running:
-        primary = running.enter_context(Server(settings=settings))
-        for _ in range(2):
-            running.enter_context(Server(settings=settings, config=f"replicaof 127.0.0.1 {primary.port}"))
-        until(lambda: is_settled(primary.port), "the replicas sync")
-
-        sentinels = start_sentinels(running, primary.port)
-        overlaps = sum(switch(sentinels[0]) for _ in range(SWITCHES))
-
-    sys.exit(f"{overlaps} keys had two holders" if overlaps else 0)
-
-
-if __name__ == "__main__":
-    main()
