@@ -36,6 +36,8 @@ SETTING_UP = asyncio.Semaphore(2)
 SLOTS = {"deployment": asyncio.Semaphore(8), "measurement": asyncio.Semaphore(2)}
 # After so many seconds, the next scenario of a driver begins. Other kinds run to their end first.
 HEAD_START = {"together": 0.2, "outage": 0.8}
+# The status if -k selects nothing: see scripts/results.sh.
+NO_TEST = 5
 stalls: list[float] = []
 
 
@@ -207,7 +209,7 @@ async def main() -> bool:
     if unknown := set(options.languages) - set(LANGUAGES):
         parser.error(f"no driver for {', '.join(unknown)}; there are {', '.join(LANGUAGES)}")
     if not (names := [name for name in SCENARIOS if any(text in name for text in options.k or [""])]):
-        parser.error(f"no scenario has '{' or '.join(options.k)}' in its name")
+        parser.exit(NO_TEST, f"no scenario has '{' or '.join(options.k)}' in its name\n")
     drivers = {"your driver": options.driver} if options.driver else {}
     for language in options.languages or ([] if drivers else LANGUAGES):
         drivers |= build(language)
