@@ -70,6 +70,8 @@ for_java() {
 for_go() { :; }
 
 for_php() {
+    for_python
+
     local package
     for package in php-cli php-redis php-predis php-laravel-framework php-symfony-lock phpunit php-xml php-zip php-fpm \
         php-symfony-framework-bundle php-symfony-yaml libfcgi-bin composer php-codesniffer openssl; do

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# junit.sh SERVER CLASSPATH PATTERN: runs the test classes whose name matches, in the order of their names.
+# junit.sh SERVER CLASSPATH PATTERN [OPTION...]: runs the test classes whose name matches, in the order of their names.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
@@ -15,4 +15,4 @@ exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialG
     -Djunit.jupiter.execution.timeout.thread.mode.default=separate_thread \
     -Djunit.jupiter.testclass.order.default='org.junit.jupiter.api.ClassOrderer$ClassName' \
     org.junit.platform.console.ConsoleLauncher execute --disable-banner --fail-if-no-tests --disable-ansi-colors \
-    --select-package redislock.tests --include-classname "$3"
+    --select-package redislock.tests --include-classname "$3" "${@:4}"

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Tests the jars on the first server of REDISLOCK_SERVERS. A word after the command selects the classes whose name has it.
-# Without one, it also installs the jars as the README says, and runs installed.sh.
+# Tests the jars on the first server of REDISLOCK_SERVERS. A word after the command selects the classes and methods whose name has
+# it. Without one, it also installs the jars as the README says, and runs installed.sh.
 # THOROUGH=yes adds the other servers and the oldest libraries.
 # REDISLOCK_LATEST=yes takes the newest releases of the libraries.
 # With a JAVA_HOME of Java 21 or later, the tests' other threads are virtual threads.
 set -euo pipefail
 cd "$(dirname "$0")"
+# shellcheck source=scripts/results.sh
+. ../../scripts/results.sh
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 
 if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
@@ -21,7 +23,10 @@ if [[ ${THOROUGH:-} != yes ]]; then
 fi
 
 if [[ $# != 0 ]]; then
-    for server in "${servers[@]}"; do ./junit.sh "$server" "$classpath" ".*$1.*"; done
+    for server in "${servers[@]}"; do
+        # JUnit matches `package.Class#method`, and exits with 2 if it finds no test.
+        ./junit.sh "$server" "$classpath" '.*' --include-methodname ".*$1.*" || exit $(($? == 2 ? NO_TEST : 1))
+    done
     exit
 fi
 

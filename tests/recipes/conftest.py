@@ -11,7 +11,7 @@ import redis
 from kit.paths import ROOT, VERSIONS
 from kit.server import Server
 
-# Where the tests of the Node.js package have installed it, beside the libraries that it works with.
+# Where clients/node/build.sh has installed the package, beside the libraries that it works with.
 NODE = ROOT / "target/clients-node/installed"
 
 

@@ -9,15 +9,15 @@ from pathlib import Path
 
 from reports import IncompleteError, Result, read
 
+# The status if ONLY has selected nothing: see scripts/results.sh.
+NO_TEST = 5
+
 
 def matches(pattern: str, result: Result) -> bool:
     return re.fullmatch(re.escape(pattern).replace(r"\*", ".*"), result.name) is not None
 
 
 def surprises(results: list[Result], expected: list[str]) -> Iterator[str]:
-    if not results:
-        yield "no test ran"
-
     for result in results:
         is_listed = any(matches(pattern, result) for pattern in expected)
         if result.has_passed and is_listed:
@@ -28,6 +28,9 @@ def surprises(results: list[Result], expected: list[str]) -> Iterator[str]:
 
 def gaps(results: list[Result], expected: list[str]) -> Iterator[str]:
     """What only a run of all tests can show."""
+    if not results:
+        yield "no test ran"
+
     for pattern in expected:
         if not any(matches(pattern, result) for result in results):
             yield f"is listed, but did not run: {pattern}"
@@ -37,7 +40,7 @@ def gaps(results: list[Result], expected: list[str]) -> Iterator[str]:
         yield f"no test of the file '{file}' passes"
 
 
-def main(package: str, folder: str, release: str | None = None) -> bool:
+def main(package: str, folder: str, release: str | None = None) -> int:
     entries = tomllib.loads(Path(__file__).with_name("expected.toml").read_text())[package]
     entries = [entry for entry in entries if entry.get("release", release) == release]
     expected = [pattern for entry in entries for pattern in entry["tests"]]
@@ -59,8 +62,10 @@ def main(package: str, folder: str, release: str | None = None) -> bool:
 
     passed = sum(result.has_passed for result in results)
     print(f"{package}: {passed} of {len(results)} released tests pass; the reports are in {folder}")
-    return not problems
+    if problems:
+        return 1
+    return 0 if results else NO_TEST
 
 
 if __name__ == "__main__":
-    sys.exit(not main(*sys.argv[1:]))
+    sys.exit(main(*sys.argv[1:]))

@@ -10,6 +10,8 @@ work=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/released
 servers=${REDISLOCK_SERVERS:-default}
 # shellcheck source=scripts/python.sh
 . "$root/scripts/python.sh"
+# shellcheck source=scripts/results.sh
+. "$root/scripts/results.sh"
 
 REDISLOCK_MODULE=$(realpath -e "${REDISLOCK_MODULE:-$root/target/release/libredislock.so}")
 REDISLOCK_SERVERS_DIR=$(realpath -e "${REDISLOCK_SERVERS_DIR:-$root/target/servers}")
@@ -35,7 +37,7 @@ take_from_release() {
 
 # pytest exits with 1 if a test has failed, and with 5 if ONLY selects none.
 run_pytest() { # ARGUMENT...
-    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" "$@" || (($? == 1 || $? == 5))
+    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" "$@" || (($? == 1 || $? == NO_TEST))
 }
 
 # Each of the following functions writes to $reports. It fails if the tests can't run, but not if one of them fails.
@@ -76,7 +78,7 @@ test_node() {
     # shellcheck disable=SC2016 # sh expands them
     run_file='node --test --test-force-exit --test-timeout=300000 --test-reporter=tap "test/dist/$0" >"$REPORTS/$0.tap"'
     find test/dist -name "*$ONLY*" \( -name '*.test.js' -o -name '*.scene.js' \) -printf '%P\n' |
-        REPORTS=$reports xargs -P 3 -n 1 sh -c "$run_file" || (($? == 123))
+        REPORTS=$reports xargs -r -P 3 -n 1 sh -c "$run_file" || (($? == 123))
 }
 
 test_go() {
@@ -92,6 +94,7 @@ test_go() {
     local parent=TestTheProgramDecidesWhetherACallIsRepeated
     "${command[@]}" -run "$ONLY" -skip "$parent/^(no_retries|short_timeout)$" . >>"$reports/tests.go-test" || true
     for subtest in no_retries short_timeout; do
+        [[ $parent == *"$ONLY"* ]] || continue
         "${command[@]}" -run "$parent/^$subtest$" . | grep "$parent/" >>"$reports/tests.go-test" || true
     done
 }
@@ -157,9 +160,8 @@ test_rust() {
 
 if (($# != 1)); then
     (($#)) || set -- python node go java php rust
-    status=0
-    for package in "$@"; do "$0" "$package" || status=1; done
-    exit "$status"
+    for package in "$@"; do run_part "$0" "$package"; done
+    exit "$result"
 fi
 
 package=$1

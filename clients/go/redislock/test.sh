@@ -5,6 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=clients/go/redislock/versions.sh
 . ./versions.sh
+# shellcheck source=scripts/results.sh
+. ../../../scripts/results.sh
 
 root=$(cd ../../.. && pwd)
 export REDISLOCK_SERVERS_DIR=${REDISLOCK_SERVERS_DIR:-$root/target/servers}
@@ -18,16 +20,25 @@ if [[ ${REDISLOCK_LATEST:-} == yes ]]; then
     with_newest go get -t github.com/redis/go-redis/v9@latest .
 fi
 
-# The tests wait much more than they compute.
-flags=(-count 1 -timeout 30m -parallel 12)
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
 
-REDISLOCK_SERVERS=${servers%%,*} with_newest go test -race "${flags[@]}" -skip ReadmeInstalls "$@" .
-[[ ${THOROUGH:-} == yes ]] || exit 0
+# shellcheck disable=SC2317 # run_part calls it
+go_test() { # SERVER VERSIONS ARGUMENT...
+    # The tests wait much more than they compute.
+    REDISLOCK_SERVERS=$1 "$2" go test -count 1 -timeout 30m -parallel 12 "${@:3}" . | tee "$log" || return
 
-# The README's install is tested here, to show that it raises neither version.
-REDISLOCK_SERVERS=${servers%%,*} with_oldest go test -vet off "${flags[@]}" "$@" .
+    ! grep -qF '[no tests to run]' "$log" || return "$NO_TEST"
+}
 
 IFS=, read -ra names <<<"$servers"
+run_part go_test "${names[0]}" with_newest -race -skip ReadmeInstalls "$@"
+[[ ${THOROUGH:-} == yes ]] || exit "$result"
+
+# The README's install is tested here, to show that it raises neither version.
+run_part go_test "${names[0]}" with_oldest -vet off "$@"
+
 for server in "${names[@]:1}"; do
-    REDISLOCK_SERVERS=$server with_newest go test -race "${flags[@]}" -skip 'Readme|Matrix' "$@" .
+    run_part go_test "$server" with_newest -race -skip 'Readme|Matrix' "$@"
 done
+exit "$result"
