@@ -1,0 +1,251 @@
+//! A model of servers that replicate as Redis does, each with a real [`Quorum`]. Anybody may promote, repoint, cut off
+//! or restart any of them at any time. Servers are named by their indexes.
+//!
+//! The group knows nothing about locks. A search gives it a [`Store`] for them, holds replies in a server's quorum, and
+//! gets them back in [`Decision`]s.
+
+mod clock;
+mod links;
+mod server;
+mod stream;
+
+pub(super) use clock::Clock;
+pub(super) use server::{Server, Store};
+pub(super) use stream::{Entry, Stream};
+
+use crate::quorum::rule::Rule;
+use crate::quorum::{Ack, Quorum, Settings};
+use crate::time::Millis;
+use server::{Connection, Dump};
+use std::vec::Vec;
+
+pub(super) const QUARANTINE_TIME: u64 = 60_000;
+pub(super) const MAX_TTL: u64 = 10 * QUARANTINE_TIME;
+
+/// What one round of a primary has decided about its waiting replies.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Decision<T> {
+    pub(super) server: usize,
+    pub(super) confirmed: Vec<T>,
+    pub(super) failed: Vec<T>,
+    pub(super) is_in_quarantine: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Group<S: Store> {
+    pub(super) servers: Vec<Server<S>>,
+    /// The true time.
+    pub(super) now: u64,
+    /// The search must take these out after each step.
+    pub(super) decisions: Vec<Decision<S::Reply>>,
+    /// Rule 11: whether a primary can tell that a replica lacks the module.
+    pub(super) screens_replicas: bool,
+    without: Option<Rule>,
+    syncs_long_leases: bool,
+    last_id: u32,
+}
+
+/// Setting up.
+impl<S: Store> Group<S> {
+    /// One server for each clock. Server 0 is the primary of the others. All are in sync and have a dump, and the first
+    /// quarantine is over.
+    pub(super) fn new(clocks: &[Clock], without: Option<Rule>) -> Self {
+        let size = clocks.len();
+        let mut group = Self {
+            servers: Vec::new(),
+            now: 0,
+            decisions: Vec::new(),
+            screens_replicas: true,
+            without,
+            syncs_long_leases: false,
+            last_id: 0,
+        };
+
+        for (index, clock) in clocks.iter().enumerate() {
+            let machine = Machine { clock: *clock, has_module: true, dump: Dump::default() };
+            let server = group.start(size, machine, (index > 0).then_some(0));
+            group.servers.push(server);
+        }
+
+        for replica in (0..4).flat_map(|_| 1..size) {
+            group.catch_up(replica);
+        }
+        group.pass(2 * QUARANTINE_TIME);
+        for server in 0..size {
+            group.save(server);
+        }
+
+        group
+    }
+
+    /// Makes this a replica without the module, which has synced before the setting `replicas` was made.
+    pub(super) fn remove_module(&mut self, replica: usize) {
+        self.servers[replica].has_module = false;
+        self.close(replica);
+    }
+
+    /// All servers get the setting `sync-long-leases`.
+    pub(super) fn sync_long_leases(&mut self) {
+        self.syncs_long_leases = true;
+
+        for server in &mut self.servers {
+            server.quorum.set_sync_long_leases(true);
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.servers.len()
+    }
+
+    /// What the monotonic clock of this server shows.
+    pub(super) fn now_at(&self, server: usize) -> Millis {
+        self.servers[server].clock.monotonic(self.now)
+    }
+
+    /// A replication id that no server has had.
+    pub(super) fn new_id(&mut self) -> u32 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+/// What a server keeps across a restart.
+struct Machine<S: Store> {
+    clock: Clock,
+    has_module: bool,
+    dump: Dump<S::Record, S::Snapshot>,
+}
+
+/// What happens to a server.
+impl<S: Store> Group<S> {
+    fn start(&mut self, size: usize, machine: Machine<S>, primary: Option<usize>) -> Server<S> {
+        let Machine { clock, has_module, dump } = machine;
+        let replicas = u8::try_from(size - 1).unwrap();
+        let settings = Settings { replicas, max_ttl: MAX_TTL, quarantine_time: QUARANTINE_TIME };
+
+        let mut quorum = Quorum::new(settings, primary.is_none());
+        quorum.rules.without = self.without;
+        quorum.set_sync_long_leases(self.syncs_long_leases);
+
+        let mut store = S::default();
+        store.load(&dump.data, clock.file_timing(self.now));
+
+        let mut stream = dump.stream.clone();
+        let forces_full_sync = has_module && quorum.needs_full_sync_after_start();
+        if primary.is_none() || stream.entries.is_empty() || forces_full_sync {
+            stream.take_id(self.new_id());
+        }
+
+        Server {
+            clock,
+            has_module,
+            quorum,
+            store,
+            stream,
+            dump,
+            primary,
+            is_connected: false,
+            is_paused: false,
+            is_frozen: false,
+            connections: Vec::new(),
+        }
+    }
+
+    pub(super) fn save(&mut self, index: usize) {
+        self.servers[index].dump = self.servers[index].make_dump(self.now);
+    }
+
+    /// The server crashes, and starts empty or from its dump, as a primary or as a replica of `primary`.
+    pub(super) fn restart(&mut self, index: usize, from_dump: bool, primary: Option<usize>) {
+        let Server { clock, has_module, ref dump, .. } = self.servers[index];
+        let dump = if from_dump { dump.clone() } else { Dump::default() };
+
+        self.disconnect_replicas(index);
+        self.servers[index] = self.start(self.size(), Machine { clock, has_module, dump }, primary);
+        self.work(index);
+    }
+
+    pub(super) fn promote(&mut self, index: usize) {
+        if self.servers[index].primary.is_none() {
+            return;
+        }
+
+        self.disconnect_replicas(index);
+        let id = self.new_id();
+        let now = self.now_at(index);
+
+        let server = &mut self.servers[index];
+        server.primary = None;
+        server.is_connected = false;
+        server.stream.take_id(id);
+        server.quorum.promoted(now, false);
+
+        self.work(index);
+    }
+
+    pub(super) fn follow(&mut self, replica: usize, primary: usize) {
+        if self.servers[replica].primary == Some(primary) {
+            return;
+        }
+
+        let now = self.now_at(replica);
+        let server = &mut self.servers[replica];
+        server.primary = Some(primary);
+        server.is_connected = false;
+        server.is_frozen = false;
+        server.quorum.follow();
+        server.store.step_down(now);
+
+        if server.has_module && server.quorum.needs_full_sync_from_next_primary() {
+            let id = self.new_id();
+            self.servers[replica].stream.take_id(id);
+        }
+    }
+
+    /// CLIENT PAUSE begins or ends.
+    pub(super) fn toggle_pause(&mut self, index: usize) {
+        self.servers[index].is_paused ^= true;
+        self.work(index);
+    }
+
+    /// The process of a primary stops, or goes on.
+    pub(super) fn set_frozen(&mut self, index: usize, is_frozen: bool) {
+        self.servers[index].is_frozen = is_frozen && self.servers[index].primary.is_none();
+        self.work(index);
+    }
+
+    pub(super) fn pass(&mut self, millis: u64) {
+        self.now += millis;
+
+        for server in 0..self.size() {
+            self.work(server);
+        }
+    }
+
+    /// What the module does in the event-loop iterations after an event: `round` of `src/majority.rs`.
+    pub(super) fn work(&mut self, index: usize) {
+        let now = self.now_at(index);
+        let server = &mut self.servers[index];
+        if !server.has_module || server.is_frozen {
+            return;
+        }
+
+        while server.quorum.has_work() {
+            let acks: Vec<Ack<'_>> = server.connections.iter().filter_map(Connection::ack).collect();
+            let round = server.quorum.round(now, server.stream.offset() as u64, &acks);
+
+            if !round.confirmed.is_empty() || !round.failed.is_empty() {
+                self.decisions.push(Decision {
+                    server: index,
+                    confirmed: round.confirmed,
+                    failed: round.failed,
+                    is_in_quarantine: server.quorum.quarantine(now).is_some(),
+                });
+            }
+
+            let beacon = if server.is_paused { None } else { server.quorum.take_beacon(now) };
+            let Some(beacon) = beacon else { break };
+            server.stream.entries.push(Entry::Beacon(beacon));
+        }
+    }
+}
