@@ -4,7 +4,7 @@
 //! next transaction applies the events in their order.
 
 use super::events::DeferredEvent;
-use super::state::{Engine, SLICE};
+use super::state::{BATCH_SIZE, Engine};
 use super::transaction::Transaction;
 use crate::key::{Db, Key, KeyBuf};
 use crate::keyspace::{Event, KeyId, Keyspace};
@@ -168,12 +168,12 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Ends one slice of the leases whose connections have closed. The sessions share it, so a large one holds up no other.
+    /// Ends one batch of the leases whose connections have closed. The sessions share it, so a large one holds up no other.
     pub(super) fn end_closed_sessions(&mut self) {
         let Engine { bindings, closed_sessions, .. } = &*self.engine;
-        let share = SLICE.div_ceil(closed_sessions.len().max(1));
+        let share = BATCH_SIZE.div_ceil(closed_sessions.len().max(1));
         let leases = closed_sessions.keys().flat_map(|session| bindings.of_session(*session).take(share));
-        let leases: Vec<_> = leases.take(SLICE).cloned().collect();
+        let leases: Vec<_> = leases.take(BATCH_SIZE).cloned().collect();
 
         for (session, name, owner) in leases {
             if self.keys.reaches(name.as_key()) {
@@ -186,7 +186,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         closed_sessions.retain(|session, _| bindings.of_session(*session).next().is_some());
     }
 
-    /// Ends the leases at one key whose connections have closed, so that no request can use them before their slice.
+    /// Ends the leases at one key whose connections have closed, so that no request can use them before their batch.
     /// Returns how many it has ended, which is `most` at most.
     pub(super) fn end_closed_sessions_at(&mut self, key: KeyId, most: usize) -> usize {
         let name = self.keys.name(key).to_buf();

@@ -1,11 +1,11 @@
 //! Hand-offs: a lock that has become free goes to the first waiters.
 //!
-//! A command hands off the locks that it has freed, and the deferred work hands off the others. Both stop after one slice,
+//! A command hands off the locks that it has freed, and the deferred work hands off the others. Both stop after one batch,
 //! so that other clients are served in between. A queue that is not finished keeps its mark, and its waiters keep their
 //! positions, so nobody can overtake them.
 
 use super::admission::{Admission, GrantKind};
-use super::state::{Engine, SLICE};
+use super::state::{BATCH_SIZE, Engine};
 use super::transaction::Transaction;
 use crate::deadlock::View;
 use crate::key::Key;
@@ -25,7 +25,7 @@ enum NotGranted {
 
 /// The deferred work. Call these again while [`Engine::has_work`] or [`Engine::next_due`] says so.
 impl Engine {
-    /// Does one slice of all that is due at `now`. Call it only when this server may write.
+    /// Does one batch of all that is due at `now`. Call it only when this server may write.
     pub fn hand_off_due<K: Keyspace>(&mut self, keys: &mut K, now: Now) {
         let mut transaction = self.begin(keys, now);
         transaction.end_closed_sessions();
@@ -79,7 +79,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             while let Some(queue) = self.queue_to_examine(self.keys.name(*key))
                 && self.remove_expired(*key).is_ok_and(|lock| lock.is_none_or(|lock| lock.admits(mode)))
             {
-                self.work_left = SLICE;
+                self.work_left = BATCH_SIZE;
                 self.examine(queue);
             }
         }
@@ -112,10 +112,10 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Examines the marked and the due queues, until the slice is used up.
+    /// Examines the marked and the due queues, until the batch is used up.
     ///
-    /// No burst may hold up the other keys. So in a backlog, the due queues get the first half of the slice, and a
-    /// queue that needs more than one slice takes turns with the other marked ones.
+    /// No burst may hold up the other keys. So in a backlog, the due queues get the first half of the batch, and a
+    /// queue that needs more than one batch takes turns with the other marked ones.
     fn hand_off_all(&mut self) {
         while self.work_left > 0 {
             let queues = &self.engine.queues;
@@ -123,7 +123,7 @@ impl<K: Keyspace> Transaction<'_, K> {
             let marked = || queues.marked_after(0).map(|(_, queue)| queue).find(is_in_reach);
             let due = || queues.due(self.now.at).find(is_in_reach);
 
-            let prefers_due = queues.has_backlog() && self.work_left > SLICE / 2;
+            let prefers_due = queues.has_backlog() && self.work_left > BATCH_SIZE / 2;
             let next = if prefers_due { due().or_else(marked) } else { marked().or_else(due) };
             let Some(queue) = next else { break };
 
@@ -132,7 +132,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Does one slice of the deferred deadlock searches, and refuses the victims.
+    /// Does one batch of the deferred deadlock searches, and refuses the victims.
     fn break_cycles(&mut self) {
         if !self.keys.reaches_all() {
             return;
@@ -147,18 +147,18 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Answers the waiters at the head of a queue, up to the first one that must keep waiting. If the slice ends before
+    /// Answers the waiters at the head of a queue, up to the first one that must keep waiting. If the batch ends before
     /// that, the queue is left marked.
     fn examine(&mut self, queue: QueueId) {
         let key = self.keys.open(self.engine.queues.key(queue));
         self.spend(1);
 
         if !self.engine.closed_sessions.is_empty() {
-            let ended = self.end_closed_sessions_at(key, SLICE);
+            let ended = self.end_closed_sessions_at(key, BATCH_SIZE);
 
             // There may be more, and no waiter is answered before all have ended.
-            if ended == SLICE {
-                self.spend(SLICE);
+            if ended == BATCH_SIZE {
+                self.spend(BATCH_SIZE);
                 return self.leave_unfinished(queue);
             }
         }
@@ -196,7 +196,7 @@ impl<K: Keyspace> Transaction<'_, K> {
         }
     }
 
-    /// Leaves a queue to a later slice. It waits for its turn among the marked queues, and not among the due ones.
+    /// Leaves a queue to a later batch. It waits for its turn among the marked queues, and not among the due ones.
     fn leave_unfinished(&mut self, queue: QueueId) {
         self.engine.queues.mark(queue, self.now.at);
         self.engine.queues.set_due(queue, None);

@@ -1,7 +1,7 @@
 //! Connects mailboxes to locks and queues. A read checks each grant against its lease, and a mailbox that ends
 //! withdraws its requests. None of this writes to a key, so it is allowed at any time.
 
-use super::state::{Engine, SLICE};
+use super::state::{BATCH_SIZE, Engine};
 use crate::key::Key;
 use crate::lock::Lease;
 use crate::mailbox::{AbandonedRequest, Mailboxes, PostedOutcome, Read};
@@ -108,15 +108,15 @@ impl Engine {
         Delivery { cursor: read.cursor, outcomes }
     }
 
-    /// Wakes the reads that have timed out, ends the mailboxes that nobody reads any more, and removes one slice of their
+    /// Wakes the reads that have timed out, ends the mailboxes that nobody reads any more, and removes one batch of their
     /// requests. [`next_due`](Self::next_due) says when to call this again.
     pub fn expire_mailboxes(&mut self, now: Millis) {
-        for _ in 0..SLICE {
+        for _ in 0..BATCH_SIZE {
             let Some(id) = self.mailboxes.next_expired(now) else { break };
             self.mailboxes.remove(id, now);
         }
 
-        self.clean_up_mailboxes(SLICE);
+        self.clean_up_mailboxes(BATCH_SIZE);
     }
 
     /// Removes the requests of ended mailboxes from their queues, and undoes their grants that no reply has shown.

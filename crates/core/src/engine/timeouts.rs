@@ -1,18 +1,18 @@
 //! Ends the waits that have timed out, but none that only lacks its hand-off because the engine is busy with a burst.
 
-use super::state::{Engine, SLICE};
+use super::state::{BATCH_SIZE, Engine};
 use crate::queue::{QueueId, Waiter};
 use crate::request::Outcome;
 use crate::time::Millis;
 use alloc::vec::Vec;
 
 impl Engine {
-    /// Refuses one slice of the waits that have timed out. This writes nothing, so it is allowed at any time.
+    /// Refuses one batch of the waits that have timed out. This writes nothing, so it is allowed at any time.
     ///
     /// A wait that times out in this very millisecond still gets a lock that becomes free in it. So it stays while a
     /// hand-off is pending.
     pub fn expire_waits(&mut self, now: Millis) {
-        let mut work_left = self.time_out_waits(now, now, SLICE);
+        let mut work_left = self.time_out_waits(now, now, BATCH_SIZE);
 
         if !self.has_work(now) {
             work_left = self.time_out_waits(now.plus(1), now, work_left);
@@ -20,7 +20,7 @@ impl Engine {
         self.update_backlog(work_left, now);
     }
 
-    /// Begins a backlog if a slice was not enough, and ends it when all work is done.
+    /// Begins a backlog if a batch was not enough, and ends it when all work is done.
     pub(super) fn update_backlog(&mut self, work_left: usize, now: Millis) {
         if work_left == 0 || self.is_cleaning_up() {
             self.queues.record_backlog(now);

@@ -1,9 +1,9 @@
-//! A transaction: the engine, the keys and the time, for one command or one slice of deferred work.
+//! A transaction: the engine, the keys and the time, for one command or one batch of deferred work.
 //!
 //! This file has the steps that all requests share. [`Transaction::write`] is the only function that changes a lock.
 
 use super::apply::{Applied, apply};
-use super::state::{Engine, SLICE};
+use super::state::{BATCH_SIZE, Engine};
 use crate::key::Key;
 use crate::keyspace::{Event, Found, KeyId, Keyspace};
 use crate::lock::{Change, Lease, Lock, Mode};
@@ -30,7 +30,7 @@ pub struct Transaction<'t, K> {
     pub(super) now: Now,
     /// A command examines only the queues with a higher mark, so it does not pay for what happened at other keys.
     pub(super) last_mark: u64,
-    /// What is left of the transaction's [`SLICE`] for hand-offs.
+    /// What is left of the transaction's [`BATCH_SIZE`] for hand-offs.
     pub(super) work_left: usize,
 }
 
@@ -41,7 +41,7 @@ impl Engine {
             self.time_out_waits(now.at, now.at, TIMEOUTS_PER_TRANSACTION);
         }
 
-        let mut transaction = Transaction { engine: self, keys, now, last_mark: 0, work_left: SLICE };
+        let mut transaction = Transaction { engine: self, keys, now, last_mark: 0, work_left: BATCH_SIZE };
         if !transaction.engine.deferred_events.is_empty() {
             transaction.apply_deferred_events();
         }

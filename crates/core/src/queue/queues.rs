@@ -46,12 +46,12 @@ pub(super) enum Holders {
     Several,
 }
 
-/// A period in which there is more deferred work than one slice can do.
+/// A period in which there is more deferred work than one batch can do.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
     /// When it began.
     pub(super) since: Millis,
-    /// When the latest slice ran.
+    /// When the latest batch ran.
     pub(super) latest: Millis,
 }
 
@@ -191,7 +191,7 @@ impl Queues {
     }
 }
 
-/// Lookups for the deadlock search. It works in slices, so it continues from a cursor instead of holding an iterator.
+/// Lookups for the deadlock search. It works in batches, so it continues from a cursor instead of holding an iterator.
 impl Queues {
     /// The waiter behind the position `after`, or the first waiter for `None`.
     pub(crate) fn next_waiter(&self, queue: QueueId, after: Option<Position>) -> Option<&Waiter> {

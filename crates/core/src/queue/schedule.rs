@@ -44,7 +44,7 @@ impl Queues {
 
     /// Marks a queue whose key another command has deleted or replaced.
     pub(crate) fn mark_changed(&mut self, queue: QueueId) {
-        // Events carry no time. It matters only in a backlog, and then a slice has just run.
+        // Events carry no time. It matters only in a backlog, and then a batch has just run.
         let since = self.backlog.map_or(Millis(0), |backlog| backlog.latest);
 
         queue_mut(&mut self.all, queue).lock_copy = None;
@@ -173,7 +173,7 @@ impl Queues {
 
 /// Timeouts of waits.
 ///
-/// A waiter whose lock became free in time must get it, even if the engine needs many slices to reach that waiter. So
+/// A waiter whose lock became free in time must get it, even if the engine needs many batches to reach that waiter. So
 /// during a backlog, a wait does not time out while one of its queues has been marked or due since before its timeout.
 impl Queues {
     /// The next waiter whose timeout must be checked, if that is before `limit`.
@@ -211,7 +211,7 @@ impl Queues {
         self.backlog.is_some()
     }
 
-    /// Records that a slice has left work undone.
+    /// Records that a batch has left work undone.
     pub(crate) fn record_backlog(&mut self, now: Millis) {
         let since = self.backlog.map_or(now, |backlog| backlog.since);
         self.backlog = Some(Backlog { since, latest: now });

@@ -1,7 +1,7 @@
 //! Large bursts of work are done in slices, and order and deadlines stay exact.
 
 use super::memory::{Memory, transact};
-use crate::engine::state::SLICE;
+use crate::engine::state::BATCH_SIZE;
 use crate::engine::{DeferredEvent, Engine};
 use crate::key::{Db, Key};
 use crate::lock::{Limit, Mode};
@@ -19,7 +19,7 @@ const SHARED: Mode = Mode::Shared(Limit::NONE);
 const LONG: u64 = 1_000_000;
 
 /// One run of the deferred work has a slice for each kind of work.
-const MOST_PER_RUN: usize = 3 * SLICE;
+const MOST_PER_RUN: usize = 3 * BATCH_SIZE;
 
 struct Server {
     engine: Engine,
@@ -102,7 +102,7 @@ impl Server {
         assert_eq!(left, Ok(Some(0)));
 
         let completions = self.engine.take_completions();
-        assert!(completions.len() <= SLICE + 16, "{} waits ended in one command", completions.len());
+        assert!(completions.len() <= BATCH_SIZE + 16, "{} waits ended in one command", completions.len());
         completions
     }
 
@@ -265,7 +265,7 @@ fn the_leases_of_a_closed_session_end_in_slices_and_none_can_be_renewed_meanwhil
 
     server.engine.defer(DeferredEvent::Closed(session));
     assert_eq!(renew(&mut server), None);
-    assert!(server.engine.bindings() >= MANY - SLICE - 1);
+    assert!(server.engine.bindings() >= MANY - BATCH_SIZE - 1);
 
     server.drain();
     assert_eq!((server.engine.bindings(), server.memory.slots.len()), (0, 0));
@@ -280,7 +280,7 @@ fn the_waits_of_an_expired_mailbox_leave_in_slices_and_none_is_granted_meanwhile
     let alive = server.wait("k", "alive", Mode::Exclusive, LONG);
 
     server.run_until_mailbox_expires();
-    assert_eq!(server.engine.queues().len(), MANY + 1 - SLICE);
+    assert_eq!(server.engine.queues().len(), MANY + 1 - BATCH_SIZE);
 
     let completions = [server.release("k", "A"), server.drain()].concat();
     assert_eq!(granted(&completions), [alive]);
@@ -313,7 +313,7 @@ fn begin_burst(mut server: Server, burst: Burst) -> Server {
         Burst::Readers => (server, _) = server.with_queue(SHARED, 11),
         Burst::Timeouts => (server, _) = server.with_queue(SHARED, 10),
         Burst::Expiries | Burst::ClosedSession => {
-            for name in (0..6 * SLICE).map(|number| format!("{number}")) {
+            for name in (0..6 * BATCH_SIZE).map(|number| format!("{number}")) {
                 server.session = Some(session);
                 assert!(server.try_lock(
                     &name,
