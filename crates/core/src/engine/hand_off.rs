@@ -2,7 +2,7 @@
 //!
 //! A command hands off the locks that it has freed, and the deferred work hands off the others. Both stop after one batch,
 //! so that other clients are served in between. A queue that is not finished keeps its mark, and its waiters keep their
-//! positions, so nobody can overtake them.
+//! positions, so nobody can overtake them. `timeouts.rs` explains why they don't time out meanwhile.
 
 use super::admission::{Admission, GrantKind};
 use super::state::{BATCH_SIZE, Engine};
@@ -39,11 +39,6 @@ impl Engine {
 
         let work_left = transaction.work_left;
         self.update_backlog(work_left, now.at);
-    }
-
-    /// The server refuses writes, so the unfinished hand-offs can't continue. Their waiters time out as usual.
-    pub fn postpone_hand_offs(&mut self) {
-        self.queues.clear_backlog();
     }
 }
 

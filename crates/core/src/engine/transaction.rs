@@ -10,7 +10,7 @@ use crate::lock::{Change, Lease, Lock, Mode};
 use crate::queue::QueueId;
 use crate::request::Fault;
 use crate::session::Client;
-use crate::time::{Millis, Now};
+use crate::time::Now;
 
 /// How many timed-out waits each transaction ends. The deferred work ends the others, so a burst of timeouts does not
 /// delay every command.
@@ -103,7 +103,7 @@ impl<K: Keyspace> Transaction<'_, K> {
 
     /// Changes one holder, and updates all that depends on it: sessions, statistics, replicas, and the key's queue.
     pub(super) fn write(&mut self, key: KeyId, owner: &[u8], change: Change, event: Event) {
-        let was_head_blocked = self.engine.queues.has_backlog() && self.is_head_blocked(key);
+        let was_blocked = self.is_blocked_in_backlog(key);
         let lock = match self.keys.find(key) {
             Found::Lock(lock) => Some(lock),
             Found::Nothing => None,
@@ -136,30 +136,11 @@ impl<K: Keyspace> Transaction<'_, K> {
         if let Some(queue) = self.engine.queues.queue_of(self.keys.name(key)) {
             match old {
                 Some(old) if self.may_admit_waiter(queue, owner, &old, change) => {
-                    let changed_at = self.time_of_change(&old);
-
-                    self.engine.queues.mark(queue, changed_at);
-                    if was_head_blocked {
-                        self.engine.queues.set_blocked_until(queue, changed_at);
-                    }
+                    self.mark_after_change(queue, &old, was_blocked);
                 }
                 _ => self.watch(queue, key),
             }
         }
-    }
-
-    /// Whether the holders of a key don't admit its first waiter.
-    fn is_head_blocked(&mut self, key: KeyId) -> bool {
-        let head = self.engine.queues.waiters(self.keys.name(key)).next().map(|(_, head)| head.params.mode);
-
-        head.zip(self.keys.find(key).lock()).is_some_and(|(mode, lock)| !lock.admits(mode))
-    }
-
-    /// When a change of this lease took effect. One that has expired, or lost its session, may be removed much later.
-    fn time_of_change(&self, lease: &Lease) -> Millis {
-        let closed_at = lease.client.and_then(|client| self.engine.closed_sessions.get(&client).copied());
-
-        closed_at.unwrap_or(self.now.at).min(lease.deadline)
     }
 
     fn update_binding(&mut self, key: KeyId, owner: &[u8], old: Option<Lease>, change: Change) {

@@ -171,10 +171,7 @@ impl Queues {
     }
 }
 
-/// Timeouts of waits.
-///
-/// A waiter whose lock became free in time must get it, even if the engine needs many batches to reach that waiter. So
-/// during a backlog, a wait does not time out while one of its queues has been marked or due since before its timeout.
+/// Timeouts of waits. `engine/timeouts.rs` explains why a backlog can put a timeout off, and defines the terms.
 impl Queues {
     /// The next waiter whose timeout must be checked, if that is before `limit`.
     pub(crate) fn next_to_time_out(&self, limit: Millis) -> Option<&Waiter> {
@@ -195,16 +192,20 @@ impl Queues {
     /// Whether a wait has timed out before `limit`. Such a waiter is never granted, even while it is still queued.
     pub fn has_timed_out(&self, waiter: &Waiter, limit: Millis) -> bool {
         let Some(until) = waiter.wait.until.filter(|until| *until < limit) else { return false };
-        if self.backlog.is_none_or(|backlog| until < backlog.since) {
-            return true;
-        }
 
-        !waiter.queues.iter().any(|queue| {
-            let queue = &self.all[queue];
-            let ready_since = if queue.mark.is_some() { Some(queue.ready_since) } else { queue.due };
+        let is_in_backlog = self.backlog.is_some_and(|backlog| backlog.since <= until);
+        let was_ready_in_time =
+            |queue: &QueueId| self.ready_since(*queue).is_some_and(|since| since <= until);
+        let is_put_off = is_in_backlog && waiter.queues.iter().any(was_ready_in_time);
 
-            ready_since.is_some_and(|since| since <= until)
-        })
+        !is_put_off
+    }
+
+    /// Since when a queue is marked, or else when it is due. That may be in the future.
+    fn ready_since(&self, queue: QueueId) -> Option<Millis> {
+        let queue = &self.all[&queue];
+
+        if queue.mark.is_some() { Some(queue.ready_since) } else { queue.due }
     }
 
     pub(crate) fn has_backlog(&self) -> bool {
