@@ -90,6 +90,11 @@ class Network:
         for link in self._links:
             link.is_forgotten = True
 
+    def drop_silently(self) -> None:
+        """Stops the present links without ending them, as a NAT does after its idle timeout. New links work."""
+        for link in self._links:
+            link.silence()
+
     def hold(self, direction: Literal["requests", "replies"], word: str) -> asyncio.Future[Link]:
         """Stops one direction of the next link that carries the word, from that request on."""
         self.traps[word] = direction, asyncio.Future()
