@@ -47,9 +47,10 @@ type ticket struct {
 
 type outcome struct {
 	// err is nil for a grant, ErrNotObtained for a refusal, or why there is neither.
-	err        error
-	fence      int64
-	validUntil time.Duration
+	err   error
+	fence int64
+	// A grant's lease has timeLeft from when the server received the read, which was after readSentAt.
+	timeLeft, readSentAt time.Duration
 	// turn is set with a transient error.
 	turn *turn
 	// mayRemain is set if the server has not said that the request has left the queue.

@@ -146,11 +146,10 @@ func parseOutcome(entry any, readSentAt time.Duration) (id int64, result outcome
 
 	switch element[string](fields, 1) {
 	case "granted":
-		// The lease counts from when the read arrived at the server, which was after it was sent.
-		lease := time.Duration(element[int64](fields, 4)) * time.Millisecond
+		timeLeft := time.Duration(element[int64](fields, 4)) * time.Millisecond
 
 		if fence := element[int64](fields, 2); fence > 0 {
-			return id, outcome{fence: fence, validUntil: readSentAt + validity(lease)}
+			return id, outcome{fence: fence, timeLeft: timeLeft, readSentAt: readSentAt}
 		}
 	case "refused":
 		return id, outcome{err: ErrNotObtained}

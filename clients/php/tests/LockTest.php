@@ -5,6 +5,8 @@ declare(strict_types=1);
 namespace Redislock\Tests;
 
 use Redislock\ConnectionError;
+use Redislock\Holder;
+use Redislock\Internal\Clock;
 use Redislock\Lock;
 use Redislock\LockLost;
 use Redislock\LockNotGranted;
@@ -171,6 +173,30 @@ final class LockTest extends ServerTestCase
         $this->assertSame($first->fence(), $second->fence());
         $this->assertGreaterThan(30, $this->server->ttl('k'));
         $this->assertTrue($second->release());
+    }
+
+    public function testALeaseThatIsTakenOverHasTheDriftAllowanceOfItsWholeTtl(): void
+    {
+        // The server does not show the ttl. A lease with this age and time left may have had one of 2,600 seconds.
+        $lock = $this->locks->lock('k');
+        $this->server->rawCommand('LOCK.ACQUIRE', 'k', 'owner', 600_000);
+        $holder = new Holder('owner', fence: 1, age: 2000, timeLeft: 600);
+
+        $this->assertTrue($lock->adoptHolder($holder, Clock::now()));
+        $this->assertLessThanOrEqual(600 - 26, $lock->timeLeft());
+    }
+
+    public function testALeaseThatIsTakenOverIsRenewedIfTheDriftAllowanceLeavesNoTime(): void
+    {
+        $lock = $this->locks->lock('k');
+        $this->server->rawCommand('LOCK.ACQUIRE', 'k', 'owner', 600_000);
+        $holder = new Holder('owner', fence: 1, age: 86_400, timeLeft: 300);
+
+        $commands = $this->commandsOf(fn () => $this->assertTrue($lock->adoptHolder($holder, Clock::now())));
+
+        $this->assertSame(['renew' => 1], $commands);
+        $this->assertGreaterThan(200, $lock->timeLeft());
+        $this->assertGreaterThan(300, $this->server->ttl('k'), 'the renewal has undone an extension');
     }
 
     public function testASessionMustNotOutlastTheIdleTimeoutOrItsConnection(): void

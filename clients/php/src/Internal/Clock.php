@@ -18,7 +18,12 @@ final class Clock
     /** The part of a lease that its holder may rely on. The rest is for clocks that run at different speeds. */
     public static function validity(int $ttl): int
     {
-        return $ttl - (int) ($ttl / 100) - 2;
+        return $ttl - self::driftAllowance($ttl);
+    }
+
+    public static function driftAllowance(int $ttl): int
+    {
+        return (int) ($ttl / 100) + 2;
     }
 
     public static function milliseconds(string $name, float $seconds): int

@@ -18,4 +18,15 @@ final class Grant
         $this->fence = is_int($token) && $token > 0 ? $token : throw ServerError::unexpected($token);
         $this->deadline = $sentAt + Clock::validity($ttl);
     }
+
+    /**
+     * For a reply that gives the time left of a lease. A replica's copy has drifted since the lease began, so the
+     * drift allowance is that of the whole `$ttl`.
+     */
+    public static function withTimeLeft(mixed $token, int $sentAt, int $timeLeft, int $ttl): self
+    {
+        $spent = max(0, $ttl - $timeLeft);
+
+        return new self($token, $sentAt - $spent, $timeLeft + $spent);
+    }
 }

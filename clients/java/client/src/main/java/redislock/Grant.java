@@ -25,11 +25,18 @@ record Grant(
         return new Grant(fence, ttl, reply.asked(), deadline, node.address, reply.channel());
     }
 
-    /** A grant in a mailbox. Its lease is counted from the read, which may have blocked for a while. */
+    /**
+     * A grant in a mailbox. Its lease is counted from the read, which may have blocked for a while.
+     *
+     * <p>A replica's copy has drifted since the lease began. So the drift allowance is that of the whole ttl, even if
+     * the grant has spent a part of it in the mailbox. If that leaves no time, the grant needs a renewal.
+     */
     static Grant of(Mailbox.Granted outcome, long ttl, Node node) {
         double began = outcome.asked() + outcome.lease() - ttl;
-        double deadline = Clock.deadline(outcome.asked(), outcome.lease());
-        return new Grant(outcome.fence(), ttl, began, deadline, node.address, null);
+        double deadline = Math.min(Clock.deadline(began, ttl), Clock.deadline(outcome.asked(), outcome.lease()));
+
+        long knownTtl = Clock.now() < deadline ? ttl : 0;
+        return new Grant(outcome.fence(), knownTtl, began, deadline, node.address, null);
     }
 
     /** The owner holds the lock, but only a renewal can tell for how long. */
