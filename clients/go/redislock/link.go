@@ -37,8 +37,12 @@ type link struct {
 	visited *sync.Map
 }
 
-// deepestWrapping ends the search for a client in a struct that embeds itself.
-const deepestWrapping = 8
+const (
+	// deepestWrapping ends the search for a client in a struct that embeds itself.
+	deepestWrapping = 8
+	// idlePingTime limits the PING on an idle connection. The rest of the call's time is for a new connection.
+	idlePingTime = 2 * time.Second
+)
 
 func linkOf(client RedisClient) (link, error) {
 	if value := reflect.ValueOf(client); client == nil || value.Kind() == reflect.Pointer && value.IsNil() {
@@ -154,14 +158,28 @@ func (l *link) probe(ctx context.Context, key string) error {
 		target = &link{client: primary.client, single: primary}
 	}
 
-	ping := &call{key: key, lane: holderLane}
+	ping := &call{key: key, lane: holderLane, timeout: idlePingTime}
 	err := ping.start(ctx, target, "PING").wait(ctx).err
 	if answered(err) {
 		return nil
 	}
 	l.reloadSlots()
 
+	if timedOut(err) {
+		target.useUpIdleConnections(ctx)
+	}
+
 	return err
+}
+
+// useUpIdleConnections sends a PING on all idle connections at once, so that the next command gets one that has
+// answered, or a new one. A NAT may have dropped them all, and one after the other each would take idlePingTime.
+func (l *link) useUpIdleConnections(ctx context.Context) {
+	ctx = context.WithoutCancel(ctx)
+
+	for range l.idleConnections() {
+		go l.process(ctx, redis.NewCmd(ctx, "PING"))
+	}
 }
 
 func (l *link) reloadSlots() {

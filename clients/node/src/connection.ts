@@ -48,6 +48,8 @@ export class Connection {
 const PING_INTERVAL = 1000;
 /** A connection that has had no reply for this many milliseconds may have been closed without our noticing. */
 const IDLE_TIME = 1000;
+/** How long the PING on such a connection may take, in milliseconds. The rest of the call's time is for a new one. */
+const PROBE_TIME = 2000;
 
 /** The holder of a lease that is bound to a connection. */
 export interface SessionHolder {
@@ -91,10 +93,10 @@ export class SessionConnection implements Route {
       .unref();
   }
 
-  async ask(command: Arg[]): Promise<unknown> {
+  async ask(command: Arg[], ms = ANSWER_TIME): Promise<unknown> {
     this.#unanswered++;
     try {
-      const reply = await within(this.#connection.send(command), ANSWER_TIME);
+      const reply = await within(this.#connection.send(command), ms);
       this.#answeredAt = now();
       return reply;
     } catch (error) {
@@ -115,7 +117,7 @@ export class SessionConnection implements Route {
 
   async #ping(): Promise<void> {
     try {
-      await this.ask(["PING"]);
+      await this.ask(["PING"], PROBE_TIME);
     } catch (error) {
       // Any reply shows that the connection works, so the user needs no ACL permission for this.
       if (!codeOf(error)) throw error;
