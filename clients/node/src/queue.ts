@@ -1,9 +1,9 @@
 import { type Request, refusalOf } from "./lease.js";
 import type { Scope } from "./scope.js";
 import { onAbort } from "./signals.js";
-import { type Clock, laterInSteps } from "./time.js";
+import { type Clock, LONGEST_TIMER, laterInSteps } from "./time.js";
 
-/** A wait without a limit keeps the process alive with timers of this many milliseconds. */
+/** A wait without a limit keeps the process alive with timers that begin at this many milliseconds. */
 const KEEP_ALIVE_STEP = 10_000;
 
 export interface Waiter<Entry> {
@@ -55,10 +55,11 @@ export class Queue<Entry> {
       signal?.throwIfAborted();
       scope?.enter(waiter);
 
+      // A test that runs all its timers must come to an end, and must not end a wait without a limit.
       const refuse = (): void => waiter.stop(refusalOf(request));
       const cancelTimeout =
         wait === Infinity
-          ? laterInSteps(this.#clock, wait, refuse, { step: KEEP_ALIVE_STEP, keepsProcessAlive: true })
+          ? laterInSteps(this.#clock, LONGEST_TIMER, () => {}, { step: KEEP_ALIVE_STEP, keepsProcessAlive: true })
           : this.#clock.later(wait, refuse, { keepsProcessAlive: true });
       const unwatch = signal && onAbort(signal, () => waiter.stop(signal.reason));
 

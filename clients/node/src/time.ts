@@ -12,7 +12,8 @@ export const SUSPICION_TIME = 1000;
 /** A server that lacks a feature is asked again after this many milliseconds: it may have been upgraded. */
 export const RECHECK_TIME = 60_000;
 
-const LONGEST_TIMER = 2 ** 31 - 1;
+/** Node.js runs a longer timer at once. */
+export const LONGEST_TIMER = 2 ** 31 - 1;
 
 /** A test's fake clock does not replace these copies. The server's leases run in real time. */
 export const realTimers = { ...timers };
@@ -64,8 +65,11 @@ export function laterBy(source: Pick<typeof timers, "setTimeout" | "clearTimeout
 export const later = laterBy(realTimers);
 export const realClock: Clock = { now, later };
 
+/** A step of `laterInSteps` may be this part of the time that has passed. */
+const STEP_GROWTH = 1 / 20;
+
 interface Steps {
-  /** The longest timer, in milliseconds. */
+  /** The length of the first timers, in milliseconds. */
   step: number;
   keepsProcessAlive?: boolean;
   /** It is asked after each step, and cancels the rest by returning true. */
@@ -73,15 +77,16 @@ interface Steps {
 }
 
 /**
- * The same as `clock.later`, but no pending timer is longer than `step`. Jest's `runOnlyPendingTimers` advances the
- * clock to the last pending timer, so a single timer of a day would make a whole day pass.
+ * The same as `clock.later`, but with short timers. Jest's `runOnlyPendingTimers` advances the clock to the last pending
+ * timer, so a single timer of a day would make a whole day pass. The timers grow slowly, since Vitest's `runAllTimers`
+ * gives up after 10,000 of them.
  */
 export function laterInSteps(clock: Clock, ms: number, run: () => void, steps: Steps): Cancel {
   const { step, keepsProcessAlive = false, isObsolete } = steps;
   let timers: Cancel[] = [];
 
   function countDown(left: number): void {
-    const length = Math.min(left, step);
+    const length = Math.min(left, Math.max(step, Math.ceil((ms - left) * STEP_GROWTH)), LONGEST_TIMER);
     const began = clock.now();
     let halfway: number | undefined;
 

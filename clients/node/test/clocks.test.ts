@@ -9,10 +9,12 @@ import { start } from "./servers.js";
 
 const logger = { warn() {} };
 const HOUR = 3_600_000;
+/** `runAllTimers` gives up after so many timers. */
+const TIMERS_OF_VITEST = 10_000;
 
 /** This is the library behind the fake timers of Jest and Vitest. */
 function fake(t: TestContext, ...others: ("Date" | "performance" | "queueMicrotask")[]) {
-  const clock = install({ toFake: ["setTimeout", "clearTimeout", ...others] });
+  const clock = install({ toFake: ["setTimeout", "clearTimeout", ...others], loopLimit: TIMERS_OF_VITEST });
   t.after(() => clock.uninstall());
   return clock;
 }
@@ -116,6 +118,28 @@ test("runOnlyPendingTimers keeps a renewed lease, also with a watched signal and
     [false, true],
   );
   await Promise.all([renewed.release(), waiter]);
+});
+
+test("runAllTimers runs a default lock to its maxHold, and admits an endless waiter", async (t) => {
+  const clock = fake(t, "Date");
+  const { locks } = setUp();
+  const { signal } = await locks.acquire("k");
+  const waiter = locks.acquire("k", { wait: Infinity });
+
+  clock.runAll();
+  assert.match(signal.reason.message, /maxHold/);
+  await (await waiter).release();
+});
+
+test("runAllTimers ends although a wait without a limit goes on", async (t) => {
+  const clock = fake(t, "Date");
+  const { locks } = setUp();
+  const fixed = await locks.acquire("k", { ttl: 2 ** 31 - 1, renew: false, maxHold: Infinity });
+  const waiters = [locks.acquire("k", { wait: Infinity }), locks.acquire("k", { wait: Infinity })];
+
+  clock.runAll();
+  for (const waiter of waiters) await (await waiter).release();
+  await assert.rejects(fixed.release(), LockLostError);
 });
 
 test("real locks ignore a fake clock", async (t) => {
