@@ -50,7 +50,8 @@ warnings='error
 ignore::ResourceWarning
 ignore:.*AbstractConnection.__del__:pytest.PytestUnraisableExceptionWarning'
 run_tests --numprocesses 4 --dist worksteal --override-ini "filterwarnings=$warnings" \
-    -m 'not slow' -k 'not test_django and not test_redbeat and not test_gevent and not test_fakeredis and not test_matrix'
+    -m 'not slow' \
+    -k 'not (test_django or test_redbeat or test_gevent or test_fakeredis or test_fastapi or test_matrix)'
 
 echo "python: the newest Python"
 if ! command -v micromamba >/dev/null; then

@@ -26,6 +26,7 @@ README = Path(__file__).parents[1].joinpath("README.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 FIXTURE = next(example for example in EXAMPLES if "pytest" in example)
 SENTINEL = next(example for example in EXAMPLES if "Sentinel" in example)
+FASTAPI = next(example for example in EXAMPLES if "fastapi" in example)
 # The examples of the README of commit 9dd6133, and what they print. Nobody edits them: users have such programs.
 RELEASED = {
     "first_lock": "nobody else is here\n",
@@ -57,7 +58,7 @@ def output_of(server, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize(
-    "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL)]
+    "number", [number for number, example in enumerate(EXAMPLES) if example not in (FIXTURE, SENTINEL, FASTAPI)]
 )
 def test_readme(output_of, server, number):
     example = EXAMPLES[number]
@@ -74,6 +75,32 @@ def test_released_examples_do_the_same(output_of, name):
 def test_the_unit_test_of_the_readme(tmp_path):
     (tmp_path / "test_export.py").write_text(FIXTURE)
     subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, check=True)
+
+
+def test_fastapi_serves_more_requests_for_one_key_than_it_has_threads(one_server):
+    program = {}
+    exec(FASTAPI.replace("Redis()", f"Redis(port={one_server.port})"), program)
+    fences = []
+
+    async def post():
+        messages = []
+
+        async def send(message):
+            messages.append(message)
+            if message["type"] == "http.response.start":
+                fences.extend(holder["fence"] for holder in one_server.holders("orders:42"))
+
+        request = {"type": "http", "method": "POST", "path": "/orders/42/ship", "headers": [], "query_string": b""}
+        await program["app"](request, asyncio.Event().wait, send)
+        return messages[-1]["body"]
+
+    async def main():
+        async with program["client"]:
+            return await asyncio.wait_for(asyncio.gather(*(post() for _ in range(200))), 120)
+
+    assert asyncio.run(main()) == [b'{"shipped":42}'] * 200
+    assert len(set(fences)) == 200, "each request has held the lock alone"
+    assert not one_server.holders("orders:42")
 
 
 def test_the_sentinel_example_of_the_readme_outlasts_a_silent_sentinel(proxy, capsys):

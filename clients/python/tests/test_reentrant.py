@@ -212,6 +212,63 @@ def test_renewals_end_with_the_last_hold_that_wanted_them(lock):
     assert left_to_expire.lost
 
 
+@pytest.mark.parametrize(("length", "end_of_hold"), [("ttl", "dropped"), ("timeout", "dropped"), ("ttl", "released")])
+def test_a_lost_lease_keeps_its_thread_out_only_while_it_has_a_hold(lock, length, end_of_hold):
+    outer = lock(**{length: 3})
+    inner_locks = []
+
+    @outer
+    def leave_inner_lock_to_expire():
+        inner_locks.append(lock(timeout=0.1))
+        return inner_locks[-1].acquire()
+
+    assert leave_inner_lock_to_expire()
+    until(lambda: inner_locks[0].lost and not inner_locks[0].locked(), seconds=20, pause=0.05)
+    with pytest.raises(LockNotOwnedError, match="reenter"):
+        leave_inner_lock_to_expire()
+
+    if end_of_hold == "released":
+        with pytest.raises(LockNotOwnedError):
+            inner_locks[0].release()
+    inner_locks.clear()
+
+    setattr(outer, length, 600)
+    assert leave_inner_lock_to_expire()
+    inner_locks[0].release()
+
+
+def test_a_lease_that_was_broken_after_its_last_hold_was_dropped_keeps_nobody_out(one_server):
+    lock = partial(redislock.Lock, one_server.admin, "a", timeout=600, reentrant=True, blocking=False)
+
+    with lock() as outer:
+        assert lock().acquire()
+    one_server.call("LOCK.BREAK", "a")
+
+    with outer:
+        assert outer.owned()
+
+
+def test_only_a_blocking_lock_without_thread_local_warns_and_only_once():
+    program = """if True:
+        import logging, sys, redislock
+        logging.basicConfig(stream=sys.stdout)
+
+        redislock.Redis().lock("a", reentrant=True)
+        redislock.Redis().lock("a", thread_local=False)
+        redislock.Lock(redislock.asyncio.Redis(), "a", reentrant=True, thread_local=False)
+        print("so far no warning")
+
+        for name in "ab":
+            redislock.Redis().lock(name, reentrant=True, thread_local=False)
+    """
+    first, warning = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60).splitlines()
+
+    assert first == "so far no warning"
+    assert warning.startswith("WARNING:redislock:")
+    for words in ("both get the lock", "wait for its own lock", "redislock.asyncio.Lock", "leave out reentrant"):
+        assert words in warning
+
+
 def test_renewals_resume_for_a_hold_that_wants_them(lock):
     with lock(ttl=3):
         fixed = lock(timeout=0.1)

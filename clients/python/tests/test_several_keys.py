@@ -27,12 +27,12 @@ def test_it_holds_nothing_while_it_waits(front, server, options):
 
 
 @one_of_each
-def test_fifty_keys_cost_one_request_for_each_step(front, proxy, one_server):
+def test_fifty_keys_cost_one_request_for_each_step_and_one_that_confirms_the_grant(front, proxy, one_server):
     lock = front.enter(front.lock(proxy.port, [f"key:{number}" for number in range(50)], timeout=60))
     front.do(lock.extend(600))
     assert one_server.admin.pttl("key:49") > 600_000
     front.leave(lock)
-    assert b"".join(link.requests for link in proxy.links).count(b"LOCK.") == 3
+    assert b"".join(link.requests for link in proxy.links).count(b"LOCK.") == 4
 
 
 @one_of_each

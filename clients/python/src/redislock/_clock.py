@@ -4,6 +4,7 @@ import random
 import sys
 import time
 from functools import partial
+from typing import Any
 
 # Seconds on a clock that never steps, and on Linux goes on while the machine is suspended.
 # freezegun replaces the clocks that it finds in modules, but none inside a `partial`.
@@ -14,6 +15,13 @@ STALL = 5.0
 
 # Forked processes may share the state of Python's generator, and would all pause alike.
 _random = random.SystemRandom()
+
+
+def seconds_in(option: str, value: Any) -> float:
+    """The value of one of the program's options. Any kind of number will do, such as a Decimal, but no text."""
+    if not hasattr(value, "__float__"):
+        raise TypeError(f"`{option}` must be a number of seconds, not {type(value).__name__}")
+    return float(value)
 
 
 def jitter(seconds: float) -> float:

@@ -5,7 +5,7 @@ The rules are those of the table of outages in docs/packages.md. `Link.retry_tim
 
 import math
 
-from .._clock import STALL, jitter, now
+from .._clock import STALL, jitter, now, seconds_in
 from .._connecting.client_library import code_of
 from .._connecting.link import FIRST_PAUSE, ONE_ATTEMPT, Call, Link, time_left
 from .mailbox import AskAgain
@@ -140,6 +140,7 @@ class RetryPolicy:
 
     def plan_retry(self) -> float:
         """Ends an attempt, and returns when the next one is due. The pauses double, with jitter."""
+        self._pause = seconds_in("sleep", self._pause)
         if self.is_try and not self._is_retry:
             self._pause = min(self._pause, FIRST_PAUSE)
 

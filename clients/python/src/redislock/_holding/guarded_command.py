@@ -1,17 +1,19 @@
 """Sends a guarded command. It must run once at most, so it bypasses the client, which would send it again."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .._clock import now
+from .._clock import STALL, now
 from .._connecting.client_library import CommandName, pool_arguments
 from .._connecting.link import Link
 from .._connecting.runtime_interface import Command
 
 # A connection that has had no reply for so many seconds may have been closed without our noticing.
 IDLE = 1.0
+# How long the PING on such a connection may take, in seconds. The rest of the call's time is for a new connection.
+PROBE = 2.0
 
 
 class GuardedCommand:
@@ -25,6 +27,8 @@ class GuardedCommand:
         self._is_written = False
         # Whether the client of a cluster may know the wrong node for the key.
         self._is_node_stale = False
+        # Whether the next attempt is to avoid the client's connections.
+        self._needs_new_connection = False
 
     async def run(self) -> Any:
         """Returns the reply, as the client would for the inner command."""
@@ -62,6 +66,10 @@ class GuardedCommand:
 
     async def _send_to_node(self) -> Any:
         link = self._link
+        if self._needs_new_connection:
+            self._needs_new_connection = False
+            return await self._send_privately(None)
+
         if self._is_node_stale:
             # The client learns of another node only from a command of its own.
             await link.execute((link.uncached("EXISTS"), link.keys[0]))
@@ -71,8 +79,13 @@ class GuardedCommand:
         if hasattr(source, "get_connection"):
             return await self._send_through(source)
 
-        # A node of an asyncio client uses its connections in turn, so the retries replace all that have died.
-        await self._check_if_idle(source, source.execute_command)
+        # A node of an asyncio client uses its connections in turn, so the retries replace all that were closed.
+        # There is no time to do that for silent ones.
+        try:
+            await self._check_if_idle(source, lambda: link.within(PROBE, source.execute_command("PING")))
+        except link.errors.TimeoutError:
+            self._needs_new_connection = True
+            raise
 
         # It connects and writes in one call.
         try:
@@ -86,18 +99,36 @@ class GuardedCommand:
         link = self._link
         raw = await link.result(pool.get_connection(*pool_arguments(pool.__class__)))
 
-        async def call(*command: object) -> Any:
-            await link.result(raw.send_command(*command))
-            return await link.result(raw.read_response())
-
         try:
-            await self._check_if_idle(raw, call)
+            await self._check_if_idle(raw, partial(self._ping, pool, raw))
+
             self._is_written = True
-            return await call(*self._command)
+            await link.result(raw.send_command(*self._command))
+            return await link.result(raw.read_response())
         finally:
             await link.result(pool.release(raw))
 
-    async def _check_if_idle(self, connection: object, call: Callable[..., Awaitable[Any]]) -> None:
+    async def _ping(self, pool: Any, raw: Any) -> None:
+        """Closes the connection unless it replies in time. The pool hands it out next, and then connects it anew."""
+        link = self._link
+        limit = min(PROBE, pool.connection_kwargs.get("socket_timeout") or PROBE)
+        await link.result(raw.send_command("PING", check_health=False))
+
+        async def read_blocking() -> Any:
+            return raw.read_response() if raw.can_read(timeout=limit) else None
+
+        try:
+            # In the caller's own thread, `can_read` would swallow the TimeoutError of a signal handler.
+            reply = await (raw.read_response(timeout=limit) if link.is_async else link.within(STALL, read_blocking()))
+            if reply is None:
+                raise link.errors.TimeoutError(f"No reply to PING within {limit:.1f} seconds")
+        except link.errors.ResponseError:
+            raise
+        except BaseException:
+            await link.result(raw.disconnect())
+            raise
+
+    async def _check_if_idle(self, connection: object, ping: Callable[[], Coroutine[Any, Any, object]]) -> None:
         """Lets a dead connection fail on a PING, which can be sent again, and not on the write, which can't."""
         link = self._link
         server = link.server()
@@ -112,18 +143,18 @@ class GuardedCommand:
         if now() - used_at >= IDLE:
             # Any reply shows that the connection works, so the user needs no ACL permission for this.
             with suppress(link.errors.ResponseError):
-                await call("PING")
+                await ping()
 
         # Other threads may be reading the map, so it is replaced and not changed.
         recent = {other: moment for other, moment in server.guarded_at.items() if now() - moment < IDLE}
         server.guarded_at = recent | {id(connection): now()}
 
-    async def _send_privately(self, database: int) -> Any:
+    async def _send_privately(self, database: int | None) -> Any:
         link = self._link
         connection = await link.connect(database)
 
         try:
             self._is_written = True
-            return await connection.call(self._command, link.pool.connection_kwargs.get("socket_timeout"))
+            return await connection.call(self._command, link.source().connection_kwargs.get("socket_timeout"))
         finally:
             await connection.close()
