@@ -9,7 +9,7 @@ from asyncio import sleep
 from collections.abc import Callable
 
 from registry import rule
-from stage import BOUND, LONG, Order, Stage, until
+from stage import BOUND, LONG, LeftOut, Order, Stage, until
 
 from kit.aio import ask, start
 
@@ -229,6 +229,47 @@ async def a_lease_counts_from_before_the_read(s: Stage) -> None:
     await s.has_lost(lock)
 
 
+async def granted_with_time_left(s: Stage, milliseconds: int) -> tuple[Order, float]:
+    """Lets the client read a grant for 30 seconds that has only so much left. Also gives the end of the lease."""
+    await s.rival_takes()
+    lock = s.acquire(ttl=30_000)
+    await until(s.waiters, bool)
+    reader = await lock.reaches(s.network.hold("requests", "READ"))
+    read_at = time.monotonic()
+
+    await s.rival_releases()
+    for holder in await s.holders():
+        await s.ask("LOCK.RENEW", holder["owner"], milliseconds)
+    shortened_at = time.monotonic()
+
+    reader.resume()
+    await lock.answers("granted")
+
+    # The client counts from its read. On a slow machine it may have given that one up, and sent another.
+    began = shortened_at if reader.client.is_closing() else read_at
+    return lock, began + milliseconds / 1000
+
+
+@rule(3, "21000", "5000")
+async def a_grant_from_a_mailbox_has_the_drift_allowance_of_its_whole_ttl(s: Stage, time_left: str) -> None:
+    lock, end = await granted_with_time_left(s, int(time_left))
+
+    # A client may also renew such a grant.
+    has_asked_again = "RENEW" in s.network.seen or s.network.seen.count("WAIT") > 1
+    if has_asked_again:
+        await s.holds_and_releases(lock)
+        return
+
+    await sleep(end - 0.3 - time.monotonic())
+    await s.order("check", lock).answers("lost")
+
+
+@rule(3)
+async def a_grant_with_less_time_than_its_drift_allowance_is_renewed(s: Stage) -> None:
+    lock, _ = await granted_with_time_left(s, 300)
+    await s.holds_and_releases(lock)
+
+
 @rule(3)
 async def a_renewal_by_hand_makes_the_lease_longer(s: Stage) -> None:
     lock = await s.holding(ttl=30_000)
@@ -412,6 +453,20 @@ async def held_counts_only_if_the_owner_has_both_keys(s: Stage, second_key: str)
 
     await s.holds_and_releases(lock)
     await until(lambda: s.holders(s.second_key), lambda holders: not holders)
+
+
+@rule(5)
+async def the_renewal_after_held_is_no_reclaim(s: Stage) -> None:
+    caught = s.network.hold("replies", "TAKE")
+    lock = s.acquire(f"also={s.second_key}")
+    await until(s.holders, bool)
+
+    s.network.errors["RENEW"] = ["QUARANTINE 100"]
+    (await caught).cut()
+
+    await s.holds_and_releases(lock)
+    assert not s.network.errors["RENEW"], "the client does not renew after HELD"
+    assert "RECLAIM" not in s.network.seen, "the client reclaims a lease whose deadline it does not know"
 
 
 @rule(5, "READ", "LOCK.RENEW")
@@ -723,6 +778,25 @@ async def a_guarded_write_runs_once_and_only_under_the_lock(s: Stage) -> None:
     await s.ask("LOCK.BREAK")
     await s.order("guard", lock, counter).answers("lost")
     await s.has_lost(lock)
+    assert await ask(s.network.server, "GET", counter) == "2"
+
+
+@rule(7)
+async def a_guarded_write_outlasts_idle_connections_that_were_dropped_in_silence(s: Stage) -> None:
+    if "redis_version:6." in await ask(s.network.server, "INFO", "server"):
+        raise LeftOut("LOCK.GUARD")
+
+    lock, counter = await s.holding(), f"{s.key}:count"
+    await s.order("guard", lock, counter).answers("ok")
+
+    # These fill the client's pool.
+    s.network.delay = 0.1
+    await asyncio.gather(*(s.holding(key=s.new_key()) for _ in range(4)))
+    s.network.delay = 0
+
+    s.network.drop_silently()
+    await sleep(1.5)
+    await s.order("guard", lock, counter).answers("ok")
     assert await ask(s.network.server, "GET", counter) == "2"
 
 
