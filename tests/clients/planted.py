@@ -1,4 +1,4 @@
-"""Tests the suite: with a fault of planted.mjs in any of the rules 1 to 8, it must fail, and say why."""
+"""Tests the suite: with a fault of planted.mjs in the rules 1 to 8, or a dead server, it must fail and say why."""
 
 import os
 import shlex
@@ -30,6 +30,15 @@ CAUGHT_BY = {
     "8-never-reclaims": Catch("a_reclaim_that_is_refused_is_a_transient_error not-on-record", "does not reclaim"),
 }
 
+DRIVER_THAT_ENDS_THE_SERVER = """
+import socket, sys
+
+number, _connect, port = input().split()
+socket.create_connection(("127.0.0.1", int(port))).sendall(b"SHUTDOWN NOSAVE\\r\\n")
+print(number, "ok", flush=True)
+sys.stdin.read()
+"""
+
 
 def play(driver: str, fault: str) -> subprocess.Popen[str]:
     rule = fault.partition("-")[0]
@@ -38,12 +47,22 @@ def play(driver: str, fault: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 
 
+def stops_when_its_server_dies() -> bool:
+    """Otherwise each scenario would wait for its own timeout, which takes half an hour in all."""
+    driver = shlex.join([sys.executable, "-B", "-c", DRIVER_THAT_ENDS_THE_SERVER])
+    run = subprocess.run([HERE / "run.sh", "--driver", driver], capture_output=True, text=True, timeout=300)
+
+    stops = run.returncode == 1 and "has ended with the status" in run.stderr
+    print("the end of the server is", "found" if stops else f"NOT FOUND:\n{run.stdout}{run.stderr}")
+    return stops
+
+
 def main() -> bool:
     os.environ["REDISLOCK_SERVERS"] = os.environ.get("REDISLOCK_SERVERS", "default").split(",")[0]
     driver = build("node")["node-ioredis"].replace(" ", f" --import {shlex.quote(str(HERE / 'planted.mjs'))} ", 1)
     runs = {fault: play(driver, fault) for fault in CAUGHT_BY}
 
-    finds_all = True
+    finds_all = stops_when_its_server_dies()
     for fault, run in runs.items():
         report, _ = run.communicate()
         found = run.returncode == 1 and CAUGHT_BY[fault].report in report

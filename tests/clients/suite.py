@@ -24,7 +24,8 @@ import versions
 from registry import SCENARIOS
 from stage import BOUND, Driver, Inconclusive, LeftOut, MayBeLate, Stage, drive
 
-from kit.aio import start
+from kit.aio import running
+from kit.server import Server
 
 HERE = Path(__file__).resolve().parent
 # Importing these files adds their scenarios.
@@ -97,6 +98,23 @@ async def gets_second_chance(name: str, stage: Stage) -> bool:
 
 
 @asynccontextmanager
+async def common_server(name: str) -> AsyncIterator[int]:
+    """Runs the server that many scenarios share, and gives its port. Its end stops the suite: each would time out."""
+
+    async def raise_at_its_end(server: Server) -> None:
+        while (status := server.process.poll()) is None:
+            await asyncio.sleep(0.2)
+
+        last_lines = server.log().splitlines()[-5:]
+        raise ChildProcessError("\n    ".join([f"{name} has ended with the status {status}", *last_lines]))
+
+    async with running(Server(name)) as server, asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(raise_at_its_end(server))
+        yield server.port
+        watching.cancel()
+
+
+@asynccontextmanager
 async def ready_driver(command: str, port: int) -> AsyncIterator[Driver]:
     """Starts a driver, and learns from its first answer what it lacks."""
     async with AsyncExitStack() as stack:
@@ -140,7 +158,7 @@ async def play_shared(name: str, drivers: dict[str, str], server: str, again: bo
     """Plays one scenario with all drivers at once, and gives the stage of each."""
     stages = {}
 
-    async with start(server) as port, AsyncExitStack() as stack:
+    async with common_server(server) as port, AsyncExitStack() as stack:
         for driver, command in drivers.items():
             stages[driver] = Stage(await stack.enter_async_context(ready_driver(command, port)), server, port)
 
@@ -167,7 +185,7 @@ async def play_with_driver(command: str, names: list[str], server: str) -> dict[
         async with SLOTS[SCENARIOS[name].company]:
             return await play_in_one_process(command, [name], server, port)
 
-    async with start(server) as port:
+    async with common_server(server) as port:
         groups = [group for group in (named(names, "together", "outage"), named(names, "alone")) if group]
         results = await asyncio.gather(
             *(play_in_one_process(command, group, server, port) for group in groups),
@@ -187,7 +205,9 @@ async def judge(drivers: dict[str, str], names: list[str], server: str) -> list[
             played[name] = (await stages)[driver]
         return summarize(driver, server, played)
 
-    return list(itertools.chain(*await asyncio.gather(*map(judge_driver, drivers))))
+    # The shared scenarios are awaited here, too, so that an error of theirs stops the suite at once.
+    reports, _ = await asyncio.gather(asyncio.gather(*map(judge_driver, drivers)), asyncio.gather(*shared.values()))
+    return list(itertools.chain(*reports))
 
 
 def build(language: str) -> dict[str, str]:
@@ -240,5 +260,6 @@ if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     try:
         sys.exit(not asyncio.run(main()))
-    except (AssertionError, OSError, subprocess.CalledProcessError) as problem:
-        sys.exit(f"the suite can't run: {problem}")
+    except* (AssertionError, OSError, subprocess.CalledProcessError) as problems:
+        print("the suite can't run:", *problems.exceptions, file=sys.stderr)
+    sys.exit(1)
