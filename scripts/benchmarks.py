@@ -21,6 +21,7 @@ SECTIONS: dict[str, Callable[[Results], list[str]]] = {
     "other_applications": server.other_applications,
     "contended": libraries.contended,
     "uncontended": libraries.uncontended,
+    "python_clients": libraries.python_clients,
     "chart": chart.section,
     "hand_offs": libraries.hand_offs,
     "failovers": faults.failovers,

@@ -30,9 +30,11 @@ from servers import NODE, PACKAGES, Server, StartServer
 
 HERE = Path(__file__).resolve().parent
 LARAVEL_CASES = {"short": "a lock of 10 s", "long": "a lock of 60 s", "job": "a unique job"}
+PYTHON_CLIENTS = {"constructor": "`Redis(host, port)`", "url": "`Redis.from_url(url)`"}
 PROGRAMS: dict[str, list[str | Path]] = {
     "rust": [PACKAGES / "peers"],
     "python": [sys.executable, HERE / "locks.py"],
+    **{f"python-{case}": ["env", f"CLIENT={case}", sys.executable, HERE / "locks.py"] for case in PYTHON_CLIENTS},
     "node": ["env", "--chdir", NODE, "node", "--input-type=module", "--eval", (HERE / "locks.mjs").read_text()],
     "go": [PACKAGES / "go/locks"],
     "java": [PACKAGES / "java/locks"],

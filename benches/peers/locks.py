@@ -29,8 +29,15 @@ HOT_WORK = 0.001
 
 
 def client_of(url):
-    """Without the limits on connections and on waiting that a newer redis-py has."""
+    """CLIENT names a client with its default settings. The usual one has no limits on connections or on waiting."""
     import redis
+
+    match os.environ.get("CLIENT"):
+        case "constructor":
+            address = urllib.parse.urlsplit(url)
+            return redis.Redis(address.hostname, address.port)
+        case "url":
+            return redis.Redis.from_url(url)
 
     return redis.Redis.from_url(url, max_connections=20_000, socket_timeout=None)
 

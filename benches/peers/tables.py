@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import server_cost
-from contestants import LARAVEL_CASES, Contestant
+from contestants import LARAVEL_CASES, PYTHON_CLIENTS, Contestant
 from cores import CORES, on
 from effort import SMOKE, repeats
 from figures import Table
@@ -79,6 +79,10 @@ def uncontended(language: str, start: StartRedis = redis_server) -> Table:
     if language == "rust":
         columns["many tasks"] = alone(contestants, tasks=MANY_TASKS)
     return columns
+
+
+def python_clients() -> Table:
+    return {head: alone(on_redis(f"python-{case}", ["redis-py", "redislock"])) for case, head in PYTHON_CLIENTS.items()}
 
 
 def laravel() -> Table:
@@ -160,6 +164,7 @@ TABLES = {
     "redlock": Measurement(redlock, ["rust", "node"]),
     **{name: Measurement(partial(uncontended, name), [name]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),
+    "python-clients": Measurement(python_clients, ["python"]),
     "laravel": Measurement(laravel, ["php"]),
     **{f"{name}-contended": Measurement(partial(contended_lock, name), [name, "delay"]) for name in LIBRARIES},
     "failovers": Measurement(partial(failover, "overlaps.py", "--all", str(repeats(3))), ["java"]),

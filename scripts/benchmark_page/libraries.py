@@ -124,6 +124,15 @@ def uncontended(results: Results) -> list[str]:
     return [finding, table(["library", "time to acquire and release"], rows), details, laravel]
 
 
+def python_clients(results: Results) -> list[str]:
+    rows = [
+        [client, time_cell(column, "redis-py"), time_cell(column, "redislock")]
+        for client, column in results["python-clients"].items()
+    ]
+
+    return [table(["client", "redis-py's lock", "redislock"], rows)]
+
+
 def hand_offs(results: Results) -> list[str]:
     columns = {
         language: column
