@@ -6,6 +6,7 @@ from typing import Any
 from ._connecting.client_library import text_of
 from ._connecting.link import Call, Link
 from ._connecting.replies import reject
+from ._connecting.retries import query
 from ._origin import parse_owner
 
 
@@ -45,7 +46,7 @@ async def holders_of(link: Link) -> list[Holder]:
     holders = []
     for key in link.keys:
         # An owner may be any bytes, so a client that decodes replies must not decode this one.
-        reply = await link.query(Call.TRY, "LOCK.INFO", key, NEVER_DECODE=True)
+        reply = await query(link, Call.TRY, "LOCK.INFO", key, NEVER_DECODE=True)
         if reply is None:
             continue
 

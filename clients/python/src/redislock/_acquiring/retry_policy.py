@@ -7,7 +7,9 @@ import math
 
 from .._clock import STALL, jitter, now, seconds_in
 from .._connecting.client_library import code_of
-from .._connecting.link import FIRST_PAUSE, ONE_ATTEMPT, Call, Link, time_left
+from .._connecting.client_settings import has_short_timeout
+from .._connecting.link import ONE_ATTEMPT, Call, Link, time_left
+from .._connecting.retries import FIRST_PAUSE, cause_of, count_outages, raise_earlier_cause
 from .mailbox import AskAgain
 
 # The longest pause before asking again, in seconds.
@@ -114,7 +116,7 @@ class RetryPolicy:
         if not may_resend:
             return False
 
-        self._outages = self._link.count_outages(error, self._outages)
+        self._outages = count_outages(self._link, error, self._outages)
         retry_end = self._waited_until + self._link.retry_time(self._call, error, self._outages)
         return now() < min(retry_end, self._end())
 
@@ -131,12 +133,12 @@ class RetryPolicy:
 
     def note_retried(self, error: Exception) -> None:
         """Another attempt follows this error."""
-        self._cause = self._link.cause_of(error)
+        self._cause = cause_of(self._link, error)
 
     def give_up(self, error: Exception) -> None:
         """The call ends with this error. Raises a ConnectionError in its place if that tells more."""
         self._has_timed_out = isinstance(error, self._link.errors.TimeoutError)
-        self._link.raise_earlier_cause(error, self._cause if self._outages > 1 else "")
+        raise_earlier_cause(self._link, error, self._cause if self._outages > 1 else "")
 
     def plan_retry(self) -> float:
         """Ends an attempt, and returns when the next one is due. The pauses double, with jitter."""
@@ -186,11 +188,15 @@ class RetryPolicy:
 
     def outcome_due(self, queues: bool) -> float:
         """When to stop waiting for the outcome of a request in a mailbox."""
-        return now() + (self._wait_with_grace() if queues else self._link.grace())
+        return now() + (self._wait_with_grace() if queues else self._grace())
 
     def clean_up_limit(self) -> float:
         """A second at most: the client may take much longer, and the caller wants to leave."""
         return min(ONE_ATTEMPT, self._link.attempt_limit or STALL)
 
     def _wait_with_grace(self) -> float:
-        return max(0.0, self.deadline - now()) + self._link.grace()
+        return max(0.0, self.deadline - now()) + self._grace()
+
+    def _grace(self) -> float:
+        """For how many seconds a waiter waits for the server's answer when its time is over."""
+        return self._link.attempt_limit or (ONE_ATTEMPT if has_short_timeout(self._link.client) else STALL)

@@ -8,6 +8,7 @@ from typing import Any
 from .._clock import STALL, now
 from .._connecting.client_library import CommandName, pool_arguments
 from .._connecting.link import Link
+from .._connecting.retries import repeat
 from .._connecting.runtime_interface import Command
 
 # A connection that has had no reply for so many seconds may have been closed without our noticing.
@@ -37,7 +38,7 @@ class GuardedCommand:
             return await link.ask(self._command)
 
         try:
-            reply = await link.repeat(self._attempt, may_repeat=lambda _: not self._is_written)
+            reply = await repeat(link, self._attempt, may_repeat=lambda _: not self._is_written)
         finally:
             self._name.cancel()
 

@@ -12,6 +12,7 @@ import redis.lock
 from .._connecting.client_library import CommandName, NotSent
 from .._connecting.link import Link
 from .._connecting.replies import reject
+from .._connecting.retries import repeat
 from .lease import NO_SUCH_HOLD
 
 # A last argument that says what `Lease.is_certain` does. The program's script does not see it.
@@ -104,7 +105,7 @@ class Replacement:
                 self.is_answered &= isinstance(error, link.errors.ResponseError) or self._has_not_run(link, error)
                 raise
 
-        reply = await link.repeat(attempt, partial(self._has_not_run, link), default_limit=default_limit)
+        reply = await repeat(link, attempt, partial(self._has_not_run, link), default_limit=default_limit)
         if reply in ("QUEUED", b"QUEUED"):
             reject(link, "EVALSHA", reply)
         return bool(reply)
