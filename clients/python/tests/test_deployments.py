@@ -12,6 +12,7 @@ import redis.asyncio.cluster
 import redis.cluster
 import valkey.asyncio
 from kit.paths import VERSIONS
+from kit.proxy import Proxy
 from kit.waiting import until
 from servers import Server
 
@@ -61,6 +62,26 @@ def take_over(replica, primary):
 both_clients = pytest.mark.parametrize(
     "front", [redis.cluster.RedisCluster, redis.asyncio.cluster.RedisCluster], ids=["redis", "asyncio"], indirect=True
 )
+
+
+@both_clients
+def test_a_guarded_write_in_a_cluster_outlasts_connections_that_were_dropped_in_silence(front, cluster):
+    if not cluster[0].guards:
+        pytest.skip("this server has no LOCK.GUARD")
+
+    with Proxy(cluster[0].port) as proxy:
+        client = front.client(proxy.port, host="127.0.0.1", address_remap=lambda _: ("127.0.0.1", proxy.port))
+        lock = front.enter(redislock.Lock(client, "a", timeout=600))
+
+        # These fill the client's pool.
+        proxy.delay = 0.1
+        for read in [front.start(lambda: client.get("b")) for _ in range(4)]:
+            front.result(read)
+        proxy.delay = 0
+
+        proxy.silence()
+        front.sleep(1.1)
+        assert front.do(lock.guarded("INCR", "{a}:count")) == 1
 
 
 @pytest.mark.parametrize(

@@ -104,6 +104,28 @@ def test_a_guarded_write_first_checks_an_idle_connection(front, proxy, one_serve
 
 
 @one_of_each
+def test_a_guarded_write_replaces_a_silent_connection_although_the_client_has_no_timeout(front, proxy, one_server):
+    if not one_server.guards:
+        pytest.skip("this server has no LOCK.GUARD")
+    lock = front.enter(redislock.Lock(front.client(proxy.port, socket_timeout=None), "orders:42", timeout=600))
+
+    proxy.silence()
+    front.sleep(1.1)
+    assert front.do(lock.guarded("INCR", "count")) == 1
+
+    # This is over before the PING's own limit, and the write must not follow later.
+    proxy.silence()
+    front.sleep(1.1)
+    lock.retry_for = 0.5
+    with pytest.raises(front.errors.TimeoutError):
+        front.do(lock.guarded("INCR", "count"))
+
+    front.sleep(2)
+    lock.retry_for = None
+    assert front.do(lock.guarded("INCR", "count")) == 2
+
+
+@one_of_each
 def test_a_lease_that_got_shorter_ends_in_time_although_the_reply_was_lost(front, proxy):
     told = []
     client = front.client(proxy.port, retry=None)
