@@ -7,7 +7,7 @@
 //! One drain does one slice of the work. If more is due, it sets its timer again, and other clients are served first.
 
 use crate::ffi::callbacks::Purpose;
-use crate::ffi::{Ctx, data_type, event_loop, inner_call};
+use crate::ffi::{Ctx, event_loop, inner_call, value};
 use crate::server::files::{self, TrackedFile};
 use crate::server::settings::RETIRE;
 use crate::server::writes::{self, Writes};
@@ -161,7 +161,7 @@ fn store_quarantine_end(ctx: Ctx<'_>, state: &mut State) {
     state.quorum.set_stored_end(end);
 
     // The end 0 only cancels an earlier record. A plain AOF has none, and must stay plain.
-    if end == 0 && RETIRE.is_on() && state.files.aof.is_plain(files::aof(ctx), data_type::created()) {
+    if end == 0 && RETIRE.is_on() && state.files.aof.is_plain(files::aof(ctx), value::created()) {
         return;
     }
 

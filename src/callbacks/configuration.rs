@@ -63,7 +63,7 @@ pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
         state.schedule_survey();
     }
 
-    retirement::configure(ctx, &mut state);
+    retirement::configure(&mut state);
     state.update_command_filter();
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::retirement;
 use crate::ffi::callbacks::Field;
-use crate::ffi::{data_type, detached, shield};
+use crate::ffi::{detached, shield, value};
 use crate::server::settings;
 use crate::shared::{clock, tracker};
 use crate::state::{self, State};
@@ -20,7 +20,7 @@ pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
     let fullest = engine.mailboxes().fullest();
 
     let numbers = [
-        (c"held", (data_type::count() + tracker().evicted().count()) as u64),
+        (c"held", (value::count() + tracker().evicted().count()) as u64),
         (c"waiters", engine.queues().len() as u64),
         (c"places", engine.queues().positions() as u64),
         (c"longest_wait", engine.queues().iter().next().map_or(0, |(_, oldest)| now.since(oldest.since))),

@@ -4,7 +4,7 @@
 
 use crate::ffi::callbacks::Field;
 use crate::ffi::data_type::{self, AuxMode};
-use crate::ffi::{Ctx, events};
+use crate::ffi::{Ctx, value};
 use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
 use crate::shared::{clock, timers, tracker};
@@ -12,11 +12,10 @@ use crate::state::{self, State};
 use std::ffi::CStr;
 
 /// Puts the setting into force.
-pub(super) fn configure(ctx: Ctx<'_>, state: &mut State) {
+pub(super) fn configure(state: &mut State) {
     state.engine.set_retired(RETIRE.is_on());
 
     if RETIRE.is_on() {
-        events::subscribe_to_saves(ctx);
         timers().drain_before_sleep();
     }
     if !settings::allow_plain_files() {
@@ -33,21 +32,21 @@ pub(super) fn tick() {
 
 /// Whether the module has nothing to store any more, not even the token counter.
 pub(super) fn is_complete(state: &State) -> bool {
-    RETIRE.is_on() && !state.quorum.uses_quarantine() && data_type::count() + tracker().evicted().count() == 0
+    RETIRE.is_on() && !state.quorum.uses_quarantine() && value::count() + tracker().evicted().count() == 0
 }
 
 pub(super) fn forked(ctx: Ctx<'_>) {
     saving(ctx);
 
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
-        let plain_at = saves_plain(&state).then(data_type::created);
+        let plain_at = saves_plain(&state).then(value::created);
         state.files.aof.begin_next(files::aof(ctx), plain_at);
     }
 }
 
 pub(super) fn saving(ctx: Ctx<'_>) {
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
-        let plain_at = saves_plain(&state).then(data_type::created);
+        let plain_at = saves_plain(&state).then(value::created);
         state.files.dump.begin_next(files::dump(ctx), plain_at);
     }
 }
@@ -55,7 +54,7 @@ pub(super) fn saving(ctx: Ctx<'_>) {
 /// The fields of INFO. A server that is not retired has none.
 pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
     let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) else { return Vec::new() };
-    let created = data_type::created();
+    let created = value::created();
 
     // The context's AOF flag is off while the first rewrite runs, when a start would still load the old file.
     let [has_aof, is_saving] = persistence_flags(ctx, [c"aof_enabled", c"rdb_bgsave_in_progress"]);

@@ -29,7 +29,8 @@ static IS_SERVER_ALIGNED: LazyLock<bool> = LazyLock::new(|| {
 /// The server's allocator, with the alignment that Rust and C code need.
 pub(crate) struct Allocator;
 
-fn needs_padding(layout: Layout) -> bool {
+/// Whether a value lies inside a larger block of the server, and not at its start.
+pub(super) fn needs_padding(layout: Layout) -> bool {
     layout.align() > MALLOC_ALIGNMENT || !*IS_SERVER_ALIGNED
 }
 

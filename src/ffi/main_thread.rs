@@ -56,9 +56,3 @@ impl<T> MainThread<T> {
         self.cell.try_borrow_mut().ok()
     }
 }
-
-/// `free` drops locks on a background thread, so they must share nothing with the main thread's state.
-const _: () = {
-    const fn is_send<T: Send>() {}
-    is_send::<redislock_core::Lock>();
-};

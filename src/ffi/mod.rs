@@ -9,7 +9,7 @@
 //! Read `context.rs` first, which has the calls to the server, and then `callbacks.rs`, which has the calls from it. In
 //! SAFETY comments, a context or reply is *living* while the server has not freed it.
 
-#[cfg(not(test))]
+#[cfg_attr(test, allow(dead_code, reason = "unit tests have no server to allocate from"))]
 pub(crate) mod allocator;
 pub(crate) mod api;
 pub(crate) mod blocked;
@@ -28,16 +28,19 @@ pub(crate) mod events;
 pub(crate) mod filtered;
 pub(crate) mod info;
 pub(crate) mod inner_call;
+mod io;
 pub(crate) mod key;
 pub(crate) mod load;
 pub(crate) mod lock_names;
 mod lookahead;
 pub(crate) mod main_thread;
 mod names;
+pub(crate) mod persistence;
 pub(crate) mod replication;
 pub(crate) mod shield;
 pub(crate) mod string;
 pub(crate) mod timer;
+pub(crate) mod value;
 
 pub(crate) use callbacks::Callbacks;
 pub(crate) use context::Ctx;

@@ -9,7 +9,7 @@
 
 use crate::ffi::key::{self, Content};
 use crate::ffi::string::OwnedStr;
-use crate::ffi::{Ctx, OpenKey, data_type, detached, events};
+use crate::ffi::{Ctx, OpenKey, detached, events, persistence};
 use crate::server::clock::Time;
 use redislock_core::record::encode_records;
 use redislock_core::{Db, Fence, KeyBuf, Offset};
@@ -138,7 +138,7 @@ fn correct(key: &KeyBuf, instead_of_0: &[Db], offset: Offset) -> bool {
 
             let mut open = OpenKey::for_ttl(ctx, name.as_str());
             open.reset_ttl(offset);
-            is_reached |= matches!(open.content(), Content::Lock(lock) if data_type::is_last_loaded(lock));
+            is_reached |= matches!(open.content(), Content::Lock(lock) if persistence::is_last_loaded(lock));
         }
 
         is_reached

@@ -4,7 +4,7 @@
 //! and restores it. So the module itself must refuse new locks, and must stop restoring locks for which there is no room.
 
 use crate::ffi::inner_call::server_setting;
-use crate::ffi::{Ctx, data_type, detached};
+use crate::ffi::{Ctx, detached, value};
 use redislock_core::Db;
 
 /// Above this share of `maxmemory`, new locks are refused even if the server has other keys left. Its eviction policy
@@ -44,6 +44,6 @@ fn has_only_locks() -> bool {
         };
         let keys: u64 = (0..).map(Db).take_while(exists).map(|_| ctx.key_count()).sum();
 
-        keys <= data_type::count() as u64
+        keys <= value::count() as u64
     })
 }

@@ -101,12 +101,6 @@ fn use_everything(server: &Server, callback: &str) {
     ] {
         say(&mut client, line);
     }
-    // Only a retired module listens to saves.
-    if callback == "save" {
-        for line in ["CONFIG SET lock.retire yes", "SAVE", "CONFIG SET lock.retire no"] {
-            say(&mut client, line);
-        }
-    }
     // A dump that was not written well, or can't be read, ends a server that loads it.
     if !["rdb_load", "rdb_save", "aux_load", "aux_save"].contains(&callback) {
         say(&mut client, "DEBUG RELOAD");
@@ -180,7 +174,7 @@ fn b99_a_panic_in_any_callback_is_caught() {
 /// Whether this server surely calls it, in what is done here.
 fn is_called(callback: &str, version: Version) -> bool {
     match callback {
-        "CONFIG GET" | "CONFIG SET" | "save" => version.has_config(),
+        "CONFIG GET" | "CONFIG SET" => version.has_config(),
         // On the tested patch release, the module polls instead.
         "closed connection" => !version.is_redis_6(),
         // Watched for a moment after a hand-off, which may be over before anything happens.
