@@ -26,7 +26,8 @@ def locks(results: Results) -> list[str]:
         return relative(ratio(times[title], "redislock", rival, "time"), noun)
 
     finding = paragraph(
-        f"With pipelining, redislock needs {against('pipelined', 'SET', 'processor time')} the simplest Lua lock,",
+        "On [the machine of this page](#method) and with pipelining,",
+        f"redislock needs {against('pipelined', 'SET', 'processor time')} the simplest Lua lock,",
         "which is `SET NX PX` with a release script.",
         f"It needs {against('pipelined', 'Lua reentrant')} a Lua lock that is also reentrant and has fencing tokens,",
         f"and {against('pipelined', 'SET DELEX')} `SET NX PX` with `DELEX`, which has neither feature.",
