@@ -38,7 +38,7 @@ pub(crate) fn report(id: u64) {
 }
 
 /// Makes sure that the engine hears when the caller's connection closes.
-pub(crate) fn watch(ctx: Ctx<'_>) {
+pub(crate) fn watch(ctx: &Ctx) {
     if !client_events::are_safe()
         && let Some(id) = ctx.connection()
     {

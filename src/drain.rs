@@ -7,7 +7,7 @@
 //! One drain does one slice of the work. If more is due, it sets its timer again, and other clients are served first.
 
 use crate::ffi::callbacks::Purpose;
-use crate::ffi::{Ctx, event_loop, inner_call, value};
+use crate::ffi::{Ctx, WriteCtx, event_loop, inner_call, value};
 use crate::server::files::{self, TrackedFile};
 use crate::server::settings::RETIRE;
 use crate::server::writes::{self, Writes};
@@ -18,7 +18,7 @@ use crate::{closed_connections, majority, removed_keys};
 use redislock_core::{Fault, Millis, Outcome};
 
 /// One of the module's timers has fired.
-pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
+pub(crate) fn timer(ctx: &WriteCtx, purpose: Purpose) {
     timers().begin_callback(purpose, clock().now());
 
     closed_connections::check(closed_connections::IN_TIMER);
@@ -29,7 +29,7 @@ pub(crate) fn timer(ctx: Ctx<'_>, purpose: Purpose) {
 }
 
 /// Does what the timers have missed. They run on wall time, so a clock that is set back delays them.
-pub(crate) fn overdue(ctx: Ctx<'_>) {
+pub(crate) fn overdue(ctx: &WriteCtx) {
     majority::work(ctx);
 
     let now = clock().now();
@@ -47,7 +47,7 @@ pub(crate) fn overdue(ctx: Ctx<'_>) {
 
 /// Restores evicted locks before the server's next command. That command may begin a failover, and then nothing can be
 /// written any more.
-pub(crate) fn restore_locks(ctx: Ctx<'_>) {
+pub(crate) fn restore_locks(ctx: &WriteCtx) {
     if has_locks_to_restore()
         && writes::ask(ctx).allows_restore()
         && let Some(mut step) = Step::begin(ctx, &[])
@@ -59,7 +59,7 @@ pub(crate) fn restore_locks(ctx: Ctx<'_>) {
 
 /// The server is about to write the AOF, and then to answer clients. Evicted locks must be restored first: a crash after
 /// the AOF has got only their deletions would lose them.
-pub(crate) fn before_sleep(ctx: Ctx<'_>) {
+pub(crate) fn before_sleep(ctx: &WriteCtx) {
     if has_locks_to_restore() {
         drain(ctx);
     }
@@ -75,12 +75,12 @@ pub(crate) fn cancel_import() {
 }
 
 /// Does one slice of what is due, as far as the server allows it, and answers waiters.
-fn drain(ctx: Ctx<'_>) {
+fn drain(ctx: &WriteCtx) {
     if state::with(|state| std::mem::take(&mut state.has_import_failed)) == Some(true) {
         inner_call::cancel_migrations(ctx);
     }
 
-    removed_keys::catch_up();
+    removed_keys::catch_up(ctx);
     let now = clock().now();
 
     let has_writes = state::with(|state| {
@@ -98,7 +98,7 @@ fn drain(ctx: Ctx<'_>) {
     }
 
     let Some(mut state) = state::borrow() else { return };
-    state.answer_waiters(now);
+    state.answer_waiters(ctx, now);
 
     // A client may turn out to be gone when it is unblocked. One more drain then grants the next waiter.
     if state.clients.has_due() && !event_loop::can_wake() {
@@ -121,7 +121,7 @@ fn must_write(state: &State, now: Millis) -> bool {
         || state.quorum.has_end_to_store()
 }
 
-fn write(ctx: Ctx<'_>, now: Millis) {
+fn write(ctx: &WriteCtx, now: Millis) {
     if timers().is_held_off(now) && !has_locks_to_restore() {
         return;
     }
@@ -152,7 +152,7 @@ fn write(ctx: Ctx<'_>, now: Millis) {
 }
 
 /// Appends the end of the quarantine to this server's own AOF, so that a restart does not cut the quarantine short.
-fn store_quarantine_end(ctx: Ctx<'_>, state: &mut State) {
+fn store_quarantine_end(ctx: &WriteCtx, state: &mut State) {
     if !state.quorum.has_end_to_store() {
         return;
     }

@@ -28,7 +28,7 @@ mod unconfirmed;
 mod waiting;
 
 use ffi::string::Argv;
-use ffi::{Ctx, config, data_type, events, info};
+use ffi::{QueryCtx, config, data_type, events, info};
 use server::{client_events, settings};
 
 /// Unit tests have no server.
@@ -39,7 +39,7 @@ static ALLOCATOR: ffi::allocator::Allocator = ffi::allocator::Allocator;
 ffi::load::entry_point!(crate::load);
 
 /// Registers everything with the server that loads the module. The error says why that is not possible.
-fn load(ctx: Ctx<'_>, args: Argv<'_>) -> Result<(), String> {
+fn load(ctx: &QueryCtx, args: Argv<'_>) -> Result<(), String> {
     let arguments = settings::read_arguments(args)?;
     shared::start(ctx)?;
     state::start(ctx, arguments);

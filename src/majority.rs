@@ -13,7 +13,7 @@
 //! may be running. It still learns of each full sync before the replica gets any data: the server either forks for it,
 //! which it reports, or lets the replica join a running sync, whose request the filter sees.
 
-use crate::ffi::{Ctx, command_filter, inner_call, replication};
+use crate::ffi::{Ctx, QueryCtx, WriteCtx, command_filter, inner_call, replication};
 use crate::logging::{self, Condition};
 use crate::server::links::{self, Connection};
 use crate::server::{acks, resync};
@@ -69,12 +69,12 @@ impl State {
 
 /// Does what is due. Call this at most once in a callback of the server, and before that callback writes: only then
 /// does the offset of the replication stream cover every write so far.
-pub(crate) fn work(ctx: Ctx<'_>) {
+pub(crate) fn work(ctx: &WriteCtx) {
     let Some(mut state) = state::borrow() else { return };
 
     if !state.quorum.has_replicas() {
         if state.quorum.has_work() && !Ctx::must_not_replicate() {
-            send_beacon(&mut state, clock().now());
+            send_beacon(ctx, &mut state, clock().now());
         }
         return;
     }
@@ -92,7 +92,7 @@ pub(crate) fn work(ctx: Ctx<'_>) {
 }
 
 /// The server calls the module back while it changes its replication id, so the state must not be borrowed.
-fn force_full_sync(ctx: Ctx<'_>) {
+fn force_full_sync(ctx: &WriteCtx) {
     state::with(|state| state.resync.is_forcing = true);
     let is_forced = resync::force(ctx, is_primary());
 
@@ -102,7 +102,7 @@ fn force_full_sync(ctx: Ctx<'_>) {
     });
 }
 
-fn work_with_replicas(ctx: Ctx<'_>, state: &mut State, now: Millis) {
+fn work_with_replicas(ctx: &WriteCtx, state: &mut State, now: Millis) {
     if state.majority.next_survey <= now {
         survey(ctx, state, now);
     }
@@ -130,7 +130,7 @@ fn work_with_replicas(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 }
 
 /// Tells the quorum which replicas are connected, and which of them are in a full sync.
-fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
+fn survey(ctx: &WriteCtx, state: &mut State, now: Millis) {
     let connections = links::connections(ctx);
     let is_syncing = |connection: &Connection| connection.state == LinkState::Syncing;
 
@@ -172,7 +172,7 @@ fn survey(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 }
 
 /// Sends the replies that are confirmed, fails those that won't be, and asks the replicas about the rest.
-fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
+fn round(ctx: &WriteCtx, state: &mut State, now: Millis) {
     let Some(offsets) = replication::offsets(ctx) else { return };
     let mut acks = acks_of(&offsets);
 
@@ -202,13 +202,13 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
         return;
     }
 
-    state.majority.is_ask_due |= send_beacon(state, now);
+    state.majority.is_ask_due |= send_beacon(ctx, state, now);
 
     let screening = &mut state.majority.screening;
     let must_ask = std::mem::take(&mut state.majority.is_ask_due) || screening.is_challenge_due(now);
 
     if must_ask && screening.has_candidates() {
-        replication::send_getack_in_transaction();
+        replication::send_getack_in_transaction(ctx);
         screening.challenged(offsets.written, now);
     } else if must_ask {
         acks::request(ctx);
@@ -219,7 +219,7 @@ fn round(ctx: Ctx<'_>, state: &mut State, now: Millis) {
 
 /// Looks for answers to challenges before the next acknowledgement replaces them. If other clients send WAIT, both can
 /// arrive together every time.
-pub(crate) fn read_answers(ctx: Ctx<'_>, state: &mut State) {
+pub(crate) fn read_answers(ctx: &QueryCtx, state: &mut State) {
     if let Some(offsets) = replication::offsets(ctx)
         && state.majority.screening.hear(&acks_of(&offsets), clock().now())
     {
@@ -232,9 +232,9 @@ fn acks_of(offsets: &replication::Offsets) -> Vec<Ack<'_>> {
 }
 
 /// Replicates the beacon if one is due, and returns whether it was.
-fn send_beacon(state: &mut State, now: Millis) -> bool {
+fn send_beacon(ctx: &WriteCtx, state: &mut State, now: Millis) -> bool {
     let Some(beacon) = state.quorum.take_beacon(now) else { return false };
 
-    replication::send_record_without_key(&beacon.encode());
+    replication::send_record_without_key(ctx, &beacon.encode());
     true
 }

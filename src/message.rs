@@ -1,6 +1,6 @@
 //! What a callback reports to the engine. `inbox.rs` applies these messages.
 
-use crate::ffi::callbacks::Blocked;
+use crate::ffi::callbacks::BlockedId;
 use redislock_core::{BreakCause, Client, Completion, Db, DeferredEvent, KeyBuf, Lock};
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) enum Message {
     /// A waiter's connection has closed before its reply was written.
     Undelivered(Completion),
     /// The connection of a blocked client has closed.
-    Gone(Blocked),
+    Gone(BlockedId),
     /// The server has answered a blocked client itself, after CLIENT UNBLOCK.
-    Answered(Blocked),
+    Answered(BlockedId),
 }

@@ -32,7 +32,7 @@ static SHARED: Shared = Shared {
 };
 
 /// Prepares all parts when the module is loaded.
-pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
+pub(crate) fn start(ctx: &Ctx) -> Result<(), String> {
     clock().start().map_err(|error| format!("the system has no clock that counts suspend: {error}"))?;
 
     if !detached::start(ctx) {

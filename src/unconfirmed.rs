@@ -1,5 +1,6 @@
 //! The replies that wait for a majority of the servers: they are held back, and then sent or replaced by an error.
 
+use crate::ffi::ReadCtx;
 use crate::mailboxes;
 use crate::reply::Error;
 use crate::shared::timers;
@@ -20,9 +21,10 @@ pub(crate) fn fault_of(refusal: Refusal) -> Fault {
 
 impl State {
     /// Answers a waiter. With the setting `replicas`, a grant waits for them first.
-    pub(crate) fn complete(&mut self, mut completion: Completion, now: Millis) {
+    pub(crate) fn complete(&mut self, ctx: &ReadCtx, mut completion: Completion, now: Millis) {
+        let lease_of = |key: Key<'_>, owner: &[u8]| mailboxes::lease_of(ctx, key, owner);
         let provisional = match self.quorum.has_replicas() {
-            true => self.engine.make_provisional(&mut completion, now, mailboxes::lease_of),
+            true => self.engine.make_provisional(&mut completion, now, lease_of),
             false => None,
         };
 

@@ -51,13 +51,6 @@ pub mod raw {
         unreachable!("no argument is made here")
     }
 
-    pub(crate) unsafe fn RedisModule_HoldString(
-        _: *mut c_void,
-        _: *mut RedisModuleString,
-    ) -> *mut RedisModuleString {
-        unreachable!("no argument is kept here")
-    }
-
     pub(crate) unsafe fn RedisModule_FreeString(_: *mut c_void, _: *mut RedisModuleString) {}
 }
 
@@ -75,19 +68,18 @@ mod ffi {
     pub(crate) use crate::string::{self, Str};
 
     /// Where replies go.
-    #[derive(Clone, Copy)]
-    pub(crate) struct Ctx<'a>(std::marker::PhantomData<&'a ()>);
+    pub(crate) struct Ctx;
 
     #[allow(dead_code, reason = "the module uses them")]
-    impl Ctx<'_> {
-        pub(crate) fn reply_int(self, _: i64) {}
-        pub(crate) fn reply_array(self, _: usize) {}
-        pub(crate) fn reply_map(self, _: usize) {}
-        pub(crate) fn reply_bytes(self, _: &[u8]) {}
-        pub(crate) fn reply_null(self) {}
-        pub(crate) fn reply_status(self, _: &std::ffi::CStr) {}
-        pub(crate) fn wrong_arity(self) {}
-        pub(crate) fn reply_error(self, _: &str) {}
+    impl Ctx {
+        pub(crate) fn reply_int(&self, _: i64) {}
+        pub(crate) fn reply_array(&self, _: usize) {}
+        pub(crate) fn reply_map(&self, _: usize) {}
+        pub(crate) fn reply_bytes(&self, _: &[u8]) {}
+        pub(crate) fn reply_null(&self) {}
+        pub(crate) fn reply_status(&self, _: &std::ffi::CStr) {}
+        pub(crate) fn wrong_arity(&self) {}
+        pub(crate) fn reply_error(&self, _: &str) {}
     }
 }
 

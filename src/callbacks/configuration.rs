@@ -1,7 +1,7 @@
 //! Checks the settings and puts them into force: when the module is loaded, and after CONFIG SET.
 
 use super::retirement;
-use crate::ffi::{Ctx, inner_call};
+use crate::ffi::{QueryCtx, inner_call};
 use crate::server::{cluster, links, settings};
 use crate::shared::{clock, is_primary};
 use crate::{logging, state};
@@ -9,7 +9,7 @@ use redislock_core::quorum::Screening;
 use redislock_core::{Fault, Outcome};
 
 /// The module is being loaded, and has its settings.
-pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
+pub(crate) fn start(ctx: &QueryCtx) -> Result<(), String> {
     // Such a replica may lack locks, and a cluster has no way to give it a full sync.
     if settings::REPLICAS.is_on() && cluster::is_enabled() && !is_primary() {
         return Err(
@@ -29,13 +29,13 @@ pub(crate) fn start(ctx: Ctx<'_>) -> Result<(), String> {
 }
 
 /// Checks the settings, and passes them to the engine and the quorum.
-pub(super) fn apply(ctx: Ctx<'_>) -> Result<(), String> {
+pub(super) fn apply(ctx: &QueryCtx) -> Result<(), String> {
     let mut state = state::borrow().ok_or("another LOCK command runs")?;
     let previous = state.quorum.settings();
     let current = settings::of_quorum();
 
     settings::check_together(state.arguments)?;
-    if current.replicas > 0 && inner_call::send(ctx, c"ROLE", &[]).is_none() {
+    if current.replicas > 0 && inner_call::role(ctx).is_none() {
         return Err("the setting replicas needs the command ROLE, which this server hides".to_owned());
     }
 

@@ -4,8 +4,8 @@
 //! buffer, or send it and close the connection at once. A module can't tell these apart, so the lease then runs to its
 //! end.
 
-use crate::ffi::Ctx;
-use crate::ffi::callbacks::Blocked;
+use crate::ffi::callbacks::BlockedId;
+use crate::ffi::{Ctx, ReadCtx};
 use crate::inbox::submit;
 use crate::message::Message;
 use crate::shared::{clock, timers};
@@ -13,7 +13,7 @@ use crate::waiting::clients::PendingReply;
 use crate::{closed_connections, mailboxes, reply, state};
 
 /// Writes the answer that was decided for a client. Returns whether there was one.
-pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
+pub(super) fn answer(ctx: &ReadCtx, client: BlockedId) -> bool {
     let Some(mut state) = state::borrow() else { return false };
     let Some(answer) = state.clients.take_answer(client) else { return false };
 
@@ -25,7 +25,7 @@ pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
         PendingReply::Ready { reply, .. } => reply::send(ctx, reply),
         PendingReply::Read(read) => {
             let now = clock().now();
-            reply::send(ctx, mailboxes::answer(&mut state.engine, read, now));
+            reply::send(ctx, mailboxes::answer(ctx, &mut state.engine, read, now));
 
             // The read may have found a grant that must be undone.
             if state.engine.has_work(now) {
@@ -38,7 +38,7 @@ pub(super) fn answer(ctx: Ctx<'_>, client: Blocked) -> bool {
 }
 
 /// The server is done with a client. If its answer is still there, the connection closed before it was written.
-pub(super) fn answered(client: Blocked) {
+pub(super) fn answered(client: BlockedId) {
     let unwritten = state::borrow().and_then(|mut state| state.clients.take_answer(client));
 
     if let Some(PendingReply::Completion(completion)) = unwritten {
@@ -47,7 +47,7 @@ pub(super) fn answered(client: Blocked) {
 }
 
 /// CLIENT UNBLOCK ends a wait. An answer that was decided before still counts.
-pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
+pub(super) fn unblocked(ctx: &ReadCtx, client: BlockedId) {
     if !answer(ctx, client) {
         ctx.reply_null();
         submit(Message::Answered(client));
@@ -55,7 +55,7 @@ pub(super) fn unblocked(ctx: Ctx<'_>, client: Blocked) {
 }
 
 /// The connection of a blocked client has closed.
-pub(super) fn disconnected(ctx: Ctx<'_>, client: Blocked) {
+pub(super) fn disconnected(ctx: &Ctx, client: BlockedId) {
     closed_connections::suspect(ctx.caller());
     submit(Message::Gone(client));
 }

@@ -2,7 +2,7 @@
 
 use super::retirement;
 use crate::ffi::callbacks::Field;
-use crate::ffi::{detached, shield, value};
+use crate::ffi::{QueryCtx, shield, value};
 use crate::server::settings;
 use crate::shared::{clock, tracker};
 use crate::state::{self, State};
@@ -10,8 +10,8 @@ use redislock_core::quorum::Cause;
 use redislock_core::{Client, Durations, Millis};
 use std::ffi::CStr;
 
-pub(super) fn fields() -> Vec<(&'static CStr, Field)> {
-    let retirement = detached::with(retirement::fields);
+pub(super) fn fields(ctx: &QueryCtx) -> Vec<(&'static CStr, Field)> {
+    let retirement = retirement::fields(ctx);
 
     let Some(state) = state::borrow() else { return Vec::new() };
     let engine = &state.engine;

@@ -4,7 +4,7 @@
 
 use crate::ffi::callbacks::Field;
 use crate::ffi::data_type::{self, AuxMode};
-use crate::ffi::{Ctx, value};
+use crate::ffi::{Ctx, QueryCtx, value};
 use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
 use crate::shared::{clock, timers, tracker};
@@ -35,7 +35,7 @@ pub(super) fn is_complete(state: &State) -> bool {
     RETIRE.is_on() && !state.quorum.uses_quarantine() && value::count() + tracker().evicted().count() == 0
 }
 
-pub(super) fn forked(ctx: Ctx<'_>) {
+pub(super) fn forked(ctx: &QueryCtx) {
     saving(ctx);
 
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
@@ -44,7 +44,7 @@ pub(super) fn forked(ctx: Ctx<'_>) {
     }
 }
 
-pub(super) fn saving(ctx: Ctx<'_>) {
+pub(super) fn saving(ctx: &QueryCtx) {
     if let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) {
         let plain_at = saves_plain(&state).then(value::created);
         state.files.dump.begin_next(files::dump(ctx), plain_at);
@@ -52,7 +52,7 @@ pub(super) fn saving(ctx: Ctx<'_>) {
 }
 
 /// The fields of INFO. A server that is not retired has none.
-pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
+pub(super) fn fields(ctx: &QueryCtx) -> Vec<(&'static CStr, Field)> {
     let Some(mut state) = state::borrow().filter(|_| RETIRE.is_on()) else { return Vec::new() };
     let created = value::created();
 
@@ -76,7 +76,7 @@ pub(super) fn fields(ctx: Ctx<'_>) -> Vec<(&'static CStr, Field)> {
 }
 
 /// A flag that can't be read counts as set, which never makes a file look plain.
-fn persistence_flags(ctx: Ctx<'_>, names: [&CStr; 2]) -> [bool; 2] {
+fn persistence_flags(ctx: &Ctx, names: [&CStr; 2]) -> [bool; 2] {
     let mut values = ctx.server_info(c"persistence", &names).into_iter();
 
     names.map(|_| values.next().flatten().is_none_or(|flag| flag != "0"))

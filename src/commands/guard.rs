@@ -64,7 +64,7 @@ impl Command for Guard {
     }
 
     /// The keys of a nested LOCK.GUARD are not looked up: it is refused anyway, and the recursion would have no limit.
-    fn find_keys(ctx: Ctx<'_>, argv: Argv<'_>) -> Vec<KeyPosition> {
+    fn find_keys(ctx: &Ctx, argv: Argv<'_>) -> Vec<KeyPosition> {
         // Redis 6.2 asks for keys before it checks the number of arguments.
         if argv.len() < 2 {
             return Vec::new();

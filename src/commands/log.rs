@@ -26,7 +26,7 @@ impl Command for ShowLog {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let options = args.options()?;
 
-        catch_up();
+        catch_up(call.ctx);
         let mut state = state::borrow().ok_or(Error::BUSY)?;
 
         if options.reset {

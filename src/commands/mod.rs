@@ -28,13 +28,12 @@ mod routing;
 mod take;
 mod waiters;
 
-use crate::ffi::Ctx;
-use crate::ffi::command;
 use crate::ffi::command_spec::KeyLookup;
+use crate::ffi::{Ctx, QueryCtx, command};
 use crate::server::key_lookup;
 use call::{Command, Spec};
 
-type Create = fn(Ctx<'_>, &Spec, KeyLookup) -> bool;
+type Create = fn(&Ctx, &Spec, KeyLookup) -> bool;
 
 /// All commands, in the order of LOCK.HELP.
 static TABLE: &[(Create, &Spec)] = &[
@@ -64,7 +63,7 @@ const fn entry<C: Command>() -> (Create, &'static Spec) {
 }
 
 /// Registers the ACL category and all commands.
-pub(crate) fn register(ctx: Ctx<'_>) -> Result<(), String> {
+pub(crate) fn register(ctx: &QueryCtx) -> Result<(), String> {
     if !command::add_category(ctx) {
         return Err("the server refuses the ACL category".to_owned());
     }

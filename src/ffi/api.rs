@@ -30,6 +30,12 @@ pub(crate) fn is_complete() -> bool {
     optional!(RedisModule_GetClientUserNameById).is_some()
 }
 
+/// Whether this is Redis 7.0 or later, or Valkey. That release changed how a module's calls are checked and replicated,
+/// and no function of the API shows those changes. This one came with them.
+pub(crate) fn is_redis_7_or_later() -> bool {
+    optional!(RedisModule_GetCommand).is_some()
+}
+
 pub(crate) fn is_ok(status: std::ffi::c_int) -> bool {
     status as isize == raw::REDISMODULE_OK
 }

@@ -1,17 +1,27 @@
 //! Blocked clients. Each is unblocked exactly once, even if its connection has closed.
 
 use super::api::required;
-use super::callbacks::{Blocked, callbacks};
-use super::context::Ctx;
-use super::shield::shield;
+use super::callbacks::{BlockedId, callbacks};
+use super::context::{Ctx, Rights};
+use super::rights::{ReadCtx, WriteCtx};
+use super::shield::locked_shield;
 use redis_module::raw;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 
+/// A blocked client. Unblocking it uses this up, so that can't happen twice.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    handle: *mut raw::RedisModuleBlockedClient,
+}
+
+// SAFETY: the server lets any thread unblock a client.
+unsafe impl Send for Blocked {}
+
 impl Blocked {
     /// Blocks the caller. The server gets no timeout: if it ran out in the tick in which the client is unblocked,
     /// some servers would never reply. It gets a timeout callback, but only for CLIENT UNBLOCK, if `may_unblock` allows that.
-    pub(crate) fn block(ctx: Ctx<'_>, may_unblock: bool) -> Option<Self> {
+    pub(crate) fn block(ctx: &WriteCtx, may_unblock: bool) -> Option<Self> {
         let timeout: raw::RedisModuleCmdFunc = if may_unblock { Some(unblocked) } else { None };
 
         // SAFETY: a living context of a command whose caller may be blocked.
@@ -26,6 +36,10 @@ impl Blocked {
         // SAFETY: the handle was just made.
         unsafe { required!(RedisModule_SetDisconnectCallback)(handle, Some(disconnected)) };
         Some(Self { handle })
+    }
+
+    pub(crate) fn id(&self) -> BlockedId {
+        BlockedId { address: self.handle.addr() }
     }
 
     /// Unblocks the client. In the same event-loop iteration the server calls `answer`, and then `answered`.
@@ -46,12 +60,12 @@ unsafe extern "C" fn answer(
     _argv: *mut *mut raw::RedisModuleString,
     _argc: c_int,
 ) -> c_int {
-    shield("reply of a waiter", (), || {
+    locked_shield("reply of a waiter", (), || {
         // SAFETY: the server's context for this callback; the private data is what `unblock` gave.
         let (ctx, data) =
-            unsafe { (Ctx::from_raw(ctx), required!(RedisModule_GetBlockedClientPrivateData)(ctx)) };
+            unsafe { (ReadCtx::from_raw(ctx), required!(RedisModule_GetBlockedClientPrivateData)(ctx)) };
         if !data.is_null() {
-            callbacks().answer(ctx, Blocked { handle: data.cast() });
+            callbacks().answer(&ctx, BlockedId { address: data.addr() });
         }
     });
 
@@ -59,7 +73,7 @@ unsafe extern "C" fn answer(
 }
 
 unsafe extern "C" fn answered(_ctx: *mut raw::RedisModuleCtx, data: *mut c_void) {
-    shield("end of a waiter", (), || callbacks().answered(Blocked { handle: data.cast() }));
+    locked_shield("end of a waiter", (), || callbacks().answered(BlockedId { address: data.addr() }));
 }
 
 unsafe extern "C" fn unblocked(
@@ -67,11 +81,11 @@ unsafe extern "C" fn unblocked(
     _argv: *mut *mut raw::RedisModuleString,
     _argc: c_int,
 ) -> c_int {
-    shield("CLIENT UNBLOCK", (), || {
+    locked_shield("CLIENT UNBLOCK", (), || {
         // SAFETY: the server's context for this callback.
         let (ctx, handle) =
-            unsafe { (Ctx::from_raw(ctx), required!(RedisModule_GetBlockedClientHandle)(ctx)) };
-        callbacks().unblocked(ctx, Blocked { handle });
+            unsafe { (ReadCtx::from_raw(ctx), required!(RedisModule_GetBlockedClientHandle)(ctx)) };
+        callbacks().unblocked(&ctx, BlockedId { address: handle.addr() });
     });
 
     raw::REDISMODULE_OK as c_int
@@ -79,5 +93,7 @@ unsafe extern "C" fn unblocked(
 
 unsafe extern "C" fn disconnected(ctx: *mut raw::RedisModuleCtx, handle: *mut raw::RedisModuleBlockedClient) {
     // SAFETY: the server's context for this callback.
-    shield("disconnect", (), || callbacks().disconnected(unsafe { Ctx::from_raw(ctx) }, Blocked { handle }));
+    let ctx = unsafe { Ctx::from_raw(ctx) };
+
+    locked_shield("disconnect", (), || callbacks().disconnected(&ctx, BlockedId { address: handle.addr() }));
 }

@@ -2,17 +2,17 @@
 
 use super::api::{is_ok, optional, required};
 use super::command_spec::{Access, KeyLookup, KeyPosition, Keys, Spec, is_fixed};
-use super::context::Ctx;
-use super::main_thread;
+use super::context::{Ctx, Rights};
 use super::names::REDISLOCK_CATEGORY;
-use super::shield::shield;
+use super::rights::WriteCtx;
+use super::shield::locked_shield;
 use super::string::Argv;
 use redis_module::raw;
 use std::ffi::{CString, c_char, c_int};
 use std::ptr::{null, null_mut};
 
 /// Adds the ACL category `lock`, if the server supports categories of modules.
-pub(crate) fn add_category(ctx: Ctx<'_>) -> bool {
+pub(crate) fn add_category(ctx: &Ctx) -> bool {
     // SAFETY: a living context; the name is copied.
     optional!(RedisModule_AddACLCategory)
         .is_none_or(|add| is_ok(unsafe { add(ctx.raw(), REDISLOCK_CATEGORY.as_ptr()) }))
@@ -20,12 +20,15 @@ pub(crate) fn add_category(ctx: Ctx<'_>) -> bool {
 
 /// A command that the server can call.
 pub(crate) trait Handler {
-    /// Runs the command and replies. If the server asks for key positions, it names them instead.
-    fn call(ctx: Ctx<'_>, args: Argv<'_>);
+    /// Runs the command and replies.
+    fn call(ctx: &WriteCtx, args: Argv<'_>);
+
+    /// Tells a server that asks where the keys are. It may ask without a client, and then there is no database.
+    fn key_positions(ctx: &Ctx, args: Argv<'_>) -> Vec<KeyPosition>;
 }
 
 /// Names a key to a server that [asks for keys](Ctx::asks_for_keys).
-pub(crate) fn name_key(ctx: Ctx<'_>, key: KeyPosition) {
+fn name_key(ctx: &Ctx, key: KeyPosition) {
     match (optional!(RedisModule_KeyAtPosWithFlags), key.flags, c_int::try_from(key.index)) {
         // SAFETY: a living context.
         (Some(name), Some(flags), Ok(index)) => unsafe { name(ctx.raw(), index, flags) },
@@ -34,7 +37,7 @@ pub(crate) fn name_key(ctx: Ctx<'_>, key: KeyPosition) {
 }
 
 /// Registers a command. Returns whether the server accepted it.
-pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec, lookup: KeyLookup) -> bool {
+pub(crate) fn create<C: Handler>(ctx: &Ctx, spec: &Spec, lookup: KeyLookup) -> bool {
     let (first, last, step) = match spec.keys {
         Keys::None => (0, 0, 0),
         Keys::First(_) | Keys::Guarded => (1, 1, 1),
@@ -73,7 +76,9 @@ pub(crate) fn create<C: Handler>(ctx: Ctx<'_>, spec: &Spec, lookup: KeyLookup) -
     // SAFETY: the server copies what it is given.
     let categorized = optional!(RedisModule_SetCommandACLCategories)
         .is_none_or(|set| is_ok(unsafe { set(command, categories.as_ptr()) }));
-    categorized && describe(command, spec, lookup)
+
+    // SAFETY: the command was just made.
+    categorized && unsafe { describe(command, spec, lookup) }
 }
 
 unsafe extern "C" fn entry<C: Handler>(
@@ -82,12 +87,18 @@ unsafe extern "C" fn entry<C: Handler>(
     argc: c_int,
 ) -> c_int {
     // SAFETY: the server's context and arguments for this callback.
-    let (ctx, args) = unsafe { (Ctx::from_raw(ctx), Argv::from_raw(argv, argc)) };
-    if !shield("a command", false, || {
-        main_thread::debug_assert_current();
-        C::call(ctx, args);
+    let (ctx, args) = unsafe { (WriteCtx::from_raw(ctx), Argv::from_raw(argv, argc)) };
+
+    let has_run = locked_shield("a command", false, || {
+        if ctx.asks_for_keys() {
+            C::key_positions(&ctx, args).into_iter().for_each(|key| name_key(&ctx, key));
+        } else {
+            C::call(&ctx, args);
+        }
         true
-    }) {
+    });
+
+    if !has_run {
         ctx.reply_error("ERR redislock: internal error, see the server's log");
     }
 
@@ -102,7 +113,10 @@ static INFO_VERSION: raw::RedisModuleCommandInfoVersion = raw::RedisModuleComman
 };
 
 /// Sets what COMMAND INFO and COMMAND DOCS show, if the server supports that.
-fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec, lookup: KeyLookup) -> bool {
+///
+/// # Safety
+/// `command` is a command that the module has registered.
+unsafe fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec, lookup: KeyLookup) -> bool {
     let Some(set) = optional!(RedisModule_SetCommandInfo) else { return true };
     let (words, is_minimum) = spec.words();
     let arity = c_int::try_from(words).unwrap_or(c_int::MAX);
@@ -120,7 +134,7 @@ fn describe(command: *mut raw::RedisModuleCommand, spec: &Spec, lookup: KeyLooku
         args: arguments.list(spec.usage, ' '),
     };
 
-    // SAFETY: the server copies all of it; the lists end with zeros.
+    // SAFETY: the caller's promise. The server copies all of it; the lists end with zeros.
     is_ok(unsafe { set(command, &raw const info) })
 }
 

@@ -1,20 +1,33 @@
-//! The context of a callback, and the functions of the server that need it.
+//! The context of a callback, and the functions of the server that are safe in every callback.
 
 use super::api::{is_ok, optional, required};
-use super::names::REDISLOCK_APPLY;
+use super::main_thread::assert_server_lock;
 use super::string::Str;
 use redis_module::raw;
 use redislock_core::{Client, ClientInfo, Db, User};
-use std::ffi::{CStr, CString, c_char, c_int, c_long};
+use std::ffi::{CStr, CString, c_int, c_long};
 use std::hash::{DefaultHasher, Hasher};
-use std::marker::PhantomData;
 use std::ptr::NonNull;
 
-/// The context of the callback that runs now.
-#[derive(Clone, Copy)]
-pub(crate) struct Ctx<'a> {
+/// The context of the callback that runs now. It opens no key and sends no command: that needs a context with
+/// [further rights](super::rights).
+///
+/// A callback only gets a reference, so it can neither keep the context nor pass it to another thread.
+pub(crate) struct Ctx {
     raw: *mut raw::RedisModuleCtx,
-    _callback: PhantomData<&'a ()>,
+}
+
+/// A context with the rights of one kind of callback.
+pub(crate) trait Rights {
+    /// # Safety
+    /// `raw` is a context that lives as long as the result, and these rights are safe in the callback that runs now.
+    unsafe fn from_raw(raw: *mut raw::RedisModuleCtx) -> Self;
+}
+
+impl Rights for Ctx {
+    unsafe fn from_raw(raw: *mut raw::RedisModuleCtx) -> Self {
+        Self { raw }
+    }
 }
 
 /// Facts about the server and the caller.
@@ -58,35 +71,29 @@ flags! {
     is_cluster = REDISMODULE_CTX_FLAGS_CLUSTER;
 }
 
-impl<'a> Ctx<'a> {
-    /// # Safety
-    /// `raw` is the context that the server passed to the callback which runs now, and `'a` ends with it.
-    pub(super) unsafe fn from_raw(raw: *mut raw::RedisModuleCtx) -> Self {
-        Self { raw, _callback: PhantomData }
-    }
-
-    pub(super) fn raw(self) -> *mut raw::RedisModuleCtx {
+impl Ctx {
+    pub(super) fn raw(&self) -> *mut raw::RedisModuleCtx {
         self.raw
     }
 
-    pub(crate) fn flags(self) -> Flags {
+    pub(crate) fn flags(&self) -> Flags {
         // SAFETY: a living context.
         Flags { bits: unsafe { required!(RedisModule_GetContextFlags)(self.raw) } }
     }
 
     /// The id of the caller, which may be no connected client: a script, for instance.
-    pub(crate) fn caller(self) -> u64 {
+    pub(crate) fn caller(&self) -> u64 {
         // SAFETY: a living context.
         unsafe { required!(RedisModule_GetClientId)(self.raw) }
     }
 
     /// The id of the caller's connection; `None` if the caller is not a connected client.
-    pub(crate) fn connection(self) -> Option<u64> {
+    pub(crate) fn connection(&self) -> Option<u64> {
         Some(self.caller()).filter(|id| self.is_connected(*id))
     }
 
     /// Whether the caller runs the command of this lowercase name. False if the server does not tell.
-    pub(crate) fn is_running(self, command: &CStr) -> bool {
+    pub(crate) fn is_running(&self, command: &CStr) -> bool {
         let Some(current) = optional!(RedisModule_GetCurrentCommandName) else { return false };
 
         // SAFETY: a living context. The name is null, or belongs to the server's command table.
@@ -98,13 +105,13 @@ impl<'a> Ctx<'a> {
 
     /// Whether the caller must not be blocked: a transaction, a script, or another module. A module can allow its call to
     /// block, but Valkey 9.1 crashes if it then aborts that call.
-    pub(crate) fn denies_blocking(self) -> bool {
+    pub(crate) fn denies_blocking(&self) -> bool {
         self.flags().forbids_blocking() || self.connection().is_none()
     }
 
     /// Whether there is a connection with this id. This asks for its user, because on Valkey 9.1 `GetClientInfoById`
     /// also finds the client of a script or of a module's call.
-    pub(crate) fn is_connected(self, id: u64) -> bool {
+    pub(crate) fn is_connected(&self, id: u64) -> bool {
         // SAFETY: a living context. The string is freed once.
         unsafe {
             let user = NonNull::new(required!(RedisModule_GetClientUserNameById)(self.raw, id));
@@ -114,22 +121,24 @@ impl<'a> Ctx<'a> {
 
     /// Whether the server has a client with this id, which need not be a connection. This allocates nothing.
     pub(crate) fn has_client(id: u64) -> bool {
+        assert_server_lock();
+
         // SAFETY: without a struct to fill in, the server only looks the client up.
         is_ok(unsafe { required!(RedisModule_GetClientInfoById)(std::ptr::null_mut(), id) })
     }
 
     /// The caller's ACL user: a hash of its name.
-    pub(crate) fn user(self) -> User {
+    pub(crate) fn user(&self) -> User {
         let mut hasher = DefaultHasher::new();
         let id = self.caller();
 
-        // SAFETY: a living context.
-        hasher.write(&self.take_text(unsafe { required!(RedisModule_GetClientUserNameById)(self.raw, id) }));
+        // SAFETY: a living context, and the string that the server has just returned.
+        hasher.write(&unsafe { self.take_text(required!(RedisModule_GetClientUserNameById)(self.raw, id)) });
         User(hasher.finish())
     }
 
     /// Address, name and user of a connection; `None` when it has closed.
-    pub(crate) fn client_info(self, client: Client) -> Option<ClientInfo> {
+    pub(crate) fn client_info(&self, client: Client) -> Option<ClientInfo> {
         let id = Some(client.id()).filter(|id| self.is_connected(*id))?;
 
         // SAFETY: a living context. The server fills in the struct of this version, and its address ends with NUL.
@@ -150,12 +159,15 @@ impl<'a> Ctx<'a> {
     }
 
     /// Copies and frees a string that the server has returned. Null gives no bytes.
-    fn take_text(self, text: *mut raw::RedisModuleString) -> Box<[u8]> {
+    ///
+    /// # Safety
+    /// `text` is null, or a living string that nobody else frees.
+    unsafe fn take_text(&self, text: *mut raw::RedisModuleString) -> Box<[u8]> {
         if text.is_null() {
             return Box::default();
         }
 
-        // SAFETY: a living context and string, which is freed once.
+        // SAFETY: a living context, and the caller's promise.
         unsafe {
             let bytes = Str::from_raw(text).as_bytes().into();
             required!(RedisModule_FreeString)(self.raw, text);
@@ -163,41 +175,45 @@ impl<'a> Ctx<'a> {
         }
     }
 
-    pub(crate) fn db(self) -> Db {
+    pub(crate) fn db(&self) -> Db {
         // SAFETY: a living context.
         Db(unsafe { required!(RedisModule_GetSelectedDb)(self.raw) }.unsigned_abs())
     }
 
     /// How many keys the selected database has.
-    pub(crate) fn key_count(self) -> u64 {
+    pub(crate) fn key_count(&self) -> u64 {
         // SAFETY: a living context.
         unsafe { required!(RedisModule_DbSize)(self.raw) }
     }
 
     /// The used memory as a share of `maxmemory`, counted as for eviction; 0 without a limit.
     pub(crate) fn memory_usage() -> f32 {
+        assert_server_lock();
+
         // SAFETY: it takes no arguments, and only reads counters.
         unsafe { required!(RedisModule_GetUsedMemoryRatio)() }
     }
 
-    pub(crate) fn log(self, level: &CStr, text: &str) {
-        write_log(self.raw, level, text);
+    pub(crate) fn log(&self, level: &CStr, text: &str) {
+        write_log(Some(self), level, text);
     }
 
     /// Whether nothing may be replicated now: during a pause, a failover or a shutdown.
     pub(crate) fn must_not_replicate() -> bool {
+        assert_server_lock();
+
         // SAFETY: takes nothing.
         unsafe { required!(RedisModule_AvoidReplicaTraffic)() != 0 }
     }
 
     /// Whether the server asks for key positions, and the command must not run.
-    pub(crate) fn asks_for_keys(self) -> bool {
+    pub(super) fn asks_for_keys(&self) -> bool {
         // SAFETY: a living context.
         unsafe { required!(RedisModule_IsKeysPositionRequest)(self.raw) != 0 }
     }
 
     /// Begins a map with this many pairs. In RESP2 and on Redis 6.2 it is a flat array.
-    pub(crate) fn reply_map(self, pairs: usize) {
+    pub(crate) fn reply_map(&self, pairs: usize) {
         match optional!(RedisModule_ReplyWithMap) {
             Some(reply) => {
                 // SAFETY: a living context.
@@ -208,7 +224,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Replies with an error. The text begins with the error code.
-    pub(crate) fn reply_error(self, text: &str) {
+    pub(crate) fn reply_error(&self, text: &str) {
         let line: Vec<u8> =
             text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }).collect();
         if let Ok(line) = CString::new(line) {
@@ -218,7 +234,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Fields of a section of INFO; `None` for each that is missing.
-    pub(crate) fn server_info(self, section: &CStr, fields: &[&CStr]) -> Vec<Option<String>> {
+    pub(crate) fn server_info(&self, section: &CStr, fields: &[&CStr]) -> Vec<Option<String>> {
         // SAFETY: the texts are copied before the data is freed.
         unsafe {
             let data = required!(RedisModule_GetServerInfo)(self.raw, section.as_ptr());
@@ -235,36 +251,26 @@ impl<'a> Ctx<'a> {
     }
 }
 
-/// Defines methods of [`Ctx`] that only call a function of the server.
+/// Defines methods of a context that only call a function of the server.
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*) = $function:ident($($value:expr),*);)*) => {
-        impl Ctx<'_> {$(
+    (impl $context:ty; $($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*) = $function:ident($($value:expr),*);)*) => {
+        impl $context {$(
             $(#[$doc])*
-            pub(crate) fn $name(self, $($arg: $type),*) {
+            pub(crate) fn $name(&self, $($arg: $type),*) {
                 // SAFETY: a living context. The server copies what it is given, or only reads it.
-                unsafe { required!($function)(self.raw, $($value),*) };
+                unsafe { required!($function)(self.raw(), $($value),*) };
             }
         )*}
     };
 }
 
+pub(super) use calls;
+
 calls! {
+    impl Ctx;
+
     /// Selects a database. If it does not exist, this changes nothing.
     select(db: Db) = RedisModule_SelectDb(c_int::try_from(db.get()).unwrap_or(-1));
-    /// Sends a record to replicas and to the AOF, together with the other effects of the running command.
-    replicate_record(key: Str<'_>, record: &[u8]) = RedisModule_Replicate(
-        REDISLOCK_APPLY.as_ptr(), c"sb".as_ptr(), key.raw(), record.as_ptr().cast::<c_char>(), record.len()
-    );
-    /// Sends the running command to replicas and to the AOF as it is.
-    replicate_command() = RedisModule_ReplicateVerbatim();
-    /// Appends a LOCK.APPLY with an empty key to this server's own AOF, and sends it to no replica.
-    append_to_aof(text: &CStr) =
-        RedisModule_Replicate(REDISLOCK_APPLY.as_ptr(), c"ccR".as_ptr(), c"".as_ptr(), text.as_ptr());
-    /// Publishes a keyspace event for clients and other modules.
-    notify(class: c_int, event: &CStr, key: Str<'_>) =
-        RedisModule_NotifyKeyspaceEvent(class, event.as_ptr(), key.raw());
-    /// Reports a change of the key to clients that WATCH or track it.
-    signal_modified(key: Str<'_>) = RedisModule_SignalModifiedKey(key.raw());
     /// Names the position of a key to a server that [asks for keys](Ctx::asks_for_keys).
     key_at(position: usize) = RedisModule_KeyAtPos(c_int::try_from(position).unwrap_or(0));
     reply_int(value: i64) = RedisModule_ReplyWithLongLong(value);
@@ -273,20 +279,19 @@ calls! {
     reply_status(text: &CStr) = RedisModule_ReplyWithSimpleString(text.as_ptr());
     reply_array(len: usize) = RedisModule_ReplyWithArray(c_long::try_from(len).unwrap_or(0));
     wrong_arity() = RedisModule_WrongArity();
-    /// Closes a connection. The server runs none of its further commands.
-    disconnect(id: u64) = RedisModule_DeauthenticateAndCloseClient(id);
     set_options(options: u32) = RedisModule_SetModuleOptions(options as c_int);
 }
 
 /// Writes to the server's log without a context.
 pub(crate) fn log_detached(level: &str, text: &str) {
     if let Ok(level) = CString::new(level) {
-        write_log(std::ptr::null_mut(), &level, text);
+        write_log(None, &level, text);
     }
 }
 
 /// The text may contain `%`, so it is an argument and not the format.
-fn write_log(ctx: *mut raw::RedisModuleCtx, level: &CStr, text: &str) {
+fn write_log(ctx: Option<&Ctx>, level: &CStr, text: &str) {
+    let ctx = ctx.map_or(std::ptr::null_mut(), Ctx::raw);
     let line: Vec<u8> = text.bytes().map(|byte| if byte.is_ascii_control() { b'?' } else { byte }).collect();
     if let (Some(log), Ok(line)) = (optional!(RedisModule_Log), CString::new(line)) {
         // SAFETY: a context or none; `%s` takes the line.

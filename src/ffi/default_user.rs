@@ -1,6 +1,7 @@
 //! The server's ACL user `default`.
 
 use super::api::{is_ok, optional, required};
+use super::main_thread::assert_server_lock;
 use super::string::{OwnedStr, Str};
 use redis_module::raw;
 use std::ffi::{CString, c_int};
@@ -21,6 +22,8 @@ pub(crate) struct Rules {
 impl DefaultUser {
     /// `None` before Redis 7.0.
     pub(crate) fn get() -> Option<Self> {
+        assert_server_lock();
+
         let find = optional!(RedisModule_GetModuleUserFromUserName)?;
         let name = OwnedStr::new(b"default");
 

@@ -2,9 +2,10 @@
 
 use super::api::{is_ok, optional, required};
 use super::callbacks::callbacks;
-use super::context::Ctx;
+use super::context::Rights;
 use super::detached;
-use super::shield::shield;
+use super::rights::WriteCtx;
+use super::shield::locked_shield;
 use redis_module::raw;
 use std::ffi::c_void;
 use std::ptr::null_mut;
@@ -54,13 +55,13 @@ unsafe extern "C" fn iteration_event(
 ) {
     match sub {
         raw::REDISMODULE_SUBEVENT_EVENTLOOP_BEFORE_SLEEP => {
-            shield("end of an event-loop iteration", (), || {
+            locked_shield("end of an event-loop iteration", (), || {
                 // SAFETY: the server's context for this callback.
-                callbacks().before_sleep(unsafe { Ctx::from_raw(ctx) })
+                callbacks().before_sleep(&unsafe { WriteCtx::from_raw(ctx) })
             });
         }
         raw::REDISMODULE_SUBEVENT_EVENTLOOP_AFTER_SLEEP => {
-            shield("event-loop iteration", (), || callbacks().after_sleep());
+            locked_shield("event-loop iteration", (), || callbacks().after_sleep());
         }
         _ => {}
     }

@@ -3,12 +3,13 @@
 use super::api::{is_ok, required};
 use super::callbacks::{Field, callbacks};
 use super::context::Ctx;
-use super::shield::shield;
+use super::detached;
+use super::shield::locked_shield;
 use redis_module::raw;
 use std::ffi::{CStr, CString, c_int};
 
 /// Registers the section. Returns whether the server accepted it.
-pub(crate) fn register(ctx: Ctx<'_>) -> bool {
+pub(crate) fn register(ctx: &Ctx) -> bool {
     // SAFETY: a living context; the callback is a function.
     is_ok(unsafe { required!(RedisModule_RegisterInfoFunc)(ctx.raw(), Some(info)) })
 }
@@ -19,10 +20,10 @@ unsafe extern "C" fn info(ctx: *mut raw::RedisModuleInfoCtx, for_crash_report: c
         return;
     }
 
-    shield("INFO", (), || {
+    locked_shield("INFO", (), || {
         // SAFETY: the server's context for this callback; the section has the module's own name.
         if is_ok(unsafe { required!(RedisModule_InfoAddSection)(ctx, std::ptr::null()) }) {
-            for (name, field) in callbacks().info() {
+            for (name, field) in detached::with_rights(|ctx| callbacks().info(ctx)) {
                 match field {
                     Field::Number(number) => {
                         // SAFETY: the server's context for this callback; the name is copied.
@@ -34,17 +35,20 @@ unsafe extern "C" fn info(ctx: *mut raw::RedisModuleInfoCtx, for_crash_report: c
                             required!(RedisModule_InfoAddFieldCString)(ctx, name.as_ptr(), text.as_ptr())
                         };
                     }
-                    Field::Parts(parts) => add_parts(ctx, name, parts),
+                    // SAFETY: the server's context for this callback.
+                    Field::Parts(parts) => unsafe { add_parts(ctx, name, parts) },
                 }
             }
         }
     });
 }
 
-fn add_parts(ctx: *mut raw::RedisModuleInfoCtx, name: &CStr, parts: Vec<(String, String)>) {
+/// # Safety
+/// `ctx` is the context of the INFO callback that runs now.
+unsafe fn add_parts(ctx: *mut raw::RedisModuleInfoCtx, name: &CStr, parts: Vec<(String, String)>) {
     let text = |text: String| CString::new(text).unwrap_or_default();
 
-    // SAFETY: the server's context for this callback; names and values are copied.
+    // SAFETY: the caller's promise; names and values are copied.
     unsafe {
         required!(RedisModule_InfoBeginDictField)(ctx, name.as_ptr());
 

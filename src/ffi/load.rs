@@ -1,10 +1,10 @@
 //! The entry point of the module.
 
 use super::api::{self, optional};
-use super::context::{Ctx, log_detached};
-use super::main_thread;
+use super::context::{Ctx, Rights, log_detached};
 use super::names::{REDISLOCK_MODULE, REDISLOCK_VERSION};
-use super::shield::shield;
+use super::rights::QueryCtx;
+use super::shield::locked_shield;
 use super::string::Argv;
 use redis_module::raw;
 use std::ffi::c_int;
@@ -14,7 +14,7 @@ const LOADED_TWICE: &str = "redislock is not loaded again: the server has a modu
     configuration file: delete one of the two";
 
 /// Prepares the module, with the arguments of `loadmodule`.
-pub(crate) type Load = fn(Ctx<'_>, Argv<'_>) -> Result<(), String>;
+pub(crate) type Load = fn(&QueryCtx, Argv<'_>) -> Result<(), String>;
 
 /// Defines the function that the server looks for by name. It calls this [`Load`].
 macro_rules! entry_point {
@@ -58,24 +58,22 @@ pub(crate) unsafe fn run(
 
     // The only cause is that the module's name is taken. The API pointers are filled in even then.
     if status as isize != raw::REDISMODULE_OK {
-        shield("load", (), || log_detached("warning", LOADED_TWICE));
+        locked_shield("load", (), || log_detached("warning", LOADED_TWICE));
         return raw::REDISMODULE_ERR as c_int;
     }
 
     let refused = raw::REDISMODULE_ERR as c_int;
-    shield("load", refused, || {
-        main_thread::mark();
-
+    locked_shield("load", refused, || {
         if !api::is_complete() {
             log_detached("warning", "redislock is not loaded: it needs Redis 6.2.2 or later, or Valkey");
             return refused;
         }
 
         // SAFETY: the caller's promise.
-        let (ctx, args) = unsafe { (Ctx::from_raw(ctx), Argv::from_raw(argv, argc)) };
-        ctx.set_options(options(ctx));
+        let (ctx, args) = unsafe { (QueryCtx::from_raw(ctx), Argv::from_raw(argv, argc)) };
+        ctx.set_options(options(&ctx));
 
-        match load(ctx, args) {
+        match load(&ctx, args) {
             Ok(()) => raw::REDISMODULE_OK as c_int,
             Err(why) => {
                 ctx.log(c"warning", &format!("redislock is not loaded: {why}"));
@@ -89,7 +87,7 @@ pub(crate) unsafe fn run(
 const VALKEY_ATOMIC_SLOT_MIGRATION: u32 = 1 << 5;
 
 /// What the module tells the server that it can deal with.
-fn options(ctx: Ctx<'_>) -> u32 {
+fn options(ctx: &Ctx) -> u32 {
     // SAFETY: takes nothing.
     let known = optional!(RedisModule_GetModuleOptionsAll).map_or(0, |all| unsafe { all() }.cast_unsigned());
     let is_valkey = ctx.server_info(c"server", &[c"valkey_version"]).pop().flatten().is_some();

@@ -7,9 +7,9 @@
 //! This is the only place that knows structs of the server. It runs only for dumps of encoding 1.
 
 use super::api::required;
-use super::main_thread::MainThread;
 use redis_module::raw;
 use std::ffi::{c_int, c_void};
+use std::sync::Mutex;
 
 /// Reads exactly so many bytes. Returns 0 if it can't.
 type Read = unsafe extern "C" fn(*mut Stream, *mut u8, usize) -> usize;
@@ -33,8 +33,8 @@ struct Io {
 /// The byte with which the server ends the data of a module.
 const END: u8 = 0;
 
-/// The byte that was read ahead, and the stream's own function.
-static AHEAD: MainThread<Option<(u8, Read)>> = MainThread::new(None);
+/// The byte that was read ahead, and the stream's own function. The server's next read may come outside of any callback.
+static AHEAD: Mutex<Option<(u8, Read)>> = Mutex::new(None);
 
 /// Whether the module's data ends here; `None` if the stream is broken, or the server has other structs.
 ///
@@ -54,7 +54,7 @@ pub(super) unsafe fn is_at_end(io: *mut raw::RedisModuleIO) -> Option<bool> {
             return None;
         }
 
-        *AHEAD.borrow() = Some((byte, read));
+        *AHEAD.lock().ok()? = Some((byte, read));
         (*io.stream).read = read_with_saved_byte;
         Some(byte == END)
     }
@@ -62,7 +62,7 @@ pub(super) unsafe fn is_at_end(io: *mut raw::RedisModuleIO) -> Option<bool> {
 
 /// Replaces the stream's function for one read, and returns the saved byte first. The server adds the byte to its checksum now, as if nobody had read it before.
 unsafe extern "C" fn read_with_saved_byte(stream: *mut Stream, buffer: *mut u8, length: usize) -> usize {
-    let Some((byte, read)) = AHEAD.borrow().take() else { return 0 };
+    let Some((byte, read)) = AHEAD.lock().ok().and_then(|mut ahead| ahead.take()) else { return 0 };
 
     // SAFETY: the server's stream, and its buffer of `length` bytes. It never asks for none.
     unsafe {

@@ -1,8 +1,10 @@
 //! The server's API as safe types. All unsafe code of the module is here, and rests on these rules:
 //!
-//! - The server makes a [`Ctx`] for one callback. It is not used after that.
+//! - The server makes a [`Ctx`] for one callback. It is not used after that. Its type says what is safe in that callback:
+//!   see [`rights`].
 //! - All callbacks hold the server's global lock. Only the `free` callback of the data type may run without it.
-//!   [`main_thread`] lists the threads.
+//!   [`main_thread`] lists the threads, and keeps all others from the module's state.
+//! - A key has at most one handle: see [`claims`].
 //! - A panic never reaches the server: every callback runs in [`shield`].
 //! - The server's calls reach the module through [`callbacks`], so nothing here imports the modules above.
 //!
@@ -14,6 +16,7 @@ pub(crate) mod allocator;
 pub(crate) mod api;
 pub(crate) mod blocked;
 pub(crate) mod callbacks;
+mod claims;
 pub(crate) mod clock;
 pub(crate) mod command;
 pub(crate) mod command_filter;
@@ -25,6 +28,7 @@ pub(crate) mod default_user;
 pub(crate) mod detached;
 pub(crate) mod event_loop;
 pub(crate) mod events;
+mod exceptions;
 pub(crate) mod filtered;
 pub(crate) mod info;
 pub(crate) mod inner_call;
@@ -37,7 +41,9 @@ pub(crate) mod main_thread;
 mod names;
 pub(crate) mod persistence;
 pub(crate) mod replication;
+mod rights;
 pub(crate) mod shield;
+pub(crate) mod str_identity;
 pub(crate) mod string;
 pub(crate) mod timer;
 pub(crate) mod value;
@@ -45,4 +51,5 @@ pub(crate) mod value;
 pub(crate) use callbacks::Callbacks;
 pub(crate) use context::Ctx;
 pub(crate) use key::OpenKey;
+pub(crate) use rights::{EventCtx, FilterCtx, QueryCtx, ReadCtx, RoleCtx, UnlinkCtx, WriteCtx};
 pub(crate) use string::Str;

@@ -6,9 +6,9 @@
 use super::callbacks::{AuxData, callbacks};
 use super::io::Io;
 use super::names::REDISLOCK_ENCODING;
-use super::shield::shield;
+use super::shield::locked_shield;
 use super::string::Str;
-use super::{events, value};
+use super::{detached, events, value};
 use redis_module::raw;
 use redislock_core::record::DecodeError;
 use redislock_core::{Db, KeyBuf, Lock};
@@ -34,7 +34,7 @@ pub(super) unsafe extern "C" fn rdb_save(io: *mut raw::RedisModuleIO, value: *mu
     // SAFETY: the server's stream for this callback, and a value of our type.
     let (io, lock) = unsafe { (Io::from_raw(io), value::lock(value)) };
 
-    let is_saved = shield("rdb_save", false, || {
+    let is_saved = locked_shield("rdb_save", false, || {
         io.save_bytes(&callbacks().save(lock));
         true
     });
@@ -54,7 +54,7 @@ pub(super) unsafe extern "C" fn aof_rewrite(
     // SAFETY: the server's stream and key for this callback, and a value of our type.
     let (io, key, lock) = unsafe { (Io::from_raw(io), Str::from_raw(key), value::lock(value)) };
 
-    let is_saved = shield("aof_rewrite", false, || {
+    let is_saved = locked_shield("aof_rewrite", false, || {
         for record in callbacks().rewrite(lock) {
             io.save_record(key, &record);
         }
@@ -80,7 +80,7 @@ pub(super) unsafe extern "C" fn aux_save2(io: *mut raw::RedisModuleIO, when: c_i
 
 /// Writes the part before or after the keys. Unless it `is_required`, a part without content is left out.
 fn save_aux(io: Io<'_>, when: c_int, is_required: bool) {
-    let is_saved = shield("aux_save", false, || {
+    let is_saved = locked_shield("aux_save", false, || {
         if when != AFTER_KEYS {
             let aux_data = callbacks().aux_data();
 
@@ -116,9 +116,9 @@ pub(super) unsafe extern "C" fn rdb_load(io: *mut raw::RedisModuleIO, encoding: 
     // SAFETY: the server's stream for this callback.
     let io = unsafe { Io::from_raw(io) };
 
-    shield("rdb_load", null_mut(), || {
+    locked_shield("rdb_load", null_mut(), || {
         let Some(lock) = load_lock(io, encoding) else {
-            callbacks().unreadable(io.key());
+            detached::with_rights(|ctx| callbacks().unreadable(ctx, io.key()));
             return null_mut();
         };
 
@@ -139,7 +139,7 @@ fn load_lock(io: Io<'_>, encoding: c_int) -> Option<Lock> {
         io.log(&format!("redislock: a lock can't be read: {error}{advice}"));
     };
 
-    callbacks().load(io.key(), &bytes).inspect_err(log).ok()
+    detached::with_rights(|ctx| callbacks().load(ctx, io.key(), &bytes)).inspect_err(log).ok()
 }
 
 fn is_too_new(io: Io<'_>, encoding: c_int) -> bool {
@@ -158,13 +158,13 @@ pub(super) unsafe extern "C" fn aux_load(io: *mut raw::RedisModuleIO, encoding: 
     // SAFETY: the server's stream for this callback.
     let io = unsafe { Io::from_raw(io) };
 
-    shield("aux_load", raw::REDISMODULE_ERR as c_int, || {
+    locked_shield("aux_load", raw::REDISMODULE_ERR as c_int, || {
         if is_too_new(io, encoding) {
             return raw::REDISMODULE_ERR as c_int;
         }
         if when == AFTER_KEYS {
             io.load_number();
-            callbacks().keys_read();
+            detached::with_rights(|ctx| callbacks().keys_read(ctx));
             return raw::REDISMODULE_OK as c_int;
         }
 

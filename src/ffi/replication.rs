@@ -1,10 +1,11 @@
 //! The server's replication: the offsets of its replicas, and what the module adds to the stream.
 
-use super::api::{is_ok, required};
+use super::api::{is_ok, is_redis_7_or_later, required};
 use super::context::Ctx;
 use super::detached;
 use super::inner_call::{self, CallReply};
 use super::names::REDISLOCK_APPLY;
+use super::rights::{QueryCtx, WriteCtx};
 use super::string::decimal;
 use redis_module::raw;
 use redislock_core::Db;
@@ -29,8 +30,8 @@ pub(crate) struct Acknowledged {
 /// `None` on a replica, and if the server hides ROLE.
 ///
 /// WAIT can't tell this: to a module it replies at once, and counts replicas that have nothing.
-pub(crate) fn offsets(ctx: Ctx<'_>) -> Option<Offsets> {
-    let role = inner_call::send(ctx, c"ROLE", &[])?;
+pub(crate) fn offsets(ctx: &QueryCtx) -> Option<Offsets> {
+    let role = inner_call::role(ctx)?;
     let role = Element::of(&role);
     if role.get(0)?.bytes() != b"master" {
         return None;
@@ -89,86 +90,89 @@ impl<'a> Element<'a> {
 
 /// Replicates a LOCK.APPLY with an empty key, and leaves it out of the AOF. Call this only from a timer or the server's
 /// tick, and not while [`Ctx::must_not_replicate`].
-pub(crate) fn send_record_without_key(text: &str) {
+pub(crate) fn send_record_without_key(ctx: &WriteCtx, text: &str) {
     let start = text.as_ptr().cast::<c_char>();
 
     // SAFETY: a living context; the arguments are what the format says, and are copied.
-    in_first_database(|ctx| unsafe {
+    in_first_database(ctx, |ctx| unsafe {
         let replicate = required!(RedisModule_Replicate);
         replicate(ctx.raw(), REDISLOCK_APPLY.as_ptr(), c"Acb".as_ptr(), c"".as_ptr(), start, text.len());
     });
 }
 
 /// Replicates `REPLCONF GETACK`, which makes each replica acknowledge at once. The same conditions apply.
-pub(crate) fn send_getack() {
+pub(crate) fn send_getack(ctx: &WriteCtx) {
     // SAFETY: a living context; the arguments are what the format says, and are copied.
-    in_first_database(|ctx| unsafe {
+    in_first_database(ctx, |ctx| unsafe {
         let replicate = required!(RedisModule_Replicate);
         replicate(ctx.raw(), c"REPLCONF".as_ptr(), c"Acc".as_ptr(), c"GETACK".as_ptr(), c"*".as_ptr());
     });
 }
 
 /// Replicates an empty LOCK.APPLY and `REPLCONF GETACK` as one transaction. The same conditions apply.
-pub(crate) fn send_getack_in_transaction() {
+pub(crate) fn send_getack_in_transaction(ctx: &WriteCtx) {
     // From Redis 7.0 on, the server makes one transaction of all that a callback replicates.
     let bracket = |command: &CStr| {
-        if !inner_call::can_run_as_caller() {
+        if !is_redis_7_or_later() {
             // SAFETY: a living context; the format takes no arguments.
-            in_first_database(|ctx| unsafe {
+            in_first_database(ctx, |ctx| unsafe {
                 required!(RedisModule_Replicate)(ctx.raw(), command.as_ptr(), c"A".as_ptr());
             });
         }
     };
 
     bracket(c"MULTI");
-    send_record_without_key("");
-    send_getack();
+    send_record_without_key(ctx, "");
+    send_getack(ctx);
     bracket(c"EXEC");
 }
 
 /// The stream selects the context's database first, and a cluster has only this one. With the detached context, Redis 6.2
 /// does not wrap the command in MULTI.
-fn in_first_database(replicate: impl FnOnce(Ctx<'_>)) {
-    detached::with(|ctx| {
+fn in_first_database(caller: &WriteCtx, replicate: impl FnOnce(&WriteCtx)) {
+    detached::like(caller, |ctx| {
         ctx.select(Db(0));
         replicate(ctx);
     });
 }
 
+const NODE_ID_LENGTH: usize = raw::REDISMODULE_NODE_ID_LEN as usize;
+
 /// The id of a node of the cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct NodeId([c_char; raw::REDISMODULE_NODE_ID_LEN as usize]);
+pub(crate) struct NodeId([c_char; NODE_ID_LENGTH]);
 
 /// The node whose replica this node of a cluster is. At a start it knows this before its role changes.
-pub(crate) fn primary_in_cluster(ctx: Ctx<'_>) -> Option<NodeId> {
+pub(crate) fn primary_in_cluster(ctx: &Ctx) -> Option<NodeId> {
     // SAFETY: takes nothing. Outside of a cluster the id is null.
     let own = unsafe { required!(RedisModule_GetMyClusterID)() };
     if own.is_null() {
         return None;
     }
 
+    // SAFETY: the server's own id is a whole one.
+    let own = NodeId(unsafe { own.cast::<[c_char; NODE_ID_LENGTH]>().read() });
     let (flags, primary) = node(ctx, own)?;
     (flags & raw::REDISMODULE_NODE_SLAVE as c_int != 0).then_some(primary)
 }
 
 /// Whether the cluster knows this node, and does not suspect that it has failed.
-pub(crate) fn is_healthy(ctx: Ctx<'_>, NodeId(id): NodeId) -> bool {
+pub(crate) fn is_healthy(ctx: &Ctx, id: NodeId) -> bool {
     let failing = (raw::REDISMODULE_NODE_FAIL | raw::REDISMODULE_NODE_PFAIL) as c_int;
-    node(ctx, id.as_ptr()).is_some_and(|(flags, _)| flags & failing == 0)
+    node(ctx, id).is_some_and(|(flags, _)| flags & failing == 0)
 }
 
 /// The flags of a node, and its primary.
-fn node(ctx: Ctx<'_>, id: *const c_char) -> Option<(c_int, NodeId)> {
+fn node(ctx: &Ctx, NodeId(id): NodeId) -> Option<(c_int, NodeId)> {
     let mut flags = 0;
-    let mut primary = [0; raw::REDISMODULE_NODE_ID_LEN as usize];
+    let mut primary = [0; NODE_ID_LENGTH];
 
     // Older servers read the id as a C string.
-    let mut name = [0; raw::REDISMODULE_NODE_ID_LEN as usize + 1];
+    let mut name = [0; NODE_ID_LENGTH + 1];
+    name[..NODE_ID_LENGTH].copy_from_slice(&id);
 
-    // SAFETY: a living context. Both callers pass a whole id, and the server writes as much to `primary`.
+    // SAFETY: a living context. The server reads a whole id, and writes as much to `primary`.
     let status = unsafe {
-        id.copy_to_nonoverlapping(name.as_mut_ptr(), primary.len());
-
         let get = required!(RedisModule_GetClusterNodeInfo);
         get(ctx.raw(), name.as_ptr(), null_mut(), primary.as_mut_ptr(), null_mut(), &raw mut flags)
     };

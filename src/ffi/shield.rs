@@ -1,5 +1,6 @@
 //! Catches panics before they reach the server, which would crash.
 
+use super::main_thread::{self, ServerLock};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,5 +25,16 @@ pub(crate) fn shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T)
             .unwrap_or("no message");
         super::context::log_detached("warning", &format!("a bug in {place}, caught: {what}"));
         otherwise
+    })
+}
+
+/// As [`shield`], for a callback that holds the server's global lock. All do, except `free`.
+pub(super) fn locked_shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T) -> T {
+    // SAFETY: only the functions that the server calls use this one, and `main_thread` lists their threads.
+    let _lock = unsafe { ServerLock::assume_held() };
+
+    shield(place, otherwise, || {
+        main_thread::debug_assert_thread();
+        callback()
     })
 }

@@ -2,8 +2,9 @@
 
 use super::api::required;
 use super::callbacks::{Purpose, callbacks};
-use super::context::Ctx;
-use super::shield::shield;
+use super::context::{Ctx, Rights};
+use super::rights::WriteCtx;
+use super::shield::locked_shield;
 use redis_module::raw;
 use std::ffi::c_void;
 use std::ptr::{null_mut, without_provenance_mut};
@@ -20,7 +21,7 @@ const LONGEST: i64 = 1_000_000;
 
 impl Timer {
     /// Fires after this many milliseconds or earlier. With 0 it fires in the same event-loop iteration.
-    pub(crate) fn start(ctx: Ctx<'_>, purpose: Purpose, millis: u64) -> Self {
+    pub(crate) fn start(ctx: &Ctx, purpose: Purpose, millis: u64) -> Self {
         let period = i64::try_from(millis).unwrap_or(LONGEST).min(LONGEST);
         let data = without_provenance_mut(purpose as usize);
 
@@ -29,7 +30,7 @@ impl Timer {
     }
 
     /// Stops the timer. Don't call this from the timer's own callback.
-    pub(crate) fn stop(self, ctx: Ctx<'_>) {
+    pub(crate) fn stop(self, ctx: &Ctx) {
         // SAFETY: a living context. If the timer no longer exists, the call does nothing.
         unsafe { required!(RedisModule_StopTimer)(ctx.raw(), self.id, null_mut()) };
     }
@@ -40,5 +41,7 @@ unsafe extern "C" fn fired(ctx: *mut raw::RedisModuleCtx, data: *mut c_void) {
     let purposes = [Purpose::Deadline, Purpose::Iteration];
 
     // SAFETY: the server's context for this callback.
-    shield("timer", (), || callbacks().timer(unsafe { Ctx::from_raw(ctx) }, purposes[data.addr()]));
+    let ctx = unsafe { WriteCtx::from_raw(ctx) };
+
+    locked_shield("timer", (), || callbacks().timer(&ctx, purposes[data.addr()]));
 }

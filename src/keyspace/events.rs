@@ -1,6 +1,6 @@
 //! The keyspace events of one key, published when its transaction is over.
 
-use crate::ffi::{Ctx, Str};
+use crate::ffi::{Str, WriteCtx};
 use redis_module::raw;
 use redislock_core::Event;
 use smallvec::SmallVec;
@@ -17,7 +17,7 @@ impl Events {
         self.names.extend(name(event));
     }
 
-    pub(super) fn publish(&self, ctx: Ctx<'_>, key: Str<'_>, is_deleted: bool) {
+    pub(super) fn publish(&self, ctx: &WriteCtx, key: Str<'_>, is_deleted: bool) {
         for event in &self.names {
             ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, event, key);
         }

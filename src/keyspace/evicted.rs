@@ -32,7 +32,7 @@ use super::memory;
 use super::pressure::Pressure;
 use super::slots::SlotKey;
 use crate::ffi::data_type::{self, AuxMode};
-use crate::ffi::{Ctx, Str};
+use crate::ffi::{Ctx, QueryCtx, Str};
 use crate::server::cluster;
 use hashbrown::HashTable;
 use redislock_core::{Db, Key, KeyBuf, Lock, Millis};
@@ -136,7 +136,7 @@ impl EvictedLocks {
     }
 
     /// A value that is no lock was evicted, deleted or moved.
-    pub(crate) fn other_value_changed(&mut self, ctx: Ctx<'_>, name: Str<'_>, is_evicted: bool) {
+    pub(crate) fn other_value_changed(&mut self, ctx: &Ctx, name: Str<'_>, is_evicted: bool) {
         if is_evicted {
             self.pressure.other_key_evicted();
         }
@@ -151,7 +151,7 @@ impl EvictedLocks {
     }
 
     /// The server has forked a child.
-    pub(crate) fn forked(&mut self, ctx: Ctx<'_>) {
+    pub(crate) fn forked(&mut self, ctx: &QueryCtx) {
         self.generation = self.generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
 
         // The snapshot of an atomic slot migration has only the keys. The new node then gets what is replicated.
@@ -194,7 +194,7 @@ impl EvictedLocks {
     /// `replicate` is called if replicas and the AOF may lack it.
     pub(super) fn take_parked(
         &mut self,
-        ctx: Ctx<'_>,
+        ctx: &Ctx,
         key: Key<'_>,
         replicate: impl FnOnce(&Lock),
     ) -> Option<EvictedLock> {
@@ -243,7 +243,7 @@ impl EvictedLocks {
 
     /// Makes a batch of the parked locks pending, unless the server would only evict them again. Call this at each tick of
     /// the server.
-    pub(crate) fn tick(&mut self, ctx: Ctx<'_>, now: Millis) {
+    pub(crate) fn tick(&mut self, ctx: &Ctx, now: Millis) {
         self.restored = HashTable::new();
         self.is_policy_volatile = None;
 
@@ -260,7 +260,7 @@ impl EvictedLocks {
     }
 
     /// Whether evicted locks have a reason to stay out of their keys, and dumps keep them meanwhile.
-    fn may_stay_parked(&mut self, ctx: Ctx<'_>) -> bool {
+    fn may_stay_parked(&mut self, ctx: &Ctx) -> bool {
         !memory::has_room()
             && ctx.flags().is_primary()
             && data_type::aux_mode() != AuxMode::Never
@@ -290,7 +290,7 @@ impl EvictedLocks {
 
     /// Whether the server evicts only keys with a TTL, so that a lock without one is safe. Under the other policies,
     /// [watching](Self::watch) a lock would only take memory.
-    pub(crate) fn is_policy_volatile(&mut self, ctx: Ctx<'_>) -> bool {
+    pub(crate) fn is_policy_volatile(&mut self, ctx: &Ctx) -> bool {
         *self.is_policy_volatile.get_or_insert_with(|| {
             // CONFIG may be renamed. A module reads INFO without a command.
             let policy = ctx.server_info(c"memory", &[c"maxmemory_policy"]).pop().flatten();

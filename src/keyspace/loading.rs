@@ -9,7 +9,7 @@
 
 use crate::ffi::key::{self, Content};
 use crate::ffi::string::OwnedStr;
-use crate::ffi::{Ctx, OpenKey, detached, events, persistence};
+use crate::ffi::{Ctx, ReadCtx, WriteCtx, detached, events, persistence};
 use crate::server::clock::Time;
 use redislock_core::record::encode_records;
 use redislock_core::{Db, Fence, KeyBuf, Offset};
@@ -46,17 +46,17 @@ impl Load {
     }
 
     /// A lock was decoded for this key.
-    pub(crate) fn decoded(&mut self, key: KeyBuf, offset: Offset) {
-        self.correct_last(offset);
+    pub(crate) fn decoded(&mut self, ctx: &ReadCtx, key: KeyBuf, offset: Offset) {
+        self.correct_last(ctx, offset);
         self.last = Some(key);
     }
 
     /// Corrects the lock that was decoded last. The server must have added it.
-    pub(crate) fn correct_last(&mut self, offset: Offset) {
+    pub(crate) fn correct_last(&mut self, ctx: &ReadCtx, offset: Offset) {
         let Some(key) = self.last.take() else { return };
 
-        let is_reached = correct(&key, &[Db(0)], offset)
-            || (!key::server_tells_db() && correct(&key, &databases_in_use(), offset));
+        let is_reached = correct(ctx, &key, &[Db(0)], offset)
+            || (!key::server_tells_db() && correct(ctx, &key, &databases_in_use(), offset));
 
         if events::is_full_sync() {
             let keys = if is_reached { &mut self.synced } else { &mut self.out_of_reach };
@@ -65,12 +65,12 @@ impl Load {
     }
 
     /// Corrects the remaining locks. All keys of the dump must be in their databases.
-    pub(crate) fn finish(&mut self, offset: Offset) {
-        self.correct_last(offset);
+    pub(crate) fn finish(&mut self, ctx: &ReadCtx, offset: Offset) {
+        self.correct_last(ctx, offset);
 
         let databases = databases_in_use();
         for key in &self.out_of_reach {
-            correct(key, &databases, offset);
+            correct(ctx, key, &databases, offset);
         }
 
         self.synced.extend(std::mem::take(&mut self.out_of_reach));
@@ -86,7 +86,7 @@ impl Load {
 
     /// Appends the next locks of a full sync to the AOF, if it begins with the primary's dump. This changes the selected
     /// database.
-    pub(crate) fn append_to_aof(&mut self, ctx: Ctx<'_>, time: Time) {
+    pub(crate) fn append_to_aof(&mut self, ctx: &WriteCtx, time: Time) {
         if Ctx::must_not_replicate() {
             return;
         }
@@ -95,7 +95,7 @@ impl Load {
             let name = OwnedStr::new(&key.name);
             ctx.select(key.db);
 
-            if let Content::Lock(lock) = OpenKey::for_peeking(ctx, name.as_str()).content() {
+            if let Content::Lock(lock) = ctx.peek(name.as_str()).content() {
                 for record in encode_records(lock, Fence::default(), time.for_transfer()) {
                     ctx.replicate_record(name.as_str(), &record);
                 }
@@ -103,7 +103,7 @@ impl Load {
         }
     }
 
-    fn next_batch(&mut self, ctx: Ctx<'_>) -> Vec<KeyBuf> {
+    fn next_batch(&mut self, ctx: &Ctx) -> Vec<KeyBuf> {
         // A server that does not reuse the dump has forked by now, to write a base of its own.
         let flags = ctx.flags();
         if self.append == Append::Perhaps && flags.has_aof() && !flags.has_child() {
@@ -126,19 +126,18 @@ impl Load {
 /// key is corrected in each of the databases `instead_of_0`. That is right for other locks of the same name, too.
 ///
 /// Returns whether the lock that was loaded last was among them.
-fn correct(key: &KeyBuf, instead_of_0: &[Db], offset: Offset) -> bool {
+fn correct(caller: &ReadCtx, key: &KeyBuf, instead_of_0: &[Db], offset: Offset) -> bool {
     let name = OwnedStr::new(&key.name);
     let databases = if key.db == Db(0) { instead_of_0 } else { &[key.db] };
 
-    detached::with(|ctx| {
+    detached::like(caller, |ctx| {
         let mut is_reached = false;
 
         for db in databases {
             ctx.select(*db);
 
-            let mut open = OpenKey::for_ttl(ctx, name.as_str());
-            open.reset_ttl(offset);
-            is_reached |= matches!(open.content(), Content::Lock(lock) if persistence::is_last_loaded(lock));
+            let open = ctx.correct_ttl(name.as_str(), offset);
+            is_reached |= open.lock().is_some_and(persistence::is_last_loaded);
         }
 
         is_reached

@@ -4,7 +4,7 @@
 //! and restores it. So the module itself must refuse new locks, and must stop restoring locks for which there is no room.
 
 use crate::ffi::inner_call::server_setting;
-use crate::ffi::{Ctx, detached, value};
+use crate::ffi::{Ctx, QueryCtx, detached, value};
 use redislock_core::Db;
 
 /// Above this share of `maxmemory`, new locks are refused even if the server has other keys left. Its eviction policy
@@ -29,7 +29,7 @@ pub(crate) fn has_room() -> bool {
 
 /// Whether the child that was just forked writes an AOF without the evicted locks. They are in the module's part of the RDB
 /// preamble.
-pub(super) fn rewrite_lacks_evicted_locks(ctx: Ctx<'_>) -> bool {
+pub(super) fn rewrite_lacks_evicted_locks(ctx: &QueryCtx) -> bool {
     let is_rewriting = ctx.server_info(c"persistence", &[c"aof_rewrite_in_progress"]).pop().flatten();
 
     is_rewriting.is_none_or(|flag| flag != "0")

@@ -4,20 +4,20 @@
 
 use super::cluster;
 use super::release::{Release, Version};
-use crate::ffi::{Ctx, inner_call, replication};
+use crate::ffi::{WriteCtx, inner_call, replication};
 
 /// The first release with CLUSTER MIGRATESLOTS.
 const FIRST_VALKEY_WITH_ATOMIC_MIGRATION: Version = Version::new(9, 0, 0);
 
 /// Asks each replica for an acknowledgement.
-pub(crate) fn request(ctx: Ctx<'_>) {
+pub(crate) fn request(ctx: &WriteCtx) {
     // If a module replicates a command without a key, Valkey may take it for a cross-slot command, and abort a running
     // slot migration. For a WAIT, the server sends the same request by itself.
     let may_abort_migration = cluster::is_enabled()
         && matches!(Release::of(ctx), Some(Release::Valkey(version)) if version >= FIRST_VALKEY_WITH_ATOMIC_MIGRATION);
 
     if !(may_abort_migration && inner_call::begin_wait(ctx)) {
-        replication::send_getack();
+        replication::send_getack(ctx);
     }
 }
 
@@ -25,8 +25,8 @@ pub(crate) fn request(ctx: Ctx<'_>) {
 ///
 /// Valkey's replicas write without TCP_NODELAY. The second of two acknowledgements can then wait for 40 ms, unless the
 /// primary sends something. An empty record does nothing at the replica.
-pub(crate) fn hurry(ctx: Ctx<'_>) {
+pub(crate) fn hurry(ctx: &WriteCtx) {
     if matches!(Release::of(ctx), Some(Release::Valkey(_))) {
-        replication::send_record_without_key("");
+        replication::send_record_without_key(ctx, "");
     }
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static ARE_SAFE: AtomicBool = AtomicBool::new(false);
 
 /// Reads the server's version when the module is loaded.
-pub(crate) fn detect(ctx: Ctx<'_>) {
+pub(crate) fn detect(ctx: &Ctx) {
     ARE_SAFE.store(Release::of(ctx).is_some_and(is_fixed), Ordering::Relaxed);
 }
 

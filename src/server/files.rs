@@ -3,7 +3,7 @@
 //! No event says that a child's file has replaced the old one: the child may have been killed, or have written to a
 //! replica's socket. So the module looks at the files. The server's working directory is theirs.
 
-use crate::ffi::Ctx;
+use crate::ffi::QueryCtx;
 use crate::ffi::inner_call::server_setting;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -20,7 +20,7 @@ pub(crate) enum FileVersion {
     Base(String),
 }
 
-pub(crate) fn dump(ctx: Ctx<'_>) -> FileVersion {
+pub(crate) fn dump(ctx: &QueryCtx) -> FileVersion {
     // CONFIG may be renamed. Then a missing file of the default name proves nothing.
     let name = server_setting(ctx, c"dbfilename");
 
@@ -31,7 +31,7 @@ pub(crate) fn dump(ctx: Ctx<'_>) -> FileVersion {
     }
 }
 
-pub(crate) fn aof(ctx: Ctx<'_>) -> FileVersion {
+pub(crate) fn aof(ctx: &QueryCtx) -> FileVersion {
     let setting = |name, default: &str| server_setting(ctx, name).unwrap_or_else(|| default.to_owned());
     let name = setting(c"appendfilename", "appendonly.aof");
     let folder = setting(c"appenddirname", "appendonlydir");

@@ -6,9 +6,9 @@
 
 use super::cluster;
 use super::release::{Release, Version};
-use crate::ffi::Ctx;
 use crate::ffi::command_spec::KeyLookup;
 use crate::ffi::inner_call::{io_threads_are_immutable, server_setting};
+use crate::ffi::{Ctx, QueryCtx};
 use once_cell::sync::OnceCell;
 
 /// The first release whose I/O threads look up commands. Earlier ones only read and write there.
@@ -20,7 +20,7 @@ const FIRST_UNKNOWN_VALKEY: Version = Version::new(9, 2, 0);
 static CHOSEN: OnceCell<KeyLookup> = OnceCell::new();
 
 /// Chooses the lookup for this server. Call this before the commands are registered.
-pub(crate) fn choose(ctx: Ctx<'_>) -> KeyLookup {
+pub(crate) fn choose(ctx: &QueryCtx) -> KeyLookup {
     *CHOSEN.get_or_init(|| {
         let is_callback_safe = looks_up_keys_on_main_thread(ctx) || never_has_io_threads(ctx);
         if is_callback_safe { KeyLookup::Callback } else { KeyLookup::Specs }
@@ -33,7 +33,7 @@ pub(crate) fn chosen() -> KeyLookup {
 }
 
 /// Whether this server is known to look up keys on its main thread, even if it has I/O threads.
-fn looks_up_keys_on_main_thread(ctx: Ctx<'_>) -> bool {
+fn looks_up_keys_on_main_thread(ctx: &Ctx) -> bool {
     match Release::of(ctx) {
         Some(Release::Redis(redis)) => redis < FIRST_WITH_LOOKUP_ON_THREADS,
         Some(Release::Valkey(valkey)) if cluster::is_enabled() => valkey < FIRST_WITH_LOOKUP_ON_THREADS,
@@ -43,6 +43,6 @@ fn looks_up_keys_on_main_thread(ctx: Ctx<'_>) -> bool {
 }
 
 /// Valkey 9 can start I/O threads at any time, by CONFIG SET. A server that hides CONFIG may have them.
-fn never_has_io_threads(ctx: Ctx<'_>) -> bool {
+fn never_has_io_threads(ctx: &QueryCtx) -> bool {
     server_setting(ctx, c"io-threads").is_some_and(|count| count == "1") && io_threads_are_immutable(ctx)
 }

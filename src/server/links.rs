@@ -16,7 +16,7 @@ pub(crate) struct Connection {
     pub(crate) state: LinkState,
 }
 
-pub(crate) fn connections(ctx: Ctx<'_>) -> Vec<Connection> {
+pub(crate) fn connections(ctx: &Ctx) -> Vec<Connection> {
     let count = number(ctx, c"replication", c"connected_slaves").unwrap_or(0);
     if count == 0 {
         return Vec::new();
@@ -45,12 +45,12 @@ fn parse(line: &str) -> Option<Connection> {
 }
 
 /// How many full syncs this server has begun since its statistics were reset.
-pub(crate) fn full_syncs(ctx: Ctx<'_>) -> u64 {
+pub(crate) fn full_syncs(ctx: &Ctx) -> u64 {
     number(ctx, c"stats", c"sync_full").unwrap_or(0)
 }
 
 /// Whether this replica would answer `PSYNC id offset` with a full sync. These are the server's own conditions.
-pub(crate) fn would_sync_fully(ctx: Ctx<'_>, id: &[u8], offset: &[u8]) -> bool {
+pub(crate) fn would_sync_fully(ctx: &Ctx, id: &[u8], offset: &[u8]) -> bool {
     let fields = [
         c"master_link_status",
         c"master_replid",
@@ -75,7 +75,7 @@ pub(crate) fn would_sync_fully(ctx: Ctx<'_>, id: &[u8], offset: &[u8]) -> bool {
     !(is_same_history && is_in_backlog)
 }
 
-pub(crate) fn number(ctx: Ctx<'_>, section: &CStr, field: &CStr) -> Option<u64> {
+pub(crate) fn number(ctx: &Ctx, section: &CStr, field: &CStr) -> Option<u64> {
     decimal(ctx.server_info(section, &[field]).pop()??.as_bytes())
 }
 

@@ -49,7 +49,7 @@ impl PlannedFailover {
     }
 
     /// Whether the promotion that has just happened was a planned one. This forgets the commands.
-    pub(crate) fn was_planned(&mut self, ctx: Ctx<'_>, now: Millis) -> bool {
+    pub(crate) fn was_planned(&mut self, ctx: &Ctx, now: Millis) -> bool {
         let seen = std::mem::take(self);
 
         if let Some(end_of_stream) = seen.end_of_stream {

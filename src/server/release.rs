@@ -7,7 +7,7 @@ static RELEASE: OnceCell<Option<Release>> = OnceCell::new();
 
 /// Whether `COPY ... DB` leaves its connection in the other database once a module listens to keyspace events
 /// (valkey-io/valkey#4024). No release of Valkey 9.0 is known to have the fix.
-pub(crate) fn copy_changes_database(ctx: Ctx<'_>) -> bool {
+pub(crate) fn copy_changes_database(ctx: &Ctx) -> bool {
     let Some(Release::Valkey(version)) = Release::of(ctx) else { return false };
 
     (Version::new(8, 1, 0)..Version::new(8, 1, 9)).contains(&version)
@@ -15,7 +15,7 @@ pub(crate) fn copy_changes_database(ctx: Ctx<'_>) -> bool {
 }
 
 /// Whether this is a release of the series Valkey 8.0.
-pub(crate) fn is_valkey_8_0(ctx: Ctx<'_>) -> bool {
+pub(crate) fn is_valkey_8_0(ctx: &Ctx) -> bool {
     matches!(Release::of(ctx), Some(Release::Valkey(Version { major: 8, minor: 0, .. })))
 }
 
@@ -28,11 +28,11 @@ pub(super) enum Release {
 
 impl Release {
     /// This server's release; `None` if INFO does not tell it.
-    pub(super) fn of(ctx: Ctx<'_>) -> Option<Self> {
+    pub(super) fn of(ctx: &Ctx) -> Option<Self> {
         *RELEASE.get_or_init(|| Self::read(ctx))
     }
 
-    fn read(ctx: Ctx<'_>) -> Option<Self> {
+    fn read(ctx: &Ctx) -> Option<Self> {
         let version = |field| Version::parse(&ctx.server_info(c"server", &[field]).pop()??);
 
         // Valkey reports a version of Redis, too.

@@ -42,7 +42,7 @@ pub(crate) enum Loss {
 }
 
 /// What a restart from the AOF would lose with today's default user.
-pub(crate) fn loss(ctx: Ctx<'_>) -> Option<Loss> {
+pub(crate) fn loss(ctx: &Ctx) -> Option<Loss> {
     let user = replaying_user(ctx)?;
 
     if !may_run_all(&user, &COMMANDS) {
@@ -53,7 +53,7 @@ pub(crate) fn loss(ctx: Ctx<'_>) -> Option<Loss> {
 
 impl ReplayRights {
     /// Adds the selector if it is needed. Call this before the AOF is loaded.
-    pub(crate) fn grant(&mut self, ctx: Ctx<'_>) {
+    pub(crate) fn grant(&mut self, ctx: &Ctx) {
         let Some(user) = replaying_user(ctx).filter(|user| !may_run_all(user, &COMMANDS)) else { return };
         let Some(rules) = user.rules() else { return };
 
@@ -84,7 +84,7 @@ impl ReplayRights {
 }
 
 /// The default user, if this server has the bug.
-fn replaying_user(ctx: Ctx<'_>) -> Option<DefaultUser> {
+fn replaying_user(ctx: &Ctx) -> Option<DefaultUser> {
     // Redis 6.2 has neither this API nor the bug.
     let user = DefaultUser::get()?;
     let is_fixed = match Release::of(ctx)? {

@@ -4,7 +4,7 @@
 //! makes every primary refuse one. If the id can't be changed, the server stops, since its proof would be false.
 
 use super::{cluster, links};
-use crate::ffi::{Ctx, inner_call, replication};
+use crate::ffi::{Ctx, WriteCtx, inner_call, replication};
 use std::ffi::{CStr, CString};
 
 /// How far this server is with a forced full sync.
@@ -27,13 +27,13 @@ impl Resync {
     }
 
     /// Whether this server has a position in a replication stream, from which it could resume.
-    pub(crate) fn could_resume(&self, ctx: Ctx<'_>) -> bool {
+    pub(crate) fn could_resume(&self, ctx: &Ctx) -> bool {
         let offset = links::number(ctx, c"replication", c"master_repl_offset").unwrap_or(0);
         self.has_loaded_file || offset > 0
     }
 
     /// A command has come from the primary. Stops the server if it came by a partial resync in place of the forced sync.
-    pub(crate) fn check(&self, ctx: Ctx<'_>) {
+    pub(crate) fn check(&self, ctx: &Ctx) {
         if self.is_awaited {
             stop(ctx, "the server has resumed the replication anyway");
         }
@@ -42,7 +42,7 @@ impl Resync {
 
 /// Gives a replica a new replication id. Call this from a timer, before the replica has connected. Returns `false` on a
 /// primary, which needs none.
-pub(crate) fn force(ctx: Ctx<'_>, is_primary: bool) -> bool {
+pub(crate) fn force(ctx: &WriteCtx, is_primary: bool) -> bool {
     let is_done = match cluster::is_enabled() {
         true if replication::primary_in_cluster(ctx).is_none() => return false,
         false if is_primary => return false,
@@ -64,7 +64,7 @@ pub(crate) fn force(ctx: Ctx<'_>, is_primary: bool) -> bool {
 }
 
 /// A promotion changes the replication id. Returns whether the server has run both commands.
-fn promote_and_follow_again(ctx: Ctx<'_>, command: &CStr) -> bool {
+fn promote_and_follow_again(ctx: &WriteCtx, command: &CStr) -> bool {
     let primary = ctx.server_info(c"replication", &[c"master_host", c"master_port"]);
     let primary: Vec<CString> =
         primary.into_iter().flatten().filter_map(|word| CString::new(word).ok()).collect();
@@ -74,7 +74,7 @@ fn promote_and_follow_again(ctx: Ctx<'_>, command: &CStr) -> bool {
         && inner_call::send(ctx, command, &[host, port]).is_some()
 }
 
-fn stop(ctx: Ctx<'_>, why: &str) -> ! {
+fn stop(ctx: &Ctx, why: &str) -> ! {
     let text = format!(
         "redislock: with the setting replicas, this replica needs a full sync, but {why}. \
          Start it without its dump and append-only file. The server stops."

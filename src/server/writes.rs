@@ -1,7 +1,7 @@
 //! Asks whether the server would accept a write from a client now. The module asks before it writes without a command.
 
-use crate::ffi::Ctx;
-use crate::ffi::inner_call;
+use crate::ffi::api::is_redis_7_or_later;
+use crate::ffi::{Ctx, QueryCtx, inner_call};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writes {
@@ -24,7 +24,7 @@ impl Writes {
     }
 }
 
-pub(crate) fn ask(ctx: Ctx<'_>) -> Writes {
+pub(crate) fn ask(ctx: &QueryCtx) -> Writes {
     let flags = ctx.flags();
     if flags.is_loading() || Ctx::must_not_replicate() {
         return Writes::Paused;
@@ -32,7 +32,7 @@ pub(crate) fn ask(ctx: Ctx<'_>) -> Writes {
     if !flags.is_primary() {
         return Writes::Replica;
     }
-    if !inner_call::can_run_as_caller() {
+    if !is_redis_7_or_later() {
         return ask_old_server(ctx);
     }
 
@@ -46,14 +46,14 @@ pub(crate) fn ask(ctx: Ctx<'_>) -> Writes {
 
 /// Whether the caller is a script on a Redis 6.2 that replicates whole scripts instead of their effects. A replica would
 /// not get the lock, nor the rest of the script.
-pub(crate) fn are_lost_in_scripts(ctx: Ctx<'_>) -> bool {
-    !inner_call::can_run_as_caller()
+pub(crate) fn are_lost_in_scripts(ctx: &QueryCtx) -> bool {
+    !is_redis_7_or_later()
         && ctx.flags().is_script()
         && inner_call::server_setting(ctx, c"lua-replicate-commands").is_some_and(|setting| setting == "no")
 }
 
 /// Redis 6.2 can't be probed. INFO and CONFIG tell the same; what can't be read counts as a refusal.
-fn ask_old_server(ctx: Ctx<'_>) -> Writes {
+fn ask_old_server(ctx: &QueryCtx) -> Writes {
     if ctx.flags().is_cluster() && !inner_call::cluster_is_up(ctx) {
         return Writes::ClusterDown;
     }
@@ -62,7 +62,7 @@ fn ask_old_server(ctx: Ctx<'_>) -> Writes {
 }
 
 /// Whether `min-replicas-to-write` is met.
-fn has_enough_replicas(ctx: Ctx<'_>) -> bool {
+fn has_enough_replicas(ctx: &QueryCtx) -> bool {
     // INFO has this field only where the setting is in force.
     let good = ctx.server_info(c"replication", &[c"min_slaves_good_slaves"]).pop().flatten();
     let Some(good) = good.and_then(|good| good.parse::<u64>().ok()) else { return true };
@@ -72,7 +72,7 @@ fn has_enough_replicas(ctx: Ctx<'_>) -> bool {
 }
 
 /// Whether no failed save or AOF write makes the server refuse writes.
-fn persists(ctx: Ctx<'_>) -> bool {
+fn persists(ctx: &QueryCtx) -> bool {
     let fields = [c"rdb_last_bgsave_status", c"aof_enabled", c"aof_last_write_status"];
     let fields = ctx.server_info(c"persistence", &fields);
     let [dump, aof, log] =

@@ -11,8 +11,9 @@
 //! right before the server handles it. If it were unblocked earlier, a CLIENT UNBLOCK in between would leave it without
 //! any reply. Each client is unblocked exactly once, whatever happened.
 
-use crate::ffi::Ctx;
-use crate::ffi::callbacks::Blocked;
+use crate::ffi::blocked::Blocked;
+use crate::ffi::callbacks::BlockedId;
+use crate::ffi::{Ctx, WriteCtx};
 use crate::reply::{Error, Reply};
 use redislock_core::{Completion, Read, WaiterId};
 use std::collections::BTreeMap;
@@ -41,9 +42,9 @@ pub(crate) enum PendingReply {
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     waiting: BTreeMap<Subject, Blocked>,
-    subjects: BTreeMap<Blocked, Subject>,
+    subjects: BTreeMap<BlockedId, Subject>,
     /// The answers, until they are written or their clients are gone.
-    decided: BTreeMap<Blocked, PendingReply>,
+    decided: BTreeMap<BlockedId, PendingReply>,
     /// Clients to be unblocked at the end of this iteration, in the order of their answers.
     due: Vec<Blocked>,
     /// Clients that the server has answered itself, to be unblocked then, too.
@@ -53,16 +54,16 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(ctx: Ctx<'_>) -> Self {
+    pub(crate) fn new(ctx: &Ctx) -> Self {
         Self { may_unblock: !crashes_on_unblock(ctx), ..Self::default() }
     }
 
     /// Blocks the caller until it has an answer. Returns whether it could be blocked.
-    pub(crate) fn block(&mut self, ctx: Ctx<'_>, subject: Subject) -> bool {
+    pub(crate) fn block(&mut self, ctx: &WriteCtx, subject: Subject) -> bool {
         let Some(client) = Blocked::block(ctx, self.may_unblock) else { return false };
 
+        self.subjects.insert(client.id(), subject);
         self.waiting.insert(subject, client);
-        self.subjects.insert(client, subject);
         true
     }
 
@@ -75,8 +76,8 @@ impl Clients {
         };
         let Some(client) = self.waiting.remove(&subject) else { return Some(answer) };
 
-        self.subjects.remove(&client);
-        self.decided.insert(client, answer);
+        self.subjects.remove(&client.id());
+        self.decided.insert(client.id(), answer);
         self.due.push(client);
         None
     }
@@ -93,13 +94,13 @@ impl Clients {
     }
 
     /// Takes out the answer that was decided for a client.
-    pub(crate) fn take_answer(&mut self, client: Blocked) -> Option<PendingReply> {
+    pub(crate) fn take_answer(&mut self, client: BlockedId) -> Option<PendingReply> {
         self.decided.remove(&client)
     }
 
     /// The connection of a client has closed. Returns what it was blocked on, unless its answer was decided before.
-    pub(crate) fn gone(&mut self, client: Blocked) -> Option<Subject> {
-        let subject = self.forget(client)?;
+    pub(crate) fn gone(&mut self, client: BlockedId) -> Option<Subject> {
+        let (subject, client) = self.forget(client)?;
 
         // The server requires this for a client that is gone. It also wakes an event loop that is about to sleep.
         client.unblock_silently();
@@ -107,24 +108,23 @@ impl Clients {
     }
 
     /// The server answers a client itself. Returns what it was blocked on.
-    pub(crate) fn answered_otherwise(&mut self, client: Blocked) -> Option<Subject> {
-        let subject = self.forget(client)?;
+    pub(crate) fn answered_otherwise(&mut self, client: BlockedId) -> Option<Subject> {
+        let (subject, client) = self.forget(client)?;
 
         self.answered_otherwise.push(client);
         Some(subject)
     }
 
-    fn forget(&mut self, client: Blocked) -> Option<Subject> {
+    fn forget(&mut self, client: BlockedId) -> Option<(Subject, Blocked)> {
         let subject = self.subjects.remove(&client)?;
 
-        self.waiting.remove(&subject);
-        Some(subject)
+        self.waiting.remove_entry(&subject)
     }
 }
 
 /// Redis 7.2 crashes if CLIENT UNBLOCK finds a client that a module has blocked with a timeout callback. It ignores
 /// clients without one. Valkey reports itself as Redis 7.2, and does not crash.
-fn crashes_on_unblock(ctx: Ctx<'_>) -> bool {
+fn crashes_on_unblock(ctx: &Ctx) -> bool {
     let fields = ctx.server_info(c"server", &[c"redis_version", c"valkey_version"]);
     matches!(&fields[..], [Some(redis), None] if redis.starts_with("7.2."))
 }

@@ -138,7 +138,7 @@ impl Timers {
     }
 
     /// Stops both timers, because the caller drains now. Don't call this from a timer's callback.
-    pub(crate) fn stop(&mut self, ctx: Ctx<'_>) {
+    pub(crate) fn stop(&mut self, ctx: &Ctx) {
         self.is_awake = false;
 
         let deadline = self.deadline.take().map(|deadline| deadline.timer);

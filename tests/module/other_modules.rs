@@ -1,6 +1,6 @@
 //! Others on the same server: modules that react to our events, connections that come and go.
 
-use crate::support::SOON;
+use crate::support::{SOON, waiter};
 use redislock_testkit::{
     Client, Server, Version, cmd, eventually, holders, on_every_server, send, until_waiting,
 };
@@ -214,4 +214,41 @@ fn queue_up(server: &Server) -> (i64, Client, Client) {
     send!(reader, "LOCK.ACQUIRE", "k", "C", 60_000, "SHARED", "WAIT", 0);
     until_waiting(server, "k", 2);
     (id, writer, reader)
+}
+
+#[test]
+fn another_module_frees_a_lock_from_its_own_thread() {
+    on_every_server(|version| {
+        for command in ["LOCK.RELEASE k A", "DEL k"] {
+            let server = Server::builder(version).listener("no-event", command).start();
+            let mut client = server.connect();
+            acquire(&mut client);
+            let mut next = waiter(&server, "k", "B");
+
+            assert_eq!(cmd!(client, "LISTENER.THREAD").int(), 0);
+
+            assert!(next.read().int() > 0, "{command}");
+            assert_eq!(cmd!(client, "LISTENER.REPLIES").ints(), [1, 0], "{command}");
+            assert_eq!(server.info("lock_panics"), "0");
+        }
+    });
+}
+
+/// The command has opened `k` when it finds that `short` has expired. The event of PERSIST must not open `k` again.
+#[test]
+fn a_ttl_that_another_module_removes_in_the_middle_of_a_command_is_corrected() {
+    on_every_server(|version| {
+        let server = Server::builder(version).listener("expired", "PERSIST k").start();
+        let mut client = server.connect();
+        cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
+        acquire(&mut client);
+        cmd!(client, "LOCK.ACQUIRE", "short", "A", 1).int();
+        thread::sleep(Duration::from_millis(20));
+
+        cmd!(client, "LOCK.MRELEASE", 2, "k", "short", "B").array();
+
+        assert_eq!(cmd!(client, "LISTENER.REPLIES").ints(), [1, 0]);
+        eventually(SOON, || cmd!(client, "PTTL", "k").int() > 0);
+        assert_eq!(server.info("lock_panics"), "0");
+    });
 }
