@@ -14,22 +14,23 @@ use nix::unistd::Pid;
 use tokio::net::UnixStream;
 
 use crate::args::Exec;
-use crate::news::{News, RunUntil};
-use crate::supervisor::{NAME, Orders};
+use crate::messages::{Instruction, Report};
+use crate::supervisor::{Arguments, NAME};
 
+/// A running supervisor with its command. `supervisor.rs` explains why there are two processes.
 pub(crate) struct Job {
     supervisor: Child,
     socket: UnixStream,
 }
 
 impl Job {
-    /// Starts the supervisor, which starts the command.
+    /// Starts the supervisor, which starts the command and lets it run until the deadline.
     pub(crate) fn start(
         exec: &Exec,
         environment: &[(&str, OsString)],
-        run_until: RunUntil,
+        deadline: Duration,
     ) -> io::Result<Self> {
-        // Were the supervisor killed, its children would come here to be ended.
+        // If the supervisor is killed, its children become those of this process, which can then kill them.
         set_child_subreaper(true)?;
 
         // If the caller ignores SIGCHLD, that is inherited, and the kernel discards the exit status of every child.
@@ -38,19 +39,24 @@ impl Job {
 
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let orders = Orders {
+
+        let arguments = Arguments {
             socket: theirs.as_raw_fd(),
-            run_until,
+            deadline,
             grace: exec.grace,
-            // The connection dies with redislock, and then the lock is free.
-            last_grace: if exec.session { Duration::ZERO } else { exec.grace },
+            // A session's lock is free as soon as redislock's connection closes, so there is no time for a grace period.
+            grace_without_redislock: if exec.session { Duration::ZERO } else { exec.grace },
             command: exec.command.clone(),
         };
+
         // This program as it was when it started, even if its file was replaced or deleted since.
         let mut starter = Command::new("/proc/self/exe");
-        starter.arg0(NAME).args(orders.to_arguments()).envs(environment.iter().cloned());
-        // In a group of its own, it survives what is sent to the group of redislock.
+        starter.arg0(NAME).args(arguments.to_words()).envs(environment.iter().cloned());
+
+        // In a process group of its own, it survives a signal to the group of redislock.
         starter.process_group(0);
+
+        // The supervisor begins with all signals blocked, since it reads them from a signalfd. And it inherits its socket.
         let prepare = move || {
             SigSet::all().thread_block()?;
             fcntl(&theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
@@ -58,6 +64,7 @@ impl Job {
         };
         // SAFETY: both are plain system calls, which may be made between fork and exec.
         unsafe { starter.pre_exec(prepare) };
+
         Ok(Self { supervisor: starter.spawn()?, socket: UnixStream::from_std(ours)? })
     }
 
@@ -65,38 +72,40 @@ impl Job {
         Pid::from_raw(self.supervisor.id().cast_signed())
     }
 
-    /// Ends the command and all that it started.
-    pub(crate) fn end(&self) {
-        self.allow(RunUntil::OVER);
+    /// Terminates the command and all that it started.
+    pub(crate) fn terminate(&self) {
+        self.send(Instruction::RunUntil(Duration::ZERO));
+
         // Somebody may have stopped the supervisor.
-        self.pass_on(Signal::SIGCONT);
+        self.forward_signal(Signal::SIGCONT);
     }
 
-    /// Lets the command run until then.
-    pub(crate) fn allow(&self, until: RunUntil) {
-        // It fails when the supervisor has gone, which `news` tells.
-        let _ = self.socket.try_write(&until.to_bytes());
+    /// Never blocks. If the supervisor has gone, [`Self::next_report`] shows that.
+    pub(crate) fn send(&self, instruction: Instruction) {
+        let _ = self.socket.try_write(&instruction.to_bytes());
     }
 
-    pub(crate) fn pass_on(&self, signal: Signal) {
+    /// Sends a signal to the supervisor, which passes it on to the command.
+    pub(crate) fn forward_signal(&self, signal: Signal) {
         let _ = kill(self.supervisor(), signal);
     }
 
-    /// What happens to the command; `None` when nothing more can happen.
-    pub(crate) async fn news(&self) -> Option<News> {
+    /// Waits for the supervisor's next report. Returns `None` when the supervisor has ended.
+    pub(crate) async fn next_report(&self) -> Option<Report> {
         loop {
             self.socket.readable().await.ok()?;
-            let mut bytes = [0; News::SIZE];
+
+            let mut bytes = [0; Report::SIZE];
             match self.socket.try_read(&mut bytes) {
-                Ok(News::SIZE) => return News::from_bytes(bytes),
+                Ok(Report::SIZE) => return Report::from_bytes(bytes),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 _ => return None,
             }
         }
     }
 
-    /// How the supervisor has ended, after the last news.
-    pub(crate) fn conclude(mut self) -> io::Result<ExitStatus> {
+    /// Returns the exit status of the supervisor, not of the command. Call it after the last report, or it blocks.
+    pub(crate) fn wait_for_supervisor(mut self) -> io::Result<ExitStatus> {
         self.supervisor.wait()
     }
 }

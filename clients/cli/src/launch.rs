@@ -1,6 +1,6 @@
 //! How the supervisor starts the command.
 //!
-//! The command runs in the process group of redislock: there it may use the terminal, and gets its keys. Its parent, the
+//! The command runs in the process group of redislock: there it may use the terminal, and gets Ctrl-C. Its parent, the
 //! supervisor, is in another session.
 //!
 //! A process group is orphaned if no member has its parent in another group of the same session. That is so under cron and
@@ -22,7 +22,9 @@ use nix::unistd::{ForkResult, Pid, fork, setpgid, setsid};
 
 use crate::exit::SOFTWARE;
 
-/// Starts the command in this process group.
+/// Starts the command in the given process group, and moves the supervisor to a session of its own.
+///
+/// The child waits between `fork` and `exec` until both are done. Returns its id, or the error of its `exec`.
 pub(crate) fn launch(command: &[OsString], group: Pid) -> io::Result<Pid> {
     let (program, arguments) = command.split_first().ok_or(ErrorKind::InvalidInput)?;
     let mut starter = Command::new(program);
@@ -40,11 +42,11 @@ pub(crate) fn launch(command: &[OsString], group: Pid) -> io::Result<Pid> {
             if group.as_raw() != 0 {
                 leave_session(group)?;
             }
-            let_exec(child, parent_end)
+            allow_exec(child, parent_end)
         }
         ForkResult::Child => {
             drop(parent_end);
-            let Err(error) = exec_when_told(&mut starter, &mut child_end);
+            let Err(error) = exec_when_allowed(&mut starter, &mut child_end);
 
             let _ = child_end.write_all(&error.raw_os_error().unwrap_or(0).to_ne_bytes());
             process::exit(SOFTWARE.into())
@@ -60,7 +62,7 @@ fn leave_session(other_group: Pid) -> io::Result<()> {
 }
 
 /// Runs in the supervisor. Fails with the child's error if the command can't be run.
-fn let_exec(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
+fn allow_exec(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
     socket.write_all(&[0])?;
 
     // A successful exec closes the other end.
@@ -74,10 +76,12 @@ fn let_exec(child: Pid, mut socket: UnixStream) -> io::Result<Pid> {
 }
 
 /// Runs in the child, and returns only if the command can't be run.
-fn exec_when_told(starter: &mut Command, socket: &mut UnixStream) -> io::Result<Infallible> {
+fn exec_when_allowed(starter: &mut Command, socket: &mut UnixStream) -> io::Result<Infallible> {
+    // If the supervisor and redislock are killed together, the kernel kills the command.
     set_pdeathsig(Signal::SIGKILL)?;
     socket.read_exact(&mut [0])?;
 
+    // The supervisor has blocked all signals, and the command would inherit that.
     SigSet::empty().thread_set_mask()?;
     Err(starter.exec())
 }

@@ -1,4 +1,4 @@
-//! Signals that this process reads instead of being ended or stopped by them.
+//! Signals as events. They are blocked, so they neither end nor stop this process, and are read from a signalfd.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// What would end or stop `redislock exec`, and means its command.
+/// The signals that would end or stop `redislock exec`, although the sender means its command.
 const CAUGHT: [Signal; 9] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGTSTP, SIGTTIN, SIGTTOU];
 
 /// A signal, and where it came from.
@@ -21,26 +21,28 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// Whether a terminal sent it, to all processes of the group. Signals that stop are for groups in any case: who
-    /// stops one process uses SIGSTOP.
+    /// Whether the whole process group has got it. That is so for a terminal's signals, which come from the kernel.
+    /// It is assumed for the stop signals of job control, too: a single process is stopped with SIGSTOP.
     pub(crate) fn is_for_group(&self) -> bool {
         self.from_kernel || self.is_stop()
     }
 
+    /// Whether it is one of the stop signals of job control, such as that of Ctrl-Z.
     pub(crate) fn is_stop(&self) -> bool {
         matches!(self.signal, SIGTSTP | SIGTTIN | SIGTTOU)
     }
 }
 
-/// Blocks what is to be read. Comes before any other thread starts, since each takes over what is blocked.
+/// Blocks the signals of [`CAUGHT`], and returns them. Call it before any thread starts: threads inherit the mask.
 ///
-/// What the caller had set to be ignored, as `nohup` does, stays ignored, for the command as well.
+/// A signal that the parent process has set to be ignored, as `nohup` does, is left out. So it stays ignored, also by the
+/// command.
 pub(crate) fn block() -> io::Result<SigSet> {
     let ignored = ignored();
     let set: SigSet = CAUGHT.into_iter().filter(|signal| !is_in_mask(*signal, ignored)).collect();
     set.thread_block()?;
 
-    // `exec` reads this one apart from the others. Blocking it does not keep the process from going on.
+    // `exec` reads SIGCONT from a signalfd of its own. A blocked SIGCONT still continues the process.
     SigSet::from(SIGCONT).thread_block()?;
     Ok(set)
 }
@@ -57,6 +59,7 @@ fn ignored() -> u64 {
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
+/// Opens a non-blocking signalfd for these signals, which must be blocked.
 pub(crate) fn open(set: &SigSet) -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?)
 }
@@ -71,20 +74,25 @@ pub(crate) fn read(signals: &SignalFd) -> Option<Received> {
     })
 }
 
-/// The signals as they come, for a program that waits for other things, too.
-pub(crate) struct Signals(AsyncFd<SignalFd>);
+/// A signalfd that can be awaited.
+pub(crate) struct Signals {
+    descriptor: AsyncFd<SignalFd>,
+}
 
 impl Signals {
     pub(crate) fn new(set: &SigSet) -> io::Result<Self> {
         // SAFETY: the descriptor belongs to the `SignalFd`, which keeps it open and never changes it.
-        Ok(Self(unsafe { AsyncFd::register_with_interest(open(set)?, Interest::READABLE) }?))
+        let descriptor = unsafe { AsyncFd::register_with_interest(open(set)?, Interest::READABLE) }?;
+
+        Ok(Self { descriptor })
     }
 
+    /// Waits for the next signal.
     pub(crate) async fn next(&self) -> Received {
         loop {
             // It fails only when the runtime ends, and everything with it.
-            let Ok(mut ready) = self.0.readable().await else { return std::future::pending().await };
-            match read(self.0.get_ref()) {
+            let Ok(mut ready) = self.descriptor.readable().await else { return std::future::pending().await };
+            match read(self.descriptor.get_ref()) {
                 Some(received) => return received,
                 None => ready.clear_ready(),
             }

@@ -1,11 +1,23 @@
-//! The process between `redislock exec` and its command. It ends the command and all that it started when the lock is
-//! lost, even when redislock was killed or stopped and cannot do it any more.
+//! The process between `redislock exec` and its command.
+//!
+//! A command must not outlive its lock. redislock alone can't promise that, since it may be killed or stopped. So it starts
+//! this program a second time, as the supervisor, and that starts the command:
+//!
+//! ```text
+//! redislock exec         renews the lock, and keeps sending a later deadline
+//! └─ lock-supervisor     terminates all below it when the deadline passes, or when redislock dies
+//!    └─ the command, and what that starts
+//! ```
+//!
+//! To terminate means SIGTERM, and SIGKILL after a grace period. The supervisor also forwards redislock's signals to the
+//! command, and stops redislock while the command is stopped. It has one thread, which waits in `poll` for a message, a
+//! signal or its timer. `job.rs` is the other end of its socket.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
@@ -19,280 +31,344 @@ use nix::unistd::{Pid, getpgid, getppid};
 
 use crate::exit::SOFTWARE;
 use crate::launch::launch;
-use crate::news::{News, RunUntil, now};
+use crate::messages::{Instruction, Report, now};
 use crate::signals;
 use crate::tree::{self, Change};
 
-/// Its name in lists of processes. It does not hold the word redislock, so that `pkill -9 redislock` spares the
-/// process that cleans up.
+/// Its `argv[0]`, and its name in `ps`. It lacks the word redislock, so that `pkill -9 redislock` spares the process that
+/// cleans up.
 pub(crate) const NAME: &str = "lock-supervisor";
 
-/// What `redislock exec` wants, as arguments of this process.
-pub(crate) struct Orders {
-    /// The descriptor over which both talk.
+/// What `redislock exec` passes to the supervisor on its command line.
+pub(crate) struct Arguments {
+    /// The inherited descriptor of the socket to redislock.
     pub(crate) socket: RawFd,
-    pub(crate) run_until: RunUntil,
+    /// Until when the command may run, unless redislock sends another deadline.
+    pub(crate) deadline: Duration,
+    /// The time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
-    /// As `grace`, when redislock has died.
-    pub(crate) last_grace: Duration,
+    /// The same, if the reason is that redislock has died.
+    pub(crate) grace_without_redislock: Duration,
     pub(crate) command: Vec<OsString>,
 }
 
-impl Orders {
-    pub(crate) fn to_arguments(&self) -> Vec<OsString> {
+impl Arguments {
+    /// The words after `argv[0]`.
+    pub(crate) fn to_words(&self) -> Vec<OsString> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
-        let run_until = self.run_until.0.as_nanos().to_string();
-        let numbers = [self.socket.to_string(), run_until, millis(self.grace), millis(self.last_grace)];
-        let start = numbers.into_iter().map(OsString::from);
-        start.chain(self.command.iter().cloned()).collect()
+        let numbers = [
+            self.socket.to_string(),
+            self.deadline.as_nanos().to_string(),
+            millis(self.grace),
+            millis(self.grace_without_redislock),
+        ];
+
+        numbers.into_iter().map(OsString::from).chain(self.command.iter().cloned()).collect()
     }
 
-    fn from_arguments(arguments: impl Iterator<Item = OsString>) -> Option<Self> {
-        let mut arguments = arguments.skip(1);
-        let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
+    fn from_words(mut words: impl Iterator<Item = OsString>) -> Option<Self> {
+        let mut next_number = || words.next()?.to_str()?.parse::<u64>().ok();
+
         Some(Self {
-            socket: number()?.try_into().ok()?,
-            run_until: RunUntil(Duration::from_nanos(number()?)),
-            grace: Duration::from_millis(number()?),
-            last_grace: Duration::from_millis(number()?),
-            command: arguments.collect(),
+            socket: next_number()?.try_into().ok()?,
+            deadline: Duration::from_nanos(next_number()?),
+            grace: Duration::from_millis(next_number()?),
+            grace_without_redislock: Duration::from_millis(next_number()?),
+            command: words.collect(),
         })
     }
 }
 
-/// Whether this process is to be the supervisor; then it is, and answers with the exit status.
-pub(crate) fn main() -> Option<ExitCode> {
-    if std::env::args_os().next()? != NAME {
-        return None;
-    }
-    let Some(orders) = Orders::from_arguments(std::env::args_os()) else {
-        return Some(ExitCode::from(SOFTWARE));
-    };
-    // SAFETY: `redislock exec` opened this descriptor for this process, and nothing else here uses its number.
-    let mut socket = unsafe { UnixStream::from(OwnedFd::from_raw_fd(orders.socket)) };
-    match Supervisor::start(&socket, &orders) {
-        Ok(supervisor) => supervisor.run(),
-        Err(error) => {
-            let _ = socket.write_all(&News::NotStarted(error.raw_os_error().unwrap_or(0)).to_bytes());
-        }
-    }
-    Some(ExitCode::SUCCESS)
+/// Whether `redislock exec` has started this process as its supervisor.
+pub(crate) fn is_this_process() -> bool {
+    std::env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-struct Supervisor {
-    redislock: Pid,
-    /// `None` once redislock has died.
-    socket: Option<UnixStream>,
-    signals: SignalFd,
-    alarm: TimerFd,
-    alarm_at: Duration,
-    /// The latest word of redislock.
-    run_until: Duration,
-    grace: Duration,
-    last_grace: Duration,
-    /// `None` once it has ended.
-    command: Option<Pid>,
-    is_stopped: bool,
-    progress: Progress,
+/// Starts the command and supervises it. The command's own exit status goes to redislock in a [`Report`].
+pub(crate) fn main() -> ExitCode {
+    let Some(arguments) = Arguments::from_words(std::env::args_os().skip(1)) else {
+        return ExitCode::from(SOFTWARE);
+    };
+
+    // SAFETY: `redislock exec` opened this descriptor for this process, and nothing else here uses its number.
+    let mut socket = unsafe { UnixStream::from(OwnedFd::from_raw_fd(arguments.socket)) };
+
+    match Supervisor::start(&socket, &arguments) {
+        Ok(supervisor) => supervisor.run(),
+        Err(error) => {
+            let report = Report::NotStarted(error.raw_os_error().unwrap_or(0));
+            let _ = socket.write_all(&report.to_bytes());
+        }
+    }
+
+    ExitCode::SUCCESS
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
-    Held,
-    /// All were asked to end, and are killed when the alarm goes off.
-    Ending,
-    /// Nothing is left to look after.
-    Over,
+enum Phase {
+    /// The lock is held. When the timer expires, all descendants get SIGTERM.
+    Supervising,
+    /// They have got it. When the timer expires, they get SIGKILL.
+    Terminating,
+    /// The supervisor exits.
+    Done,
+}
+
+struct Supervisor {
+    phase: Phase,
+
+    redislock: Pid,
+    /// `None` once redislock has died.
+    socket: Option<UnixStream>,
+    /// All signals are blocked, and read from here.
+    signals: SignalFd,
+
+    /// `None` once the command has ended.
+    command: Option<Pid>,
+    is_command_stopped: bool,
+
+    /// The last deadline that redislock has sent.
+    deadline: Duration,
+    timer: TimerFd,
+    /// While supervising, this is the deadline, except for a stopped command: see [`Self::apply_deadline`].
+    timer_expires_at: Duration,
+    grace: Duration,
+    grace_without_redislock: Duration,
 }
 
 impl Supervisor {
-    fn start(socket: &UnixStream, orders: &Orders) -> io::Result<Self> {
+    fn start(socket: &UnixStream, arguments: &Arguments) -> io::Result<Self> {
+        // The command must not inherit the socket.
         fcntl(socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
         set_name(c"lock-supervisor")?;
-        // What loses its parent becomes a child of this process, so that nothing gets away.
+
+        // A descendant whose parent exits becomes a child of this process, not of init. So no daemon escapes.
         set_child_subreaper(true)?;
+
         let signals = signals::open(&SigSet::all())?;
-        let alarm = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
+        let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
+
         let redislock = getppid();
-        let command = launch(&orders.command, getpgid(Some(redislock))?)?;
+        let command = launch(&arguments.command, getpgid(Some(redislock))?)?;
+
         let mut supervisor = Self {
+            phase: Phase::Supervising,
             redislock,
             socket: Some(socket.try_clone()?),
             signals,
-            alarm,
-            alarm_at: Duration::MAX,
-            run_until: orders.run_until.0,
-            grace: orders.grace,
-            last_grace: orders.last_grace,
             command: Some(command),
-            is_stopped: false,
-            progress: Progress::Held,
+            is_command_stopped: false,
+            deadline: arguments.deadline,
+            timer,
+            timer_expires_at: Duration::MAX,
+            grace: arguments.grace,
+            grace_without_redislock: arguments.grace_without_redislock,
         };
-        supervisor.heed();
+        supervisor.apply_deadline();
+
         Ok(supervisor)
     }
 
     fn run(mut self) {
-        while self.progress != Progress::Over {
-            self.wait();
+        while self.phase != Phase::Done {
+            self.wait_for_event();
+
+            // Before the timer, since a later deadline may have arrived.
             if self.socket.as_ref().is_some_and(is_readable) {
-                self.listen();
+                self.read_instructions();
             }
+
+            // Only redislock decides which signals the command gets. Others, such as SIGCHLD, just end the wait.
             while let Some(received) = signals::read(&self.signals) {
                 if received.sender == self.redislock {
-                    self.pass_on(received.signal);
+                    self.forward_signal(received.signal);
                 }
             }
-            if self.progress != Progress::Over && now() >= self.alarm_at {
-                self.ring();
+
+            if self.phase != Phase::Done && now() >= self.timer_expires_at {
+                self.on_timer_expired();
             }
-            self.reap();
+
+            self.reap_children();
         }
     }
 
-    /// Lets what the command left running run on. The end of the command is not enough for that: redislock may have
-    /// been killed together with it.
-    fn let_go(&mut self) {
-        if self.progress == Progress::Held {
-            self.progress = Progress::Over;
-        }
-    }
-
-    /// Waits until there is something to look at.
-    fn wait(&self) {
-        let mut all = vec![
+    /// Blocks until there is a signal or a message, or the timer expires.
+    fn wait_for_event(&self) {
+        let mut sources = vec![
             PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.alarm.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.timer.as_fd(), PollFlags::POLLIN),
         ];
-        all.extend(self.socket.as_ref().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)));
-        let _ = poll(&mut all, PollTimeout::NONE);
+        sources.extend(self.socket.as_ref().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)));
+
+        let _ = poll(&mut sources, PollTimeout::NONE);
     }
 
-    /// Takes the latest word of redislock. When that has died, the command has no longer than the grace, and is gone
-    /// before the lock ends by itself.
-    fn listen(&mut self) {
-        let mut words = [0; 64 * RunUntil::SIZE];
-        let length = self.socket.as_mut().and_then(|socket| socket.read(&mut words).ok()).unwrap_or(0);
-        let last = words[..length].chunks_exact(RunUntil::SIZE).next_back();
-        match last.and_then(|word| word.try_into().ok()) {
-            Some(word) if RunUntil::from_bytes(word) == RunUntil::LET_GO => self.let_go(),
-            Some(word) => {
-                self.run_until = RunUntil::from_bytes(word).0;
-                self.heed();
+    /// Reads the instructions that have arrived, and follows the last one. The socket must be readable.
+    fn read_instructions(&mut self) {
+        let mut buffer = [0; 64 * Instruction::SIZE];
+        let length = self.socket.as_mut().and_then(|socket| socket.read(&mut buffer).ok()).unwrap_or(0);
+        let last = buffer[..length].chunks_exact(Instruction::SIZE).next_back();
+
+        match last.and_then(|bytes| bytes.try_into().ok()).map(Instruction::from_bytes) {
+            Some(Instruction::RunUntil(deadline)) => {
+                self.deadline = deadline;
+                self.apply_deadline();
             }
-            None => {
-                self.socket = None;
-                if self.progress == Progress::Held {
-                    self.end(self.run_until.min(now().saturating_add(self.last_grace)));
-                }
-            }
+            Some(Instruction::StopSupervising) => self.stop_supervising(),
+            None => self.on_redislock_died(),
         }
     }
 
-    /// Lets the command run for as long as redislock said. A command that stands still gets no more time, even if
-    /// redislock goes on without it.
-    fn heed(&mut self) {
-        let is_shorter = self.run_until < self.alarm_at;
-        if self.progress == Progress::Held && (is_shorter || !self.is_stopped) {
-            self.set_alarm(self.run_until);
+    /// Sets the timer to the deadline.
+    ///
+    /// While the command is stopped, the timer only moves to an earlier time. redislock is stopped with it, but somebody
+    /// may continue redislock alone, which would then renew the lock forever for a command that does no work.
+    fn apply_deadline(&mut self) {
+        let is_earlier = self.deadline < self.timer_expires_at;
+
+        if self.phase == Phase::Supervising && (is_earlier || !self.is_command_stopped) {
+            self.set_timer(self.deadline);
         }
     }
 
-    fn ring(&mut self) {
-        if self.progress == Progress::Held {
-            self.tell(News::TimeOver);
-            self.end(now().saturating_add(self.grace));
+    fn set_timer(&mut self, expires_at: Duration) {
+        self.timer_expires_at = expires_at;
+
+        // Zero would disarm the timer.
+        let time = TimeSpec::from_duration(expires_at.max(Duration::from_nanos(1)));
+        let _ = self.timer.set(Expiration::OneShot(time), TimerSetTimeFlags::TFD_TIMER_ABSTIME);
+    }
+
+    /// Exits, and leaves the command's remaining processes running. Once they are being terminated, it is too late.
+    ///
+    /// The command's end alone is no reason for this: redislock may have been killed together with the command, and then
+    /// the remaining processes must be terminated.
+    fn stop_supervising(&mut self) {
+        if self.phase == Phase::Supervising {
+            self.phase = Phase::Done;
+        }
+    }
+
+    /// Nobody renews the lock any more. The grace period ends at the deadline at the latest, before the lease expires.
+    fn on_redislock_died(&mut self) {
+        self.socket = None;
+
+        if self.phase == Phase::Supervising {
+            let end_of_grace = now().saturating_add(self.grace_without_redislock);
+            self.begin_termination(end_of_grace.min(self.deadline));
+        }
+    }
+
+    fn on_timer_expired(&mut self) {
+        if self.phase == Phase::Supervising {
+            self.report(Report::DeadlinePassed);
+            self.begin_termination(now().saturating_add(self.grace));
         } else {
-            tree::wipe_out();
-            self.progress = Progress::Over;
+            tree::kill_all();
+            self.phase = Phase::Done;
         }
     }
 
-    /// Asks everything to end, and sets the time at which it is killed. What is stopped goes on, but hears of it first.
-    fn end(&mut self, kill_at: Duration) {
-        self.progress = Progress::Ending;
-        tree::signal(Signal::SIGTERM);
-        tree::signal(Signal::SIGCONT);
-        self.take_along(Signal::SIGCONT);
-        self.set_alarm(kill_at);
+    /// Sends SIGTERM to all descendants, and sets the timer for SIGKILL.
+    fn begin_termination(&mut self, kill_at: Duration) {
+        self.phase = Phase::Terminating;
+
+        // A stopped process must be continued to handle SIGTERM. In this order, it does no further work before that.
+        tree::signal_all(Signal::SIGTERM);
+        tree::signal_all(Signal::SIGCONT);
+        self.signal_redislock(Signal::SIGCONT);
+
+        self.set_timer(kill_at);
     }
 
-    fn set_alarm(&mut self, at: Duration) {
-        self.alarm_at = at;
-        // Zero would turn it off.
-        let at = TimeSpec::from_duration(at.max(Duration::from_nanos(1)));
-        let _ = self.alarm.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME);
-    }
-
-    /// Looks after children that have ended, stopped or gone on.
-    fn reap(&mut self) {
+    /// Handles each child that has ended, stopped or continued. Apart from the command, these are adopted orphans.
+    fn reap_children(&mut self) {
         loop {
             match tree::next_change() {
-                Change::Ended(child, status) if Some(child) == self.command => {
-                    self.command = None;
-                    self.tell(News::Ended(status));
-                    if self.is_stopped {
-                        self.go_on();
-                    }
+                Change::Ended(child, status) if Some(child) == self.command => self.on_command_ended(status),
+                Change::Stopped(child) if Some(child) == self.command => self.on_command_stopped(),
+                Change::Continued(child) if Some(child) == self.command => {
+                    self.on_command_no_longer_stopped()
                 }
-                Change::Stopped(child) if Some(child) == self.command => {
-                    self.is_stopped = true;
-                    self.take_along(Signal::SIGSTOP);
-                }
-                Change::Continued(child) if Some(child) == self.command => self.go_on(),
                 Change::Ended(..) | Change::Stopped(_) | Change::Continued(_) => {}
                 Change::NoneYet => return,
                 Change::NoChildren => {
-                    self.progress = Progress::Over;
+                    self.phase = Phase::Done;
                     return;
                 }
             }
         }
     }
 
-    /// The stopped command runs again, or it has ended.
-    fn go_on(&mut self) {
-        self.is_stopped = false;
-        self.heed();
-        self.take_along(Signal::SIGCONT);
+    fn on_command_ended(&mut self, status: ExitStatus) {
+        self.command = None;
+        self.report(Report::Ended(status));
+
+        if self.is_command_stopped {
+            self.on_command_no_longer_stopped();
+        }
     }
 
-    /// redislock stops and goes on with the command: a shell takes its terminal back only when its own child stops, and
-    /// nothing renews the lock of a command that stands still.
-    fn take_along(&self, signal: Signal) {
+    /// Stops redislock, too. After Ctrl-Z, a shell takes its terminal back only when its own child stops. And the lock of
+    /// a stopped command must not be renewed.
+    fn on_command_stopped(&mut self) {
+        self.is_command_stopped = true;
+        self.signal_redislock(Signal::SIGSTOP);
+    }
+
+    /// The stopped command was continued or killed.
+    fn on_command_no_longer_stopped(&mut self) {
+        self.is_command_stopped = false;
+        self.apply_deadline();
+        self.signal_redislock(Signal::SIGCONT);
+    }
+
+    /// Passes on a signal that redislock has got.
+    fn forward_signal(&mut self, signal: Signal) {
+        match (signal, self.command) {
+            // These are for the command alone. They would kill its children, which have no handler for them.
+            (Signal::SIGUSR1 | Signal::SIGUSR2, Some(command)) => {
+                let _ = kill(command, signal);
+            }
+            (Signal::SIGUSR1 | Signal::SIGUSR2, None) => {}
+
+            // The command has ended, and the user stops waiting for what it left running. That may be a daemon which is
+            // meant to stay, so only a lost lock terminates it.
+            (Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM, None) => {
+                self.stop_supervising();
+            }
+
+            (Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU, _) => tree::suspend_all(signal),
+
+            // A stopped process must be continued to handle these.
+            (Signal::SIGTERM | Signal::SIGHUP, Some(_)) => {
+                tree::signal_all(signal);
+                tree::signal_all(Signal::SIGCONT);
+            }
+
+            _ => {
+                tree::signal_all(signal);
+            }
+        }
+    }
+
+    fn signal_redislock(&self, signal: Signal) {
+        // After its death, another process may have its id.
         if self.socket.is_some() {
             let _ = kill(self.redislock, signal);
         }
     }
 
-    fn pass_on(&mut self, signal: Signal) {
-        match (signal, self.command) {
-            // They mean something to the command alone, and would end what does not know them.
-            (Signal::SIGUSR1 | Signal::SIGUSR2, Some(command)) => {
-                let _ = kill(command, signal);
-            }
-            (Signal::SIGUSR1 | Signal::SIGUSR2, None) => {}
-            // Only a lost lock ends what the command left running: it may be a daemon that is to stay.
-            (Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM, None) => self.let_go(),
-            (Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU, _) => tree::suspend(signal),
-            _ => {
-                tree::signal(signal);
-                if matches!(signal, Signal::SIGTERM | Signal::SIGHUP) {
-                    // What is stopped would not hear of it.
-                    tree::signal(Signal::SIGCONT);
-                }
-            }
-        }
-    }
-
-    fn tell(&mut self, news: News) {
+    fn report(&mut self, report: Report) {
         if let Some(socket) = &mut self.socket {
-            let _ = socket.write_all(&news.to_bytes());
+            let _ = socket.write_all(&report.to_bytes());
         }
     }
 }
 
+/// Whether a read would return at once, with data or with the end of the stream.
 fn is_readable(socket: &UnixStream) -> bool {
-    poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
-        .is_ok_and(|ready| ready > 0)
+    let mut sources = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
+    poll(&mut sources, PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
 }

@@ -1,4 +1,6 @@
-//! The processes that descend from this one.
+//! Finds, signals and reaps the processes that descend from this one.
+//!
+//! A process group would not do, since a descendant can leave its group. So they are looked up in `/proc`.
 
 use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
@@ -14,7 +16,11 @@ use nix::unistd::{Pid, getpgid, getpgrp};
 
 use crate::signals;
 
-/// The fields `blocked`, `sigignore` and `sigcatch` of `/proc/PID/stat`, counted from the state.
+// Positions in `/proc/PID/stat`, counted from the first field after the name.
+const STATE: usize = 0;
+const PARENT: usize = 1;
+const THREADS: usize = 17;
+/// The fields `blocked`, `sigignore` and `sigcatch`.
 const SIGNAL_MASKS: Range<usize> = 29..32;
 
 /// A process that has not ended.
@@ -30,30 +36,33 @@ pub(crate) struct Process {
 /// All that descends from this process: its children, theirs, and so on.
 pub(crate) fn descendants() -> Vec<Process> {
     // Without a child there is no need to read all of /proc.
-    let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    if waitid(Id::All, look) == Err(Errno::ECHILD) {
+    let without_reaping = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    if waitid(Id::All, without_reaping) == Err(Errno::ECHILD) {
         return Vec::new();
     }
-    let all = processes();
+
+    let all = all_processes();
     let mut parents = vec![Pid::this()];
     let mut found = Vec::new();
+
     while let Some(parent) = parents.pop() {
         for process in all.iter().filter(|process| process.parent == parent) {
             parents.push(process.pid);
             found.push(process.clone());
         }
     }
+
     found
 }
 
-/// Whether a descendant is in the process group of this process, and gets what a terminal sends to that.
+/// Whether a descendant is in the process group of this process, and so gets the terminal's signals by itself.
 pub(crate) fn shares_group() -> bool {
     let group = getpgrp();
     descendants().iter().any(|process| getpgid(Some(process.pid)) == Ok(group))
 }
 
-/// Sends a signal to all descendants. False when there is none that this process may signal.
-pub(crate) fn signal(signal: Signal) -> bool {
+/// Sends a signal to all descendants. Returns false if there is none that this process may signal.
+pub(crate) fn signal_all(signal: Signal) -> bool {
     let signalled = descendants().into_iter().filter(|process| kill(process.pid, signal).is_ok());
     signalled.count() > 0
 }
@@ -62,35 +71,44 @@ pub(crate) fn signal(signal: Signal) -> bool {
 ///
 /// A process group that the command has created is orphaned, since the supervisor is in another session. There the kernel
 /// skips the default action of these signals, so a process that does not handle the signal gets SIGSTOP.
-pub(crate) fn suspend(signal: Signal) {
+pub(crate) fn suspend_all(signal: Signal) {
     for process in descendants() {
         let is_handled = signals::is_in_mask(signal, process.handled_signals);
         let _ = kill(process.pid, if is_handled { signal } else { Signal::SIGSTOP });
     }
 }
 
-/// Kills all descendants. What they start meanwhile becomes a child of this process when its parent dies, if this is a
-/// subreaper, and is found by the next look. Only processes that this user may not signal are left.
-pub(crate) fn wipe_out() {
+/// Kills all descendants, and waits until only those are left that this user may not signal.
+///
+/// A process may fork between the search and the signal, so both are repeated. The caller must be a subreaper, or that
+/// new process would become a child of init when its parent dies.
+pub(crate) fn kill_all() {
     let mut pause = Duration::from_millis(1);
-    while signal(Signal::SIGKILL) {
-        sleep(pause);
+
+    while signal_all(Signal::SIGKILL) {
         // A process that hangs in the kernel may take long to die.
+        sleep(pause);
         pause = (pause * 2).min(Duration::from_secs(1));
-        while !matches!(next_change(), Change::NoneYet | Change::NoChildren) {}
+
+        reap_all();
     }
 }
 
-/// What has become of a child.
+fn reap_all() {
+    while !matches!(next_change(), Change::NoneYet | Change::NoChildren) {}
+}
+
+/// The result of `waitpid`.
 pub(crate) enum Change {
     Ended(Pid, ExitStatus),
     Stopped(Pid),
     Continued(Pid),
+    /// There are children, but none has changed its state.
     NoneYet,
     NoChildren,
 }
 
-/// The next child that has ended, stopped or gone on.
+/// Returns the next child that has ended, stopped or continued, without blocking. One that has ended is reaped.
 pub(crate) fn next_change() -> Change {
     let mut status = 0;
     // SAFETY: `status` is there to be written to. The wrapper of nix fails for a child that a real-time signal ended.
@@ -100,6 +118,7 @@ pub(crate) fn next_change() -> Change {
         ..0 => return Change::NoChildren,
         pid => (Pid::from_raw(pid), ExitStatus::from_raw(status)),
     };
+
     match status {
         status if status.continued() => Change::Continued(pid),
         status if status.stopped_signal().is_some() => Change::Stopped(pid),
@@ -107,22 +126,25 @@ pub(crate) fn next_change() -> Change {
     }
 }
 
-fn processes() -> Vec<Process> {
+fn all_processes() -> Vec<Process> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
-    entries.flatten().filter_map(|entry| process(entry.file_name().to_str()?.parse().ok()?)).collect()
+    entries.flatten().filter_map(|entry| read_process(entry.file_name().to_str()?.parse().ok()?)).collect()
 }
 
-/// Reads a line such as `4711 (name) S 42 ...`, where the name may hold anything, and 42 is the parent.
-fn process(pid: i32) -> Option<Process> {
+/// Reads a line such as `4711 (name) S 42 ...`, where the name may have any characters, and 42 is the parent.
+fn read_process(pid: i32) -> Option<Process> {
     let line = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
     let line = String::from_utf8_lossy(&line);
     let (start, rest) = line.rsplit_once(") ")?;
     let fields: Vec<_> = rest.split(' ').collect();
-    // A zombie may be a first thread that ended before the others.
-    if matches!(*fields.first()?, "Z" | "X") && matches!(*fields.get(17)?, "0" | "1") {
+
+    // A process whose main thread has exited shows as a zombie, although its other threads still run.
+    let is_zombie = matches!(*fields.get(STATE)?, "Z" | "X");
+    if is_zombie && matches!(*fields.get(THREADS)?, "0" | "1") {
         return None;
     }
-    let parent = Pid::from_raw(fields.get(1)?.parse().ok()?);
+
+    let parent = Pid::from_raw(fields.get(PARENT)?.parse().ok()?);
     let name = start.split_once('(')?.1.to_owned();
 
     let masks = fields.get(SIGNAL_MASKS)?.iter().flat_map(|mask| mask.parse::<u64>());

@@ -1,0 +1,83 @@
+//! What `redislock exec` and the supervisor of its command send each other over their socket.
+//!
+//! Both are the same program on the same machine, so each message is a fixed number of bytes in native order.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+
+/// A message from the supervisor to redislock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Report {
+    /// The command could not be run, with the `errno`.
+    NotStarted(i32),
+    /// The command has ended. What it started may still run.
+    Ended(ExitStatus),
+    /// The deadline has passed, and the supervisor is terminating the command.
+    DeadlinePassed,
+}
+
+impl Report {
+    pub(crate) const SIZE: usize = 5;
+
+    pub(crate) fn to_bytes(self) -> [u8; Self::SIZE] {
+        let (kind, number) = match self {
+            Self::NotStarted(error) => (0, error),
+            Self::Ended(status) => (1, status.into_raw()),
+            Self::DeadlinePassed => (2, 0),
+        };
+
+        let [a, b, c, d] = number.to_ne_bytes();
+        [kind, a, b, c, d]
+    }
+
+    pub(crate) fn from_bytes([kind, number @ ..]: [u8; Self::SIZE]) -> Option<Self> {
+        let number = i32::from_ne_bytes(number);
+
+        match kind {
+            0 => Some(Self::NotStarted(number)),
+            1 => Some(Self::Ended(ExitStatus::from_raw(number))),
+            2 => Some(Self::DeadlinePassed),
+            _ => None,
+        }
+    }
+}
+
+/// A message from redislock to the supervisor. Each one replaces all earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Instruction {
+    /// The command may run until this deadline, by the clock of [`now`]. A deadline in the past terminates it at once.
+    RunUntil(Duration),
+    /// The command has ended, and the processes that it left running need no lock.
+    StopSupervising,
+}
+
+impl Instruction {
+    pub(crate) const SIZE: usize = 8;
+
+    /// A deadline is sent as nanoseconds since the boot. No real one has this value.
+    const STOP_SUPERVISING: u64 = 1;
+
+    pub(crate) fn to_bytes(self) -> [u8; Self::SIZE] {
+        let number = match self {
+            Self::RunUntil(deadline) => u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX),
+            Self::StopSupervising => Self::STOP_SUPERVISING,
+        };
+
+        number.to_ne_bytes()
+    }
+
+    pub(crate) fn from_bytes(bytes: [u8; Self::SIZE]) -> Self {
+        match u64::from_ne_bytes(bytes) {
+            Self::STOP_SUPERVISING => Self::StopSupervising,
+            nanoseconds => Self::RunUntil(Duration::from_nanos(nanoseconds)),
+        }
+    }
+}
+
+/// The time since the boot. This clock keeps running while the machine is suspended, as the lease on the server does.
+pub(crate) fn now() -> Duration {
+    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
+}
