@@ -42,8 +42,8 @@ servers=${REDISLOCK_SERVERS:-default}
 for server in ${servers//,/ }; do
     REDISLOCK_SERVERS=$server node --test "${options[@]}" "${scenes[@]}" "${tests[@]}"
 
-    # Node.js counts a file in which it has selected nothing as a test that passes.
-    if [[ -n $pattern ]] && ! grep -qE "^ *ok [0-9]+ - .*$pattern" report.tap; then
+    # Node.js passes if the pattern selects nothing, and reports the other tests as `ok` with a SKIP.
+    if [[ -n $pattern ]] && ! grep -qE "^ *ok [0-9]+ - .*$pattern" <(grep -v ' # SKIP' report.tap); then
         echo "node: no file and no test has '$word' in its name" >&2
         exit "$NO_TEST"
     fi
