@@ -17,10 +17,12 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        with:
+          fetch-depth: 0 # the Rust API is compared with that of the last release
+          persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
-      - run: make version-check dist dist-test TAG="$GITHUB_REF_NAME"
+      - run: make version-check api-check dist dist-test TAG="$GITHUB_REF_NAME"
         env:
           # The maintainer of the Debian packages, from variables of the repository.
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
