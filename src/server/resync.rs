@@ -40,6 +40,14 @@ impl Resync {
     }
 }
 
+/// Whether [`force`] works for a replica that already has a primary. That needs REPLICAOF, which a server refuses in a
+/// cluster, and during its own FAILOVER.
+pub(crate) fn is_possible_after_start(ctx: &Ctx) -> bool {
+    let failover = ctx.server_info(c"replication", &[c"master_failover_state"]).pop().flatten();
+
+    !cluster::is_enabled() && failover.as_deref() != Some("failover-in-progress")
+}
+
 /// Gives a replica a new replication id. Call this from a timer, before the replica has connected. Returns `false` on a
 /// primary, which needs none.
 pub(crate) fn force(ctx: &WriteCtx, is_primary: bool) -> bool {
