@@ -15,4 +15,5 @@ mypy --strict tests/operations
 mypy --strict tests/sentinel
 mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py
+mypy --strict benches/events
 mypy --strict tests/released
