@@ -72,7 +72,7 @@ class Installation:
 
     def follow(self, title: str) -> None:
         """Runs the block of the manual that begins with this comment."""
-        manual = "".join((ROOT / "docs" / page).read_text() for page in ("containers.md", "maintenance.md"))
+        manual = "".join((ROOT / page).read_text() for page in ("docs/containers.md", "CHANGELOG.md"))
         found = re.search(f"```sh\n *# {title}\n(.*?)```", manual, re.DOTALL)
         assert found, f"the manual has no block '{title}'"
         self.kubectl.run(found[1])
