@@ -7,6 +7,7 @@
 //! Valkey 9.1 also makes the primary's dump the base of a replica's AOF. After a restart, its deadlines would be
 //! compared with the wrong wall clock. So each lock of such a dump is appended once more, with this server's times.
 
+use super::databases::key_counts;
 use crate::ffi::key::{self, Content};
 use crate::ffi::string::OwnedStr;
 use crate::ffi::{Ctx, ReadCtx, WriteCtx, detached, events, persistence};
@@ -146,12 +147,5 @@ fn correct(caller: &ReadCtx, key: &KeyBuf, instead_of_0: &[Db], offset: Offset) 
 
 /// The databases that have keys.
 fn databases_in_use() -> Vec<Db> {
-    detached::with(|ctx| {
-        let select = |db: &Db| {
-            ctx.select(*db);
-            ctx.db() == *db
-        };
-
-        (0..).map(Db).take_while(select).filter(|_| ctx.key_count() > 0).collect()
-    })
+    key_counts().into_iter().filter(|(_, count)| *count > 0).map(|(db, _)| db).collect()
 }

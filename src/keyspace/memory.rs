@@ -3,9 +3,9 @@
 //! The server believes that evicting a lock frees memory, so it goes on accepting commands. But the module keeps the lock
 //! and restores it. So the module itself must refuse new locks, and must stop restoring locks for which there is no room.
 
+use super::databases::key_counts;
 use crate::ffi::inner_call::server_setting;
-use crate::ffi::{Ctx, QueryCtx, detached, value};
-use redislock_core::Db;
+use crate::ffi::{Ctx, QueryCtx, value};
 
 /// Above this share of `maxmemory`, new locks are refused even if the server has other keys left. Its eviction policy
 /// prefers the locks then.
@@ -37,13 +37,7 @@ pub(super) fn rewrite_lacks_evicted_locks(ctx: &QueryCtx) -> bool {
 }
 
 fn has_only_locks() -> bool {
-    detached::with(|ctx| {
-        let exists = |db: &Db| {
-            ctx.select(*db);
-            ctx.db() == *db
-        };
-        let keys: u64 = (0..).map(Db).take_while(exists).map(|_| ctx.key_count()).sum();
+    let keys: u64 = key_counts().into_iter().map(|(_, count)| count).sum();
 
-        keys <= value::count() as u64
-    })
+    keys <= value::count() as u64
 }

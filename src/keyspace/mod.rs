@@ -6,6 +6,7 @@
 //! `pressure.rs` decides when that is futile, and `migrations.rs` when it can't wait. `loading.rs`
 //! corrects the locks of a dump.
 
+mod databases;
 mod deadlines;
 mod events;
 mod evicted;

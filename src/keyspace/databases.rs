@@ -1,0 +1,21 @@
+//! Counts the keys of all databases.
+
+use crate::ffi::detached;
+use redislock_core::Db;
+
+/// Each database of the server, with the number of its keys.
+pub(super) fn key_counts() -> Vec<(Db, u64)> {
+    detached::with(|ctx| {
+        let selected = ctx.db();
+        let count = |db: Db| {
+            ctx.select(db);
+            (ctx.db() == db).then(|| (db, ctx.key_count()))
+        };
+        let counts = (0..).map(Db).map_while(count).collect();
+
+        // Timers start in this context's database, and Redis 6.2 replicates the EXEC after a timer's writes there. It has 16
+        // databases in a cluster too, but its replicas and its AOF then refuse every SELECT other than 0.
+        ctx.select(selected);
+        counts
+    })
+}
