@@ -1,9 +1,9 @@
 //! The module in a server that other applications use, too: they notice neither that it is there nor that it is removed.
 
 mod costs;
+mod differential;
 mod full_cluster;
 mod full_memory;
-mod ordinary_commands;
 mod other_clients;
 mod plain_replicas;
 mod retirement;

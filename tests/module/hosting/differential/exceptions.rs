@@ -1,0 +1,75 @@
+//! All that the test leaves out, and why.
+//!
+//! Servers have bugs of their own. Add an exception only if the server fails without the module too, if a stack trace shows
+//! the server's own fault, or if the manual states the difference.
+
+use super::case::Case;
+use super::mode::Feature;
+
+#[derive(Clone, Copy)]
+pub(super) enum Exception {
+    /// The manual states it (docs/settings.md): if a command writes a value to the key of an evicted lock, the primary has
+    /// that value while the replicas have the lock. So a server that evicts gets no key that is used for both.
+    ValueOverEvictedLock,
+
+    /// The manual states it (docs/versions.md): with any module that listens to key events, COPY with DB leaves the
+    /// connection in the wrong database (valkey-io/valkey#4024).
+    CopyToDatabase,
+
+    /// While DEBUG LOADAOF runs on Redis 6.2, the server sends each XCLAIM of its AOF to the replica again, also without the
+    /// module. XREADGROUP writes XCLAIM unless it has NOACK.
+    PendingStreamEntries,
+
+    /// MEMORY USAGE of a module's key on Redis 8.6 passes a pointer into the middle of an allocation to
+    /// `malloc_usable_size`. The stack trace has only the server's `memoryCommand` and `kvobjComputeSize`.
+    MemoryUsage,
+
+    /// MSETEX on Valkey 9.1 does not check that the node serves its keys, also without the module. The node then has keys of
+    /// a foreign slot, and aborts when it imports that slot.
+    MsetexInForeignSlot,
+
+    /// With I/O threads, Valkey 9.0 and 9.1.0 abort when they prefetch for a GET that lacks its key, also without the module.
+    CommandWithoutKey,
+
+    /// Valkey 9.0 and 9.1.0 can stop in the middle of a long pipeline once one of its commands has blocked, until more bytes
+    /// arrive (docs/versions.md, valkey-io/valkey#4531). BLPOP shows that without the module. So the test sends empty lines.
+    StalledPipeline,
+
+    /// With I/O threads, Redis 8 takes about 100 ms to see a replica's acknowledgement (docs/versions.md). WAIT is as slow
+    /// without the module. With `replicas`, each grant waits that long, so such a run has fewer commands.
+    SlowAcknowledgements,
+}
+
+impl Exception {
+    pub(super) fn applies(self, case: &Case) -> bool {
+        let is_valkey = case.version.is_valkey();
+        let release = case.version.release();
+        let is_redis_8 = !is_valkey && release >= (8, 0);
+        let is_early_valkey_9 = is_valkey && ((9, 0)..=(9, 1)).contains(&release);
+        let has_threads = case.has(Feature::Threads) || case.version.is_production();
+
+        match self {
+            Self::ValueOverEvictedLock => case.evicts(),
+            Self::CopyToDatabase => is_valkey && ((8, 1)..=(9, 1)).contains(&release),
+            Self::PendingStreamEntries => case.version.is_redis_6(),
+            Self::MemoryUsage => !is_valkey && release == (8, 6),
+            Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
+            Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
+            Self::StalledPipeline => is_early_valkey_9,
+            Self::SlowAcknowledgements => is_redis_8 && has_threads && case.has(Feature::Replicas),
+        }
+    }
+}
+
+/// Whether an exception keeps this template from being sent.
+pub(super) fn is_left_out(template: &str, case: &Case) -> bool {
+    let exception = match template.split(' ').collect::<Vec<_>>()[..] {
+        ["COPY", _, _, "DB", ..] => Exception::CopyToDatabase,
+        ["XREADGROUP", _, _, _, "STREAMS", ..] => Exception::PendingStreamEntries,
+        ["MEMORY", ..] => Exception::MemoryUsage,
+        ["MSETEX", ..] => Exception::MsetexInForeignSlot,
+        _ => return false,
+    };
+
+    exception.applies(case)
+}
