@@ -23,7 +23,7 @@ pub enum RedlockError {
     #[error("the nodes reject the request: {0}")]
     Rejected(String),
 
-    /// An argument is wrong. Nothing was sent.
+    /// An argument is wrong, or the runtime in which the coordinator was created has shut down. A retry can't succeed.
     #[error("{0}")]
     Invalid(String),
 }

@@ -2,26 +2,27 @@
 //!
 //! Redlock's rule for time is in [`valid_until`]. Its rule for majorities is in [`Round`].
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redis::{Cmd, RedisResult, ToRedisArgs};
+use redis::{Cmd, RedisResult, ToRedisArgs, Value, from_redis_value};
 use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout};
 
 use crate::error::{RedlockError, Result};
 use crate::node::Nodes;
 use crate::round::Round;
-use crate::worker::{FinalRelease, Request};
+use crate::worker::{FinalRelease, Reply, Request, Vote};
 
-/// The TTL that a waiter asks for. If it has died by the time of its grant, it blocks the queue for only so long.
+/// The TTL that a waiter and its probes ask for. If it has died by the time of a grant, it blocks the lock for only so long.
 const WAITER_TTL: Duration = Duration::from_secs(2);
 
 /// What all holds of one owner share.
-#[derive(Debug)]
 pub(crate) struct Lease {
     nodes: Arc<Nodes>,
-    key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// Redlock's "random value". It is never used again, so a late release can't end a later lock.
     owner: String,
     pub(crate) ttl: Duration,
@@ -32,7 +33,6 @@ pub(crate) struct Lease {
     ended_early: Notify,
 }
 
-#[derive(Debug)]
 struct State {
     holds: u32,
     /// The highest token of the majority that has granted the lock.
@@ -72,12 +72,26 @@ impl Lease {
         round
     }
 
+    /// Asks all nodes for a short lease, only to learn their votes.
+    pub(crate) fn start_probe(&self) -> Round {
+        self.start_round([self.hold_command(1, self.ttl.min(WAITER_TTL))])
+    }
+
     /// Waits in the queue of one node until that node grants the lock.
-    pub(crate) async fn wait_in_queue(&self, node: usize) -> RedisResult<()> {
-        let mut command = self.hold_command(1, self.ttl.min(WAITER_TTL));
-        command.arg(("WAIT", 0));
+    pub(crate) async fn wait_in_queue(&self, node: usize) -> RedisResult<Value> {
+        let command = self.hold_command(1, self.ttl.min(WAITER_TTL)).arg(("WAIT", 0)).take();
 
         self.nodes.all[node].send_blocking(&command).await
+    }
+
+    /// Returns the owner that holds the key at one node. `None` means that there is none, or that the node doesn't tell.
+    pub(crate) async fn holder_at(&self, node: usize) -> Option<Value> {
+        let command = redis::cmd("LOCK.INFO").arg(&self.key).take();
+        let reply = timeout(self.nodes.timeout, self.nodes.all[node].send_blocking(&command)).await;
+
+        let mut info: HashMap<String, Value> = from_redis_value(reply.ok()?.ok()?).ok()?;
+        let mut holders: Vec<HashMap<String, Value>> = from_redis_value(info.remove("holders")?).ok()?;
+        holders.pop()?.remove("owner")
     }
 
     pub(crate) fn validity(&self) -> Duration {
@@ -160,6 +174,20 @@ impl Lease {
         Round::start(&self.nodes, [self.command("LOCK.RELEASE", "ALL")].into(), Some(final_release))
     }
 
+    /// Waits until the nodes that have granted in `failed` have run all releases so far. The program may end right after
+    /// its error, and their grants would then block the lock for a whole TTL.
+    ///
+    /// Each node gets its requests in order, so it suffices that they answer the release of this unused owner.
+    pub(crate) async fn wait_for_releases(self, mut failed: Round) {
+        // The end of the wait may have interrupted a probe.
+        failed.count_until(|_| false).await;
+
+        if failed.grants().next().is_some() {
+            let is_released = |round: &Round| round.has_replies_from_granters_of(&failed);
+            let _ = timeout(self.nodes.timeout / 2, self.release_hold().count_until(is_released)).await;
+        }
+    }
+
     /// Counts the votes of a renewal, and extends the validity if a majority has renewed.
     pub(crate) async fn finish_renewal(self: &Arc<Self>, mut round: Round, ttl: Duration) -> Result<()> {
         self.confirm(&mut round).await?;
@@ -169,13 +197,31 @@ impl Lease {
 
         // The caller need not wait for the remaining votes, but a refusal may be among them.
         let lease = self.clone();
-        self.nodes.runtime.spawn(round.for_each_refusal(move |node| lease.restore_at(node)));
+        let restore = move |node| _ = tokio::spawn(lease.clone().restore_at(node));
+        self.nodes.runtime.spawn(round.for_each_refusal(restore));
         Ok(())
     }
 
     /// Takes the lock again at a node that has refused a renewal, for example after its restart. Otherwise a rolling
     /// restart would take the nodes from the holder one by one.
-    fn restore_at(&self, node: usize) {
+    ///
+    /// Rivals can keep that node occupied for ever, each for the time of its attempt. So after a refusal the holder joins
+    /// the node's queue. The wait after a later renewal takes over that position, and ends this one.
+    async fn restore_at(self: Arc<Self>, node: usize) {
+        let (sender, mut replies) = unbounded_channel();
+        self.request_holds_at(node, Some(sender));
+
+        if let Some(Reply { vote: Ok(Vote { grant: None, .. }), .. }) = replies.recv().await {
+            tokio::select! {
+                biased;
+                () = self.ended() => {}
+                _ = self.wait_in_queue(node) => self.request_holds_at(node, None),
+            }
+        }
+    }
+
+    /// Asks one node for all holds, and gives it the token.
+    fn request_holds_at(&self, node: usize, reply_to: Option<UnboundedSender<Reply>>) {
         // The state stays locked until the request is queued, so the request can't follow the final release.
         let Ok(state) = self.state_if_valid() else { return };
 
@@ -183,7 +229,7 @@ impl Lease {
         let holds = (1..=state.holds).map(|hold| self.hold_command(hold, ttl));
         let commands = holds.chain([self.command("LOCK.FENCE", state.token)]).collect();
 
-        self.nodes.all[node].send(Request { commands, reply_to: None, final_release: None });
+        self.nodes.all[node].send(Request { commands, reply_to, final_release: None });
     }
 
     /// Succeeds if a majority still has the lease, and says so within the validity time.

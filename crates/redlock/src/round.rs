@@ -22,16 +22,13 @@ pub(crate) struct Round {
 
 impl Round {
     /// Sends the commands. They reach the nodes even if the round is dropped.
-    pub(crate) fn start(
-        nodes: &Arc<Nodes>,
-        commands: Arc<[Cmd]>,
-        final_release: Option<FinalRelease>,
-    ) -> Self {
+    pub(crate) fn start(nodes: &Arc<Nodes>, commands: Arc<[Cmd]>, release: Option<FinalRelease>) -> Self {
         let started = Instant::now();
 
         let (sender, replies) = unbounded_channel();
         for node in &nodes.all {
-            node.send(Request { commands: commands.clone(), reply_to: Some(sender.clone()), final_release });
+            let reply_to = Some(sender.clone());
+            node.send(Request { commands: commands.clone(), reply_to, final_release: release });
         }
 
         let results = nodes.all.iter().map(|_| None).collect();
@@ -39,7 +36,7 @@ impl Round {
     }
 
     /// Counts votes until the result is decided, all nodes that are up have replied, or the node timeout is over.
-    pub(crate) async fn count_until(&mut self, is_decided: fn(&Self) -> bool) {
+    pub(crate) async fn count_until(&mut self, is_decided: impl Fn(&Self) -> bool) {
         let time_left = self.nodes.timeout.saturating_sub(self.started.elapsed());
 
         let counting = async {
@@ -122,6 +119,13 @@ impl Round {
         (0..self.results.len()).filter(|node| self.vote_of(*node).is_some_and(|vote| vote.grant.is_none()))
     }
 
+    /// Whether every node that has granted in an earlier round has replied in this one.
+    pub(crate) fn has_replies_from_granters_of(&self, earlier: &Self) -> bool {
+        let has_granted = |node| earlier.vote_of(node).is_some_and(|vote| vote.grant.is_some());
+
+        (0..self.results.len()).all(|node| self.results[node].is_some() || !has_granted(node))
+    }
+
     /// The first node that has refused, in the order on which all clients agree.
     pub(crate) fn first_refusal(&self) -> Option<usize> {
         self.refusals().min_by_key(|node| self.vote_of(*node).map(|vote| &vote.server))
@@ -134,6 +138,10 @@ impl Round {
 
     /// Explains, node by node, why the round has no result.
     pub(crate) fn error(&self) -> RedlockError {
+        if self.nodes.all.iter().any(|node| node.requests.is_closed()) {
+            return RedlockError::Invalid("the Tokio runtime that created this Redlock has shut down".into());
+        }
+
         let describe = |(node, result): (&Node, &Option<RedisResult<Vote>>)| match result {
             Some(Ok(Vote { grant: Some(_), .. })) => format!("{} agreed", node.address()),
             Some(Ok(Vote { grant: None, .. })) => format!("{} refused", node.address()),

@@ -1,7 +1,7 @@
 //! Nodes that die, hang or restart, and replies that come late or never. `make faults WORLD=majority` combines them.
 
 use redislock_redlock::RedlockError;
-use redislock_testkit::{Holder, Proxy, Server, cmd, eventually};
+use redislock_testkit::{Holder, Proxy, cmd, eventually};
 use tokio::time::{sleep, timeout};
 
 use crate::support::*;
@@ -224,11 +224,6 @@ async fn a_batch_that_is_sent_twice_counts_once() {
     with_lost_replies(&proxies, first.release(), || until_free(&servers)).await.unwrap();
 }
 
-/// The coordinator's tasks can't run between two requests of this future, so they send both in one batch.
-async fn on_the_worker_thread<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
-    tokio::spawn(future).await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_release_after_the_restart_of_a_majority_reports_the_loss() {
     let servers = start::<3>();
@@ -319,12 +314,6 @@ async fn closed_idle_connections_cost_no_attempt() {
 
     proxies.iter().for_each(Proxy::cut);
     redlock.try_acquire(KEY, TTL).await.unwrap().release().await.unwrap();
-}
-
-fn raise_tokens_by_an_hour(server: &Server) {
-    let mut client = server.connect();
-    let token = cmd!(client, "LOCK.ACQUIRE", "ahead", "x", 600_000).int();
-    cmd!(client, "LOCK.FENCE", "ahead", "x", token + 3_600_000_000).int();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

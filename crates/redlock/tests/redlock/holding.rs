@@ -43,6 +43,18 @@ async fn the_validity_lacks_the_time_of_the_round_and_the_drift_allowance() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn debug_shows_the_key_as_text_and_the_validity() {
+    let servers = start::<3>();
+    let guard = redlock(&servers).try_acquire(KEY, TTL).await.unwrap();
+    assert!(format!("{guard:?}").starts_with(r#"RedlockGuard { key: "k", validity: 5"#), "{guard:?}");
+
+    until_holds(&servers, 1);
+    servers.iter().for_each(break_lock);
+    assert_eq!(guard.extend(TTL).await, Err(RedlockError::Lost));
+    assert_eq!(format!("{guard:?}"), r#"RedlockGuard { key: "k", validity: 0ns }"#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_extension_never_shortens_the_lease() {
     let servers = start::<3>();
     let guard = redlock(&servers).try_acquire(KEY, TTL).await.unwrap();

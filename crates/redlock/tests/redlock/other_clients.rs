@@ -14,7 +14,7 @@ use crate::support::*;
 const BUSY: i32 = 75;
 
 /// Runs a job that prints its token, and holds the lock until its input is closed.
-fn exec(servers: &[Server], options: &[&str]) -> Command {
+pub(crate) fn exec(servers: &[Server], options: &[&str]) -> Command {
     // This test is target/PROFILE/deps/NAME.
     let test = std::env::current_exe().unwrap();
     let program = test.parent().and_then(Path::parent).unwrap().join("redislock");

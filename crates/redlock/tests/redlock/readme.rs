@@ -10,10 +10,10 @@ use crate::support::*;
 async fn the_first_example_locks_on_three_servers() {
     let first_block = include_str!("../../README.md").split("```").nth(1).unwrap();
     let program = first_block.strip_prefix("rust,no_run\n").unwrap();
-    assert!(include_str!("../../examples/three_servers.rs").ends_with(program));
+    assert!(include_str!("../../examples/three_servers.rs").contains(program));
 
     let servers = start::<3>();
-    example::ship_order(&redlock(&servers)).await.unwrap();
+    example::run_on(&redlock(&servers)).await.unwrap();
 
     for server in &servers {
         assert_eq!((calls(server, "lock.fence"), calls(server, "lock.release")), (1, 1));

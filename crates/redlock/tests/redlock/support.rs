@@ -67,6 +67,17 @@ pub(crate) fn break_lock(server: &Server) {
     assert_eq!(cmd!(server.connect(), "LOCK.BREAK", KEY).int(), 1);
 }
 
+pub(crate) fn raise_tokens_by_an_hour(server: &Server) {
+    let mut client = server.connect();
+    let token = cmd!(client, "LOCK.ACQUIRE", "ahead", "x", 600_000).int();
+    cmd!(client, "LOCK.FENCE", "ahead", "x", token + 3_600_000_000).int();
+}
+
+/// The coordinator's tasks can't run between two requests of this future, so they send both in one batch.
+pub(crate) async fn on_the_worker_thread<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
+    tokio::spawn(future).await.unwrap()
+}
+
 /// How often a node has run a command, named in lower case.
 pub(crate) fn calls(server: &Server, command: &str) -> u64 {
     let statistics = cmd!(server.connect(), "INFO", "commandstats").text().to_lowercase();

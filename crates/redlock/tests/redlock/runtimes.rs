@@ -1,0 +1,93 @@
+//! Programs that end right after a call, and coordinators that outlive their runtime.
+
+use std::time::Duration;
+
+use redislock_redlock::{Redlock, RedlockError};
+use redislock_testkit::{Server, eventually, until_waiting};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
+
+use crate::support::*;
+
+/// Its tasks run only during `block_on`, so they stop at the moment at which `main` would return.
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+#[test]
+fn a_failed_try_leaves_no_grant_when_the_program_ends() {
+    let servers = start::<3>();
+    let try_once = || runtime().block_on(async { redlock(&servers).try_acquire(KEY, TTL).await.map(drop) });
+
+    servers[1..].iter().for_each(Server::kill9);
+    assert!(matches!(try_once(), Err(RedlockError::NoQuorum(_))));
+    assert_eq!(calls(&servers[0], "lock.reenter"), 1);
+    assert_eq!(holder(&servers[0]), None);
+
+    servers[1..].iter().for_each(Server::restart);
+    servers[..2].iter().for_each(plant_stale_lease);
+    assert_eq!(try_once(), Err(RedlockError::Busy));
+    assert_eq!(holder(&servers[2]), None);
+
+    break_lock(&servers[0]);
+    assert_eq!(try_once(), Ok(()));
+}
+
+#[test]
+fn a_wait_that_ends_during_a_probe_leaves_no_grant() {
+    let servers = start::<3>();
+    let proxies = proxies(&servers);
+    servers[..2].iter().for_each(plant_stale_lease);
+
+    let outcome = runtime().block_on(async {
+        let redlock = redlock_behind(&proxies, PATIENCE).await;
+
+        // The first attempt takes 0.8 s, so a probe is under way from 1.8 to 2.6 s.
+        proxies[2].delay_replies(ms(800));
+        redlock.acquire(KEY, TTL, ms(2_200)).await
+    });
+
+    assert_eq!(outcome.unwrap_err(), RedlockError::Busy);
+    assert_eq!(holder(&servers[2]), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_error_does_not_wait_for_a_node_that_hangs_after_its_grant() {
+    let servers = start::<3>();
+    let proxies = proxies(&servers);
+    let redlock = redlock_behind(&proxies, SHORT_TIMEOUT).await;
+    servers[1..].iter().for_each(plant_stale_lease);
+
+    let attempt = tokio::spawn(async move { redlock.try_acquire(KEY, TTL).await });
+    eventually(PATIENCE, || calls(&servers[0], "lock.reenter") >= 2);
+    proxies[0].freeze(true);
+    assert!(timeout(PATIENCE, attempt).await.unwrap().unwrap().is_err());
+
+    proxies[0].freeze(false);
+    until_free(&servers[..1]);
+    until_waiting(&servers[1], KEY, 0);
+}
+
+#[test]
+fn every_call_says_so_when_the_runtime_of_the_coordinator_has_ended() {
+    let servers = start::<3>();
+    let first_runtime = runtime();
+    let redlock: Redlock = first_runtime.block_on(async { redlock(&servers) });
+    let guard = first_runtime.block_on(redlock.try_acquire(KEY, TTL)).unwrap();
+    drop(first_runtime);
+
+    let errors = runtime().block_on(async {
+        [
+            redlock.try_acquire("other", TTL).await.unwrap_err(),
+            timeout(PATIENCE, redlock.acquire("other", TTL, Duration::MAX)).await.unwrap().unwrap_err(),
+            guard.extend(TTL).await.unwrap_err(),
+            guard.fencing_token().await.unwrap_err(),
+            guard.reenter().await.unwrap_err(),
+            guard.release().await.unwrap_err(),
+        ]
+    });
+
+    for error in errors {
+        assert!(matches!(&error, RedlockError::Invalid(why) if why.contains("runtime")), "{error}");
+    }
+}
