@@ -66,7 +66,8 @@ async fn a_waiter_passes_a_node_that_has_missed_a_release() {
     let restricted = Locker::builder().nodes(urls).node_timeout(PATIENT).build().unwrap();
 
     for waiter in [locker(&servers), restricted] {
-        let holder = locker(&servers).lock("k").acquire_within(SOON).await.unwrap();
+        // With background renewals, the holder would queue at the first node, too.
+        let holder = locker(&servers).lock("k").without_watchdog().acquire_within(SOON).await.unwrap();
         let fence = holder.fence();
         until_waiting(&servers[0], "k", 0);
 
@@ -208,6 +209,44 @@ async fn a_holder_keeps_its_lock_through_the_rolling_restart_of_the_manual() {
     let fence = holder.fence();
     holder.release().await.unwrap();
     assert!(waiter.await.unwrap().unwrap().fence() > fence);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_queues_at_an_occupied_node_until_it_has_that_node_or_releases() {
+    let servers = servers(3);
+    let generated = locker(&servers).lock("k").ttl(ms(LONG));
+    let session = generated.clone().session();
+    let given = generated.clone().owner(&Owner::random());
+
+    for (request, has_mailboxes) in
+        [(&generated, true), (&session, true), (&given, true), (&generated, false)]
+    {
+        let permission = if has_mailboxes { "+lock.next" } else { "-lock.next" };
+        cmd!(servers[0].connect(), "ACL", "SETUSER", "default", permission).ok();
+        cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "rival", LONG, "WAIT", 0).int();
+
+        let guard = request.acquire_within(SOON).await.unwrap();
+        until_waiting(&servers[0], "k", 1);
+        guard.release().await.unwrap();
+        until_waiting(&servers[0], "k", 0);
+
+        let guard = request.acquire_within(SOON).await.unwrap();
+        let nested = guard.reenter().await.unwrap();
+        until_waiting(&servers[0], "k", 1);
+        cmd!(servers[0].connect(), "LOCK.RELEASE", "k", "rival").int();
+
+        eventually("the holder has the node, with its holds, its token and its TTL", || {
+            let lease = LockInfo::of(&mut servers[0].connect(), "k").and_then(|mut lock| lock.holders.pop());
+            lease.is_some_and(|it| {
+                it.holds == 2 && it.fence.unsigned_abs() >= guard.fence() && it.ttl > 60_000
+            })
+        })
+        .await;
+
+        nested.release().await.unwrap();
+        guard.release().await.unwrap();
+        eventually("all nodes are free", || servers.iter().all(|server| !is_locked(server, "k"))).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

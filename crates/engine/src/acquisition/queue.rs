@@ -14,7 +14,7 @@ use crate::votes::{ASK_AGAIN, Vote};
 const LONGEST_LEASE: Duration = Duration::from_secs(30);
 
 /// The lease that a waiter asks for if it has to confirm the grant anyway, or if the server can't tell whether it lives.
-const SHORT_LEASE: Duration = Duration::from_secs(2);
+pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(2);
 
 /// How long a waiter stays at a later node when it has released the nodes before it. This doubles each time, so that it
 /// also gets through a long queue there.

@@ -25,6 +25,8 @@ pub(super) struct NodeLease {
     /// When to renew early, because this node may lack the lease and be ready to grant it.
     win_back_at: Option<Moment>,
     attempts: u32,
+    /// The holder's last request to win this node back.
+    last_request: Option<Id>,
 }
 
 /// A writer's owner may be a reader at a node that has missed an upgrade, or the release of an earlier lock. A renewal
@@ -129,6 +131,17 @@ impl NodeLease {
         self.bound = None;
         self.had_fence = false;
         self.attempts = self.attempts.saturating_add(1);
+        self.await_grant(serial);
+    }
+
+    /// Whether this answers the holder's last request to win the node back.
+    pub(super) fn is_last_request(&self, serial: Id) -> bool {
+        self.last_request == Some(serial)
+    }
+
+    /// From now on, the grant of this request wins the node back.
+    pub(super) fn await_grant(&mut self, serial: Option<Id>) {
+        self.last_request = serial;
 
         if self.is_in_doubt() {
             self.mode = ModeCheck::InDoubt { until_granted: serial };

@@ -52,6 +52,7 @@ impl Lock {
             }
             _ => {}
         }
+        self.continue_win_back(ask, &answer, cx);
 
         match self.rounds.iter().position(|round| round.voting.awaits(answer.serial)) {
             Some(index) => self.count_vote(index, ask, answer, cx),
