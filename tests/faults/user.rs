@@ -1,9 +1,13 @@
-//! What users do with locks, one thread each, over a plain connection.
+//! Simulated users, which send the module's commands over a plain connection, one thread each.
+//!
+//! A user acquires a lock with random options, takes a few random [`Action`]s, and usually releases it. It records each
+//! request and its reply as an [`Event`], for the history checker.
 
 pub(crate) mod keeper;
 pub(crate) mod redlock;
 
 use std::io;
+use std::iter::repeat_n;
 use std::thread;
 use std::time::Duration;
 
@@ -30,6 +34,58 @@ const SEMAPHORE: &str = KEYS[3];
 /// How much longer than its WAIT a request may take. Beyond a link that fails, clients give up sooner.
 const PATIENCE: Duration = Duration::from_secs(12);
 const PATIENCE_FAR: Duration = Duration::from_millis(800);
+
+/// What a holder does next.
+#[derive(Clone, Copy)]
+enum Action {
+    Work,
+    Renew,
+    Reenter,
+    /// The whole process is paused for longer than the lease.
+    OutsleepLease,
+    Disconnect,
+    Echo,
+    GuardedWrite,
+}
+
+/// Each action with its weight. A change of the weights or of their order changes what every seed does.
+const ACTIONS: [(Action, u8); 7] = [
+    (Action::Work, 3),
+    (Action::Renew, 3),
+    (Action::Reenter, 1),
+    (Action::OutsleepLease, 1),
+    (Action::Disconnect, 1),
+    (Action::Echo, 1),
+    (Action::GuardedWrite, 2),
+];
+
+/// The mode in which a user asks for one key.
+#[derive(Clone, Copy)]
+enum Sharing {
+    Reader,
+    /// A semaphore with a random limit, which other holders need not agree with.
+    AnyLimit,
+    /// Permits at [`SEMAPHORE`], and an exclusive lock at any other key.
+    AsTheKeyIsMeant,
+    Exclusive,
+}
+
+const SHARING: [(Sharing, u8); 4] =
+    [(Sharing::Reader, 1), (Sharing::AnyLimit, 1), (Sharing::AsTheKeyIsMeant, 5), (Sharing::Exclusive, 1)];
+
+/// Draws one of the choices, each with a probability in proportion to its weight.
+fn draw<T: Copy>(rng: &mut Rng, choices: &[(T, u8)]) -> T {
+    let total: u8 = choices.iter().map(|(_, weight)| weight).sum();
+    let ticket = rng.u8(..total);
+
+    let mut tickets = choices.iter().flat_map(|(choice, weight)| repeat_n(*choice, usize::from(*weight)));
+    tickets.nth(usize::from(ticket)).expect("it is below the total")
+}
+
+/// Returns true once in so many calls, on average.
+fn one_in(rng: &mut Rng, calls: u8) -> bool {
+    rng.u8(..calls) == 0
+}
 
 /// One user: a name, a connection, and habits that its seed decides.
 pub(crate) struct User<'s> {
@@ -107,91 +163,117 @@ impl<'s> User<'s> {
         format!("u{}.{}", self.index, self.life)
     }
 
-    /// Takes a lock, works, and gives it back, as well or badly as users do.
+    /// Acquires a lock, uses it, and releases it, as well or badly as users do.
     fn use_a_lock(&mut self) {
         self.life += 1;
-        let pair = self.rng.u8(..8) == 0;
-        let one = [*self.rng.choice(&KEYS).expect("there are keys")];
-        let keys = if pair { &KEYS[4..] } else { &one[..] };
-        let mut take = self.request(Verb::Acquire, keys);
-        take.ttl = if self.rng.bool() { self.rng.u64(20..100) } else { self.rng.u64(100..=MAX_TTL) };
-        if self.stage.group().is_some() && self.rng.u8(..8) == 0 {
-            take.ttl = self.rng.u64(MAX_TTL..=QUARANTINE_TIME);
-        }
-        take.wait = self.rng.bool().then(|| self.stage.wait(self.rng.u64(20..6_000)));
-        take.session = self.rng.u8(..5) == 0;
-        if !pair {
-            take.mode = match self.rng.u8(..8) {
-                0 => Mode::Shared(None),
-                1 => Mode::Shared(Some(self.rng.u32(1..4))),
-                2..7 if keys == [SEMAPHORE] => Mode::Shared(Some(5)),
-                _ => Mode::Exclusive,
-            };
-            if let Mode::Shared(Some(limit)) = take.mode {
-                take.permits = self.rng.u32(1..=limit);
-            }
-            if self.rng.u8(..4) == 0 {
-                take.verb = Verb::Reenter(1);
-            }
-        }
+        let take = self.draw_acquisition();
+
         match self.ask(take.clone()) {
             Some(Outcome::Held(_)) => self.hold(&take),
-            // Some release in any case, as in the last part of a `try`.
-            Some(Outcome::No) if self.rng.u8(..8) == 0 => {
+            // Some users release after a refusal, too, as in a `finally` block.
+            Some(Outcome::No) if one_in(&mut self.rng, 8) => {
                 self.ask(Request { verb: Verb::Release, ..take });
             }
             _ => {}
         }
     }
 
-    /// What happens between a grant and its end.
+    /// Draws the keys and the options of a request for a lock.
+    fn draw_acquisition(&mut self) -> Request {
+        let is_pair = one_in(&mut self.rng, 8);
+        let one_key = [*self.rng.choice(&KEYS).expect("there are keys")];
+        let keys = if is_pair { &KEYS[4..] } else { &one_key[..] };
+        let mut take = self.request(Verb::Acquire, keys);
+
+        take.ttl = if self.rng.bool() { self.rng.u64(20..100) } else { self.rng.u64(100..=MAX_TTL) };
+        if self.stage.group().is_some() && one_in(&mut self.rng, 8) {
+            take.ttl = self.rng.u64(MAX_TTL..=QUARANTINE_TIME);
+        }
+
+        take.wait = self.rng.bool().then(|| self.stage.wait(self.rng.u64(20..6_000)));
+        take.session = one_in(&mut self.rng, 5);
+
+        // A lock on several keys is always exclusive, and not reentrant.
+        if is_pair {
+            return take;
+        }
+
+        take.mode = match draw(&mut self.rng, &SHARING) {
+            Sharing::Reader => Mode::Shared(None),
+            Sharing::AnyLimit => Mode::Shared(Some(self.rng.u32(1..4))),
+            Sharing::AsTheKeyIsMeant if keys == [SEMAPHORE] => Mode::Shared(Some(5)),
+            Sharing::AsTheKeyIsMeant | Sharing::Exclusive => Mode::Exclusive,
+        };
+        if let Mode::Shared(Some(limit)) = take.mode {
+            take.permits = self.rng.u32(1..=limit);
+        }
+
+        if one_in(&mut self.rng, 4) {
+            take.verb = Verb::Reenter(1);
+        }
+        take
+    }
+
+    /// Takes up to three actions under the lock that `take` was granted, and usually releases it.
     fn hold(&mut self, take: &Request) {
-        let renew = |ttl| Request { verb: Verb::Renew, ttl, wait: None, ..take.clone() };
         // After a wait that has blocked, nobody knows how much is left of the lease.
-        if take.wait.is_some() && !self.uses_mailbox(take) && !self.holds_on(renew(take.ttl)) {
+        if take.wait.is_some() && !self.uses_mailbox(take) && !self.renew(take, take.ttl) {
             return;
         }
+
         let mut holds = 1;
         for _ in 0..self.rng.u8(..4) {
-            let holds_on = match self.rng.u8(..12) {
-                0..=2 => {
-                    self.pause(0, take.ttl / 3);
-                    true
-                }
-                3..=5 => {
-                    let ttl = self.rng.u64(20..=MAX_TTL);
-                    self.holds_on(renew(ttl))
-                }
-                6 if take.keys.len() == 1 => {
-                    holds += 1;
-                    self.holds_on(Request { verb: Verb::Reenter(holds), wait: None, ..take.clone() })
-                }
-                // A pause of the whole process, longer than the lease.
-                7 => {
-                    self.pause(take.ttl, take.ttl + 50);
-                    true
-                }
-                8 => {
-                    self.hang_up(&take.keys);
-                    self.rng.bool()
-                }
-                10 | 11 if self.stage.servers()[0].version().has_guard() => {
-                    let write = self.request(Verb::Guard, &[&take.keys[0]]);
-                    self.ask(write) != Some(Outcome::No)
-                }
-                _ => {
-                    let echo = self.request(Verb::Echo, &[&take.keys[0]]);
-                    self.ask(echo);
-                    true
-                }
-            };
-            if !holds_on {
+            let action = draw(&mut self.rng, &ACTIONS);
+            if !self.act(action, take, &mut holds) {
                 return;
             }
         }
-        if self.rng.u8(..10) > 0 {
+
+        let forgets_release = one_in(&mut self.rng, 10);
+        if !forgets_release {
             self.ask(Request { verb: Verb::Release, ..take.clone() });
         }
+    }
+
+    /// Takes one action as a holder with so many holds. Returns whether the user goes on with this lock.
+    fn act(&mut self, action: Action, take: &Request, holds: &mut u32) -> bool {
+        match action {
+            Action::Work => {
+                self.pause(0, take.ttl / 3);
+                true
+            }
+            Action::Renew => {
+                let ttl = self.rng.u64(20..=MAX_TTL);
+                self.renew(take, ttl)
+            }
+            Action::Reenter if take.keys.len() == 1 => {
+                *holds += 1;
+                self.holds_on(Request { verb: Verb::Reenter(*holds), wait: None, ..take.clone() })
+            }
+            Action::OutsleepLease => {
+                self.pause(take.ttl, take.ttl + 50);
+                true
+            }
+            Action::Disconnect => {
+                self.hang_up(&take.keys);
+                self.rng.bool()
+            }
+            Action::GuardedWrite if self.stage.servers()[0].version().has_guard() => {
+                let write = self.request(Verb::Guard, &[&take.keys[0]]);
+                self.ask(write) != Some(Outcome::No)
+            }
+            // An echo also takes the place of an action that this lock or this server does not allow.
+            Action::Echo | Action::Reenter | Action::GuardedWrite => {
+                let echo = self.request(Verb::Echo, &[&take.keys[0]]);
+                self.ask(echo);
+                true
+            }
+        }
+    }
+
+    /// Renews the lease that `take` was granted. Returns whether the user still holds it.
+    fn renew(&mut self, take: &Request, ttl: u64) -> bool {
+        self.holds_on(Request { verb: Verb::Renew, ttl, wait: None, ..take.clone() })
     }
 
     /// Asks as a holder, once more when the answer is lost. Returns whether it still holds.
