@@ -29,6 +29,9 @@ const SCHEDULERS: usize = 2;
 const GUARDIANS: usize = 10;
 const REDLOCK_USERS: usize = 4;
 
+/// Crowds have keys of their own. One of them is behind the links that fail.
+const CROWDS: usize = 2;
+
 /// How long after the run the last lock may be held.
 const SETTLED: Duration = Duration::from_secs(20);
 
@@ -140,12 +143,15 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
     thread::scope(|scope| {
         let stage = &stage;
         let count = match world.shape {
-            Shape::Voting(_) => GUARDIANS + REDLOCK_USERS,
+            Shape::Voting(_) => GUARDIANS + REDLOCK_USERS + CROWDS,
             Shape::Group { .. } => USERS + WATCHERS + KEEPERS + SCHEDULERS,
             _ => USERS + WATCHERS,
         };
         let begin = |index| {
             scope.spawn(move || match world.shape {
+                Shape::Voting(_) if index >= count - CROWDS => {
+                    RedlockUser::new(stage, index, seed).live_as_crowd()
+                }
                 Shape::Voting(_) if index >= GUARDIANS => RedlockUser::new(stage, index, seed).live(),
                 Shape::Voting(_) => Guardian::new(stage, index, seed).live(),
                 _ if index < USERS => User::new(stage, index, seed).live(),
