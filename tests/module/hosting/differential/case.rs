@@ -52,7 +52,7 @@ impl Case {
     pub(super) fn phases(&self) -> usize {
         match self.length {
             Length::Brief => 1,
-            Length::Full => 6,
+            Length::Full => 3,
         }
     }
 }

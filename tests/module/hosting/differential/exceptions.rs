@@ -16,6 +16,10 @@ pub(super) enum Exception {
     /// connection in the wrong database (valkey-io/valkey#4024).
     CopyToDatabase,
 
+    /// The manual states it (docs/versions.md): Redis 7.0 does not track the keys that a module reads for a client. So
+    /// guarded commands stay away from the keys whose cache invalidations are compared.
+    TrackingOfGuardedReads,
+
     /// While DEBUG LOADAOF runs on Redis 6.2, the server sends each XCLAIM of its AOF to the replica again, also without the
     /// module. XREADGROUP writes XCLAIM unless it has NOACK.
     PendingStreamEntries,
@@ -27,6 +31,10 @@ pub(super) enum Exception {
     /// MSETEX on Valkey 9.1 does not check that the node serves its keys, also without the module. The node then has keys of
     /// a foreign slot, and aborts when it imports that slot.
     MsetexInForeignSlot,
+
+    /// If Valkey 9 evicts keys while it imports a slot atomically, its replica keeps them, also without the module. So only
+    /// the source evicts during such a migration.
+    EvictionDuringImport,
 
     /// With I/O threads, Valkey 9.0 and 9.1.0 abort when they prefetch for a GET that lacks its key, also without the module.
     CommandWithoutKey,
@@ -51,9 +59,11 @@ impl Exception {
         match self {
             Self::ValueOverEvictedLock => case.evicts(),
             Self::CopyToDatabase => is_valkey && ((8, 1)..=(9, 1)).contains(&release),
+            Self::TrackingOfGuardedReads => release == (7, 0),
             Self::PendingStreamEntries => case.version.is_redis_6(),
             Self::MemoryUsage => !is_valkey && release == (8, 6),
             Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
+            Self::EvictionDuringImport => is_valkey && case.evicts(),
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
             Self::SlowAcknowledgements => is_redis_8 && has_threads && case.has(Feature::Replicas),

@@ -9,6 +9,7 @@ use super::contents::{self, assert_replica_agrees};
 use super::deployment::{
     as_primary, assert_features_were_used, lift_memory_limit, limit_memory, start_defragmenting, with_module,
 };
+use super::exceptions::Exception;
 use super::generator::{Generator, LONG, SAMPLE, TAGS};
 use super::keys::Space;
 use super::logs;
@@ -124,6 +125,10 @@ impl<'a> Migration<'a> {
     }
 
     fn move_atomically(&mut self, planned: Move) {
+        if Exception::EvictionDuringImport.applies(self.case) {
+            lift_memory_limit(self.cluster.node(planned.to));
+        }
+
         self.cluster.begin_atomic_migration(planned.slot, planned.from, planned.to);
 
         eventually(3 * SOON, || {

@@ -63,6 +63,7 @@ fn weighted_kinds(generator: &Generator<'_>, is_in_multi: bool) -> Vec<(Kind, us
     let has_room = !case.evicts();
     let can_lock = !(is_in_multi && case.has(Feature::Replicas));
     let can_guard = can_lock && case.version.has_guard();
+    let can_guard_tracked_keys = can_guard && !Exception::TrackingOfGuardedReads.applies(case);
     let keeps_keys_without_ttl = !case.has(Feature::AllKeys);
 
     // Before Redis 7.2, PEXPIRE deletes the key if the millisecond passes while the command runs.
@@ -75,7 +76,7 @@ fn weighted_kinds(generator: &Generator<'_>, is_in_multi: bool) -> Vec<(Kind, us
         (Kind::Ordinary(Space::Timed), 90),
         (Kind::Lock, only_if(can_lock, 170)),
         (Kind::Guard(Space::Mixed), only_if(can_guard && has_room, 60)),
-        (Kind::Guard(Space::Ordinary), only_if(can_guard && keeps_keys_without_ttl, 20)),
+        (Kind::Guard(Space::Ordinary), only_if(can_guard_tracked_keys && keeps_keys_without_ttl, 20)),
         (Kind::Guard(Space::Streams), only_if(can_guard && keeps_keys_without_ttl, 5)),
         (Kind::Timed, 210),
         (Kind::TimedScript, 20),
