@@ -80,7 +80,8 @@ async def take_step_2(deployment: Deployment) -> None:
 
     if isinstance(deployment, Cluster):
         for server in deployment.servers:
-            await send(server, "Keep each replica in its shard")
+            await send(server, "Prepare a cluster node")
+            assert await server.ask("CONFIG", "GET", "repl-diskless-sync") == ["repl-diskless-sync", "yes"]
 
     if deployment.site.server in OLD_SERVERS:
         await restart_all(deployment, module_line(line), follows_its_primary)
