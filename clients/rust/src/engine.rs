@@ -162,7 +162,7 @@ impl Engine {
         let is_in_grace = !self.flushes.is_empty() && self.now < self.grace_ends;
         let flush = if is_in_grace { self.grace_ends } else { Moment::NEVER };
 
-        let own = flush.min(self.keep_alive_at).min(self.late_releases.wake_at());
+        let own = flush.min(self.keep_alive_at).min(self.late_releases.next_expiry());
         self.coordinator.poll_timeout().min(self.router.poll_timeout()).min(own)
     }
 
@@ -238,7 +238,8 @@ impl Engine {
                 self.outcomes.push((Operation::Commands(request), Outcome::Replies(replies)))
             }
             Delivered(transmit, delivery) => {
-                self.reports.extend(self.late_releases.answered(transmit.question(), &delivery).map(ended));
+                self.reports
+                    .extend(self.late_releases.handle_answer(transmit.question(), &delivery).map(ended));
                 self.coordinator.handle_delivery(&transmit, delivery, self.now);
             }
             Waiting(transmit, vote) => self.coordinator.handle_waiting(&transmit, vote, self.now),

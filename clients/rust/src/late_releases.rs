@@ -1,4 +1,10 @@
-//! Locks whose release has failed, and goes on in the background. They count as released only when it has arrived.
+//! Decides what to report about a lock whose release has failed, and is retried in the background.
+//!
+//! Each grant is reported with one [`Ending`]: released, expired or lost. When a release fails, that is not known yet.
+//! If a retry reaches enough nodes before the lease ends, the lock was released. Otherwise it has expired or is lost.
+//! A single server is one node. With Redlock there are several, and a release needs a quorum of them.
+//!
+//! This file sends nothing. It only watches the replies and the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -8,15 +14,20 @@ use redislock_engine::{
     Ask, Delivery, Ending, LossReason, Moment, OwnerId, Question, Terms, Vote, Votes, vote,
 };
 
-/// After an outage, this can have every lock of the program, so no operation searches all of them.
+/// The releases that are still being retried.
+///
+/// After an outage, there can be one for every lock of the program. So they are indexed, and no method scans them.
 #[derive(Default)]
 pub(crate) struct LateReleases {
-    open: BTreeMap<Expiry, LateRelease>,
-    /// An index of `open`. An owner that the program has named can have several entries for the same keys.
+    /// Sorted by the end of the lease.
+    pending: BTreeMap<Expiry, LateRelease>,
+    /// An index of `pending`. A program that reuses an owner can have several releases for the same holder.
     by_holder: BTreeSet<(Holder, Expiry)>,
-    added: u64,
+    /// The latest [`Expiry::number`].
+    last_number: u64,
 }
 
+/// When a lease ends. It also identifies the release of that lease.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Expiry {
     lease_ends: Moment,
@@ -37,36 +48,45 @@ impl Holder {
 }
 
 struct LateRelease {
+    /// The keys, the owner and the options of the lock.
     terms: Arc<Terms>,
-    /// The nodes that have run it, and how many must.
-    reached: BTreeSet<usize>,
+    /// The indexes of the nodes that have run the release.
+    released_nodes: BTreeSet<usize>,
+    /// How many nodes must run it.
     quorum: usize,
 }
 
 impl LateReleases {
+    /// Begins to watch a release that has failed. `votes` has each node's result of the failed attempt.
     pub(crate) fn add(&mut self, terms: Arc<Terms>, votes: &Votes, lease_ends: Moment) {
         let nodes = 0..votes.iter().count();
-        let reached = nodes.filter(|node| votes.get(*node).is_some_and(has_run)).collect();
+        let released_nodes = nodes.filter(|node| votes.get(*node).is_some_and(has_released)).collect();
 
-        self.added += 1;
-        let expiry = Expiry { lease_ends, number: self.added };
+        self.last_number += 1;
+        let expiry = Expiry { lease_ends, number: self.last_number };
 
         self.by_holder.insert((Holder::of(&terms), expiry));
-        self.open.insert(expiry, LateRelease { terms, reached, quorum: votes.quorum() });
+        self.pending.insert(expiry, LateRelease { terms, released_nodes, quorum: votes.quorum() });
     }
 
-    /// Takes any answer. Returns the ending of the lock whose release it completes.
-    pub(crate) fn answered(&mut self, question: &Question, delivery: &Delivery) -> Option<Ending> {
+    /// Takes note of a node's answer (`delivery`) to a request (`question`). Returns [`Ending::Released`] if a pending
+    /// release has now reached its quorum. Answers to all other requests are ignored.
+    pub(crate) fn handle_answer(&mut self, question: &Question, delivery: &Delivery) -> Option<Ending> {
         let Question { node, ask: Ask::Release, terms, .. } = question else { return None };
-        let replies = delivery.replies.as_ref().ok().filter(|_| !terms.is_nested())?;
+        let replies = delivery.replies.as_ref().ok()?;
+
+        // The release of an inner hold of a reentrant lock does not end the lease.
+        if terms.is_nested() {
+            return None;
+        }
 
         let expiry = self.earliest_of(terms)?;
-        let late = self.open.get_mut(&expiry)?;
+        let late = self.pending.get_mut(&expiry)?;
 
-        if has_run(&vote(terms, Ask::Release, replies)) {
-            late.reached.insert(*node);
+        if has_released(&vote(terms, Ask::Release, replies)) {
+            late.released_nodes.insert(*node);
         }
-        if late.reached.len() < late.quorum {
+        if late.released_nodes.len() < late.quorum {
             return None;
         }
 
@@ -74,34 +94,38 @@ impl LateReleases {
         Some(Ending::Released)
     }
 
-    pub(crate) fn wake_at(&self) -> Moment {
-        self.open.keys().next().map_or(Moment::NEVER, |expiry| expiry.lease_ends)
+    /// When [`Self::expire`] must be called next.
+    pub(crate) fn next_expiry(&self) -> Moment {
+        self.pending.keys().next().map_or(Moment::NEVER, |expiry| expiry.lease_ends)
     }
 
-    /// The endings of the locks whose leases have run out first.
+    /// Removes the releases whose leases have ended by `now`, and yields an ending for each: lost if the lease was
+    /// renewed automatically, and otherwise expired.
     pub(crate) fn expire(&mut self, now: Moment) -> impl Iterator<Item = Ending> {
         iter::from_fn(move || {
-            let expiry = *self.open.keys().next().filter(|expiry| expiry.lease_ends <= now)?;
+            let expiry = *self.pending.keys().next().filter(|expiry| expiry.lease_ends <= now)?;
             let late = self.remove(expiry)?;
 
             Some(Ending::of_loss(&LossReason::Lapsed, &late.terms))
         })
     }
 
+    /// Finds the pending release of this owner and these keys. Of several, it is the one whose lease ends first.
     fn earliest_of(&self, terms: &Terms) -> Option<Expiry> {
         let (holder, expiry) = self.by_holder.range((Holder::of(terms), Expiry::default())..).next()?;
         (*holder == Holder::of(terms)).then_some(*expiry)
     }
 
     fn remove(&mut self, expiry: Expiry) -> Option<LateRelease> {
-        let late = self.open.remove(&expiry)?;
+        let late = self.pending.remove(&expiry)?;
         self.by_holder.remove(&(Holder::of(&late.terms), expiry));
 
         Some(late)
     }
 }
 
-/// A refusal counts, since an earlier copy of the release may have arrived.
-fn has_run(vote: &Vote) -> bool {
+/// Whether a node's reply shows that it has run the release. `Granted` means that it has just released the lock.
+/// `Refused` means that the owner did not hold it. That counts, too, since an earlier attempt may have released it.
+fn has_released(vote: &Vote) -> bool {
     matches!(vote, Vote::Granted(_) | Vote::Refused)
 }
