@@ -1,6 +1,6 @@
 import type { SessionConnection, SessionHolder } from "./connection.js";
 import type { Arg } from "./drivers/driver.js";
-import type { Keeper, Renewed } from "./lease.js";
+import type { HeldLock, Renewed } from "./lease.js";
 import type { Link } from "./link.js";
 import { backoff } from "./time.js";
 
@@ -15,16 +15,16 @@ interface Bindable {
 /** Keeps a lease bound to a connection that leads to the server that the program's client uses. */
 export class Binding implements SessionHolder {
   readonly #lease: Bindable;
-  readonly #keeper: Keeper;
+  readonly #lock: HeldLock;
   #isMoving = false;
 
-  constructor(lease: Bindable, keeper: Keeper) {
+  constructor(lease: Bindable, lock: HeldLock) {
     this.#lease = lease;
-    this.#keeper = keeper;
+    this.#lock = lock;
   }
 
   lose(): void {
-    this.#keeper.lose("its connection ended");
+    this.#lock.lose("its connection ended");
   }
 
   async move(): Promise<void> {
@@ -37,8 +37,8 @@ export class Binding implements SessionHolder {
 
     // After an error it is unknown which connection the lease ends with.
     const deadline = await this.#lease.bind(next).catch(() => undefined);
-    if (deadline === undefined) this.#keeper.lose("its session could not follow the client to its new connection");
-    else if (!this.#keeper.isOver()) next.bind(this);
+    if (deadline === undefined) this.#lock.lose("its session could not follow the client to its new connection");
+    else if (!this.#lock.isOver()) next.bind(this);
 
     former.unbind(this);
     this.#isMoving = false;
@@ -49,9 +49,9 @@ export class Binding implements SessionHolder {
   async #nextConnection(database: number | undefined): Promise<SessionConnection | undefined> {
     const { link, key } = this.#lease;
 
-    for (let failures = 0; !this.#keeper.isOver(); failures++) {
+    for (let failures = 0; !this.#lock.isOver(); failures++) {
       const connection = await link.sessionConnection(key, database).catch(() => backoff(failures));
-      if (connection && !this.#keeper.isOver()) return connection;
+      if (connection && !this.#lock.isOver()) return connection;
     }
     return undefined;
   }

@@ -5,13 +5,15 @@ import { emit, type LockEvent, warn } from "./reports.js";
 import type { Scope } from "./scope.js";
 import type { Cancel, Clock } from "./time.js";
 
-/** What a program asks for. */
+/** A program's request for a lock. */
 export interface Request {
+  /** The unfinished work of the `Locks` or `Redlock` object, which closing that object must end or wait for. */
   readonly scope: Scope;
-  /** One or more, each once, with the client's prefix. */
+  /** At least one key, without duplicates. They already have the client's prefix. */
   readonly keys: readonly Arg[];
+  /** The options of the request, with all defaults. */
   readonly terms: Terms;
-  /** The caller takes the keys one by one if the server won't take them together, so that error is no failure. */
+  /** Set if the caller acquires the keys one by one when the server refuses a command for all of them. */
   readonly hasFallback?: boolean;
 }
 
@@ -23,31 +25,40 @@ export function refusalOf(request: Request): LockNotGrantedError {
   return new LockNotGrantedError(`${nameOf(request)} was not granted within ${request.terms.wait} ms`);
 }
 
-/** The lock that relies on a lease. */
-export interface Keeper {
-  /** Whether it is released, handed over or lost. If its deadline has passed, this tells the holder. */
+/** The callbacks through which a lease reaches the `Lock` object that the program holds. */
+export interface HeldLock {
+  /** Whether the lock is released, handed over or lost. If the deadline has passed, this call marks it as lost. */
   isOver(): boolean;
+  /** Marks the lock as lost, and tells the program why. */
   lose(why: string): void;
 }
 
 /** The new deadline after a renewal, or undefined if the owner does not hold the lock. */
 export type Renewed = number | undefined;
 
-/** Whether all was still held at its release. If the store has not answered yet, `pending` tells that later. */
-export type Freed = boolean | { pending: Promise<boolean> };
+/**
+ * The result of a release: true if the owner still held all keys, and false if it had lost one. If the server has not
+ * answered yet, `pending` resolves with that result later.
+ */
+export type ReleaseResult = boolean | { pending: Promise<boolean> };
 
-/** What one owner has, or may have, in a store. This class keeps its times, and reports its outcomes. */
+/**
+ * One owner's lease on the keys of a request. The object exists from the request on, so before the grant.
+ *
+ * This base class keeps the times, and reports events to the program's `onEvent`. A subclass runs the commands in its
+ * store: `Claim` in the server, and `MemoryLease` in the in-memory fake. All times are milliseconds on `clock`.
+ */
 export abstract class Lease {
   abstract readonly clock: Clock;
   fence = 0;
-  /** The lease lasts until then at least, on our clock. */
+  /** The lease is valid at least until this time. It is 0 while no grant is known. */
   deadline = 0;
-  /** When `maxHold` is reached. */
+  /** When the option `maxHold` ends the lock, even if its lease is still valid. */
   holdEnd = Infinity;
-  /** When it was granted, and how long that took. */
   grantedAt = 0;
+  /** How long the request took until it was granted or rejected. */
   waited = 0;
-  /** Whether its end is reported. */
+  /** Whether the end of the lease has been reported. */
   hasEnded = false;
   #cancelExpiry?: Cancel;
   #hasWarnedOfLoss = false;
@@ -57,44 +68,46 @@ export abstract class Lease {
     readonly owner: string,
   ) {}
 
-  /** From now on, `keeper` is told of a loss that no call brings to light. */
-  abstract attach(keeper: Keeper): void;
+  /** Registers the lock that is told of a loss in the background, for example when the session's connection ends. */
+  abstract attach(lock: HeldLock): void;
 
-  /** Sets the lease to its ttl. Nothing is sent once `isWanted` is false, and the deadline then stays. */
+  /** Resets the lease to its ttl, with retries. Once `isWanted` is false, it sends nothing and keeps the deadline. */
   abstract renew(isWanted: () => boolean): Promise<Renewed>;
 
-  /** The same with a single attempt, which never shortens the lease. */
+  /** Renews as `renew` does, but makes a single attempt, and never shortens the lease. */
   abstract renewInBackground(isWanted: () => boolean): Promise<Renewed>;
 
   /** Runs a command, at most once, if the owner holds the lock. */
   abstract guard(command: Arg[]): Promise<unknown>;
 
-  /** Releases all that the owner holds. */
-  protected abstract free(): Promise<Freed>;
+  /** Releases all keys in the store. `release` calls this, and reports the result. */
+  protected abstract releaseInStore(): Promise<ReleaseResult>;
 
-  /** Its name in messages. */
+  /** The keys, as messages show them. */
   get name(): string {
     return nameOf(this.request);
   }
 
   /**
-   * Rejects with `lost`, or if the store says that nothing was held.
-   * @param atDeadline How the grant ends if the release does not reach the store in time.
+   * Releases the lease, and reports how it has ended. Rejects with a `LockLostError` if the lock was lost before.
+   *
+   * @param lost The loss, if the caller already knows of one. The release is still sent, but this is the rejection.
+   * @param atDeadline The event to report if the lease ends before the release has reached the store.
    */
   async release(lost?: LockLostError, atDeadline: "expired" | "lost" = "expired"): Promise<void> {
     const { terms } = this.request;
     this.#cancelExpiry?.();
 
     try {
-      const freed = await this.free();
+      const result = await this.releaseInStore();
 
-      if (freed === false) {
+      if (result === false) {
         lost ??= this.#lossBeforeRelease();
-      } else if (freed === true) {
+      } else if (result === true) {
         this.end("released");
       } else {
         warn(terms, `the release of ${this.name} has not reached the server, and is tried again while the lease lasts`);
-        this.#endWhenAnswered(freed.pending, atDeadline);
+        this.#endWhenAnswered(result.pending, atDeadline);
       }
     } catch (error) {
       if (!lost) {
@@ -110,8 +123,9 @@ export abstract class Lease {
     throw lost;
   }
 
+  /** Reports the end when a release that continues in the background is answered, or else at the deadline. */
   #endWhenAnswered(release: Promise<boolean>, atDeadline: "expired" | "lost"): void {
-    // A lock of node-redlock that was built from its data has no deadline.
+    // The deadline is unknown if the program has built the lock itself, with `new Lock(...)` of the node-redlock API.
     if (this.deadline) this.watchExpiry(atDeadline);
 
     release.then(
@@ -124,7 +138,7 @@ export abstract class Lease {
     return new LockLostError(`${this.name} was lost before its release`);
   }
 
-  /** Reports the end of the grant, unless it has ended before. An expiry is no reason for a warning. */
+  /** Reports the end of the lease, at most once. A loss also causes a warning, but an expiry does not. */
   end(type: "released" | "expired" | "lost", reason?: LockLostError): void {
     this.#cancelExpiry?.();
 
@@ -137,7 +151,7 @@ export abstract class Lease {
     this.hasEnded = true;
   }
 
-  /** Reports the end at the deadline, for a lease that no lock watches. */
+  /** Sets a timer that reports the end at the deadline. It is for a lease that no `Lock` watches with its own timer. */
   watchExpiry(type: "expired" | "lost" = "expired"): void {
     this.#cancelExpiry?.();
     if (!this.request.terms.onEvent || this.hasEnded) return;
@@ -147,7 +161,10 @@ export abstract class Lease {
     else this.end(type);
   }
 
-  /** Reports a request that began at `began`, and has ended with `error`. The caller's own cancellation is no outcome. */
+  /**
+   * Reports that the request, which began at `began`, was refused or has failed. Nothing is reported if the program has
+   * cancelled it, or if the caller will now acquire the keys one by one.
+   */
   reportRejection(error: unknown, began: number): void {
     const { terms, keys, hasFallback } = this.request;
     const isCancelled = error instanceof LocksClosedError || (terms.signal?.aborted && error === terms.signal.reason);
@@ -158,6 +175,7 @@ export abstract class Lease {
     else this.report("failed", { error });
   }
 
+  /** Sends an event to the program's `onEvent`, if it has one. */
   report(type: LockEvent["type"], details?: { error: unknown }): void {
     const { keys, terms } = this.request;
     if (!terms.onEvent) return;
