@@ -19,7 +19,8 @@ pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
     let as_json = args.json;
     match &args.command {
         Command::Info(key) => {
-            let locks = lock::look(&client, &lock::key(&client, key.name()).await, None, 1).await;
+            let locks =
+                lock::ask_nodes(&client, &lock::resolve_key(&client, key.name()).await, None, 1).await;
             let locks = answered(locks, |lock| Ok((lock.info?, lock.peers)));
             show(as_json, locks, info_json, info_text)
         }
@@ -32,15 +33,16 @@ pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
             show(as_json, answers, |keys| json!(names(keys)), |keys| names(keys).join("\n"))
         }
         Command::Waiters(key) => {
-            let locks = lock::look(&client, &lock::key(&client, key.name()).await, None, ALL).await;
+            let locks =
+                lock::ask_nodes(&client, &lock::resolve_key(&client, key.name()).await, None, ALL).await;
             let locks = answered(locks, |lock| Ok((lock.waiters?, lock.peers)));
             show(as_json, locks, waiters_json, waiters_text)
         }
         Command::Break { key: Some(key), owner, fence, .. }
         | Command::Break { named_key: Some(key), owner, fence, .. } => {
-            let key = &lock::key(&client, key).await;
+            let key = &lock::resolve_key(&client, key).await;
             let owner = match owner {
-                Some(owner) => Some(lock::holder(&client, key, owner).await?),
+                Some(owner) => Some(lock::resolve_owner(&client, key, owner).await?),
                 None => None,
             };
             let answers = client.break_lock(key, owner.as_deref(), *fence).await?;

@@ -1,4 +1,7 @@
-//! One lock, as every node sees it.
+//! Asks the nodes about one lock, and uses their answers to resolve the key or owner that the user has typed.
+//!
+//! A typed [`Name`] can be ambiguous. In `jobs\nightly`, the `\n` may be two characters of the name, or the escape with
+//! which this program shows a newline. The name is taken literally if a node knows it in that form.
 
 use futures_util::future::join_all;
 
@@ -9,57 +12,75 @@ use crate::exit::Failure;
 use crate::name::Name;
 use crate::owner_name;
 
-/// What one node tells of a lock.
+/// What one node reports about a lock. Each field has the node's error text if it refused that command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Lock {
     /// `None` when nobody holds or waits.
     pub(crate) info: Answer<Option<LockInfo>>,
     /// The first waiters of the queue.
     pub(crate) waiters: Answer<Vec<WaiterInfo>>,
+    /// The clients behind the connections of these holders and waiters.
     pub(crate) peers: Answer<Peers>,
 }
 
-/// Asks every node about the lock, and about the first so many of those who wait. Without a database it is the one
-/// that the node's URL names.
-pub(crate) async fn look(client: &Client, key: &[u8], db: Option<i64>, most: usize) -> Vec<PerNode<Lock>> {
-    let looks = client
-        .servers_of(key)
-        .into_iter()
-        .map(|server| async move { (server.name().to_owned(), look_at(&server, key, db, most).await) });
-    join_all(looks).await
+/// Asks all nodes of the key concurrently about its lock, and about the first `max_waiters` of its queue.
+///
+/// If `db` is `None`, each node uses the database in its URL.
+pub(crate) async fn ask_nodes(
+    client: &Client,
+    key: &[u8],
+    db: Option<i64>,
+    max_waiters: usize,
+) -> Vec<PerNode<Lock>> {
+    let requests = client.servers_of(key).into_iter().map(|server| async move {
+        (server.name().to_owned(), ask_node(&server, key, db, max_waiters).await)
+    });
+
+    join_all(requests).await
 }
 
-/// The key that the user means.
-pub(crate) async fn key(client: &Client, name: &Name) -> Vec<u8> {
-    name.bytes(async |key| infos(client, key).await.next().is_some()).await
+/// Returns the key that a typed name means. The nodes are asked only if the name has escapes.
+pub(crate) async fn resolve_key(client: &Client, name: &Name) -> Vec<u8> {
+    let has_lock = async |key: &[u8]| lock_infos(client, key).await.next().is_some();
+
+    name.bytes(has_lock).await
 }
 
-/// The holder of this key that has exactly this name. The nodes are asked only if the name has escapes.
-pub(crate) async fn exact_holder(client: &Client, key: &[u8], name: &Name) -> Vec<u8> {
-    name.bytes(async |owner| {
-        infos(client, key).await.flat_map(|info| info.holders).any(|holder| holder.owner == owner)
-    })
-    .await
+/// Returns the owner that a typed name means, if it was typed in full. The nodes are asked only if it has escapes.
+pub(crate) async fn resolve_exact_owner(client: &Client, key: &[u8], name: &Name) -> Vec<u8> {
+    let is_holder = async |owner: &[u8]| {
+        lock_infos(client, key).await.flat_map(|info| info.holders).any(|holder| holder.owner == owner)
+    };
+
+    name.bytes(is_holder).await
 }
 
-/// The holder of this key that the user means, who may have left out its label.
-pub(crate) async fn holder(client: &Client, key: &[u8], name: &Name) -> Result<Vec<u8>, Failure> {
-    let holders: Vec<_> = infos(client, key).await.flat_map(|info| info.holders).collect();
+/// Returns the owner that a typed name means. The name may lack the label, the free text at the end of an owner.
+///
+/// # Errors
+/// If the name matches several holders that differ only in their labels.
+pub(crate) async fn resolve_owner(client: &Client, key: &[u8], name: &Name) -> Result<Vec<u8>, Failure> {
+    let holders: Vec<_> = lock_infos(client, key).await.flat_map(|info| info.holders).collect();
     let owners: Vec<&[u8]> = holders.iter().map(|holder| holder.owner.as_slice()).collect();
 
     owner_name::resolve(name, &owners)
 }
 
-async fn infos(client: &Client, key: &[u8]) -> impl Iterator<Item = LockInfo> {
-    look(client, key, None, 1).await.into_iter().filter_map(|(_, lock)| lock.ok()?.info.ok()?)
+/// Returns the LOCK.INFO of each node that has the lock. Nodes that fail or refuse the command are left out.
+async fn lock_infos(client: &Client, key: &[u8]) -> impl Iterator<Item = LockInfo> {
+    ask_nodes(client, key, None, 1).await.into_iter().filter_map(|(_, lock)| lock.ok()?.info.ok()?)
 }
 
-async fn look_at(server: &Server, key: &[u8], db: Option<i64>, most: usize) -> Result<Lock, Vote> {
-    let replies = ask::in_db(server, db, vec![ask::info(key), ask::waiters(key, most)]).await?;
+/// Asks one node. The error says why the node could not be asked, for example because it is unreachable.
+async fn ask_node(server: &Server, key: &[u8], db: Option<i64>, max_waiters: usize) -> Result<Lock, Vote> {
+    let replies = ask::in_db(server, db, vec![ask::info(key), ask::waiters(key, max_waiters)]).await?;
     let info: Answer<Option<LockInfo>> = read(replies.first().unwrap_or(&Value::Nil));
     let waiters: Answer<Vec<WaiterInfo>> = read(replies.get(1).unwrap_or(&Value::Nil));
-    let holders = info.iter().flatten().flat_map(|lock| &lock.holders).filter_map(|holder| holder.client);
-    let connections = holders.chain(waiters.iter().flatten().filter_map(|waiter| waiter.client));
-    let peers = ask::peers(server, connections).await?;
+
+    let holders = info.iter().flatten().flat_map(|lock| &lock.holders);
+    let holder_connections = holders.filter_map(|holder| holder.client);
+    let waiter_connections = waiters.iter().flatten().filter_map(|waiter| waiter.client);
+    let peers = ask::peers(server, holder_connections.chain(waiter_connections)).await?;
+
     Ok(Lock { info, waiters, peers })
 }

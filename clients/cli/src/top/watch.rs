@@ -186,7 +186,7 @@ async fn holders_of(server: &Server, keys: &[Vec<u8>]) -> Result<Answer<Vec<Held
 
 /// Asks every node about one lock.
 pub(crate) async fn look_at(client: &Client, name: &Name) -> OpenLock {
-    OpenLock { name: name.clone(), nodes: lock::look(client, &name.key, Some(name.db), MOST).await }
+    OpenLock { name: name.clone(), nodes: lock::ask_nodes(client, &name.key, Some(name.db), MOST).await }
 }
 
 /// A grant that is to be taken away, with its fence at each node that has it.
