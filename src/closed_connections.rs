@@ -56,11 +56,15 @@ pub(crate) fn suspect(id: u64) {
 }
 
 /// Checks the suspects and so many other connections, and reports those that have closed.
+#[inline]
 pub(crate) fn check(count: usize) {
-    if client_events::are_safe() {
-        return;
+    if !client_events::are_safe() {
+        poll(count);
     }
+}
 
+#[cold]
+fn poll(count: usize) {
     let closed = WATCHED.borrow().take_closed(count);
     closed.into_iter().for_each(report);
 }

@@ -10,12 +10,15 @@ use hashbrown::HashTable;
 use redis_module::raw;
 use redislock_core::Db;
 use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroU64;
 use std::sync::LazyLock;
 
 static CLAIMS: MainThread<Claims> = MainThread::new(Claims { first: None, others: HashTable::new() });
 
 /// Random, so that nobody can choose two keys that have the same hash.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+const FIRST: NonZeroU64 = NonZeroU64::MAX;
 
 struct Claims {
     /// Nearly always there is one key, which needs no hash.
@@ -33,9 +36,11 @@ struct Name {
 unsafe impl Send for Name {}
 
 /// The right to open a key. Dropping it gives that back.
-pub(super) enum Claim {
-    First,
-    Other { hash: u64 },
+///
+/// It is one word, even in an `Option`: each command moves its handles, and larger ones need a call for that.
+pub(super) struct Claim {
+    /// [`FIRST`], or the key's entry in [`Claims::others`].
+    id: NonZeroU64,
 }
 
 /// Whether any key is open.
@@ -54,7 +59,7 @@ impl Claim {
 
         if claims.first.is_none() && claims.others.is_empty() {
             claims.first = Some(Name { db, string: name.raw() });
-            return Some(Self::First);
+            return Some(Self { id: FIRST });
         }
 
         claims.add_other(db, name.as_bytes())
@@ -65,9 +70,10 @@ impl Drop for Claim {
     fn drop(&mut self) {
         let mut claims = CLAIMS.borrow();
 
-        match *self {
-            Self::First => claims.first = None,
-            Self::Other { hash } => claims.remove_other(hash),
+        if self.id == FIRST {
+            claims.first = None;
+        } else {
+            claims.remove_other(self.id.get());
         }
     }
 }
@@ -78,7 +84,8 @@ impl Claims {
         // SAFETY: the promise of `Claim::new`.
         let is_meant =
             |first: &Name| first.db == db && unsafe { Str::from_raw(first.string) }.as_bytes() == name;
-        let hash = HASHER.hash_one((db.get(), name));
+
+        let hash = HASHER.hash_one((db.get(), name)).clamp(1, FIRST.get() - 1);
 
         if self.first.as_ref().is_some_and(is_meant)
             || self.others.find(hash, |other| *other == hash).is_some()
@@ -87,7 +94,7 @@ impl Claims {
         }
 
         self.others.insert_unique(hash, hash, |other| *other);
-        Some(Claim::Other { hash })
+        NonZeroU64::new(hash).map(|id| Claim { id })
     }
 
     #[cold]

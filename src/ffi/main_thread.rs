@@ -47,6 +47,9 @@ impl Drop for ServerLock {
 }
 
 /// Panics unless this thread runs a callback of the server.
+///
+/// In a shared library, each function that reads a thread-local value first makes a call for its address. That is why
+/// some small functions on the path of every command are inlined.
 #[inline]
 pub(super) fn assert_server_lock() {
     assert!(HOLDS_SERVER_LOCK.get(), "this thread does not hold the server's lock");

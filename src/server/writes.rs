@@ -46,10 +46,14 @@ pub(crate) fn ask(ctx: &QueryCtx) -> Writes {
 
 /// Whether the caller is a script on a Redis 6.2 that replicates whole scripts instead of their effects. A replica would
 /// not get the lock, nor the rest of the script.
+#[inline]
 pub(crate) fn are_lost_in_scripts(ctx: &QueryCtx) -> bool {
-    !is_redis_7_or_later()
-        && ctx.flags().is_script()
-        && inner_call::server_setting(ctx, c"lua-replicate-commands").is_some_and(|setting| setting == "no")
+    !is_redis_7_or_later() && ctx.flags().is_script() && replicates_whole_scripts(ctx)
+}
+
+#[cold]
+fn replicates_whole_scripts(ctx: &QueryCtx) -> bool {
+    inner_call::server_setting(ctx, c"lua-replicate-commands").is_some_and(|setting| setting == "no")
 }
 
 /// Redis 6.2 can't be probed. INFO and CONFIG tell the same; what can't be read counts as a refusal.
