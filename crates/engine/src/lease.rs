@@ -5,6 +5,9 @@ use std::time::Duration;
 use crate::error::LossReason;
 use crate::time::Moment;
 
+/// The lease that a waiter asks for if it has to confirm the grant anyway, or if the server can't tell whether it lives.
+pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(2);
+
 /// What is taken off every lease for clocks that run at different rates.
 pub fn drift(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)

@@ -5,16 +5,13 @@ use std::time::Duration;
 use super::{Acquisition, At, Obstacle, Ping, Queued, StaleNodes, State, Step, Won};
 use crate::context::{Answer, Context, Id};
 use crate::error::Error;
-use crate::lease::validity;
+use crate::lease::{SHORT_LEASE, validity};
 use crate::terms::{Ask, Wait};
 use crate::time::{Moment, millis};
 use crate::votes::{ASK_AGAIN, Vote};
 
 /// The longest lease that a waiter asks for. If it dies right after the grant, the lock is blocked for so long.
 const LONGEST_LEASE: Duration = Duration::from_secs(30);
-
-/// The lease that a waiter asks for if it has to confirm the grant anyway, or if the server can't tell whether it lives.
-pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(2);
 
 /// How long a waiter stays at a later node when it has released the nodes before it. This doubles each time, so that it
 /// also gets through a long queue there.
