@@ -80,7 +80,7 @@ fn drain(ctx: &WriteCtx) {
         inner_call::cancel_migrations(ctx);
     }
 
-    removed_keys::catch_up(ctx);
+    removed_keys::catch_up(ctx, removed_keys::Slots::All);
     let now = clock().now();
 
     let has_writes = state::with(|state| {

@@ -1,7 +1,8 @@
 //! LOCK.LOG: shows the recent incidents, such as expired leases and deadlocks.
 
 use super::call::{Args, Call, Command, Error, Keys, Reply, Spec};
-use crate::removed_keys::catch_up;
+use crate::removed_keys::{Slots, catch_up};
+use crate::server::cluster;
 use crate::shared::clock;
 use crate::state;
 use redislock_core::{BreakCause, Client, CycleMember, Entry, IncidentKind, KeyBuf, Late, Millis};
@@ -26,7 +27,8 @@ impl Command for ShowLog {
     fn run(call: &Call<'_>, args: &mut Args<'_>) -> Result<Reply, Error> {
         let options = args.options()?;
 
-        catch_up(call.ctx);
+        let is_confined = call.ctx.denies_blocking() && cluster::confines_transactions(call.ctx);
+        catch_up(call.ctx, if is_confined { Slots::Of(&[]) } else { Slots::All });
         let mut state = state::borrow().ok_or(Error::BUSY)?;
 
         if options.reset {

@@ -5,5 +5,6 @@ mod differential;
 mod full_cluster;
 mod full_memory;
 mod other_clients;
+mod other_slots;
 mod plain_replicas;
 mod retirement;
