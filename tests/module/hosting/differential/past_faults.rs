@@ -6,7 +6,7 @@ use super::run::run;
 use redislock_testkit::{Version, variant};
 
 /// How many seeds it may take. Some faults depend on the server's hash function, which no seed fixes.
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 30;
 
 fn case_of(release: &str, server: &'static str, mode: &str) -> Case {
     Case { module: variant(release), ..Case::new(Version::named(server), Mode::named(mode), 1, Length::Full) }

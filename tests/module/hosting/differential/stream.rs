@@ -2,7 +2,7 @@
 
 use super::command::Command;
 use super::exceptions::Exception;
-use super::generator::Generator;
+use super::generator::{Generator, LONG};
 use super::keys::Space;
 use super::mode::Feature;
 use super::step::{Step, View};
@@ -31,6 +31,7 @@ enum Kind {
     Script,
     Transaction,
     Overwrite,
+    ScriptOverOwnLock,
     EarlyExpiry,
     Malformed,
     Select,
@@ -83,6 +84,7 @@ fn weighted_kinds(generator: &Generator<'_>, is_in_multi: bool) -> Vec<(Kind, us
         (Kind::Script, only_if(has_room, 20)),
         (Kind::Transaction, only_if(has_room && !is_in_multi, 40)),
         (Kind::Overwrite, only_if(has_room && !is_in_multi, 20)),
+        (Kind::ScriptOverOwnLock, only_if(can_guard && !Exception::ValueOverEvictedLock.applies(case), 5)),
         (Kind::EarlyExpiry, only_if(can_expire_early, 3)),
         (Kind::Malformed, only_if(!Exception::CommandWithoutKey.applies(case), 2)),
         (Kind::Select, if is_in_multi { 200 } else { 10 }),
@@ -117,6 +119,7 @@ fn steps_of(generator: &mut Generator<'_>, kind: Kind) -> Vec<Step> {
         Kind::Script => vec![script(generator)],
         Kind::Transaction => transaction(generator),
         Kind::Overwrite => overwrite(generator),
+        Kind::ScriptOverOwnLock => vec![script_over_own_lock(generator)],
         Kind::EarlyExpiry => early_expiry(generator),
         Kind::Malformed => vec![Step::same(Command::new("GET"))],
         Kind::Select => vec![Step::same(generator.select())],
@@ -174,6 +177,20 @@ fn script(generator: &mut Generator<'_>) -> Step {
 fn timed_script(generator: &mut Generator<'_>) -> Step {
     let commands =
         [generator.select(), generator.timed(), generator.ordinary(Space::Timed), generator.timed()];
+
+    Step::unchecked(in_script(generator, &commands))
+}
+
+/// A script reuses the memory of one call's arguments for the next call. So a key that the module keeps may be in a larger
+/// allocation, which the server shrinks afterwards.
+fn script_over_own_lock(generator: &mut Generator<'_>) -> Step {
+    let key = generator.any_key(Space::Timed);
+    let long_key = generator.key_named(Space::Timed, &"x".repeat(50));
+    let commands = [
+        Command::new(&format!("LOCK.ACQUIRE {key} anna")).with(LONG),
+        Command::new("EXISTS").with_all([&long_key; 5]),
+        Command::new(&format!("LOCK.GUARD {key} anna SET {key} v")),
+    ];
 
     Step::unchecked(in_script(generator, &commands))
 }
