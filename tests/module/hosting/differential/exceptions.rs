@@ -28,6 +28,15 @@ pub(super) enum Exception {
     /// `malloc_usable_size`. The stack trace has only the server's `memoryCommand` and `kvobjComputeSize`.
     MemoryUsage,
 
+    /// In a transaction, a node of Redis 8.6 looks for every key in that transaction's slot. The sanitizer build then fails an
+    /// assertion if SCAN or RANDOMKEY expires a key, or if a flush meets a watched key. The stack trace of SCAN has only the
+    /// server's functions, and the flush fails without the module too.
+    OtherSlotsInTransaction,
+
+    /// From Redis 7.4 and Valkey 8 on, a full node can't evict the keys of other slots while it resumes a blocked pop. Without
+    /// the module, Redis 8.8 then counts evictions that it does not carry out, and the others stop answering.
+    EvictionInBlockedPop,
+
     /// MSETEX on Valkey 9.1 does not check that the node serves its keys, also without the module. The node then has keys of
     /// a foreign slot, and aborts when it imports that slot.
     MsetexInForeignSlot,
@@ -62,6 +71,8 @@ impl Exception {
             Self::TrackingOfGuardedReads => release == (7, 0),
             Self::PendingStreamEntries => case.version.is_redis_6(),
             Self::MemoryUsage => !is_valkey && release == (8, 6),
+            Self::OtherSlotsInTransaction => !is_valkey && release == (8, 6) && case.is_cluster(),
+            Self::EvictionInBlockedPop => release >= (7, 4) && case.is_cluster() && case.evicts(),
             Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
             Self::EvictionDuringImport => is_valkey && case.evicts(),
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
@@ -77,6 +88,8 @@ pub(super) fn is_left_out(template: &str, case: &Case) -> bool {
         ["COPY", _, _, "DB", ..] => Exception::CopyToDatabase,
         ["XREADGROUP", _, _, _, "STREAMS", ..] => Exception::PendingStreamEntries,
         ["MEMORY", ..] => Exception::MemoryUsage,
+        ["SCAN" | "RANDOMKEY", ..] => Exception::OtherSlotsInTransaction,
+        ["BLPOP" | "BLMOVE" | "BZPOPMIN", ..] => Exception::EvictionInBlockedPop,
         ["MSETEX", ..] => Exception::MsetexInForeignSlot,
         _ => return false,
     };

@@ -65,6 +65,7 @@ fn weighted_kinds(generator: &Generator<'_>, is_in_multi: bool) -> Vec<(Kind, us
     let can_lock = !(is_in_multi && case.has(Feature::Replicas));
     let can_guard = can_lock && case.version.has_guard();
     let can_guard_tracked_keys = can_guard && !Exception::TrackingOfGuardedReads.applies(case);
+    let can_flush = !(is_in_multi && Exception::OtherSlotsInTransaction.applies(case));
     let keeps_keys_without_ttl = !case.has(Feature::AllKeys);
 
     // Before Redis 7.2, PEXPIRE deletes the key if the millisecond passes while the command runs.
@@ -90,7 +91,7 @@ fn weighted_kinds(generator: &Generator<'_>, is_in_multi: bool) -> Vec<(Kind, us
         (Kind::Select, if is_in_multi { 200 } else { 10 }),
         (Kind::Swap, only_if(!case.is_cluster(), 2)),
         (Kind::Shrink, 5),
-        (Kind::Flush, only_if(has_room, 4)),
+        (Kind::Flush, only_if(has_room && can_flush, 4)),
         (Kind::Filler, only_if(case.evicts(), 100)),
     ]
 }
