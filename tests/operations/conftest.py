@@ -14,6 +14,7 @@ from nodes import BOUND, IS_THOROUGH, Site
 from kit.paths import VERSIONS
 
 MARKERS = {
+    "slow": "takes a minute or more, so it gets a worker of its own",
     "thorough": "needs an earlier release, or repeats another procedure in a further deployment",
     "on_every_server": "servers behave differently here, so a thorough run uses all of REDISLOCK_SERVERS",
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
@@ -43,6 +44,21 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         servers = ["valkey-9.1"]
 
     metafunc.parametrize("site", servers, indirect=True)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Gives the slow tests to the last workers.
+
+    With fewer than two tests for each worker, xdist deals all of them out at the start, one to each worker in turn. So
+    only the first workers get a second one.
+    """
+    workers = getattr(config, "workerinput", {}).get("workercount", 0)
+    slow = [item for item in items if item.get_closest_marker("slow")]
+    quick = [item for item in items if item not in slow]
+
+    first_slow = max(workers - len(slow), 0)
+    items[:] = quick[:first_slow] + slow + quick[first_slow:]
 
 
 @pytest.fixture

@@ -199,6 +199,7 @@ async def existing_cluster(site: Site) -> Deployment:
 
 @pytest.mark.on_every_server
 @pytest.mark.on_redis_7_0
+@pytest.mark.slow
 async def test_an_existing_sentinel_group_gets_locks_and_goes_back(site: Site) -> None:
     await go_back_after_step_2(await existing_group(site))
 
@@ -211,6 +212,7 @@ async def test_an_existing_sentinel_group_fails_over_in_step_1_and_goes_back(sit
 
 @pytest.mark.on_every_server
 @pytest.mark.thoroughly_on_redis_7_0
+@pytest.mark.slow
 async def test_an_existing_cluster_gets_locks_and_goes_back(site: Site) -> None:
     await go_back_after_step_2(await existing_cluster(site))
 

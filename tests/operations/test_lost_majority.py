@@ -12,6 +12,7 @@ from kit.resp import ServerError
 TTL = 30_000
 LOCK = key_in(0, "order")
 NEWER_KEY = key_in(0, "newer")
+KINDS = [SentinelGroup, pytest.param(Cluster, marks=pytest.mark.thorough)]
 
 
 async def answer_to(owner: str, server: Node) -> str:
@@ -162,7 +163,7 @@ async def has_lost_nothing(primary: Node, replica: Node) -> None:
 
 
 @pytest.mark.on_every_server
-@pytest.mark.parametrize("kind", [SentinelGroup, Cluster])
+@pytest.mark.parametrize("kind", KINDS)
 async def test_the_old_primary_returns_first(site: Site, kind: type[SentinelGroup | Cluster]) -> None:
     deployment = kind(site)
     await deployment.start()
@@ -176,7 +177,7 @@ async def test_the_old_primary_returns_first(site: Site, kind: type[SentinelGrou
 
 
 @pytest.mark.on_every_server
-@pytest.mark.parametrize("kind", [SentinelGroup, Cluster])
+@pytest.mark.parametrize("kind", KINDS)
 async def test_the_survivor_is_promoted_before_an_outdated_replica_returns(
     site: Site, kind: type[SentinelGroup | Cluster]
 ) -> None:

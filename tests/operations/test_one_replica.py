@@ -31,6 +31,7 @@ async def try_to_stop(server: Node) -> Outcome:
 
 
 @pytest.mark.on_every_server
+@pytest.mark.slow
 async def test_a_shard_with_one_replica_restarts_and_its_holders_keep_their_locks(site: Site) -> None:
     cluster = ClusterWithOneReplica(site, f"{MODULE} {ADVISED_SETTINGS.replace('replicas 2', 'replicas 1')}")
     await cluster.start()

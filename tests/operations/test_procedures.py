@@ -180,6 +180,7 @@ async def test_max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
     assert await (await group.primary_of("long")).ask("LOCK.ACQUIRE", "long", "owner", 600_000)
 
 
+@pytest.mark.slow
 async def test_sentinel_switches_in_quick_succession(site: Site) -> None:
     """Each switch goes back to a server that the Sentinels have just seen as a primary."""
     group = SentinelGroup(site)
@@ -196,6 +197,7 @@ async def test_sentinel_switches_in_quick_succession(site: Site) -> None:
 
 
 @pytest.mark.on_every_server
+@pytest.mark.slow
 async def test_cluster_rolling_restart(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()

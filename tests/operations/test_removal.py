@@ -68,6 +68,7 @@ async def test_removal_from_a_sentinel_group(site: Site) -> None:
 
 
 @pytest.mark.on_every_server
+@pytest.mark.slow
 async def test_removal_from_a_cluster(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
