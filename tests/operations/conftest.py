@@ -14,7 +14,8 @@ from nodes import BOUND, IS_THOROUGH, Site
 from kit.paths import VERSIONS
 
 MARKERS = {
-    "slow": "takes a minute or more, so it gets a worker of its own",
+    "slow": "takes about a minute, so it starts first",
+    "quick": "takes below 20 seconds, so it can follow a slow one",
     "thorough": "needs an earlier release, or repeats another procedure in a further deployment",
     "on_every_server": "servers behave differently here, so a thorough run uses all of REDISLOCK_SERVERS",
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
@@ -47,18 +48,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Gives the slow tests to the last workers.
-
-    With fewer than two tests for each worker, xdist deals all of them out at the start, one to each worker in turn. So
-    only the first workers get a second one.
-    """
-    workers = getattr(config, "workerinput", {}).get("workercount", 0)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Begins with pairs of a slow and a quick test, since xdist gives each worker two adjacent tests at the start."""
     slow = [item for item in items if item.get_closest_marker("slow")]
-    quick = [item for item in items if item not in slow]
+    quick = [item for item in items if item.get_closest_marker("quick")]
+    paired = [item for pair in zip(slow, quick, strict=False) for item in pair]
 
-    first_slow = max(workers - len(slow), 0)
-    items[:] = quick[:first_slow] + slow + quick[first_slow:]
+    items[:] = paired + [item for item in items if item not in paired]
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ cd "$(dirname "$0")/../.."
 . scripts/python.sh
 use_python
 
-# Each procedure has six to nine servers, which mostly wait. In the usual run, this leaves a worker to each slow test.
-MOST_WORKERS=19
+# Each procedure has six to nine servers, which mostly wait.
+MOST_WORKERS=14
 
 # Some steps of the manual are only for this server, so each run needs it.
 scripts/servers.sh redis-7.0 >/dev/null

@@ -351,6 +351,7 @@ async def test_adding_and_removing_a_shard(site: Site) -> None:
     await cluster.satisfies_the_doctor()
 
 
+@pytest.mark.quick
 async def test_tools_that_attach_as_a_replica(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
@@ -427,6 +428,7 @@ async def test_a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site
     await stays_an_unpaused_primary(primary)
 
 
+@pytest.mark.quick
 async def test_the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> None:
     group = SentinelGroup(site, f"{MODULE} replicas 1 quarantine-time 30000")
     primary = await group.add_server()
@@ -476,6 +478,7 @@ async def has_online_replicas(primary: Node, count: int) -> bool:
     return replication.count("state=online") == count
 
 
+@pytest.mark.quick
 async def test_the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> None:
     group = SentinelGroup(site, f"{MODULE} quarantine yes quarantine-time 30000")
     await group.start()
@@ -488,6 +491,7 @@ async def test_the_hook_begins_no_quarantine_of_quarantine_yes(site: Site) -> No
     assert (await replica.script("stop-hook.sh")).status == 0
 
 
+@pytest.mark.quick
 async def test_the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()

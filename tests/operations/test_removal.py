@@ -39,6 +39,7 @@ async def test_removal_from_one_server_with_a_restart_after_any_step(site: Site)
 
 
 @pytest.mark.on_every_server
+@pytest.mark.quick
 async def test_removal_without_persistence(site: Site) -> None:
     for restarts_after in ([], STEPS):
         single = await one_server(site)
@@ -55,6 +56,7 @@ async def test_removal_without_persistence(site: Site) -> None:
 
 
 @pytest.mark.on_every_server
+@pytest.mark.quick
 async def test_removal_from_one_server(site: Site) -> None:
     await follow_the_doctor(await one_server(site))
 
@@ -76,6 +78,7 @@ async def test_removal_from_a_cluster(site: Site) -> None:
 
 
 @pytest.mark.on_every_server
+@pytest.mark.quick
 async def test_removal_from_an_old_backup(site: Site) -> None:
     node = Node(site)
     node.configure(f"requirepass {PASSWORD}\nloadmodule {MODULE}")
