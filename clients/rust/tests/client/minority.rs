@@ -225,13 +225,16 @@ async fn a_holder_queues_at_an_occupied_node_until_it_has_that_node_or_releases(
         cmd!(servers[0].connect(), "ACL", "SETUSER", "default", permission).ok();
         cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "rival", LONG, "WAIT", 0).int();
 
+        // An acquisition may pass the first node without asking it. A renewal always asks.
         let guard = request.acquire_within(SOON).await.unwrap();
+        guard.renew().await.unwrap();
         until_waiting(&servers[0], "k", 1);
         guard.release().await.unwrap();
         until_waiting(&servers[0], "k", 0);
 
         let guard = request.acquire_within(SOON).await.unwrap();
         let nested = guard.reenter().await.unwrap();
+        guard.renew().await.unwrap();
         until_waiting(&servers[0], "k", 1);
         cmd!(servers[0].connect(), "LOCK.RELEASE", "k", "rival").int();
 

@@ -143,11 +143,13 @@ fn the_reply_to_a_reclaim_counts_only_before_the_old_deadline() {
 /// This is why the claim assumes that all servers have the module, although there is rule 11.
 #[test]
 fn no_rule_helps_if_a_server_without_the_module_gives_a_full_sync() {
-    let history: [&[Step]; 4] = [
+    let history: [&[Step]; 5] = [
         &[CLIENT, send(ANNA, A, Acquire), CatchUp(B), CatchUp(C), Close(B)],
         // B restarts, and gets A's replication id and offset from C, but not the lock.
         &[Step::Restart { server: B, from_dump: false, primary: Some(C) }, Receive { replica: B, count: 0 }],
-        // B resumes from A, whose beacon is complete once C has left.
+        // While C is away, A's beacon is complete. C passes that beacon on, so B counts itself as proven.
+        &[Close(C), CatchUp(C), CatchUp(B)],
+        // B resumes from A.
         &[follow(B, A), Close(C), CatchUp(B)],
         &[Promote(B), follow(A, B), CatchUp(A), CLIENT, send(BEN, B, Acquire), CatchUp(A)],
     ];
