@@ -460,12 +460,17 @@ async def the_renewal_after_held_is_no_reclaim(s: Stage) -> None:
     caught = s.network.hold("replies", "TAKE")
     lock = s.acquire(f"also={s.second_key}")
     await until(s.holders, bool)
+    [unanswered] = await s.holders()
 
     s.network.errors["RENEW"] = ["QUARANTINE 100"]
     (await caught).cut()
 
+    # A client may also avoid HELD: it releases the unanswered grant, and asks again with a new owner.
+    await lock.answers("granted")
+    has_new_grant = lock.fence != unanswered["fence"]
+
     await s.holds_and_releases(lock)
-    assert not s.network.errors["RENEW"], "the client does not renew after HELD"
+    assert has_new_grant or not s.network.errors["RENEW"], "the client does not renew after HELD"
     assert "RECLAIM" not in s.network.seen, "the client reclaims a lease whose deadline it does not know"
 
 
@@ -785,6 +790,9 @@ async def a_guarded_write_runs_once_and_only_under_the_lock(s: Stage) -> None:
 async def a_guarded_write_outlasts_idle_connections_that_were_dropped_in_silence(s: Stage) -> None:
     if "redis_version:6." in await ask(s.network.server, "INFO", "server"):
         raise LeftOut("LOCK.GUARD")
+
+    # The drivers' usual timeout is as long as the whole call may take.
+    await s.connect("defaults")
 
     lock, counter = await s.holding(), f"{s.key}:count"
     await s.order("guard", lock, counter).answers("ok")
