@@ -143,16 +143,27 @@ test_rust() {
     cd clients/rust
     take_from_release tests ../../crates/redlock/{tests,examples}
 
-    # The release's tests of the engine import it as redislock_redlock, so they check that crate's re-export. Today's
-    # have the same names.
-    rm -r ../../crates/engine/{tests,examples}
-    cargo add --quiet --offline --package redislock-redlock --dev proptest
+    local programs=(client released coordinator)
+
+    if git -C "$root" cat-file -e "$commit:crates/engine" 2>/dev/null; then
+        take_from_release ../../crates/engine/{tests,examples,README.md} ../../crates/redlock/README.md
+        programs+=(redlock)
+    else
+        # The release's tests of the engine import it as redislock_redlock, so they check that crate's re-export. Today's
+        # have the same names.
+        rm -r ../../crates/engine/{tests,examples}
+        cargo add --quiet --offline --package redislock-redlock --dev proptest
+    fi
 
     # In the checkout's own target folder, cargo would later take these tests for today's.
     export CARGO_TARGET_DIR=$work/cargo
-    local command=(cargo test --workspace --features "redislock-client/blocking,redislock-client/tls")
+    local flags=(--workspace --features "redislock-client/blocking,redislock-client/tls")
+    local command=(cargo test "${flags[@]}")
 
-    for program in client released coordinator; do
+    # Some tests run the CLI.
+    cargo build "${flags[@]}" --bins --test client
+
+    for program in "${programs[@]}"; do
         "${command[@]}" --test "$program" -- "$ONLY" --skip soak:: --list >"$reports/$program.cargo-test"
         "${command[@]}" --test "$program" -- "$ONLY" --skip soak:: >>"$reports/$program.cargo-test" || true
     done
