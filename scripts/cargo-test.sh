@@ -10,6 +10,8 @@ SECONDS_BETWEEN_REPORTS=10
 PASSED='^test (.*) \.\.\. ok$'
 TOTALS='^test result: .* ([0-9]+) passed; ([0-9]+) failed'
 ROUTINE='^$|^test .* \.\.\. ignored|^running [0-9]+ test|^ +(Running|Doc-tests|Finished|Blocking) |^all doctests ran'
+# The module has no tests in its documentation. To exclude its package would make cargo build the libraries once more.
+ROUTINE+='|^warning: doc tests are not supported for crate type.*cdylib'
 
 suite=$1
 shift
