@@ -39,6 +39,14 @@ build_tool() { # PLATFORM FOLDER
     cp "$target/cross/$rust_target/release/redislock" "$2/"
 }
 
+# Zig links musl and its unwinder into the binaries, so their licenses join those of the crates. cross.sh has installed Zig.
+write_licenses() {
+    local zig
+    zig=$(python3 -c 'import ziglang; print(*ziglang.__path__)')
+
+    python3 packaging/licenses.py "$zig"/lib/{libc/musl/COPYRIGHT,libunwind/LICENSE.TXT}
+}
+
 make_archive() { # PLATFORM
     local name=redislock-$version-linux-$1
     local folder=$work/$name
@@ -47,8 +55,7 @@ make_archive() { # PLATFORM
     build_module "$1" "$folder"
     build_tool "$1" "$folder"
     cp redis.conf.example packaging/{stop-hook.sh,ready-probe.sh,start-wait.sh,systemd.conf} CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
-    python3 packaging/licenses.py "$target"/cross/zig/lib/python*/site-packages/ziglang/lib/{libc/musl/COPYRIGHT,libunwind/LICENSE.TXT} \
-        >"$folder/LICENSE-LIBRARIES"
+    write_licenses >"$folder/LICENSE-LIBRARIES"
 
     tar --create --directory "$work" --sort name --owner 0 --group 0 --numeric-owner --mode u=rwX,go=rX \
         --mtime "@$timestamp" "$name" | gzip -9n >"$dist/$name.tar.gz"
@@ -66,7 +73,6 @@ make_debian_packages() {
 }
 
 make_wheel() {
-    use_python
     pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$dist" ./clients/python
 }
 
@@ -90,6 +96,7 @@ make_jars() {
 }
 
 check_platforms "$@"
+use_python
 rm -rf "$dist" "$work"
 mkdir -p "$dist" "$work"
 
