@@ -55,6 +55,7 @@ impl Place {
 
     pub(super) async fn connect(&self, limit: Duration) -> RedisResult<MultiplexedConnection> {
         // No locker has chosen a provider for this connection, and rustls does not choose one in every build.
+        #[allow(deprecated, reason = "rustls only warns that ring has no post-quantum algorithms")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let limits = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(limit))
