@@ -6,7 +6,7 @@
 use super::case::Case;
 use super::command::Command;
 use super::connections::{Observer, Twin, Worker};
-use super::contents::{assert_plain_server_agrees, assert_replica_agrees};
+use super::contents::{assert_plain_server_agrees, assert_replica_agrees, wait_for_short_ttls};
 use super::deployment::{
     Deployment, assert_features_were_used, lift_memory_limit, limit_memory, start_defragmenting,
 };
@@ -164,6 +164,9 @@ impl<'a> Comparison<'a> {
         // The replica keeps its keys meanwhile, so it shows what the primary's files must contain.
         let full_syncs = number(&mut self.control, "sync_full");
         let reload = self.generator.pick(&["DEBUG LOADAOF", "DEBUG LOADAOF", "DEBUG RELOAD"]);
+
+        // DEBUG RELOAD drops a key that has just expired without telling the replica, also without the module.
+        wait_for_short_ttls(primary, databases);
         self.wait_for_saves();
         say(&mut self.control, reload).ok();
 

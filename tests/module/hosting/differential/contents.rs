@@ -2,13 +2,17 @@
 
 use super::command::{Command, pipeline};
 use super::keys::{Space, is_timed};
-use crate::support::say;
-use redislock_testkit::{Client, Holder, LockInfo, Reply, Server, cmd, wait_in_sync};
+use crate::support::{SOON, say};
+use redislock_testkit::{Client, Holder, LockInfo, Reply, Server, cmd, eventually, wait_in_sync};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Short leases and TTLs may still be expiring, so a difference counts only if it outlasts these pauses, in milliseconds.
 const PAUSES: [u64; 6] = [0, 50, 200, 1_000, 3_000, 10_000];
+
+/// A key with such a TTL, in milliseconds, may expire during a reload.
+const SHORT_TTLS: Range<i64> = 0..2_000;
 
 /// A description of the value for each database and key.
 pub(super) type Contents = BTreeMap<(usize, String), String>;
@@ -57,6 +61,20 @@ fn scan(client: &mut Client) -> BTreeSet<String> {
             return keys;
         }
     }
+}
+
+/// Waits until the short leases and TTLs are over, and the primary has deleted their keys.
+pub(super) fn wait_for_short_ttls(primary: &Server, databases: usize) {
+    let mut client = primary.connect();
+
+    eventually(SOON, || (0..databases).all(|db| !has_short_ttl(&mut client, db)));
+}
+
+fn has_short_ttl(client: &mut Client, db: usize) -> bool {
+    cmd!(client, "SELECT", db).ok();
+    let questions: Vec<_> = scan(client).iter().map(|key| Command::new("PTTL").with(key)).collect();
+
+    pipeline(client, &questions).iter().any(|ttl| SHORT_TTLS.contains(&ttl.int()))
 }
 
 /// A lock and its model on the plain server get the same description.
