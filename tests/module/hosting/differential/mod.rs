@@ -31,6 +31,8 @@ use self::case::{Case, Length};
 use self::mode::Mode;
 use self::run::run;
 use redislock_testkit::{Version, now_ms, on_every_server};
+use std::sync::Mutex;
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// What `make differential` runs on each server.
@@ -93,36 +95,50 @@ fn number(name: &str) -> Option<u64> {
         .map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is no number")))
 }
 
-/// Runs every mode (or `MODE`) on every server, and repeats that until `MINUTES` are over. Each run has the next seed, from
-/// `SEED` on. A failure does not stop the other runs.
+/// Every mode (or `MODE`) on every server, and again until `MINUTES` are over. Each case has the next seed, from `SEED` on.
+fn new_cases() -> impl Iterator<Item = Case> {
+    let first_seed = number("SEED").unwrap_or(now_ms() % 1_000_000_000);
+    let end = Instant::now() + Duration::from_secs(60 * number("MINUTES").unwrap_or(0));
+    let modes = variable("MODE").map_or(MODES.map(Mode::named).to_vec(), |name| vec![Mode::named(&name)]);
+
+    let on_each_server =
+        |mode: Mode| Version::selected().into_iter().map(move |version| (mode.clone(), version));
+    let round: Vec<_> = modes.into_iter().flat_map(on_each_server).collect();
+    let second_round = first_seed + round.len() as u64;
+
+    (first_seed..)
+        .take_while(move |seed| *seed < second_round || Instant::now() < end)
+        .zip(round.into_iter().cycle())
+        .map(|(seed, (mode, version))| Case::new(version, mode, seed, Length::Full))
+}
+
+/// A failure does not stop the other cases.
 #[test]
 #[ignore = "takes MINUTES: make differential"]
 fn new_seeds() {
-    let mut seed = number("SEED").unwrap_or(now_ms() % 1_000_000_000);
-    let end = Instant::now() + Duration::from_secs(60 * number("MINUTES").unwrap_or(0));
-    let modes = variable("MODE").map_or(MODES.map(Mode::named).to_vec(), |name| vec![Mode::named(&name)]);
-    let mut failures = Vec::new();
+    let cases = Mutex::new(new_cases());
+    let next_case = || cases.lock().unwrap().next();
+    let failures = Mutex::new(Vec::new());
 
-    loop {
-        for mode in &modes {
-            for version in Version::selected() {
-                let case = Case::new(version, mode.clone(), seed, Length::Full);
-                seed += 1;
-
-                match run(&case) {
-                    Ok(summary) => println!("{case}: {summary}"),
-                    Err(failure) => {
-                        println!("{failure}");
-                        failures.push(failure);
-                    }
+    let run_cases = || {
+        while let Some(case) = next_case() {
+            match run(&case) {
+                Ok(summary) => println!("{case}: {summary}"),
+                Err(failure) => {
+                    println!("{failure}");
+                    failures.lock().unwrap().push(failure);
                 }
             }
         }
+    };
 
-        if Instant::now() > end {
-            break;
+    // A case spends most of its time waiting for its servers, so each processor can take one.
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(run_cases);
         }
-    }
+    });
 
+    let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
