@@ -346,7 +346,12 @@ async def a_broken_connection_is_no_outage(s: Stage, client: str) -> None:
 
 @outage(*SET_TO_FAIL_FAST)
 async def failing_fast_ends_when_every_connection_breaks(s: Stage, client: str) -> None:
+    """A driver says `without=handshake` if its library counts every accepted connection as ready.
+
+    Such a client does not notice this outage, so it does not fail fast, and its calls retry for `retry_for`.
+    """
     await s.connect(client)
+    s.needs("handshake")
     await succeed(*calls_without_a_lock(s))
 
     s.network.go_away()

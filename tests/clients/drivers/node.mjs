@@ -7,8 +7,8 @@ const host = "127.0.0.1";
 const isIoredis = process.argv[2].startsWith("ioredis");
 // The timeout of node-redis does not end a command that it has sent.
 const features = `url,no-queue,retry_for,log,forever${isIoredis ? ",few-retries,timeout" : ""}`;
-// The README names this limit of node-redis 5.0.0.
-const lacks = process.argv[2] === "redis-5" ? " without=slot-reloads" : "";
+// node-redis 5.0.0 reloads its slots only after a redirection, as the README says, and sends nothing when it connects.
+const lacks = process.argv[2] === "redis-5" ? " without=slot-reloads,handshake" : "";
 
 /** By port: the program's client, and its Locks. */
 const programs = {};
