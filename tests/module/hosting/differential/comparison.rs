@@ -39,7 +39,7 @@ pub(super) fn check(case: &Case) -> String {
         assert!(grants > 0, "no lock was granted");
         assert!(messages > 0 || case.has(Feature::AllKeys), "the subscriber has heard nothing");
 
-        let features = assert_features_were_used(case, servers.primary(), is_defragmenting);
+        let features = assert_features_were_used(case, &[servers.primary()], is_defragmenting);
         format!("{commands} commands, {grants} modelled grants, {messages} messages{features}")
     })
 }

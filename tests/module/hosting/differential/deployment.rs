@@ -168,8 +168,12 @@ pub(super) fn lift_memory_limit(server: &Server) {
     say(&mut server.connect(), "CONFIG SET maxmemory 0").ok();
 }
 
-/// Asserts that the mode's features had an effect on this primary, and returns the counters that show it.
-pub(super) fn assert_features_were_used(case: &Case, server: &Server, is_defragmenting: bool) -> String {
+/// Asserts that the mode's features had an effect on these primaries, and returns the counters that show it.
+pub(super) fn assert_features_were_used(
+    case: &Case,
+    primaries: &[&Server],
+    is_defragmenting: bool,
+) -> String {
     // Before version 8, a server uses its threads only for many clients at once.
     let uses_threads = case.has(Feature::Threads) && case.version.release() >= (8, 0);
     let counters = [
@@ -178,11 +182,12 @@ pub(super) fn assert_features_were_used(case: &Case, server: &Server, is_defragm
         ("io_threaded_reads_processed", uses_threads),
     ];
 
-    let mut client = server.connect();
+    let total =
+        |counter: &str| primaries.iter().map(|server| number(&mut server.connect(), counter)).sum::<i64>();
     let mut summary = String::new();
 
     for (counter, _) in counters.into_iter().filter(|(_, is_expected)| *is_expected) {
-        let count = eventually(SOON, || Some(number(&mut client, counter)).filter(|count| *count > 0));
+        let count = eventually(SOON, || Some(total(counter)).filter(|count| *count > 0));
         summary += &format!(", {counter} {count}");
     }
 

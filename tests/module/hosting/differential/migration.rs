@@ -16,7 +16,7 @@ use super::logs;
 use super::mode::Feature;
 use super::waiters::Waiters;
 use crate::support::{SOON, say};
-use redislock_testkit::{Cluster, Reply, Server, cmd, eventually, login, slot_of};
+use redislock_testkit::{Cluster, Reply, Server, cmd, eventually, login, slot_of, wait_in_sync};
 use std::collections::{HashMap, HashSet};
 
 /// Panics at the first fault. Returns a line about what was checked.
@@ -34,7 +34,7 @@ pub(super) fn check(case: &Case) -> String {
             migration.compare_keys();
         }
 
-        let features = assert_features_were_used(case, cluster.node(0), is_defragmenting);
+        let features = assert_features_were_used(case, &[cluster.node(0), cluster.node(1)], is_defragmenting);
         format!("{} commands, {} modelled grants{features}", migration.commands, migration.locks.len())
     })
 }
@@ -146,7 +146,10 @@ impl<'a> Migration<'a> {
         }
 
         let mut old_replica = self.replicas[from].connect();
-        eventually(SOON, || cmd!(old_replica, "CLUSTER", "COUNTKEYSINSLOT", slot).int() == 0);
+        wait_in_sync(self.cluster.node(from), &self.replicas[from]);
+
+        let keys = cmd!(old_replica, "CLUSTER", "GETKEYSINSLOT", slot, 10);
+        assert!(keys.array().is_empty(), "the old replica keeps keys of slot {slot}: {:?}", keys.texts());
     }
 
     /// Sends each primary commands for all three slots.
