@@ -41,9 +41,13 @@ pub(super) enum Exception {
     /// a foreign slot, and aborts when it imports that slot.
     MsetexInForeignSlot,
 
-    /// If Valkey 9 evicts keys while it imports a slot atomically, its replica keeps them, also without the module. So only
-    /// the source evicts during such a migration.
-    EvictionDuringImport,
+    /// Valkey 9 does not replicate what it evicts for a command on the link of an atomic slot migration, at either end: its
+    /// `alsoPropagate` skips all that such a link causes. The replica then keeps those keys. So no node evicts meanwhile.
+    EvictionInAtomicMigration,
+
+    /// On Valkey 9, COPY of a hash whose fields have all expired makes an empty hash, which RESTORE and MIGRATE refuse, also
+    /// without the module. So no field gets a short TTL.
+    CopyOfExpiredFields,
 
     /// With I/O threads, Valkey 9.0 and 9.1.0 abort when they prefetch for a GET that lacks its key, also without the module.
     CommandWithoutKey,
@@ -74,7 +78,8 @@ impl Exception {
             Self::OtherSlotsInTransaction => !is_valkey && release == (8, 6) && case.is_cluster(),
             Self::EvictionInBlockedPop => release >= (7, 4) && case.is_cluster() && case.evicts(),
             Self::MsetexInForeignSlot => is_valkey && case.has(Feature::Migration),
-            Self::EvictionDuringImport => is_valkey && case.evicts(),
+            Self::EvictionInAtomicMigration => is_valkey && case.evicts(),
+            Self::CopyOfExpiredFields => is_valkey && release >= (9, 0),
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
             Self::SlowAcknowledgements => is_redis_8 && has_threads && case.has(Feature::Replicas),
@@ -91,6 +96,7 @@ pub(super) fn is_left_out(template: &str, case: &Case) -> bool {
         ["SCAN" | "RANDOMKEY", ..] => Exception::OtherSlotsInTransaction,
         ["BLPOP" | "BLMOVE" | "BZPOPMIN", ..] => Exception::EvictionInBlockedPop,
         ["MSETEX", ..] => Exception::MsetexInForeignSlot,
+        ["HPEXPIRE", _, "%short", ..] => Exception::CopyOfExpiredFields,
         _ => return false,
     };
 

@@ -125,8 +125,8 @@ impl<'a> Migration<'a> {
     }
 
     fn move_atomically(&mut self, planned: Move) {
-        if Exception::EvictionDuringImport.applies(self.case) {
-            lift_memory_limit(self.cluster.node(planned.to));
+        if Exception::EvictionInAtomicMigration.applies(self.case) {
+            self.cluster.nodes().iter().for_each(lift_memory_limit);
         }
 
         self.cluster.begin_atomic_migration(planned.slot, planned.from, planned.to);
