@@ -99,6 +99,11 @@ fn common(case: &Case, builder: Builder) -> Builder {
         builder = builder.config(format!("lazyfree-lazy-{cause}"), if is_lazy { "yes" } else { "no" });
     }
 
+    // Some servers replay the transactions of their AOF as the default user, so docs/access.md leaves it its permissions.
+    if case.version.is_production() {
+        builder = builder.default_user("default off ~* &* +@all");
+    }
+
     // The histograms of all commands would take more memory than the data.
     if !case.version.is_redis_6() {
         builder = builder.config("latency-tracking", "no");
