@@ -16,7 +16,7 @@ from registry import shared_deployment
 from stage import Inconclusive, Order, Stage, each, end_first_quarantine, fields, until
 
 from kit.aio import ask, info, start, start_sentinel
-from kit.resp import ServerError, info_fields
+from kit.resp import ServerError
 
 # In seconds. Holders must keep their locks if a new primary grants within this time.
 LONGEST_FAILOVER = 12
@@ -102,14 +102,9 @@ def fill_accept_queue(port: int) -> None:
             socket.create_connection(("127.0.0.1", port), timeout=0.5).close()
 
 
-async def process_of(port: int) -> int:
-    # A Sentinel of Redis 6.2 does not know the section `everything`, which `info` asks for.
-    return int(info_fields(await ask(port, "INFO", "server"))["process_id"])
-
-
 async def silence(machine: list[int]) -> None:
     """Unlike a packet filter, this needs no privileges. It is also harsher, since TCP keepalive notices nothing."""
-    for process in [await process_of(port) for port in machine]:
+    for process in [int(await info(port, "process_id", "server")) for port in machine]:
         os.kill(process, signal.SIGSTOP)
 
     await asyncio.gather(*(asyncio.to_thread(fill_accept_queue, port) for port in machine))

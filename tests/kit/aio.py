@@ -35,9 +35,9 @@ async def ask(port: int, *command: object) -> Any:
         return await read(reader)
 
 
-async def info(port: int, field: str) -> str:
-    """A field of INFO."""
-    return info_fields(await ask(port, "INFO", "everything"))[field]
+async def info(port: int, field: str, section: str = "everything") -> str:
+    """A field of INFO. A Sentinel of Redis 6.2 does not know `everything`, so name the section for a Sentinel."""
+    return info_fields(await ask(port, "INFO", section))[field]
 
 
 @asynccontextmanager
