@@ -56,6 +56,11 @@ pub(super) enum Exception {
     /// arrive (docs/versions.md, valkey-io/valkey#4531). BLPOP shows that without the module. So the test sends empty lines.
     StalledPipeline,
 
+    /// With I/O threads, Valkey 9.1.0 can lose bytes of a long pipeline's replies if it fills in the length of an array after
+    /// the elements (docs/versions.md). A pipeline of SET, XRANGE and KEYS shows that without the module. So the test leaves
+    /// out the commands that reply in this way, and its scripts return a string instead of an array.
+    DeferredArrayLength,
+
     /// With I/O threads, Redis 8 takes about 100 ms to see a replica's acknowledgement (docs/versions.md). WAIT is as slow
     /// without the module. With `replicas`, each grant waits that long, so such a run has fewer commands.
     SlowAcknowledgements,
@@ -82,6 +87,7 @@ impl Exception {
             Self::CopyOfExpiredFields => is_valkey && release >= (9, 0),
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
+            Self::DeferredArrayLength => is_valkey && release == (9, 1) && has_threads,
             Self::SlowAcknowledgements => is_redis_8 && has_threads && case.has(Feature::Replicas),
         }
     }
@@ -89,16 +95,21 @@ impl Exception {
 
 /// Whether an exception keeps this template from being sent.
 pub(super) fn is_left_out(template: &str, case: &Case) -> bool {
-    let exception = match template.split(' ').collect::<Vec<_>>()[..] {
-        ["COPY", _, _, "DB", ..] => Exception::CopyToDatabase,
-        ["XREADGROUP", _, _, _, "STREAMS", ..] => Exception::PendingStreamEntries,
-        ["MEMORY", ..] => Exception::MemoryUsage,
-        ["SCAN" | "RANDOMKEY", ..] => Exception::OtherSlotsInTransaction,
-        ["BLPOP" | "BLMOVE" | "BZPOPMIN", ..] => Exception::EvictionInBlockedPop,
-        ["MSETEX", ..] => Exception::MsetexInForeignSlot,
-        ["HPEXPIRE", _, "%short", ..] => Exception::CopyOfExpiredFields,
-        _ => return false,
+    let exceptions: &[Exception] = match template.split(' ').collect::<Vec<_>>()[..] {
+        ["COPY", _, _, "DB", ..] => &[Exception::CopyToDatabase],
+        ["XREADGROUP", _, _, _, "STREAMS", ..] => {
+            &[Exception::PendingStreamEntries, Exception::DeferredArrayLength]
+        }
+        ["HGETALL" | "SMEMBERS" | "ZRANGE" | "XRANGE" | "XREADGROUP", ..] => {
+            &[Exception::DeferredArrayLength]
+        }
+        ["MEMORY", ..] => &[Exception::MemoryUsage],
+        ["SCAN" | "RANDOMKEY", ..] => &[Exception::OtherSlotsInTransaction],
+        ["BLPOP" | "BLMOVE" | "BZPOPMIN", ..] => &[Exception::EvictionInBlockedPop],
+        ["MSETEX", ..] => &[Exception::MsetexInForeignSlot],
+        ["HPEXPIRE", _, "%short", ..] => &[Exception::CopyOfExpiredFields],
+        _ => &[],
     };
 
-    exception.applies(case)
+    exceptions.iter().any(|exception| exception.applies(case))
 }

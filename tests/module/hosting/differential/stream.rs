@@ -7,15 +7,14 @@ use super::keys::Space;
 use super::mode::Feature;
 use super::step::{Step, View};
 
-/// Runs the commands in ARGV, and returns their replies. Before each command stands the number of its words.
+/// Runs the commands in ARGV, and collects their replies. Before each command stands the number of its words.
 const RUN_ALL: &str = "
     local replies, at = {}, 1
     while at <= #ARGV do
         local count = tonumber(ARGV[at])
         replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, at + count))
         at = at + count + 1
-    end
-    return replies";
+    end";
 
 /// Gives a key a TTL of one millisecond, if it is a lock.
 const SHORTEN_IF_LOCK: &str =
@@ -151,8 +150,15 @@ fn guard(generator: &mut Generator<'_>, space: Space) -> Vec<Step> {
 }
 
 fn in_script(generator: &mut Generator<'_>, commands: &[Command]) -> Command {
+    let result = if Exception::DeferredArrayLength.applies(generator.case) {
+        "cjson.encode(replies)"
+    } else {
+        "replies"
+    };
+    let source = format!("{RUN_ALL} return {result}");
+
     // The declared key only tells a cluster the slot.
-    let script = Command::new("EVAL").with(RUN_ALL).with(1).with(generator.key_named(Space::Timed, "script"));
+    let script = Command::new("EVAL").with(source).with(1).with(generator.key_named(Space::Timed, "script"));
 
     commands
         .iter()
