@@ -127,8 +127,9 @@ fn an_expiry_found_by_an_inspection_is_counted() {
         let mut client = server.connect();
         cmd!(client, "DEBUG", "SET-ACTIVE-EXPIRE", 0).ok();
         cmd!(client, "LOCK.ACQUIRE", "k", "A", 20).int();
-        eventually(SOON, || cmd!(client, "LOCK.INFO", "k").is_nil());
-        eventually(SOON, || server.info("lock_lapses") == "1");
+
+        // The server's clock can keep the key a millisecond longer than the lease. So the first Null may leave it there.
+        eventually(SOON, || cmd!(client, "LOCK.INFO", "k").is_nil() && server.info("lock_lapses") == "1");
     });
 }
 
