@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, to `lint`, for
-# one language, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`. It needs root and the
-# network only where something is missing. At a terminal it asks before it installs anything outside the checkout.
+# setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, to `lint`, to check
+# `links`, for one language, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`. It needs root and
+# the network only where something is missing. At a terminal it asks before it installs anything outside the checkout.
 # On macOS it knows the first two purposes, and must run in the bash 3.2 of that system.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,9 +11,10 @@ die() {
     exit 1
 }
 
-PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PATH
+PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PATH:$PWD/target/lychee/bin
 
 ACTIONLINT=1.7.12
+LYCHEE=0.23.0
 
 has() { command -v "$1" >/dev/null; }
 
@@ -50,6 +51,10 @@ for_test() {
 for_lint() {
     has shellcheck || echo shellcheck
     has python3 || echo python3
+}
+
+for_links() {
+    has git || echo git
 }
 
 for_python() {
@@ -175,6 +180,15 @@ get_actionlint() {
     fi
 }
 
+# Debian 12 has no lychee. It gets a prefix of its own, because `micromamba create` replaces what a prefix has.
+get_lychee() {
+    has lychee && return
+    has micromamba || die "lychee is missing: put it on the PATH, or install micromamba, with which the setup gets it"
+
+    echo "setup: getting lychee"
+    micromamba create --quiet --yes --prefix "$PWD/target/lychee" --override-channels --channel conda-forge "lychee=$LYCHEE"
+}
+
 # Apple's command line tools have the compiler, make and libclang.
 set_up_macos() { # PURPOSE
     case $1 in
@@ -200,6 +214,7 @@ read -ra missing < <(for purpose; do "for_$purpose"; done | xargs)
 for purpose; do
     case $purpose in
     lint) get_linters ;;
+    links) get_lychee ;;
     node | dist) get_node ;;
     go) check_go ;;
     all)

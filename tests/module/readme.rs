@@ -425,36 +425,6 @@ fn the_manual_shows_what_happens() {
     documents("docs").for_each(|path| run_document(&path, 0));
 }
 
-/// The text of a document without its blocks.
-fn prose(path: &Path) -> String {
-    std::fs::read_to_string(path).expect("a document").split(FENCE).step_by(2).collect()
-}
-
-fn anchor(heading: &str) -> String {
-    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-    words.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
-}
-
-fn leads_somewhere(document: &Path, link: &str) -> bool {
-    let (file, section) = link.split_once('#').unwrap_or((link, ""));
-    let target = if file.is_empty() { document.to_owned() } else { document.with_file_name(file) };
-    let is_section = |line: &str| line.starts_with('#') && anchor(line) == section;
-    target.exists() && (section.is_empty() || prose(&target).lines().any(is_section))
-}
-
-#[test]
-fn links_lead_to_files_and_headings() {
-    let mut broken = Vec::new();
-    for document in documents(".").chain(documents("docs")) {
-        for (link, _) in prose(&document).split("](").skip(1).filter_map(|rest| rest.split_once(')')) {
-            if !link.contains("://") && !leads_somewhere(&document, link) {
-                broken.push(format!("{}: {link}", document.display()));
-            }
-        }
-    }
-    assert!(broken.is_empty(), "{broken:#?}");
-}
-
 /// The comparison itself: what it lets through, and what not.
 #[test]
 fn transcripts_are_compared_with_these_liberties_only() {
