@@ -1,48 +1,58 @@
 #!/usr/bin/env python3
-"""Writes benchmarks.md and its picture from benchmarks.json, in docs or in the folder that is named. With --check it
-only says whether they are up to date.
+"""Fills in the tables of docs/benchmarks.md and draws its chart, from the benchmarks.json that `make bench` writes.
 
-`make bench` measures the figures. The fixed text is in benches/peers/page.md, and scripts/benchmark_page makes every
-sentence and table that depends on a figure.
+With a folder as its argument, it reads the figures there, and writes a copy of the page there. With --check it only
+says whether the files are up to date.
 """
 
 import json
+import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
 from benchmark_page import chart, faults, libraries, machines, server
+from benchmark_page.formats import table
 from benchmark_page.results import NotMeasuredError, Results
 
 ROOT = Path(__file__).resolve().parent.parent
-# Each gives the paragraphs that take the place of its name in page.md.
-SECTIONS: dict[str, Callable[[Results], list[str]]] = {
+# In the page, a comment with the table's name stands directly above each table.
+MARKED_TABLE = re.compile(r"^<!-- (?P<name>\w+) -->\n(?:\|.*\n)*", re.MULTILINE)
+TABLES: dict[str, Callable[[Results], str]] = {
     "server": server.locks,
+    "requests": server.requests,
     "other_applications": server.other_applications,
-    "contended": libraries.contended,
-    "uncontended": libraries.uncontended,
-    "python_clients": libraries.python_clients,
-    "chart": chart.section,
-    "hand_offs": libraries.hand_offs,
-    "failovers": faults.failovers,
+    "memory": server.memory,
+    "libraries": libraries.by_language,
+    "special_cases": libraries.special_cases,
+    "overlaps": faults.overlaps,
+    "pauses": faults.pauses,
     "price": faults.price,
+    "shared_connection": faults.shared_connection,
     "killed": faults.killed,
     "redlock": libraries.redlock,
     "other_servers": libraries.other_servers,
-    "machines": machines.section,
+    "machines": machines.runs,
 }
 
 
+def marked_table(name: str, results: Results) -> str:
+    try:
+        rows = TABLES[name](results)
+    except NotMeasuredError as missing:
+        rows = table(["not measured"], [[f"`{missing}`"]])
+
+    return f"<!-- {name} -->\n{rows}\n"
+
+
 def page(results: Results) -> str:
-    parts = {}
+    text = (ROOT / "docs/benchmarks.md").read_text()
 
-    for name, section in SECTIONS.items():
-        try:
-            parts[name] = "\n\n".join(section(results))
-        except NotMeasuredError as missing:
-            parts[name] = f"The table `{missing}` has not been measured."
+    # A table that has lost its comment would keep its old figures unnoticed.
+    if unmatched := set(MARKED_TABLE.findall(text)) ^ set(TABLES):
+        sys.exit(f"the comments of docs/benchmarks.md and TABLES differ in: {', '.join(sorted(unmatched))}")
 
-    return (ROOT / "benches/peers/page.md").read_text().format_map(parts)
+    return MARKED_TABLE.sub(lambda found: marked_table(found["name"], results), text)
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""The sentences of docs/benchmarks.md follow the figures, whichever way a run falls."""
+"""The tables of docs/benchmarks.md follow the figures, and its sentences stay as they were written."""
 
 import json
 import subprocess
@@ -21,36 +21,19 @@ def page_of(results: Any, folder: Path) -> str:
     (folder / "benchmarks.json").write_text(json.dumps(results))
     subprocess.run([sys.executable, ROOT / "scripts/benchmarks.py", folder], check=True)
 
-    return " ".join((folder / "benchmarks.md").read_text().split())
+    return (folder / "benchmarks.md").read_text()
 
 
-@pytest.mark.parametrize(
-    ("micros", "words"),
-    [
-        (4.5, "10 % less processor time than"),
-        (5.05, "about as much processor time as"),
-        (5.55, "11 % more processor time than"),
-        (12, "2.4 times as much processor time as"),
-    ],
-)
-def test_the_cost_for_the_server_is_a_win_a_tie_or_a_loss(
-    results: Any, tmp_path: Path, micros: float, words: str
-) -> None:
+def test_a_new_figure_changes_only_its_row(results: Any, tmp_path: Path) -> None:
+    before = (ROOT / "docs/benchmarks.md").read_text().splitlines()
     pipelined = results["server"]["figures"]["pipelined"]
-    pipelined["SET"]["time"] = 5
-    pipelined["redislock"]["time"] = micros
+    pipelined["redislock"]["time"] = 7.5 * pipelined["SET"]["time"]
 
-    assert f"redislock needs {words} the simplest Lua lock, which" in page_of(results, tmp_path)
+    after = page_of(results, tmp_path).splitlines()
 
-
-def test_the_languages_in_which_redislock_loses_are_named(results: Any, tmp_path: Path) -> None:
-    for language in ["python", "node", "java", "go", "rust", "php"]:
-        results[language]["figures"]["free"]["redislock"]["typical"] = 1
-    assert "faster than redislock in no language." in page_of(results, tmp_path)
-
-    for language in ["java", "php"]:
-        results[language]["figures"]["free"]["redislock"]["typical"] = 1e6
-    assert "faster than redislock in Java and PHP." in page_of(results, tmp_path)
+    (changed,) = (new for old, new in zip(before, after, strict=True) if new != old)
+    assert changed.startswith("| **redislock, as the client libraries use it** |")
+    assert "(×7.5)" in changed
 
 
 def test_an_overlap_with_replicas_and_a_failed_row_are_not_hidden(results: Any, tmp_path: Path) -> None:
@@ -58,7 +41,7 @@ def test_an_overlap_with_replicas_and_a_failed_row_are_not_hidden(results: Any, 
     clean |= {"pause": 3_000_000, "split votes": 0, "double promotions": 0}
     crash = {
         "Redisson RLock": {"runs": 0, "failed runs": 3},
-        "redislock": clean,
+        "redislock": clean | {"failed runs": 1, "split votes": 2},
         "redislock, replicas 2": clean | {"overlaps": 1},
     }
     figures = {"The primary is killed": crash, "after a promotion": {"redislock, replicas 2": {"runs": 0}}}
@@ -66,13 +49,15 @@ def test_an_overlap_with_replicas_and_a_failed_row_are_not_hidden(results: Any, 
     results["failovers"] = results["server"] | {"figures": figures}
     page = page_of(results, tmp_path)
 
-    assert "With the setting `replicas`, redislock had 1 overlap in 90 leases" in page
-    assert "leaves out 3 runs that ended with an error" in page
+    assert "| **redislock, `replicas 2`** | 1/90 |" in page
+    assert "| Redisson `RLock` | all runs failed |" in page
+    assert "| redislock | 0/90 (failed runs: 1) |" in page
+    assert "| redislock | 3.0 s (split votes: 2) |" in page
 
 
 def test_a_missing_table_leaves_the_other_sections(results: Any, tmp_path: Path) -> None:
     del results["etcd"]
     page = page_of(results, tmp_path)
 
-    assert "The table `etcd` has not been measured." in page
-    assert "the simplest Lua lock" in page
+    assert "| not measured |\n|---|\n| `etcd` |" in page
+    assert "| Lua, with fencing tokens |" in page

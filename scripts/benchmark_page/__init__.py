@@ -1,1 +1,1 @@
-"""The parts of docs/benchmarks.md that are made from figures. scripts/benchmarks.py puts them together."""
+"""The tables and the chart of docs/benchmarks.md. scripts/benchmarks.py puts them into the page."""

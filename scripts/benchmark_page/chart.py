@@ -1,4 +1,4 @@
-"""The chart of hand-offs, and the sentence above it."""
+"""The chart of hand-offs."""
 
 import math
 from collections import defaultdict
@@ -6,8 +6,8 @@ from html import escape
 
 from pictures import STYLE, WIDTH
 
+from .formats import duration
 from .results import Column, Results
-from .wording import duration, paragraph, span
 
 TITLE = "The time from a release to the next grant, by the number of waiters"
 LABELS = {
@@ -36,27 +36,6 @@ PLOT = """
 def queues(results: Results) -> dict[int, Column]:
     """The columns of hand-offs, by the number of waiters."""
     return {int(head.replace(",", "")): column for head, column in results["commands"].items() if head[0].isdigit()}
-
-
-def section(results: Results) -> list[str]:
-    columns = queues(results)
-    longest = max(columns)
-
-    def times(name: str) -> str:
-        return span(column[name]["typical"] for column in columns.values())
-
-    def cost(name: str) -> str:
-        return duration(columns[longest][name]["server"])
-
-    finding = paragraph(
-        f"With up to {longest:,} waiters, a hand-off takes {times('LOCK')} with redislock.",
-        f"It takes {times('SET DELEX')} with polling, and {times('publish')} with a Lua lock that wakes all waiters.",
-        f"With {longest:,} waiters and a lock that is held for 0.1 s, the server spends {cost('LOCK')} of",
-        f"processor time for each grant with redislock, {cost('SET DELEX')} with polling,",
-        f"and {cost('publish')} with the Lua lock.",
-    )
-
-    return [finding, f"![{TITLE}](pictures/benchmark.svg)"]
 
 
 def picture(results: Results) -> str:

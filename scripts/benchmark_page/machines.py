@@ -1,32 +1,30 @@
-"""The section on where the tables were measured, and with which versions."""
+"""The table of where the figures were measured, and with which versions."""
 
 from collections import defaultdict
 
+from .formats import table
 from .results import Results
-from .wording import listed, paragraph, table
 
-MACHINE = "on {date}. The machine: {processor}, {cores} cores, {memory} GB of memory, {system}, Linux {kernel}"
+RUN = "redislock {version}, {date}: {processor}, {cores} cores, {memory} GB, {system}, Linux {kernel}"
 
 
-def section(results: Results) -> list[str]:
+def runs(results: Results) -> str:
     tables_by_run = defaultdict(list)
-    versions: dict[str, set[str]] = defaultdict(set)
+    software_by_run = defaultdict(list)
 
-    # The page shows nothing of `growth`, which has a server of its own.
     for name, result in results.tables.items():
-        if name != "growth":
-            run = f"with redislock {result['versions']['redislock']} {MACHINE.format_map(result['machine'])}"
-            tables_by_run[run].append(f"`{name}`")
+        # The page shows nothing of `growth`, which has a server of its own.
+        if name == "growth":
+            continue
 
-            for software, version in result["versions"].items():
-                versions[software].add(version)
+        versions = dict(result["versions"])
+        run = RUN.format(version=versions.pop("redislock"), **result["machine"])
+        tables_by_run[run].append(f"`{name}`")
+        software_by_run[run] += [f"{software} {version}" for software, version in versions.items()]
 
-    runs = [
-        paragraph(
-            "All figures" if len(tables_by_run) == 1 else f"The figures of {listed(names)}", f"were measured {run}."
-        )
+    rows = [
+        ["all" if len(tables_by_run) == 1 else ", ".join(names), run, ", ".join(dict.fromkeys(software_by_run[run]))]
         for run, names in tables_by_run.items()
     ]
-    rows = [[software, ", ".join(sorted(numbers))] for software, numbers in versions.items()]
 
-    return [*runs, table(["software", "version"], rows, text_columns=2)]
+    return table(["tables", "run", "software"], rows, text_columns=3)

@@ -1,15 +1,15 @@
-"""How the sections read benchmarks.json."""
+"""How the tables of the page read benchmarks.json."""
 
 from typing import Any
 
-from .wording import duration, factor
+from .formats import duration, factor
 
 # The figures of each contestant, by its name. They are empty if it never got the lock.
 Column = dict[str, dict[str, float]]
 
 
 class NotMeasuredError(Exception):
-    """A section needs a table that the file does not have."""
+    """The page needs a table that the file does not have."""
 
 
 class Results:

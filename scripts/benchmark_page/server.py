@@ -1,7 +1,7 @@
-"""The sections on what the module costs the server."""
+"""The tables on what the module costs the server."""
 
+from .formats import factor, table
 from .results import Results, ratio, time_cell
-from .wording import amount, duration, factor, paragraph, relative, span, table
 
 LOCKS = {
     "SET": "`SET NX PX`, released by a script",
@@ -11,6 +11,8 @@ LOCKS = {
     "Lua token": "Lua, with fencing tokens",
     "Lua reentrant": "Lua, reentrant and with fencing tokens",
 }
+TIME_COLUMNS = {"pipelined": "pipelined", "not pipelined": "not pipelined", "append-only file": "pipelined, with AOF"}
+REQUESTS = {"refused": "a refusal, against `SET NX`", "renewal": "a renewal, against a script"}
 OTHER_COMMANDS = {
     "GET": "`GET`, pipelined",
     "SET EX": "`SET EX`, pipelined",
@@ -19,80 +21,49 @@ OTHER_COMMANDS = {
 }
 
 
-def locks(results: Results) -> list[str]:
-    times, counts = results["server"], results["instructions"]
-
-    def against(title: str, rival: str, noun: str = "time") -> str:
-        return relative(ratio(times[title], "redislock", rival, "time"), noun)
-
-    finding = paragraph(
-        "On [the machine of this page](#method) and with pipelining,",
-        f"redislock needs {against('pipelined', 'SET', 'processor time')} the simplest Lua lock,",
-        "which is `SET NX PX` with a release script.",
-        f"It needs {against('pipelined', 'Lua reentrant')} a Lua lock that is also reentrant and has fencing tokens,",
-        f"and {against('pipelined', 'SET DELEX')} `SET NX PX` with `DELEX`, which has neither feature.",
-    )
-
-    head = ["lock", "time, pipelined", "time, not pipelined", "time, pipelined with AOF"]
-    head += ["instructions, pipelined", "instructions, not pipelined"]
+def locks(results: Results) -> str:
+    times = results["server"]
     rows = [
-        [
-            label,
-            *(time_cell(times[title], name, "time") for title in ("pipelined", "not pipelined", "append-only file")),
-            *(instructions_cell(results, title, name) for title in ("pipelined", "not pipelined")),
-        ]
+        [label, *(time_cell(times[title], name, "time") for title in TIME_COLUMNS), instructions_cell(results, name)]
         for name, label in LOCKS.items()
     ]
 
-    refused_time = amount(times["refused"]["redislock"]["ratio"], "time")
-    refused = amount(counts["refused"]["redislock"]["ratio"], "instructions", is_plural=True)
-    details = paragraph(
-        "Without pipelining, the server makes system calls for each command, and these are the same for all locks.",
-        f"Then a lock costs {span(figures['time'] for figures in times['not pipelined'].values())},",
-        f"and redislock needs {against('not pipelined', 'SET')} the simplest Lua lock",
-        f"and {against('not pipelined', 'Lua reentrant')} the reentrant one.",
-        f"Compared with a refused `SET NX`, a refused request in a pipeline needs {refused_time} and {refused}.",
-        f"A renewal needs {against('renewal', 'SET')} a script that renews.",
-    )
-
-    return [finding, table(head, rows), details]
+    return table(["lock", *TIME_COLUMNS.values(), "instructions, pipelined"], rows)
 
 
-def instructions_cell(results: Results, title: str, name: str) -> str:
-    figures = results["instructions"][title][name]
+def instructions_cell(results: Results, name: str) -> str:
+    figures = results["instructions"]["pipelined"][name]
     count = f"{round(figures['instructions'], -2):,}"
     return count if name == "SET" else f"{count} (×{factor(figures['ratio'])})"
 
 
-def other_applications(results: Results) -> list[str]:
-    times, counts, memory = results["server"], results["instructions"], results["memory"]
-    held, waiter = memory["a held lock"], memory["a waiter"]
+def requests(results: Results) -> str:
+    rows = [[label, time_cell(results["server"][title], "redislock", "time")] for title, label in REQUESTS.items()]
 
-    def time_of(title: str, noun: str = "time") -> str:
-        return amount(times[title]["with"]["ratio"], noun)
+    return table(["request", "pipelined"], rows)
 
-    instructions = amount(counts["SET EX"]["with"]["ratio"], "instructions", is_plural=True)
-    finding = paragraph(
-        "Compared with a server without the module,",
-        f"a pipelined `SET EX` needs {time_of('SET EX', 'processor time')} and {instructions}.",
-        f"Without pipelining it needs {time_of('SET EX, not pipelined')}.",
-        f"A pipelined `GET` needs {time_of('GET')}.",
-        f"A held lock takes {held['redislock']['bytes']:,} bytes, against {held['SET']['bytes']:,} with `SET`.",
-    )
 
-    rows = []
-    for title, label in OTHER_COMMANDS.items():
-        in_time = [duration(figures["time"]) for figures in times[title].values()]
-        in_instructions = [f"{round(figures['instructions'], -1):,}" for figures in counts[title].values()]
-        rows.append([f"{label}: processor time", *in_time, f"×{factor(times[title]['with']['ratio'])}"])
-        rows.append([f"{label}: instructions", *in_instructions, f"×{factor(counts[title]['with']['ratio'])}"])
+def other_applications(results: Results) -> str:
+    times = results["server"]
+    counts = results["instructions"]
+    rows = [
+        [label, time_cell(times[title], "with", "time"), f"×{factor(counts[title]['with']['ratio'])}"]
+        for title, label in OTHER_COMMANDS.items()
+    ]
 
-    for label, rival, ours in [
-        ("bytes of a held lock, against `SET`", held["SET"], held["redislock"]),
-        ("bytes of a held lock, against the reentrant Lua lock", held["Lua reentrant"], held["redislock"]),
-        ("bytes of a waiter with a mailbox, against `BLPOP`", waiter["BLPOP"], waiter["mailbox"]),
-        ("bytes of a waiter that blocks its connection, against `BLPOP`", waiter["BLPOP"], waiter["blocking"]),
-    ]:
-        rows.append([label, f"{rival['bytes']:,}", f"{ours['bytes']:,}", f"×{factor(ours['bytes'] / rival['bytes'])}"])
+    return table(["command", "processor time", "instructions"], rows)
 
-    return [finding, table(["cost", "without the module", "with the module", "ratio"], rows)]
+
+def memory(results: Results) -> str:
+    held = results["memory"]["a held lock"]
+    waiter = results["memory"]["a waiter"]
+    rows = [
+        [label, f"{column[ours]['bytes']:,} (×{factor(ratio(column, ours, rival, 'bytes'))})"]
+        for label, column, ours, rival in [
+            ("a held lock, against `SET`", held, "redislock", "SET"),
+            ("a waiter with a mailbox, against `BLPOP`", waiter, "mailbox", "BLPOP"),
+            ("a waiter that blocks its connection, against `BLPOP`", waiter, "blocking", "BLPOP"),
+        ]
+    ]
+
+    return table(["memory of", "bytes"], rows)
