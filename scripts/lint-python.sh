@@ -17,3 +17,5 @@ mypy scripts packaging
 mypy --ignore-missing-imports benches/peers/run.py
 mypy --strict benches/events
 mypy --strict tests/released
+mypy --strict tests/systemd
+mypy --strict --config-file proof/mypy.ini proof

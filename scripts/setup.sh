@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # setup.sh PURPOSE...: installs what is missing to `build` the module, to run a `server`, for `make test`, to `lint`, to check
-# `links`, for one language, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`. It needs root and
-# the network only where something is missing. At a terminal it asks before it installs anything outside the checkout.
+# `links`, for one language, for `systemd`, for `all` other tests, for `make dist`, for `dist_test`, or to build `images`.
+# It needs root and the network only where something is missing. At a terminal it asks before it installs anything outside
+# the checkout.
 # On macOS it knows the first two purposes, and must run in the bash 3.2 of that system.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -114,6 +115,13 @@ for_images() {
     has qemu-aarch64-static || echo qemu-user-static
 }
 
+for_systemd() {
+    for_python
+    has dpkg-shlibdeps || echo dpkg-dev
+    has mmdebstrap || echo mmdebstrap
+    has ip || echo iproute2
+}
+
 for_all() {
     has git || echo git
     has c++ || echo g++
@@ -125,6 +133,7 @@ for_all() {
     [[ -x /usr/sbin/mariadbd ]] || echo mariadb-server-core
     has ip || echo iproute2
     has iptables || echo iptables
+    [[ ${THOROUGH:-} != yes ]] || for_systemd
 }
 
 check_go() {
