@@ -12,7 +12,7 @@ die() {
     exit 1
 }
 
-PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PATH:$PWD/target/lychee/bin
+PATH=$PWD/target/node/bin:$PWD/target/tools/bin:$PWD/target/lychee:$PATH
 
 ACTIONLINT=1.7.12
 LYCHEE=0.23.0
@@ -196,6 +196,9 @@ get_lychee() {
 
     echo "setup: getting lychee"
     micromamba create --quiet --yes --prefix "$PWD/target/lychee" --override-channels --channel conda-forge "lychee=$LYCHEE"
+
+    # Its bin stays off the PATH, because it also has an openssl.
+    ln -sf bin/lychee target/lychee/lychee
 }
 
 # Apple's command line tools have the compiler, make and libclang.

@@ -10,7 +10,7 @@ RUN = "redislock {version}, {date}: {processor}, {cores} cores, {memory} GB, {sy
 
 def runs(results: Results) -> str:
     tables_by_run = defaultdict(list)
-    software_by_run = defaultdict(list)
+    software_by_run: dict[str, list[str]] = defaultdict(list)
 
     for name, result in results.tables.items():
         # The page shows nothing of `growth`, which has a server of its own.
