@@ -1,13 +1,15 @@
-"""The images that several tests use, and the option of the scenes."""
+"""The images and the group that several tests use, and the option of the scenes."""
 
 import os
 import shutil
 import tarfile
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 from images import ARCHITECTURE, Store, add_busybox
+from loopback import Group
 from support import VERSION, output
 
 from kit.paths import MODULE
@@ -15,6 +17,12 @@ from kit.paths import MODULE
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--released", action="store_true", help="give the scenes the files of 0.4.0, which have faults")
+
+
+@pytest.fixture
+def group() -> Iterator[Group]:
+    with ExitStack() as cleanup:
+        yield Group(cleanup)
 
 
 @pytest.fixture(scope="session")
