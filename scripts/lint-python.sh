@@ -18,4 +18,4 @@ mypy --ignore-missing-imports benches/peers/run.py
 mypy --strict benches/events
 mypy --strict tests/released
 mypy --strict tests/systemd
-mypy --strict --config-file proof/mypy.ini proof
+mypy --strict --ignore-missing-imports proof
