@@ -182,7 +182,9 @@ class Container:
         return self.call("CONFIG", "GET", name).removeprefix(name).strip()
 
     def modules(self) -> list[str]:
-        return re.findall(r"^module:name=(\w+)", self.call("INFO", "modules"), re.MULTILINE)
+        reply = self.call("INFO", "modules")
+        assert "# Modules" in reply, reply
+        return re.findall(r"^module:name=(\w+)", reply, re.MULTILINE)
 
     def max_ttl(self) -> int:
         (value,) = re.findall(r"max-ttl=(\d+)", self.call("INFO", "lock"))

@@ -14,7 +14,8 @@ from standin import image
 from standin.cluster import Cluster
 from standin.kubectl import Kubectl
 from standin.pod import Pod
-from standin.system import run
+from standin.system import note, run
+from writer import KEY, Writer
 
 from kit.paths import MODULE, ROOT, released_commit, released_module
 from kit.resp import info_fields
@@ -43,7 +44,10 @@ class Installation:
         self.kubectl.variables["PASSWORD"] = PASSWORD
         self.tls: dict[str, Any] = {}
         """The options of redis-py for TLS."""
+        self.writer: Writer | None = None
+        """It writes from the installation until `count_lost_writes`."""
 
+        self._named_primary = ("127.0.0.1", 0)
         self._manifest = folder / "packaging/kubernetes.yaml"
         self._manifest.parent.mkdir()
 
@@ -78,7 +82,7 @@ class Installation:
         self.kubectl.run(found[1])
 
     def install(self) -> None:
-        """Installs the manifest, and skips the first quarantine to save time."""
+        """Installs the manifest, skips the first quarantine to save time, and starts another application."""
         self.follow("Install")
         self.settles()
         self.ask(self.primary(), "LOCK.QUARANTINE", "END")
@@ -86,6 +90,38 @@ class Installation:
         for server in self.servers:
             self.shows(server, lock_quarantine=0)
         self.cluster.dns.cache_seconds = 30
+
+        self.writer = Writer(self._connect_to_named_primary)
+        self.writer.goes_on()
+
+    def count_lost_writes(self) -> int:
+        """Ends the other application, once it writes again, and checks its acknowledged writes."""
+        writer = self.writer
+        assert writer, "no application writes"
+        writer.goes_on()
+        writer.stop()
+        self.writer = None
+
+        pods = [*self.servers, *self.cluster.deleted_pods]
+        crashes = [moment for pod in pods if pod.labels["app"] == "locks" for moment in pod.crashes]
+        lost = writer.lost(set(self.ask(self.primary(), "SMEMBERS", KEY)), crashes)
+
+        note(f"judged: {len(writer.acknowledged)} writes, {len(lost)} lost")
+        return len(lost)
+
+    def _connect_to_named_primary(self) -> redis.Connection:
+        """Asks the first Sentinel that answers. Without one, the last answer holds."""
+        for sentinel in self.sentinels:
+            if sentinel.ending.is_set():
+                continue
+
+            with suppress(redis.RedisError):
+                if named := self.ask(sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"):
+                    host, port = named
+                    self._named_primary = (host, int(port))
+                    break
+
+        return self._connect(*self._named_primary, self.cluster.secrets["locks"]["password"])
 
     @property
     def servers(self) -> list[Pod]:
@@ -140,10 +176,20 @@ class Installation:
 
     def ask(self, pod: Pod, *command: object, password: str | None = None) -> Any:
         """Sends one command to the pod's own address, for which no certificate is made."""
+        port = pod.container["ports"][0]["containerPort"]
+        connection = self._connect(pod.link.address, port, password or pod.environment["REDISCLI_AUTH"])
+
+        try:
+            connection.send_command(*command)
+            return connection.read_response()
+        finally:
+            connection.disconnect()
+
+    def _connect(self, host: str, port: int, password: str) -> redis.Connection:
         options: dict[str, Any] = {
-            "host": pod.link.address,
-            "port": pod.container["ports"][0]["containerPort"],
-            "password": password or pod.environment["REDISCLI_AUTH"],
+            "host": host,
+            "port": port,
+            "password": password,
             "protocol": 2,
             "driver_info": None,
             "decode_responses": True,
@@ -151,13 +197,7 @@ class Installation:
             "socket_connect_timeout": 2,
             "retry": Retry(NoBackoff(), 0),
         }
-        connection = redis.SSLConnection(ssl_cert_reqs="none", **options) if self.tls else redis.Connection(**options)
-
-        try:
-            connection.send_command(*command)
-            return connection.read_response()
-        finally:
-            connection.disconnect()
+        return redis.SSLConnection(ssl_cert_reqs="none", **options) if self.tls else redis.Connection(**options)
 
     def info(self, server: Pod) -> dict[str, str]:
         return info_fields(self.ask(server, "INFO", "everything"))

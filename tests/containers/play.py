@@ -44,6 +44,10 @@ def play(name: str, folder: Path, is_released: bool) -> NoReturn:
         else:
             site.use_current_files()
         SCENES[name](site)
+
+        # A scene that expects a loss has counted it.
+        if site.writer:
+            assert site.count_lost_writes() == 0, "another application has lost acknowledged writes"
     except BaseException as error:
         end(error)
 

@@ -47,6 +47,11 @@ class Kubectl:
                     template["metadata"]["annotations"] = {"restartedAt": str(time.monotonic())}
             case ["kubectl", "rollout", "status", name]:
                 until(lambda: self._cluster.is_rolled_out(set_name(name)), f"{name} is ready", ROLLOUT_SECONDS, 0.2)
+            case ["kubectl", "scale", *names, count] if count.startswith("--replicas="):
+                self._scale(names, int(count.removeprefix("--replicas=")))
+            case ["kubectl", "wait", "pod", "--selector", selector, "--for=delete", "--timeout=2m"]:
+                label, value = selector.split("=")
+                until(lambda: not self._cluster.select({label: value}), "the pods are gone", 120, 0.2)
             case ["kubectl", "delete", "pod", "--selector", selector]:
                 self._delete_pods(selector)
             case ["kubectl", "delete", name, "--cascade=foreground"]:
@@ -65,6 +70,11 @@ class Kubectl:
         for manifest in yaml.safe_load_all((self._folder / file).read_text()):
             if manifest["metadata"].get("labels", {}).get("app", "") != left_out:
                 self._cluster.apply(manifest)
+
+    def _scale(self, names: list[str], replicas: int) -> None:
+        with self._cluster.mutex:
+            for name in names:
+                self._cluster.stateful_sets[set_name(name)]["replicas"] = replicas
 
     def _create_secret(self, name: str, options: list[str]) -> None:
         if name in self._cluster.secrets:

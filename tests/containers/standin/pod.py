@@ -49,6 +49,8 @@ class Pod:
         self.is_ready = False
         self.is_gone = False
         self.restarts = 0
+        self.crashes: list[float] = []
+        """When it was killed or lost power, by the monotonic clock."""
         self.ending = threading.Event()
         self.hook: Outcome | None = None
 
@@ -85,12 +87,14 @@ class Pod:
         note(f"{self.name} is killed")
 
         with self._mutex:
+            self.crashes.append(time.monotonic())
             self._kill()
             damage()
 
     def lose_power(self) -> None:
         """Its machine dies. The pod stays in the API, and so in DNS and behind its Service."""
         self.link.silence()
+        self.crashes.append(time.monotonic())
         note(f"{self.name} has lost power")
         self.ending.set()
 
