@@ -6,5 +6,6 @@ Put the folder `tests` on `PYTHONPATH` to import it.
 - `polling` asks a server that may be down.
 - `proxy` damages the bytes of a connection, and `network` holds back single commands.
 - `states` puts a server into a quarantine and other transient states, for tests in any language.
+- `writes` is another application, which checks that none of its acknowledged writes is lost.
 - `paths`, `ports` and `waiting` are what the others share.
 """
