@@ -3,11 +3,12 @@
 import re
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 import redis
+from other_application import KEY, OtherApplication
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from standin import image
@@ -15,7 +16,6 @@ from standin.cluster import Cluster
 from standin.kubectl import Kubectl
 from standin.pod import Pod
 from standin.system import note, run
-from writer import KEY, Writer
 
 from kit.paths import MODULE, ROOT, released_commit, released_module
 from kit.resp import info_fields
@@ -44,9 +44,10 @@ class Installation:
         self.kubectl.variables["PASSWORD"] = PASSWORD
         self.tls: dict[str, Any] = {}
         """The options of redis-py for TLS."""
-        self.writer: Writer | None = None
+        self.writer: OtherApplication | None = None
         """It writes from the installation until `count_lost_writes`."""
 
+        self._writing = ExitStack()
         self._named_primary = ("127.0.0.1", 0)
         self._manifest = folder / "packaging/kubernetes.yaml"
         self._manifest.parent.mkdir()
@@ -91,7 +92,8 @@ class Installation:
             self.shows(server, lock_quarantine=0)
         self.cluster.dns.cache_seconds = 30
 
-        self.writer = Writer(self._connect_to_named_primary)
+        self.writer = OtherApplication(self._connect_to_named_primary)
+        self._writing.enter_context(self.writer)
         self.writer.goes_on()
 
     def count_lost_writes(self) -> int:
@@ -99,12 +101,12 @@ class Installation:
         writer = self.writer
         assert writer, "no application writes"
         writer.goes_on()
-        writer.stop()
+        self._writing.close()
         self.writer = None
 
         pods = [*self.servers, *self.cluster.deleted_pods]
         crashes = [moment for pod in pods if pod.labels["app"] == "locks" for moment in pod.crashes]
-        lost = writer.lost(set(self.ask(self.primary(), "SMEMBERS", KEY)), crashes)
+        lost = writer.lost_without_a_crash(lambda: self.ask(self.primary(), "SMEMBERS", KEY), crashes)
 
         note(f"judged: {len(writer.acknowledged)} writes, {len(lost)} lost")
         return len(lost)
