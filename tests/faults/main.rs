@@ -53,6 +53,7 @@ worlds! {
     majority_with_stale_leases 15
     replicas_promoted_by_hand 10
     replicas_only_one 95
+    replicas_only_one_spared 18
     replicas_four_without_a_common_clock 12
     replicas_under_sentinel 13
     replicas_in_a_cluster 14
@@ -131,6 +132,28 @@ mod planted {
     fn replicas_are_forgotten_when_a_lock_is_put_back() {
         let kinds = &[Kind::Evict, Kind::Failover];
         plant("replicas_are_forgotten", World { kinds, ..world::failover() });
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn sparing_needs_no_acknowledgement() {
+        let kinds = &[Kind::PromoteSpared];
+        let promises = Promises { tokens_rise: false, ..world::replicas_only_one_spared().promises };
+        plant(
+            "sparing_needs_no_acknowledgement",
+            World { kinds, promises, ..world::replicas_only_one_spared() },
+        );
+    }
+
+    #[test]
+    #[ignore = "needs `make variants`"]
+    fn sparing_keeps_the_beacon_complete() {
+        let kinds = &[Kind::PromoteSpared];
+        let promises = Promises { tokens_rise: false, ..world::replicas_only_one_spared().promises };
+        plant(
+            "sparing_keeps_the_beacon_complete",
+            World { kinds, promises, ..world::replicas_only_one_spared() },
+        );
     }
 
     #[test]

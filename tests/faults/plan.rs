@@ -64,6 +64,10 @@ pub(crate) enum Kind {
     Switch,
     /// A replica is replaced by one that has another group's state. The primary may crash before that one has synced.
     Newcomer,
+    /// The only replica restarts after LOCK.SPARE.
+    RestartSpared,
+    /// The only replica is promoted after LOCK.SPARE, of which it may not have heard. The primary goes on.
+    PromoteSpared,
 }
 
 impl Kind {

@@ -22,6 +22,9 @@ const CALM: Duration = Duration::from_secs(2);
 /// How long a primary is cut off from its replicas. It awaits a missing one for 3 s.
 const PARTITION: Duration = Duration::from_millis(3_100);
 
+/// How long a primary gets to spare its replica.
+const SPARING: Duration = Duration::from_millis(500);
+
 /// A user that no server has. A replica that logs in with it has no link.
 const NOBODY: &str = "nobody";
 
@@ -125,6 +128,26 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
 
         Kind::Newcomer => newcomer(stage, group, fault, replica),
 
+        Kind::RestartSpared => {
+            spare(stage, &group.members[primary]);
+            group.members[replica].kill9();
+            rest();
+            restart(&group.members[replica], None);
+        }
+
+        Kind::PromoteSpared => {
+            let is_lagging = fault.pick(3, 2) == 0;
+            let lagging = if is_lagging { vec![&group.members[replica]] } else { Vec::new() };
+
+            without_link(&lagging, || {
+                spare(stage, &group.members[primary]);
+                rest();
+                group.promote(replica);
+                stage.set_main(replica);
+            });
+            rest();
+        }
+
         Kind::Freeze => {
             stage.note("SIGSTOP: begins".to_owned());
             group.members[primary].stop_signal();
@@ -205,6 +228,13 @@ fn newcomer(stage: &Stage, group: &Group, fault: &Fault, replica: usize) {
             restart(&group.members[primary], None);
         }
     });
+}
+
+/// Asks a primary to grant alone. The fault goes on even if it does not.
+fn spare(stage: &Stage, primary: &Server) {
+    let is_alone =
+        || order(primary, &["LOCK.SPARE"]).is_some_and(|reply| !reply.is_error() && reply.int() == 1);
+    wait_for(stage, SPARING, is_alone);
 }
 
 /// A planned failover.

@@ -226,7 +226,13 @@ pub(crate) fn replicas_only_one() -> World {
     World { name: "replicas_only_one", shape, ..replicas_promoted_by_hand() }
 }
 
-/// The same with four replicas, whose clocks are hours apart.
+/// One replica, which the primary is often asked to spare.
+pub(crate) fn replicas_only_one_spared() -> World {
+    let kinds = &[RestartSpared, PromoteSpared, Switch, Crash, RestartFromOldDump, Lag, Cut, Slow, HalfOpen];
+    World { name: "replicas_only_one_spared", kinds, ..replicas_only_one() }
+}
+
+/// Four replicas, whose clocks are hours apart.
 pub(crate) fn replicas_four_without_a_common_clock() -> World {
     let usual = replicas_promoted_by_hand();
 

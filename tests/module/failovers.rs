@@ -1,35 +1,14 @@
 //! The setting `replicas` when the primary changes: which new primary grants at once, and which one begins a quarantine.
 
-use crate::group::{Group, MAX_TTL, fail_over_in_cluster, open, point, settled, until_field, with_replicas};
+use crate::group::{
+    Group, MAX_TTL, assert_quarantine, fail_over_in_cluster, grant_behind_first_replica, point, settled,
+    shard, until_field, with_replicas,
+};
 use crate::support::{SOON, say};
 use redislock_testkit::{
-    Builder, Clock, Cluster, Fsync, Server, Version, cmd, eventually, on_every_server, promote, wait_in_sync,
+    Builder, Clock, Fsync, Server, cmd, eventually, on_every_server, promote, wait_in_sync,
     wait_until_members_agree,
 };
-
-/// Asserts that a primary has a majority, and grants nothing for this reason.
-#[track_caller]
-fn assert_quarantine(server: &Server, cause: &str) {
-    assert_eq!(settled(&mut server.connect(), "LOCK.ACQUIRE k B 600000").error_code(), "QUARANTINE");
-    assert_eq!(server.info("lock_quarantine_cause"), cause);
-}
-
-/// Has a grant confirmed that the first replica never gets, and kills the primary.
-fn grant_behind_first_replica(group: &Group) {
-    group.links[0].freeze(true);
-    settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
-    group.primary.kill9();
-}
-
-/// A cluster of one primary and two replicas.
-fn shard(version: Version, settings: impl Fn(Builder) -> Builder) -> (Cluster, [Server; 2]) {
-    let builder = |builder| settings(with_replicas(builder, 2));
-    let cluster = Cluster::start_with(version, 1, builder);
-    let replicas = [(); 2].map(|()| cluster.add_replica(0, builder));
-
-    open(cluster.node(0), &[&replicas[0], &replicas[1]]);
-    (cluster, replicas)
-}
 
 #[test]
 fn an_up_to_date_replica_is_promoted_with_its_holders_and_tokens() {

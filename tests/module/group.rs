@@ -1,7 +1,9 @@
 //! A primary and its replicas with the setting `replicas`, on links that a test can freeze.
 
 use crate::support::{SOON, say};
-use redislock_testkit::{Builder, Client, Proxy, Reply, Server, Version, cmd, eventually, wait_in_sync};
+use redislock_testkit::{
+    Builder, Client, Cluster, Proxy, Reply, Server, Version, cmd, eventually, wait_in_sync,
+};
 use std::time::Instant;
 
 /// Longer than any test, so that no lease and no quarantine ends by itself.
@@ -93,4 +95,28 @@ pub(crate) fn fail_over_in_cluster(replica: &Server) {
 /// Points a server to a primary, and does not wait.
 pub(crate) fn point(replica: &Server, primary: &Server) {
     cmd!(replica.connect(), "REPLICAOF", "127.0.0.1", primary.port()).ok();
+}
+
+/// Asserts that a primary has a majority, and grants nothing for this reason.
+#[track_caller]
+pub(crate) fn assert_quarantine(server: &Server, cause: &str) {
+    assert_eq!(settled(&mut server.connect(), "LOCK.ACQUIRE k B 600000").error_code(), "QUARANTINE");
+    assert_eq!(server.info("lock_quarantine_cause"), cause);
+}
+
+/// Has a grant confirmed that the first replica never gets, and kills the primary.
+pub(crate) fn grant_behind_first_replica(group: &Group) {
+    group.links[0].freeze(true);
+    settled(&mut group.primary.connect(), "LOCK.ACQUIRE k A 600000").int();
+    group.primary.kill9();
+}
+
+/// A cluster of one primary and two replicas.
+pub(crate) fn shard(version: Version, settings: impl Fn(Builder) -> Builder) -> (Cluster, [Server; 2]) {
+    let builder = |builder| settings(with_replicas(builder, 2));
+    let cluster = Cluster::start_with(version, 1, builder);
+    let replicas = [(); 2].map(|()| cluster.add_replica(0, builder));
+
+    open(cluster.node(0), &[&replicas[0], &replicas[1]]);
+    (cluster, replicas)
 }

@@ -1,10 +1,12 @@
 //! Upgrades from the real modules of earlier releases, by the steps of `docs/maintenance.md`.
 
+use crate::group::{open, point, settled, until_field, with_replicas};
 use crate::support::{SOON, say, waiter};
 use redislock_testkit::{
     Builder, Client, Fsync, Holder, Reply, Server, Version, cmd, eventually, holders, module_path,
     on_every_server, variant, wait_in_sync,
 };
+use std::path::Path;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -222,5 +224,62 @@ fn an_earlier_release_refuses_new_files_and_says_why() {
                 assert!(log.contains("Load a newer module"), "{log}");
             }
         }
+    });
+}
+
+/// Restarts a replica with this module, and waits until the group has all its servers again.
+fn restart_replica(servers: &mut [Server; 3], replica: usize, module: &Path) {
+    let port = servers[0].port();
+    servers[replica].reconfigure(|builder| builder.module(module).replica_of_port(port));
+    servers[replica].restart();
+
+    until_field(&servers[replica], "lock_failover_ready", "1");
+    until_field(&servers[0], "lock_replicas_online", "2");
+}
+
+/// Gives each server this module, in a rolling restart. The first server is the primary, before and after.
+fn roll(servers: &mut [Server; 3], module: &Path) {
+    restart_replica(servers, 1, module);
+    restart_replica(servers, 2, module);
+    wait_in_sync(&servers[0], &servers[1]);
+
+    cmd!(servers[0].connect(), "FAILOVER", "TO", "127.0.0.1", servers[1].port()).ok();
+    until_field(&servers[1], "role", "master");
+    servers.swap(0, 1);
+    point(&servers[2], &servers[0]);
+    until_field(&servers[0], "lock_replicas_online", "2");
+
+    restart_replica(servers, 1, module);
+}
+
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_group_rolls_from_0_8_0_and_back_without_a_quarantine() {
+    on_every_server(|version| {
+        let mut servers = [(); 3].map(|()| with_replicas(earlier(version, "0.8.0"), 2).start());
+        servers[1..].iter().for_each(|replica| point(replica, &servers[0]));
+        open(&servers[0], &[&servers[1], &servers[2]]);
+        let fence = settled(&mut servers[0].connect(), "LOCK.ACQUIRE k A 600000").int();
+
+        // A quarantine would outlast the test, and refuse the renewal.
+        for module in [module_path(), variant("0.8.0")] {
+            roll(&mut servers, &module);
+            assert_eq!(settled(&mut servers[0].connect(), "LOCK.RENEW k A 600000").int(), fence);
+        }
+    });
+}
+
+/// That primary sends no beacon after the flush.
+#[test]
+#[ignore = "needs `make variants`"]
+fn flushall_on_a_primary_of_0_8_0_keeps_its_replica_ready() {
+    on_every_server(|version| {
+        let primary = with_replicas(earlier(version, "0.8.0"), 1).start();
+        let replica = with_replicas(Server::builder(version), 1).replica_of(&primary).start();
+        open(&primary, &[&replica]);
+
+        say(&mut primary.connect(), "FLUSHALL").ok();
+        wait_in_sync(&primary, &replica);
+        assert_eq!(replica.info("lock_failover_ready"), "1");
     });
 }

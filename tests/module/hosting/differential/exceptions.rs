@@ -60,17 +60,12 @@ pub(super) enum Exception {
     /// the elements (docs/versions.md). A pipeline of SET, XRANGE and KEYS shows that without the module. So the test leaves
     /// out the commands that reply in this way, and its scripts return a string instead of an array.
     DeferredArrayLength,
-
-    /// With I/O threads, Redis 8 takes about 100 ms to see a replica's acknowledgement (docs/versions.md). WAIT is as slow
-    /// without the module. With `replicas`, each grant waits that long, so such a run has fewer commands.
-    SlowAcknowledgements,
 }
 
 impl Exception {
     pub(super) fn applies(self, case: &Case) -> bool {
         let is_valkey = case.version.is_valkey();
         let release = case.version.release();
-        let is_redis_8 = !is_valkey && release >= (8, 0);
         let is_early_valkey_9 = is_valkey && ((9, 0)..=(9, 1)).contains(&release);
         let has_threads = case.has(Feature::Threads) || case.version.is_production();
 
@@ -88,7 +83,6 @@ impl Exception {
             Self::CommandWithoutKey => is_early_valkey_9 && has_threads,
             Self::StalledPipeline => is_early_valkey_9,
             Self::DeferredArrayLength => is_valkey && release == (9, 1) && has_threads,
-            Self::SlowAcknowledgements => is_redis_8 && has_threads && case.has(Feature::Replicas),
         }
     }
 }

@@ -1,9 +1,13 @@
 //! Seeded bugs. With each, some history must have two holders. That shows that the search can fail, and that the rule
 //! is needed.
 
+use crate::quorum::rule::Rule;
+
 /// One way in which the servers depart from the protocol, or the clients from the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
+    /// The quorum of each server ignores this rule.
+    Without(Rule),
     /// No rule 10: a server in quarantine admits plain renewals.
     RenewsInQuarantine,
     /// No rule 11: the acknowledgements of a replica without the module count.

@@ -24,6 +24,7 @@ mod walk;
 mod world;
 
 use crate::quorum::REPLICAS_MAX;
+use crate::quorum::rule::Rule;
 use flaw::Flaw;
 use std::string::String;
 use std::{env, format};
@@ -61,12 +62,17 @@ fn no_random_history_has_two_holders_or_a_token_that_falls() {
     }
 }
 
-/// Walks among three servers until a history has two holders. The same seed must have none without the flaw.
 #[track_caller]
 fn assert_search_finds(flaw: Flaw) {
-    let has_two_holders = |seed, flaw| Walk::take(3, seed, flaw).world.checker.has_two_holders;
+    assert_search_finds_among(3, flaw);
+}
+
+/// Walks among so many servers until a history has two holders. The same seed must have none without the flaw.
+#[track_caller]
+fn assert_search_finds_among(size: usize, flaw: Flaw) {
+    let has_two_holders = |seed, flaw| Walk::take(size, seed, flaw).world.checker.has_two_holders;
     let can_show_flaw = |seed: &u64| {
-        flaw != Flaw::CountsReplicaWithoutModule || Walk::setup_of(3, *seed).without_module.is_some()
+        flaw != Flaw::CountsReplicaWithoutModule || Walk::setup_of(size, *seed).without_module.is_some()
     };
 
     let mut seeds = (0..200_000).filter(can_show_flaw);
@@ -99,4 +105,10 @@ fn the_search_finds_two_holders_after_a_reclaim_that_follows_a_release() {
 #[test]
 fn the_search_finds_two_holders_if_held_writes_nothing() {
     assert_search_finds(Flaw::HeldWritesNothing);
+}
+
+#[test]
+fn the_search_finds_two_holders_without_either_part_of_rule_14() {
+    assert_search_finds_among(2, Flaw::Without(Rule::SparingNeedsAck));
+    assert_search_finds_among(2, Flaw::Without(Rule::SparingVoidsBeacon));
 }
