@@ -227,6 +227,11 @@ impl Facts {
         self.info("role") == "slave"
     }
 
+    /// Whether it has a link to its primary, but its promotion would begin a quarantine.
+    pub(super) fn is_unready_replica(&self) -> bool {
+        self.info("master_link_status") == "up" && self.info("lock_failover_ready") == "0"
+    }
+
     /// Whether it is a replica of this primary, directly or through other replicas.
     pub(super) fn follows(&self, primary: &Facts) -> bool {
         let history = self.info("master_replid");
