@@ -273,13 +273,15 @@ fn a_full_sync_that_begins_and_ends_during_a_script_is_no_vote() {
 fn save_for_a_slow_start(server: &Server) {
     let mut admin = server.connect();
     say(&mut admin, "CONFIG SET rdbcompression no").ok();
-    for key in 0..200 {
-        cmd!(admin, "SET", key, "x".repeat(1024)).ok();
+
+    // A server that loads serves its clients after every 2 MB.
+    for key in 0..120 {
+        cmd!(admin, "SETRANGE", key, 256 * 1024, "x").int();
     }
     say(&mut admin, "SAVE").ok();
 
     let mut configuration = fs::OpenOptions::new().append(true).open(server.config_file()).unwrap();
-    writeln!(configuration, "\nkey-load-delay 20000\nloading-process-events-interval-bytes 1024").unwrap();
+    writeln!(configuration, "\nkey-load-delay 30000").unwrap();
 }
 
 /// Kills a primary, and pauses it while it loads its dump. Returns when a replica has asked it for a sync.
