@@ -33,6 +33,9 @@ fn begin_endless_snapshot<T>(server: &Server, action: impl FnOnce() -> T) -> T {
 /// Asks for the stream as a migration tool does. Without the capability `eof`, its snapshot goes to disk.
 fn start_tool(server: &Server) -> Client {
     let mut tool = server.connect();
+
+    // The server refuses PSYNC while the reply to the login is pending.
+    say(&mut tool, "PING");
     tool.send(&["PSYNC", "?", "-1"]);
     tool
 }
@@ -135,7 +138,8 @@ fn without_the_setting_a_replica_joins_the_snapshot_of_a_tool() {
 #[test]
 fn replicas_queue_behind_a_backup_and_then_share_one_diskless_sync() {
     on_every_server(|version| {
-        let group = Group::start(version, 2);
+        let settings = without_second_channel(Server::builder(version), version);
+        let group = Group::start_with(&with_replicas(settings, 2), 2);
         let primary = &group.primary;
         let mut admin = primary.connect();
 
