@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from setups import TAG, Cluster, ClusterWithOneReplica, SentinelGroup, Setup, ask
+from setups import TAG, Cluster, ClusterWithOneReplica, SentinelGroup, SentinelGroupWithOneReplica, Setup, ask
 
 from kit.paths import ROOT, VERSIONS, server_program
 from kit.server import Server
@@ -29,8 +29,9 @@ def set_on_all_servers(setup: Setup, name: str, value: object) -> None:
         server.call("CONFIG", "SET", name, value)
 
 
-def restart(setup: Setup, server: Server) -> None:
+def restart(setup: Setup, server: Server, seconds_down: float = 0) -> None:
     server.stop()
+    time.sleep(seconds_down)
     server.start()
     setup.wait_until_ready(server)
 
@@ -54,17 +55,40 @@ def replica_restart(setup: Setup) -> None:
     restart(setup, setup.replicas[0])
 
 
-def rolling_restart_with_one_replica(setup: Setup) -> None:
+def rolling_restart_with_one_replica(setup: Setup, seconds_down: float = 0) -> None:
     for server in [*setup.replicas, setup.primary]:
         hook = setup.run_script("stop-hook.sh", server)
         assert "this is the only replica" in hook.stderr, hook.stderr
 
-        restart(setup, server)
+        restart(setup, server, seconds_down)
         until(lambda: ask(setup.primary_port() or 0, "LOCK.ACQUIRE", f"{TAG}next", "anna", 1), "grants", 90, pause=1)
+
+
+def slow_rolling_restart_with_one_replica(setup: Setup) -> None:
+    """Each server is away for longer than the 20 seconds that a default lease has left."""
+    rolling_restart_with_one_replica(setup, seconds_down=25)
 
 
 def crash(setup: Setup) -> None:
     setup.primary.kill()
+
+
+def crash_with_lagging_successor(setup: Setup) -> None:
+    """The only replica that Sentinel may promote lacks the last two seconds of grants and renewals."""
+    lagging, current = setup.replicas
+    current.call("CONFIG", "SET", "replica-priority", 0)
+
+    def knows_the_priority(sentinel: Server) -> bool:
+        replicas = sentinel.call("SENTINEL", "REPLICAS", "locks")
+        return any(fields[fields.index("slave-priority") + 1] == "0" for fields in replicas)
+
+    until(lambda: all(map(knows_the_priority, setup.sentinels)), "the Sentinels know the priority", pause=1)
+
+    lagging.call("CONFIG", "SET", "masteruser", "nobody")
+    lagging.call("CONFIG", "SET", "masterauth", "wrong")
+    lagging.call("CLIENT", "KILL", "TYPE", "master")
+    time.sleep(2)
+    crash(setup)
 
 
 def crash_with_slow_detection(setup: Setup) -> None:
@@ -135,6 +159,7 @@ EVENTS = [
     Event("sentinel-coordinated-failover", SentinelGroup, coordinated_failover, version="valkey-9.1"),
     Event("sentinel-replica-restart", SentinelGroup, replica_restart),
     Event("sentinel-crash", SentinelGroup, crash),
+    Event("sentinel-crash-lagging-replica", SentinelGroup, crash_with_lagging_successor),
     Event("sentinel-crash-start-wait", SentinelGroup, crash_and_start_wait),
     Event("sentinel-crash-restart", SentinelGroup, crash_and_restart),
     Event("sentinel-crash-slow-detection", SentinelGroup, crash_with_slow_detection),
@@ -144,9 +169,11 @@ EVENTS = [
     Event("sentinel-paused-failover", SentinelGroup, paused_failover),
     Event("sentinel-freeze", SentinelGroup, freeze),
     Event("sentinel-buffer-overrun", SentinelGroup, buffer_overrun),
+    Event("sentinel-one-replica-rolling-restart", SentinelGroupWithOneReplica, rolling_restart_with_one_replica),
     Event("cluster-stop-hook", Cluster, stop_hook),
     Event("cluster-failover", Cluster, cluster_failover),
     Event("cluster-crash", Cluster, crash),
     Event("cluster-only-replica-restart", ClusterWithOneReplica, replica_restart),
     Event("cluster-one-replica-rolling-restart", ClusterWithOneReplica, rolling_restart_with_one_replica),
+    Event("cluster-one-replica-slow-rolling-restart", ClusterWithOneReplica, slow_rolling_restart_with_one_replica),
 ]

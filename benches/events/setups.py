@@ -53,6 +53,7 @@ class Setup(ABC):
 
     primary: Server
     replicas: list[Server]
+    replica_count = 2
 
     def __init__(self, running: ExitStack, version: str) -> None:
         self.version = version
@@ -112,10 +113,10 @@ class SentinelGroup(Setup):
     def __init__(self, running: ExitStack, version: str) -> None:
         super().__init__(running, version)
 
-        common = configuration("redis.conf of every server")
+        common = configuration("redis.conf of every server").replace("replicas 2", f"replicas {self.replica_count}")
         self.primary = self._start(common)
         address = f"127.0.0.1 {self.primary.port}"
-        self.replicas = [self._start(f"{common}replicaof {address}") for _ in range(2)]
+        self.replicas = [self._start(f"{common}replicaof {address}") for _ in range(self.replica_count)]
         self._end_first_quarantine()
 
         monitoring = configuration("sentinel.conf").replace("10.0.0.1 6379", address)
@@ -123,7 +124,7 @@ class SentinelGroup(Setup):
         until(self._do_sentinels_know_all, "the Sentinels meet", pause=1)
 
     def _do_sentinels_know_all(self) -> bool:
-        return all(shows(sentinel, "slaves=2,sentinels=3") for sentinel in self.sentinels)
+        return all(shows(sentinel, f"slaves={self.replica_count},sentinels=3") for sentinel in self.sentinels)
 
     def primary_port(self) -> int | None:
         address = ask(self.sentinels[0].port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks")
@@ -133,10 +134,14 @@ class SentinelGroup(Setup):
         return f"redis-sentinel://{','.join(sentinel.address for sentinel in self.sentinels)}/locks"
 
 
+class SentinelGroupWithOneReplica(SentinelGroup):
+    """A group with `replicas 1`."""
+
+    replica_count = 1
+
+
 class Cluster(Setup):
     """Three shards. The other two only vote in a failover of the first one, so they have no replicas."""
-
-    replica_count = 2
 
     def __init__(self, running: ExitStack, version: str) -> None:
         super().__init__(running, version)
