@@ -5,16 +5,16 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
-from typing import Any
 
 from groups import Deployment, key_in
-from nodes import BOUND, PASSWORD, Node, fields, until
+from nodes import BOUND, PASSWORD, fields, until
+from other_application import beside_other_applications
+from sender import Sender
 
 from kit.resp import ServerError
 
 TTL = 30_000
 HOLDERS_PER_SHARD = 2
-TRANSIENT = ("NOREPLICAS", "READONLY", "UNBLOCKED", "MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN")
 
 
 class LongHolder:
@@ -72,35 +72,6 @@ class LongHolder:
 
         _, errors = await self._process.communicate()
         assert self._process.returncode == 0, f"{self._key}: {errors.decode()}"
-
-
-class Sender:
-    """Sends commands for one key to the server that has it."""
-
-    def __init__(self, deployment: Deployment, key: str) -> None:
-        self._deployment = deployment
-        self._key = key
-        self._server: Node | None = None
-
-    async def send(self, command: str, *arguments: object) -> Any:
-        """Repeats a command until it gets a reply that is no transient error."""
-        is_asking = False
-
-        while True:
-            try:
-                self._server = self._server or await self._deployment.primary_of(self._key)
-                return await self._server.ask(command, self._key, *arguments, is_asking=is_asking)
-            except (OSError, EOFError):
-                self._server, is_asking = None, False
-            except ServerError as error:
-                code, *_, address = str(error).split()
-                if code not in (*TRANSIENT, "ASK"):
-                    raise
-
-                is_asking = code == "ASK"
-                self._server = self._deployment.at(address.rpartition(":")[2]) if is_asking else None
-
-            await asyncio.sleep(0.1)
 
 
 class ShortLocks:
@@ -163,7 +134,7 @@ class Load:
 
 
 @asynccontextmanager
-async def under_load(deployment: Deployment, *, allows_quarantine: bool = False) -> AsyncIterator[Load]:
+async def beside_lock_users(deployment: Deployment, *, allows_quarantine: bool = False) -> AsyncIterator[Load]:
     """Fails if a holder loses its lock within the block. Unless that is allowed, it also fails after a quarantine."""
     keys = [key_in(slot, f"long{number}") for slot in deployment.slots for number in range(HOLDERS_PER_SHARD)]
     holders = [await LongHolder.start(deployment, key) for key in keys]
@@ -190,3 +161,12 @@ async def under_load(deployment: Deployment, *, allows_quarantine: bool = False)
         for task in tasks:
             with suppress(asyncio.CancelledError):
                 await task
+
+
+@asynccontextmanager
+async def under_load(deployment: Deployment, *, allows_quarantine: bool = False) -> AsyncIterator[Load]:
+    """As `beside_lock_users`, and it also fails if another application loses a write."""
+    lock_users = beside_lock_users(deployment, allows_quarantine=allows_quarantine)
+
+    async with beside_other_applications(deployment), lock_users as load:
+        yield load

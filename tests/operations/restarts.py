@@ -14,6 +14,7 @@ MODULE_LINES = re.compile(r"^(loadmodule |lock\.).*\n", re.MULTILINE)
 
 Edit = Callable[[Node], None]
 Wait = Callable[[Node], Awaitable[None]]
+Check = Callable[[], Awaitable[None]]
 
 
 def no_edit(_: Node) -> None:
@@ -39,7 +40,9 @@ async def follows_its_primary(server: Node) -> None:
         await server.shows(master_link_status="up")
 
 
-async def restart(server: Node, edit: Edit = no_edit, wait: Wait = Node.becomes_ready) -> None:
+async def restart(
+    server: Node, edit: Edit = no_edit, wait: Wait = Node.becomes_ready, while_stopped: Check | None = None
+) -> None:
     assert sorted(STEPS) == ["Edit", "Start", "Stop"], STEPS
 
     for step in STEPS:
@@ -48,6 +51,8 @@ async def restart(server: Node, edit: Edit = no_edit, wait: Wait = Node.becomes_
                 hook = await server.script("stop-hook.sh")
                 assert hook.status == 0, hook
                 await server.stop()
+                if while_stopped:
+                    await while_stopped()
             case "Edit":
                 edit(server)
             case "Start":

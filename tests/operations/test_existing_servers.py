@@ -8,10 +8,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 from groups import NO_MODULE, Cluster, Deployment, SentinelGroup, SingleServer, key_in, would_promote
-from load import Sender
 from nodes import PASSWORD, Node, Site, run, until
-from removal import beside_other_applications, follow_the_page, unload
+from other_application import beside_other_applications, pause_until_replicated
+from removal import follow_the_page, unload
 from restarts import follows_its_primary, module_line, ready_without_module, restart, restart_all
+from sender import Sender
 
 from kit.paths import MODULE, ROOT
 
@@ -118,14 +119,7 @@ async def fail_over_to(deployment: Deployment, replica: Node) -> None:
         await other.ask("CONFIG", "SET", "replica-priority", 0)
         await until("the Sentinel knows that", lambda: would_promote(deployment.sentinels[0], replica))
 
-    # Any crash can lose the last writes. That is not the module's doing, so here the replica has them all.
-    await primary.ask("CLIENT", "PAUSE", 600_000, "WRITE")
-    written = int((await primary.info())["master_repl_offset"])
-
-    async def has_caught_up() -> bool:
-        return int((await replica.info())["master_repl_offset"]) >= written
-
-    await until("the replica has all writes", has_caught_up)
+    await pause_until_replicated(primary, replica)
     primary.server.kill()
 
     if isinstance(deployment, SentinelGroup):

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 from groups import Cluster, Deployment, SentinelGroup, key_in, redis_commands
 from nodes import PASSWORD, Node, Site, until
+from other_application import OtherApplication, beside_other_applications, pause_until_replicated
 
 from kit.resp import ServerError
 
@@ -25,13 +26,17 @@ async def answer_to(owner: str, server: Node) -> str:
     return "granted" if token else "refused"
 
 
-async def promote_a_lagging_survivor(group: SentinelGroup) -> Node:
+async def promote_a_lagging_survivor(group: SentinelGroup, application: OtherApplication) -> Node:
     """Loses both servers that know of Anna's lock, and takes the manual's first steps."""
-    await group.start()
     primary, replica, survivor = group.servers
+
+    # As the manual says, the writes that the survivor has not received are lost. All earlier ones must stay.
+    await pause_until_replicated(primary, survivor)
+    replicated = application.numbers()
 
     await survivor.ask("CONFIG", "SET", "masterauth", "wrong")
     await survivor.ask("CLIENT", "KILL", "TYPE", "master")
+    await primary.ask("CLIENT", "UNPAUSE")
     assert await answer_to("anna", primary) == "granted"
 
     for node in (primary, replica, *group.sentinels):
@@ -39,6 +44,7 @@ async def promote_a_lagging_survivor(group: SentinelGroup) -> Node:
     group.servers = [survivor]
     group.sentinels = []
     await survivor.ask("CONFIG", "SET", "masterauth", PASSWORD)
+    application.acknowledged = {number: application.acknowledged[number] for number in replicated}
 
     await survivor.ask("REPLICAOF", "NO", "ONE")
     await survivor.ask("CONFIG", "REWRITE")
@@ -64,24 +70,31 @@ async def grants_only_after_a_quarantine(server: Node) -> None:
 @pytest.mark.on_every_server
 async def test_a_survivor_with_new_replicas_waits_for_the_lost_leases(site: Site) -> None:
     group = SentinelGroup(site)
-    survivor = await promote_a_lagging_survivor(group)
+    await group.start()
 
-    await group.start_sentinels()
-    await group.add_server()
-    await grants_only_after_a_quarantine(survivor)
+    async with beside_other_applications(group) as [application]:
+        survivor = await promote_a_lagging_survivor(group, application)
 
-    await group.add_server()
-    await group.satisfies_the_doctor()
+        await group.start_sentinels()
+        await group.add_server()
+        await grants_only_after_a_quarantine(survivor)
+
+        await group.add_server()
+        await group.satisfies_the_doctor()
 
 
 @pytest.mark.thorough
 async def test_a_survivor_that_goes_on_alone_waits_for_the_lost_leases(site: Site) -> None:
-    survivor = await promote_a_lagging_survivor(SentinelGroup(site))
+    group = SentinelGroup(site)
+    await group.start()
 
-    for command in redis_commands("maintenance", "Go on with one server"):
-        await survivor.ask(*command)
+    async with beside_other_applications(group) as [application]:
+        survivor = await promote_a_lagging_survivor(group, application)
 
-    await grants_only_after_a_quarantine(survivor)
+        for command in redis_commands("maintenance", "Go on with one server"):
+            await survivor.ask(*command)
+
+        await grants_only_after_a_quarantine(survivor)
 
 
 @dataclass
@@ -107,6 +120,7 @@ async def lose_a_replica_and_later_the_primary(deployment: Deployment) -> Loss:
         return await answer_to("anna", primary) in ("granted", "HELD")
 
     await until("Anna has the lock", is_granted)
+    await pause_until_replicated(primary, survivor)
     crash_machine(deployment, primary)
 
     return Loss(outdated, primary, survivor)
@@ -167,13 +181,15 @@ async def has_lost_nothing(primary: Node, replica: Node) -> None:
 async def test_the_old_primary_returns_first(site: Site, kind: type[SentinelGroup | Cluster]) -> None:
     deployment = kind(site)
     await deployment.start()
-    loss = await lose_a_replica_and_later_the_primary(deployment)
 
-    await start_machine(deployment, loss.old_primary)
-    await loss.survivor.becomes_ready()
-    await start_machine(deployment, loss.outdated)
+    async with beside_other_applications(deployment):
+        loss = await lose_a_replica_and_later_the_primary(deployment)
 
-    await has_lost_nothing(loss.old_primary, loss.outdated)
+        await start_machine(deployment, loss.old_primary)
+        await loss.survivor.becomes_ready()
+        await start_machine(deployment, loss.outdated)
+
+        await has_lost_nothing(loss.old_primary, loss.outdated)
 
 
 @pytest.mark.on_every_server
@@ -183,12 +199,14 @@ async def test_the_survivor_is_promoted_before_an_outdated_replica_returns(
 ) -> None:
     deployment = kind(site)
     await deployment.start()
-    loss = await lose_a_replica_and_later_the_primary(deployment)
 
-    await promote_the_survivor(deployment, loss.survivor)
-    await start_machine(deployment, loss.outdated)
+    async with beside_other_applications(deployment):
+        loss = await lose_a_replica_and_later_the_primary(deployment)
 
-    await has_lost_nothing(loss.survivor, loss.outdated)
+        await promote_the_survivor(deployment, loss.survivor)
+        await start_machine(deployment, loss.outdated)
+
+        await has_lost_nothing(loss.survivor, loss.outdated)
 
 
 @pytest.mark.thorough
@@ -197,24 +215,26 @@ async def test_a_shard_is_rebuilt_around_its_survivor(site: Site) -> None:
     cluster = Cluster(site)
     await cluster.start()
     ids = {server: await server.ask("CLUSTER", "MYID") for server in cluster.servers}
-    loss = await lose_a_replica_and_later_the_primary(cluster)
 
-    await promote_the_survivor(cluster, loss.survivor)
-    cluster.servers.remove(loss.outdated)
-    cluster.servers.remove(loss.old_primary)
+    async with beside_other_applications(cluster):
+        loss = await lose_a_replica_and_later_the_primary(cluster)
 
-    # From Redis 7.2 on, a node may have heard from another one that it should forget them.
-    for server in cluster.servers:
-        for lost in (loss.outdated, loss.old_primary):
-            with suppress(ServerError):
-                await server.ask("CLUSTER", "FORGET", ids[lost])
-    await cluster.agrees()
+        await promote_the_survivor(cluster, loss.survivor)
+        cluster.servers.remove(loss.outdated)
+        cluster.servers.remove(loss.old_primary)
 
-    as_replica = ("--cluster-slave", "--cluster-master-id", ids[loss.survivor])
-    for _ in range(2):
-        replica = await cluster.add_server()
-        await cluster.manage("add-node", replica.address, loss.survivor.address, *as_replica)
+        # From Redis 7.2 on, a node may have heard from another one that it should forget them.
+        for server in cluster.servers:
+            for lost in (loss.outdated, loss.old_primary):
+                with suppress(ServerError):
+                    await server.ask("CLUSTER", "FORGET", ids[lost])
         await cluster.agrees()
 
-    await has_lost_nothing(loss.survivor, replica)
-    await cluster.satisfies_the_doctor()
+        as_replica = ("--cluster-slave", "--cluster-master-id", ids[loss.survivor])
+        for _ in range(2):
+            replica = await cluster.add_server()
+            await cluster.manage("add-node", replica.address, loss.survivor.address, *as_replica)
+            await cluster.agrees()
+
+        await has_lost_nothing(loss.survivor, replica)
+        await cluster.satisfies_the_doctor()

@@ -18,8 +18,9 @@ from groups import (
     redis_commands,
     would_promote,
 )
-from load import under_load
+from load import beside_lock_users, under_load
 from nodes import PASSWORD, Node, Site, succeeds, until
+from other_application import beside_other_applications
 from restarts import follows_its_primary, restart_all
 
 from kit.aio import read
@@ -166,15 +167,16 @@ async def test_max_ttl_is_raised_when_no_old_module_is_left(site: Site) -> None:
     async def allow_long_leases(server: Node) -> None:
         await server.ask("CONFIG", "SET", "lock.quarantine-time", 30_000, "lock.max-ttl", 600_000)
 
-    await restart_in_order(group, [first], rewrites_files=True)
-    await allow_long_leases(first)
-    assert "mixed-versions" in [finding["rule"] for finding in await group.findings()]
+    async with beside_other_applications(group):
+        await restart_in_order(group, [first], rewrites_files=True)
+        await allow_long_leases(first)
+        assert "mixed-versions" in [finding["rule"] for finding in await group.findings()]
 
-    await first.ask("CONFIG", "SET", "lock.quarantine-time", 0, "lock.max-ttl", 60_000)
-    await restart_in_order(group, [second, primary], rewrites_files=True)
-    for server in group.servers:
-        await allow_long_leases(server)
-        await server.ask("CONFIG", "SET", "lock.sync-long-leases", "yes")
+        await first.ask("CONFIG", "SET", "lock.quarantine-time", 0, "lock.max-ttl", 60_000)
+        await restart_in_order(group, [second, primary], rewrites_files=True)
+        for server in group.servers:
+            await allow_long_leases(server)
+            await server.ask("CONFIG", "SET", "lock.sync-long-leases", "yes")
 
     await group.satisfies_the_doctor()
     assert await (await group.primary_of("long")).ask("LOCK.ACQUIRE", "long", "owner", 600_000)
@@ -217,7 +219,8 @@ async def test_a_plain_sentinel_failover_costs_no_renewed_lease(site: Site) -> N
     await group.start()
     old = group.servers[0]
 
-    async with under_load(group, allows_quarantine=True) as load:
+    # A plain failover loses other applications' writes, with or without the module.
+    async with beside_lock_users(group, allows_quarantine=True) as load:
         # The old primary confirms grants until Sentinel repoints the other replica. That may take only a moment, so
         # the replica that is promoted lacks a grant for sure only if the other one does not hear of the switch.
         # It refuses Sentinel's transaction for good, since the CLIENT KILL in it could hit a connection of this test.
@@ -428,21 +431,6 @@ async def test_a_hook_that_cannot_switch_leaves_the_primary_as_it_was(site: Site
     await stays_an_unpaused_primary(primary)
 
 
-@pytest.mark.quick
-async def test_the_hook_says_that_the_only_replica_cannot_be_spared(site: Site) -> None:
-    group = SentinelGroup(site, f"{MODULE} replicas 1 quarantine-time 30000")
-    primary = await group.add_server()
-    replica = await group.add_server()
-    await group.end_first_quarantine(group.servers)
-
-    hook = await replica.script("stop-hook.sh")
-    assert (hook.status, "this is the only replica" in hook.output) == (1, True), hook
-
-    await primary.stop()
-    await replica.shows(master_link_status="down")
-    assert (await replica.script("stop-hook.sh")).status == 0
-
-
 async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: Site) -> None:
     group = SentinelGroup(site, NO_MODULE)
     await group.start()
@@ -453,24 +441,25 @@ async def test_the_hook_tells_a_disabled_config_from_a_missing_permission(site: 
     hook = await primary.script("stop-hook.sh", **login)
     assert (hook.status, "ACL permissions" in hook.output) == (1, True), hook
 
-    await primary.stop()
-    primary.edit("requirepass ", 'rename-command CONFIG ""\nrequirepass ')
-    await primary.start()
-    await until("the replicas are back", lambda: has_online_replicas(primary, 2))
+    async with beside_other_applications(group):
+        await primary.stop()
+        primary.edit("requirepass ", 'rename-command CONFIG ""\nrequirepass ')
+        await primary.start()
+        await until("the replicas are back", lambda: has_online_replicas(primary, 2))
 
-    hook = await primary.script("stop-hook.sh", **login)
-    assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
-    assert 'See "The stop hook fails" in docs/troubleshooting.md' in hook.output
-    assert "\n## The stop hook fails\n" in (ROOT / "docs/troubleshooting.md").read_text()
+        hook = await primary.script("stop-hook.sh", **login)
+        assert (hook.status, "rename-command" in hook.output, "ACL" in hook.output) == (1, True, False), hook
+        assert 'See "The stop hook fails" in docs/troubleshooting.md' in hook.output
+        assert "\n## The stop hook fails\n" in (ROOT / "docs/troubleshooting.md").read_text()
 
-    # The page says to delete the line.
-    await primary.stop()
-    primary.edit("rename-command .*", "")
-    await primary.start()
-    await until("the replicas are back", lambda: has_online_replicas(primary, 2))
+        # The page says to delete the line.
+        await primary.stop()
+        primary.edit("rename-command .*", "")
+        await primary.start()
+        await until("the replicas are back", lambda: has_online_replicas(primary, 2))
 
-    hook = await primary.script("stop-hook.sh", **login)
-    assert hook.status == 0, hook
+        hook = await primary.script("stop-hook.sh", **login)
+        assert hook.status == 0, hook
 
 
 async def has_online_replicas(primary: Node, count: int) -> bool:
@@ -505,31 +494,32 @@ async def test_the_scripts_hold_a_rolling_restart_back_while_a_server_is_missing
     (site.path / "timeout").symlink_to(shutil.which("timeout") or "")
     assert (await second.script("stop-hook.sh")).status == 0
 
-    await first.stop()
-    await is_not_ready(first, "does not answer")
-    await primary.shows(lock_replicas_online=1)
-    hook = await second.script("stop-hook.sh", REDISLOCK_WAIT="1")
-    assert (hook.status, "another replica is missing" in hook.output) == (1, True), hook
+    async with beside_other_applications(group):
+        await first.stop()
+        await is_not_ready(first, "does not answer")
+        await primary.shows(lock_replicas_online=1)
+        hook = await second.script("stop-hook.sh", REDISLOCK_WAIT="1")
+        assert (hook.status, "another replica is missing" in hook.output) == (1, True), hook
 
-    await second.stop()
-    await primary.shows(lock_replicas_online=0)
-    await is_not_ready(primary, "no majority")
+        await second.stop()
+        await primary.shows(lock_replicas_online=0)
+        await is_not_ready(primary, "no majority")
 
-    first.edit("masterauth .*", "masterauth wrong")
-    await first.start()
-    await is_not_ready(first, "does not follow its primary")
-    assert (await first.script("stop-hook.sh")).status == 0
+        first.edit("masterauth .*", "masterauth wrong")
+        await first.start()
+        await is_not_ready(first, "does not follow its primary")
+        assert (await first.script("stop-hook.sh")).status == 0
 
-    second.edit(r"replicas 2", "replicas 3")
-    await second.start()
-    await second.shows(master_link_status="up")
-    await is_not_ready(second, "could not take over")
+        second.edit(r"replicas 2", "replicas 3")
+        await second.start()
+        await second.shows(master_link_status="up")
+        await is_not_ready(second, "could not take over")
 
-    await second.stop()
-    second.edit(r"replicas 3", "replicas 0")
-    await second.start()
-    await second.shows(master_link_status="up", lock_settings_differ=1)
-    await is_not_ready(second, "lacks the setting replicas")
+        await second.stop()
+        second.edit(r"replicas 3", "replicas 0")
+        await second.start()
+        await second.shows(master_link_status="up", lock_settings_differ=1)
+        await is_not_ready(second, "lacks the setting replicas")
 
     plain = Node(site)
     plain.configure(f"requirepass {PASSWORD}")

@@ -7,7 +7,8 @@ from contextlib import suppress
 import pytest
 from groups import Cluster, SentinelGroup, SingleServer
 from nodes import IS_THOROUGH, PASSWORD, Node, Site, succeeds
-from removal import PAGE, STEPS, beside_other_applications, follow_the_doctor, follow_the_page, unload
+from other_application import beside_other_applications
+from removal import PAGE, STEPS, follow_the_doctor, follow_the_page, unload
 
 from kit.paths import MODULE, server_program
 

@@ -1,0 +1,112 @@
+"""Stopping all servers of a group. A primary that outlives its replicas takes writes that they lack."""
+
+import asyncio
+
+import pytest
+from groups import Cluster, SentinelGroup
+from nodes import BOUND, Node, Outcome, Site
+from other_application import beside_other_applications
+
+
+async def shut_down(server: Node) -> Outcome:
+    """As the drop-in, which ignores the hook's result. A hook that sits out its wait fails the test."""
+    hook = await asyncio.wait_for(server.script("stop-hook.sh", REDISLOCK_WAIT="3600"), BOUND)
+    await server.stop()
+
+    return hook
+
+
+async def start_all(group: SentinelGroup | Cluster) -> None:
+    """The first servers are the primaries."""
+    for server in group.servers:
+        await server.start()
+
+    for server in group.servers:
+        await server.becomes_ready()
+
+
+@pytest.mark.on_every_server
+async def test_a_primary_does_not_wait_for_replicas_that_stop_with_it(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary, first, second = group.servers
+
+    async with beside_other_applications(group):
+        # Both replicas are gone before the hook begins.
+        await first.stop()
+        await second.stop()
+        hook = await shut_down(primary)
+        assert (hook.status, "no replica is online" in hook.output) == (1, True), hook
+        await start_all(group)
+
+        # The last replica leaves while the hook waits for the other one.
+        await first.stop()
+        stopping = asyncio.create_task(shut_down(primary))
+        await asyncio.sleep(3)
+        assert not stopping.done()
+
+        await second.stop()
+        assert (await stopping).status == 1
+        await start_all(group)
+
+        # The last replica's own hook waits for the other one, too.
+        await first.stop()
+        hook, _ = await asyncio.gather(shut_down(primary), shut_down(second))
+        assert (hook.status, "all replicas are stopping" in hook.output) == (1, True), hook
+        await start_all(group)
+
+
+@pytest.mark.thorough
+async def test_a_primary_still_waits_for_a_replica_that_restarts(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary, replica, _ = group.servers
+
+    async with beside_other_applications(group):
+        await shut_down(replica)
+        stopping = asyncio.create_task(shut_down(primary))
+        await asyncio.sleep(5)
+        assert await primary.is_primary()
+
+        await replica.start()
+        hook = await stopping
+        assert hook.status == 0, hook
+
+
+@pytest.mark.quick
+@pytest.mark.on_every_server
+async def test_a_whole_group_stops_and_starts_by_the_manual(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary, *replicas = group.servers
+
+    async with beside_other_applications(group):
+        for sentinel in group.sentinels:
+            await sentinel.stop()
+        for server in [primary, *replicas]:
+            await server.script("stop-hook.sh", REDISLOCK_WAIT="1")
+            await server.stop()
+
+        for node in [primary, *group.sentinels, *replicas]:
+            await node.start()
+        for server in group.servers:
+            await server.becomes_ready()
+
+    assert await group.primaries() == [primary]
+
+
+@pytest.mark.thorough
+@pytest.mark.on_every_server
+async def test_a_whole_cluster_stops_and_starts_by_the_manual(site: Site) -> None:
+    cluster = Cluster(site)
+    await cluster.start()
+    primaries = await cluster.primaries()
+
+    async with beside_other_applications(cluster):
+        for server in await cluster.replicas() + primaries:
+            await server.script("stop-hook.sh", REDISLOCK_WAIT="1")
+            await server.stop()
+
+        await start_all(cluster)
+
+    assert await cluster.primaries() == primaries
