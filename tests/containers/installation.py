@@ -33,7 +33,8 @@ def wait(what: str, condition: Callable[[], Any]) -> Any:
         with suppress(redis.RedisError):
             return condition()
 
-    return until(answer, what, seconds=120, pause=0.25)
+    # A server may spend half of this time waiting for a late primary.
+    return until(answer, what, seconds=200, pause=0.25)
 
 
 class Installation:
