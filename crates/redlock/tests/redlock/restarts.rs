@@ -136,3 +136,43 @@ async fn a_holder_leaves_that_queue_when_it_releases_or_loses_the_lock() {
         until_waiting(&servers[0], KEY, 0);
     }
 }
+
+/// Leaves the coordinator with 16 idle connections to the first node.
+async fn fill_the_pool(redlock: &Redlock, servers: &[Server]) {
+    servers.iter().for_each(plant_stale_lease);
+
+    let wait = |_| {
+        let redlock = redlock.clone();
+        async move { redlock.acquire(KEY, TTL, PATIENCE).await.unwrap().release().await.unwrap() }
+    };
+    let waits: JoinSet<()> = (0..16).map(wait).collect();
+    until_waiting(&servers[0], KEY, 16);
+
+    for server in servers.iter().rev() {
+        cmd!(server.connect(), "LOCK.RELEASE", KEY, "stale").int();
+    }
+    waits.join_all().await;
+    until_free(servers);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_renewal_brings_a_holder_back_although_the_restart_has_closed_its_idle_connections() {
+    let servers = start::<3>();
+    let redlock = redlock(&servers);
+    fill_the_pool(&redlock, &servers).await;
+
+    let guard = redlock.try_acquire(KEY, TTL).await.unwrap();
+    until_holds(&servers, 1);
+    let leader = holder(&servers[0]).unwrap().owner;
+
+    // A standby gets to the restarted node first.
+    servers[0].kill9();
+    servers[0].restart();
+    plant_stale_lease(&servers[0]);
+
+    guard.extend(TTL).await.unwrap();
+    until_waiting(&servers[0], KEY, 1);
+
+    cmd!(servers[0].connect(), "LOCK.RELEASE", KEY, "stale").int();
+    eventually(PATIENCE, || holder(&servers[0]).is_some_and(|holder| holder.owner == leader));
+}
