@@ -8,6 +8,7 @@ mod hold_times;
 mod jobs;
 mod kept_by_majority;
 mod labels;
+mod passwords;
 mod program;
 mod released;
 mod secured;

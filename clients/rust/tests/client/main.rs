@@ -1,11 +1,13 @@
 //! The client on real servers.
 
 mod contenders;
+mod crowds;
 mod holding;
 mod matrix;
 mod metrics;
 mod minority;
 mod nodes;
+mod passwords;
 mod promises;
 mod quorum;
 mod readers;
