@@ -1,12 +1,12 @@
 import { type Arg, type Dial, ignore, type Socket } from "./drivers/driver.js";
-import { codeOf, explained, messageOf, NoAnswerError } from "./errors.js";
+import { codeOf, explained, messageOf, NoAnswerError, withoutLogin } from "./errors.js";
 import { origin } from "./origin.js";
 import { Pacer, type Route } from "./pacer.js";
 import { ANSWER_TIME, now, realTimers, within } from "./time.js";
 
 /** This is transient whatever the server said, such as "max number of clients": the program's client may still work. */
 const notOpened = (cause: unknown): Error =>
-  new NoAnswerError(`a connection could not be opened: ${messageOf(cause)}`, { cause });
+  new NoAnswerError(`a connection could not be opened: ${messageOf(cause)}`, { cause: withoutLogin(cause) });
 
 /** A private connection: nothing else in the program uses it, it never reconnects, and it sends nothing twice. */
 export class Connection {

@@ -3,7 +3,16 @@ import { Bypass } from "./bypass.js";
 import { type Client, driverOf, originOf } from "./clients.js";
 import type { SessionConnection } from "./connection.js";
 import type { Arg, Driver, Home } from "./drivers/driver.js";
-import { codeOf, explained, isTimeout, isTransient, messageOf, NoAnswerError, UnexpectedReplyError } from "./errors.js";
+import {
+  codeOf,
+  explained,
+  isTimeout,
+  isTransient,
+  messageOf,
+  NoAnswerError,
+  UnexpectedReplyError,
+  withoutLogin,
+} from "./errors.js";
 import { callLimit, retryTime, type Terms } from "./options.js";
 import { warn } from "./reports.js";
 import { Server } from "./server.js";
@@ -106,7 +115,7 @@ export class Link {
 
   /** The error for a call that ends while the client fails to connect to the server of `key`, if it does. */
   outage(key: Arg, message: string): NoAnswerError | undefined {
-    const cause = this.#lastError;
+    const cause = withoutLogin(this.#lastError);
     if (!cause || this.driver.home(key).isReady()) return undefined;
 
     return new NoAnswerError(`${message}: the client is not connected (${messageOf(cause)})`, { cause });
