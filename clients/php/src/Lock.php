@@ -8,6 +8,7 @@ use Redislock\Internal\Acquisition;
 use Redislock\Internal\Call;
 use Redislock\Internal\Clock;
 use Redislock\Internal\Connection;
+use Redislock\Internal\HidesPasswords;
 use Redislock\Internal\Lease;
 use Redislock\Internal\Mailbox;
 use Redislock\Internal\Terms;
@@ -20,6 +21,8 @@ use Redislock\Internal\Terms;
  */
 class Lock
 {
+    use HidesPasswords;
+
     private ?Lease $lease = null;
     /** Nested holds are counted here, where no failover can lose one. */
     private int $holds = 0;

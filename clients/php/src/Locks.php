@@ -7,12 +7,15 @@ namespace Redislock;
 use Redislock\Internal\Call;
 use Redislock\Internal\Clock;
 use Redislock\Internal\Connection;
+use Redislock\Internal\HidesPasswords;
 use Redislock\Internal\Mailbox;
 use Redislock\Internal\Terms;
 
 /** Creates locks on one server, Sentinel group or cluster. They share one connection. All times are seconds. */
 class Locks
 {
+    use HidesPasswords;
+
     private readonly Connection $connection;
     private readonly Mailbox $mailbox;
 

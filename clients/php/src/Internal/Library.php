@@ -75,11 +75,12 @@ final class Library
     /** `RedisAdapter::createConnection()` throws the same class for an outage and for a wrong DSN, which gives null. */
     private static function failureIn(SymfonyException $error): ?string
     {
-        $message = $error->getMessage();
+        // Older versions quote the DSN, with its password.
+        $message = preg_replace('/^Redis connection ".*" failed/s', 'Redis connection failed', $error->getMessage());
 
         return match (1) {
             preg_match('/DB index/', $message) => null,
-            preg_match('/^Redis connection (?:".*" )?failed: (?<cause>\w.*)/s', $message, $parts) => $parts['cause'],
+            preg_match('/^Redis connection failed: (?<cause>\w.*)/s', $message, $parts) => $parts['cause'],
             preg_match('/^Redis connection |^Failed to retrieve master/', $message) => $message,
             default => null,
         };
