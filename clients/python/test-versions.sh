@@ -41,6 +41,12 @@ for version in 6.4.0 7.4.0; do
     run_tests -k client_side_cache
 done
 
+for version in 6.4.0 7.1.0; do
+    echo "python: redis-py $version, which prints its passwords"
+    pip install --no-compile "redis==$version"
+    run_tests --numprocesses 4 -k test_passwords
+done
+
 echo "python: the oldest libraries"
 pip install --no-compile redis==5.0.2 valkey==6.0.0 'freezegun>=1.5,<2' 'time-machine>=2.16,<4'
 # The frameworks have their own demands on redis-py, and test.sh has run them.

@@ -58,7 +58,7 @@ def count_outages(link: Link, error: Exception, earlier: int) -> int:
 
 def cause_of(link: Link, error: Exception) -> str:
     """The text of a ConnectionError, for `raise_earlier_cause`."""
-    return str(error) if isinstance(error, link.errors.ConnectionError) else ""
+    return link.quote(error) if isinstance(error, link.errors.ConnectionError) else ""
 
 
 def raise_earlier_cause(link: Link, error: Exception, cause: str) -> None:

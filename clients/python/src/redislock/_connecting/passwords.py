@@ -1,0 +1,46 @@
+"""Keeps a client's passwords out of the package's texts.
+
+Some versions of redis-py print all settings in the `repr` of a client, and put that into errors. The shape of those
+texts differs between versions, so this looks for the passwords themselves.
+"""
+
+from typing import Any
+
+# A credential provider may show its password when it is printed, as a dataclass does.
+SECRET_SETTINGS = ("password", "ssl_password", "credential_provider")
+
+
+def without_passwords(text: str, client: Any) -> str:
+    """Replaces each password of the client and of its Sentinels with `***`."""
+    spellings = {spelling for secret in _secrets_of(client) for spelling in _spellings_of(secret)}
+
+    # One password may contain another.
+    for spelling in sorted(spellings, key=len, reverse=True):
+        text = text.replace(spelling, "***")
+
+    return text
+
+
+def _secrets_of(client: Any) -> list[object]:
+    # The client of a cluster has no pool of its own.
+    source = getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
+    settings = getattr(source, "connection_kwargs", None)
+    if not isinstance(settings, dict):
+        return []
+
+    secrets = [settings[name] for name in SECRET_SETTINGS if settings.get(name)]
+
+    manager = getattr(source, "sentinel_manager", None)
+    for sentinel in getattr(manager, "sentinels", []):
+        secrets += _secrets_of(sentinel)
+
+    return secrets
+
+
+def _spellings_of(secret: object) -> list[str]:
+    """`repr` escapes backslashes, quotes and some other characters."""
+    if isinstance(secret, bytes):
+        return [secret.decode(errors="replace"), repr(secret)[2:-1]]
+    if isinstance(secret, str):
+        return [secret, repr(secret)[1:-1]]
+    return [str(secret), repr(secret)]
