@@ -35,23 +35,38 @@ enum Library {
     }
 
     AutoCloseable sentinelClient(String name, int... ports) {
+        return sentinelClient(name, null, null, ports);
+    }
+
+    /** The passwords may be null. */
+    AutoCloseable sentinelClient(String name, String password, String sentinelPassword, int... ports) {
         if (this == LETTUCE) {
             var uri = RedisURI.builder().withSentinelMasterId(name);
             for (int port : ports) {
-                uri.withSentinel("127.0.0.1", port);
+                uri.withSentinel("127.0.0.1", port, sentinelPassword);
+            }
+            if (password != null) {
+                uri.withPassword(password.toCharArray());
             }
             return RedisClient.create(NETTY, uri.build());
         }
 
+        var config = DefaultJedisClientConfig.builder().password(password).build();
+        var ofSentinels =
+                DefaultJedisClientConfig.builder().password(sentinelPassword).build();
         if (isOldJedis()) {
-            var config = DefaultJedisClientConfig.builder().build();
             var types = new Class<?>[] {String.class, JedisClientConfig.class, Set.class, JedisClientConfig.class};
-            return makeOldJedis("JedisSentineled", types, name, config, addresses(ports), config);
+            return makeOldJedis("JedisSentineled", types, name, config, addresses(ports), ofSentinels);
         }
-        return redis.clients.jedis.RedisSentinelClient.builder()
-                .masterName(name)
-                .sentinels(addresses(ports))
-                .build();
+
+        var builder = redis.clients.jedis.RedisSentinelClient.builder().masterName(name);
+        if (password != null) {
+            builder.clientConfig(config);
+        }
+        if (sentinelPassword != null) {
+            builder.sentinelClientConfig(ofSentinels);
+        }
+        return builder.sentinels(addresses(ports)).build();
     }
 
     /** The user and the password may be null. */
