@@ -7,6 +7,7 @@ import textwrap
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -42,6 +43,17 @@ def node(folder: Path) -> Command:
     (folder.parent / "node_modules").symlink_to(NODE.parent / "node_modules")
 
     return ["node", program("js", "leader.mjs", folder)]
+
+
+def node_with_signal(folder: Path) -> Command:
+    """Its steps sleep with the lock's signal, so a loss makes them throw."""
+    command = node(folder)
+
+    file = folder / "leader.mjs"
+    assert "doOneStep()" in file.read_text()
+    file.write_text(file.read_text().replace("doOneStep()", "doOneStep(lock.signal)"))
+
+    return command
 
 
 def java(folder: Path) -> Command:
@@ -85,11 +97,15 @@ BUILDERS: dict[str, Callable[[Path], Command]] = {
 class Candidate:
     """A program that takes a server's URL. It prints `waiting to lead` first, and `leading` for each step."""
 
-    def __init__(self, command: Command, server: Server, log: Path) -> None:
+    def __init__(self, command: Command, url: str, log: Path) -> None:
         self._log = log
 
         with log.open("w") as file:
-            self.process = subprocess.Popen([*command, server.url], stdout=file, stderr=file)
+            self.process = subprocess.Popen([*command, url], stdout=file, stderr=file)
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
 
     def printed(self) -> str:
         text = self._log.read_text()
@@ -125,28 +141,51 @@ def take_turns_with_a_rival(candidate: Candidate, server: Server) -> None:
     until(lambda: candidate.steps() > steps, "it leads again")
 
 
-def run(language: str, folder: Path) -> None:
-    folder.mkdir()
-    command = BUILDERS[language](folder)
+def run(build: Callable[[Path], Command], folder: Path) -> None:
+    folder.mkdir(parents=True)
+    command = build(folder)
 
     with Server() as server:
         server.stop()
-        candidate = Candidate(command, server, folder / "log")
 
-        try:
+        with closing(Candidate(command, server.url, folder / "log")) as candidate:
             take_turns_with_a_rival(candidate, server)
-        finally:
-            candidate.process.kill()
-            candidate.process.wait()
 
 
 def test_a_leader_outlasts_an_outage_and_queues_again_after_a_loss(tmp_path: Path, subtests: pytest.Subtests) -> None:
     assert RECIPES.keys() == BUILDERS.keys()
+    builders = BUILDERS | {"js with signal": node_with_signal}
 
     # Each run mostly waits, so all run concurrently.
-    with ThreadPoolExecutor(len(RECIPES)) as pool:
-        runs = {language: pool.submit(run, language, tmp_path / language) for language in RECIPES}
+    with ThreadPoolExecutor(len(builders)) as pool:
+        runs = {name: pool.submit(run, build, tmp_path / name / "program") for name, build in builders.items()}
 
     for language, result in runs.items():
         with subtests.test(language):
             result.result()
+
+
+def test_a_php_candidate_that_cannot_connect_says_so_and_a_standby_is_quiet(tmp_path: Path) -> None:
+    command = php(tmp_path)
+
+    with Server(config="requirepass right") as server, Server() as stopped, ExitStack() as stack:
+        stopped.stop()
+
+        def start(name: str, url: str) -> Candidate:
+            candidate = stack.enter_context(closing(Candidate(command, url, tmp_path / name)))
+            until(candidate.printed, f"the {name} starts")
+            return candidate
+
+        leader = start("leader", f"redis://:right@{server.address}")
+        until(leader.steps, "it leads")
+
+        standby = start("standby", f"redis://:right@{server.address}")
+        wrong_port = start("wrong port", stopped.url)
+        wrong_password = start("wrong password", f"redis://:wrong@{server.address}")
+
+        until(lambda: "refused" in wrong_port.printed(), "the wrong port is reported")
+        until(lambda: wrong_password.printed() != "waiting to lead\n", "the wrong password is reported")
+        assert wrong_password.steps() == 0
+
+        # Its first wait began before theirs, so it has ended, too.
+        assert standby.printed() == "waiting to lead\n"
