@@ -1,5 +1,6 @@
 //! Catches panics before they reach the server, which would crash.
 
+use super::context::log_detached;
 use super::main_thread::{self, ServerLock};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +10,17 @@ static PANICS: AtomicU64 = AtomicU64::new(0);
 /// How many panics were caught since the module was loaded.
 pub(crate) fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
+}
+
+/// Sends the place of each panic to the server's log, without a backtrace.
+///
+/// With RUST_BACKTRACE, Rust's own report aborts Debian's Valkey: it frees a path with the wrong allocator.
+pub(super) fn log_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        if let Some(place) = panic.location() {
+            log_detached("warning", &format!("redislock panicked at {place}"));
+        }
+    }));
 }
 
 /// Runs a callback. If it panics, this writes a line to the log and returns `otherwise`.
@@ -23,7 +35,7 @@ pub(crate) fn shield<T>(place: &str, otherwise: T, callback: impl FnOnce() -> T)
             .copied()
             .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
             .unwrap_or("no message");
-        super::context::log_detached("warning", &format!("a bug in {place}, caught: {what}"));
+        log_detached("warning", &format!("a bug in {place}, caught: {what}"));
         otherwise
     })
 }

@@ -8,7 +8,7 @@ use std::fs;
 
 /// Has the module panic in this callback.
 fn panics_in(builder: Builder, callback: &str) -> Builder {
-    builder.module(variant("panics")).env("REDISLOCK_PANIC", callback).env("RUST_BACKTRACE", "0").allow_bugs()
+    builder.module(variant("panics")).env("REDISLOCK_PANIC", callback).allow_bugs()
 }
 
 /// Restarts a server after a crash, and has it panic in this callback from then on.

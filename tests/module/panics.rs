@@ -130,8 +130,6 @@ fn b99_a_panic_in_any_callback_is_caught() {
                 .module(variant("panics"))
                 .env("REDISLOCK_PANIC", &callback)
                 .allow_bugs();
-            // These panics are expected, and each backtrace takes a third of a second.
-            let builder = builder.env("RUST_BACKTRACE", "0");
             let caught = format!("a bug in {callback}, caught: injected");
             // Settings are set once while the module is loaded, where the server knows them.
             if callback == "load" || (callback == "CONFIG SET" && version.has_config()) {
@@ -171,6 +169,28 @@ fn b99_a_panic_in_any_callback_is_caught() {
     });
 }
 
+#[test]
+#[ignore = "needs `make variants`"]
+fn a_panic_is_logged_when_backtraces_are_requested() {
+    on_every_server(|version| {
+        let server = Server::builder(version)
+            .module(variant("panics"))
+            .env("REDISLOCK_PANIC", "a command")
+            .env("RUST_BACKTRACE", "1")
+            .allow_bugs()
+            .start();
+
+        let reply = cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 1000);
+
+        assert_eq!(reply.error(), "ERR redislock: internal error, see the server's log");
+        assert_eq!(server.info("lock_panics"), "1");
+
+        let log = server.log();
+        assert!(log.contains("redislock panicked at src/ffi/shield.rs:"), "{log}");
+        assert!(log.contains("a bug in a command, caught: injected"), "{log}");
+    });
+}
+
 /// Whether this server surely calls it, in what is done here.
 fn is_called(callback: &str, version: Version) -> bool {
     match callback {
@@ -184,6 +204,8 @@ fn is_called(callback: &str, version: Version) -> bool {
         "CLIENT UNBLOCK" => version.has_client_unblock(),
         "unlink2" => !version.is_redis_6(),
         "after an event" => version.has_post_notification_jobs(),
+        // Only beside valkey-search.
+        "late reply" => false,
         // Only where memory is fragmented.
         "defrag" => false,
         _ => true,
