@@ -1,5 +1,5 @@
 //! Builds what tests need in C: the clock that they put servers on, a record of what was synced,
-//! and a module that stands beside the one under test.
+//! and modules that stand beside the one under test.
 //! The C compiler is the one that links Rust programs anyway.
 
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ fn main() {
     build("clock.c", "REDISLOCK_CLOCK_LIBRARY");
     build("disk.c", "REDISLOCK_DISK_LIBRARY");
     build("listener.c", "REDISLOCK_LISTENER_MODULE");
+    build("search.c", "REDISLOCK_SEARCH_MODULE");
 }
 
 /// Builds a shared object, and tells the package its path by a variable.

@@ -7,10 +7,7 @@ use redislock_core::Db;
 pub(super) fn key_counts() -> Vec<(Db, u64)> {
     detached::with(|ctx| {
         let selected = ctx.db();
-        let count = |db: Db| {
-            ctx.select(db);
-            (ctx.db() == db).then(|| (db, ctx.key_count()))
-        };
+        let count = |db: Db| ctx.try_select(db).then(|| (db, ctx.key_count()));
         let counts = (0..).map(Db).map_while(count).collect();
 
         // Timers start in this context's database, and Redis 6.2 replicates the EXEC after a timer's writes there. It has 16

@@ -101,6 +101,12 @@ impl Builder {
         self.config("loadmodule", format!("{} {event} {command}", env!("REDISLOCK_LISTENER_MODULE")))
     }
 
+    /// Also loads a stand-in for valkey-search, with an index on the prefix `order:`. See `search.c`.
+    #[must_use]
+    pub fn search(self) -> Self {
+        self.config("loadmodule", env!("REDISLOCK_SEARCH_MODULE"))
+    }
+
     /// Sets a line of the configuration; the value is written as in a configuration file, quotes included. A setting
     /// named again replaces the former one, except `loadmodule`, `user` and others that add up.
     #[must_use]

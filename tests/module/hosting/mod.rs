@@ -1,6 +1,7 @@
 //! The module in a server that other applications use, too: they notice neither that it is there nor that it is removed.
 
 mod costs;
+mod databases;
 mod differential;
 mod full_cluster;
 mod full_memory;

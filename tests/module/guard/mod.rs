@@ -1,5 +1,9 @@
 //! LOCK.GUARD: a command that runs only while its owner holds the lock, and as if its caller had sent it alone.
 
+mod every_command;
+mod search;
+mod vector_sets;
+
 use std::fs;
 use std::time::Duration;
 
