@@ -116,3 +116,25 @@ def test_an_ordinary_cold_start_does_not_use_up_the_wait(group: Group) -> None:
 
             assert max(starts) < COLD_START_SECONDS
             assert application.lost() == []
+
+
+def test_the_manuals_procedure_for_a_whole_group(group: Group) -> None:
+    primary = group.primary()
+    replicas = group.others(primary)
+    sentinel = f"{primary.family}-sentinel"
+
+    def run_on(hosts: list[Host], command: str) -> None:
+        concurrently(lambda host: host.run(command), hosts)
+
+    with writing(group) as application:
+        with keeping_a_lock(group):
+            run_on(group.hosts, f"systemctl stop {sentinel}")
+            run_on([primary], f"systemctl stop {group.unit}")
+            run_on(replicas, f"systemctl stop {group.unit}")
+
+            run_on([primary], f"systemctl start {group.unit}")
+            run_on(group.hosts, f"systemctl start {sentinel}")
+            run_on(replicas, f"systemctl start {group.unit}")
+
+        assert group.primary() is primary
+        assert application.lost() == []
