@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from groups import Cluster, SentinelGroup
-from nodes import BOUND, Node, Outcome, Site
+from nodes import BOUND, Node, Outcome, Site, until
 from other_application import beside_other_applications
 
 
@@ -71,6 +71,41 @@ async def test_a_primary_still_waits_for_a_replica_that_restarts(site: Site) -> 
         await replica.start()
         hook = await stopping
         assert hook.status == 0, hook
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("kind", [SentinelGroup, Cluster])
+async def test_a_primary_still_waits_for_replicas_that_run_without_a_link(
+    site: Site, kind: type[SentinelGroup | Cluster]
+) -> None:
+    """As replicas do while they load their files."""
+    deployment = kind(site)
+    await deployment.start()
+    primary = deployment.servers[0]
+
+    async with beside_other_applications(deployment):
+        await primary.ask("ACL", "SETUSER", "default", "-psync", "-sync")
+        await primary.ask("CLIENT", "KILL", "TYPE", "replica")
+        stopping = asyncio.create_task(shut_down(primary))
+        await asyncio.sleep(5)
+        assert not stopping.done(), stopping.result()
+
+        await primary.ask("ACL", "SETUSER", "default", "+@all")
+        hook = await stopping
+        assert hook.status == 0, hook
+
+
+@pytest.mark.thorough
+async def test_a_primary_that_sentinel_has_replaced_can_stop(site: Site) -> None:
+    group = SentinelGroup(site)
+    await group.start()
+    primary = group.servers[0]
+
+    await until("the failover begins", lambda: group.sentinels[0].ask("SENTINEL", "FAILOVER", "locks"))
+    await primary.shows(connected_slaves=0)
+
+    hook = await primary.script("stop-hook.sh")
+    assert (hook.status, "this replica can stop" in hook.output) == (0, True), hook
 
 
 @pytest.mark.quick
