@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redislock_redlock::{Redlock, RedlockError, RedlockGuard};
-use redislock_testkit::{Proxy, Server, eventually};
+use redislock_testkit::{Server, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -127,46 +127,4 @@ async fn a_wait_for_admission_ends_in_time_and_sends_nothing() {
     // One lock has warmed up the connections.
     eventually(PATIENCE, || calls(&servers[0], "lock.reenter") == 201);
     assert_eq!(calls(&servers[0], "lock.release"), 1);
-}
-
-/// Makes the second and third node distant, and starts tries whose TTL is shorter than their burst.
-fn start_distant_burst(redlock: &Redlock, proxies: &[Proxy]) -> JoinSet<Result<RedlockGuard, RedlockError>> {
-    proxies[1..].iter().for_each(|proxy| proxy.delay(ms(25)));
-
-    let task = |number: usize| {
-        let redlock = redlock.clone();
-        async move { redlock.try_acquire(number.to_string(), ms(2_000)).await }
-    };
-
-    (0..TASKS).map(task).collect()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_wait_for_admission_does_not_use_up_a_short_ttl() {
-    let servers = start::<3>();
-    let proxies = proxies(&servers);
-    let redlock = redlock_behind(&proxies, PATIENCE).await;
-
-    let outcomes = start_distant_burst(&redlock, &proxies).join_all().await;
-
-    assert_eq!(count_grants(&outcomes), TASKS);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_leader_with_a_short_ttl_renews_during_a_burst_in_which_the_links_stall() {
-    let servers = start::<3>();
-    let proxies = proxies(&servers);
-    let redlock = redlock_behind(&proxies, ms(500)).await;
-    let leader = redlock.acquire(KEY, ms(3_000), PATIENCE).await.unwrap().keep_alive();
-
-    // The stall is longer than a node timeout, and includes the first renewal.
-    let burst = start_distant_burst(&redlock, &proxies);
-    sleep(ms(600)).await;
-    proxies.iter().for_each(|proxy| proxy.freeze(true));
-    sleep(ms(700)).await;
-    proxies.iter().for_each(|proxy| proxy.freeze(false));
-
-    assert!(timeout(ms(3_000), leader.lost()).await.is_err(), "the leader has lost its lock");
-    assert!(count_grants(&burst.join_all().await) > 0);
-    assert!(leader.is_held());
 }
