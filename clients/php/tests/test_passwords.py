@@ -106,3 +106,24 @@ def test_the_dsn_in_an_error_of_an_older_symfony_is_left_out(stack: ExitStack, p
 
     assert "connection" in message.lower()
     assert MARK not in message
+
+
+@pytest.mark.parametrize("url", [f"redis://:{PASSWORD}@ADDRESS", f"tcp://ADDRESS?password={PASSWORD}"])
+def test_the_url_of_a_sentinel_is_refused_without_its_password(stack: ExitStack, php: str, url: str) -> None:
+    primary = stack.enter_context(Server())
+    config = f"sentinel monitor locks {primary.host} {primary.port} 1"
+    sentinel = stack.enter_context(Server(is_sentinel=True, config=config))
+
+    worker = Worker(stack, php)
+    worker.define(address=sentinel.address, url=url.replace("ADDRESS", sentinel.address))
+    assert worker.run(r"return Redislock\Sentinel::primary('locks', [$address])") == [primary.host, primary.port]
+
+    message = worker.run(r"""
+        try {
+            Redislock\Sentinel::primary('locks', [$url]);
+        } catch (InvalidArgumentException $error) {
+            return $error->getMessage();
+        }
+    """)
+    assert "must be host:port" in message
+    assert MARK not in message
