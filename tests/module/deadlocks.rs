@@ -267,6 +267,7 @@ impl History {
                 self.steps.push(format!("{owner}: release {key}"));
                 self.world.holders.entry(key).or_default().remove(owner);
                 let reply = cmd!(client, "LOCK.RELEASE", key, owner, "ALL");
+                assert!(!reply.is_error(), "{reply:?}: {:#?}", self.steps);
                 assert_eq!(reply.is_nil(), mode.is_none(), "{:#?}", self.steps);
                 reply
             }
@@ -333,7 +334,7 @@ impl History {
     }
 }
 
-fn histories(version: Version, seeds: std::ops::Range<u64>) {
+fn histories(version: Version, seeds: impl Iterator<Item = u64>) {
     let mut history = History::new(version);
     for seed in seeds {
         history.play(seed, 40);
@@ -418,7 +419,7 @@ fn all_at_once(version: Version, rounds: usize) {
 #[test]
 fn every_request_that_closes_a_cycle_gets_deadlock_at_once() {
     on_every_server(|version| {
-        histories(version, 0..60);
+        histories(version, redislock_testkit::seeds(60));
     });
 }
 

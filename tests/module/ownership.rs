@@ -4,7 +4,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::support::SOON;
-use redislock_testkit::{Client, Holder, LockInfo, Proxy, Server, cmd, eventually, on_every_server, send};
+use redislock_testkit::{
+    Client, Holder, LockInfo, Proxy, Reply, Server, cmd, eventually, on_every_server, send,
+};
 
 /// Waits until a lease of so many milliseconds, begun before now, is over.
 fn outlive(ttl: u64) {
@@ -118,7 +120,7 @@ fn b10_a_lease_lasts_as_long_as_asked() {
             let native = cmd!(other, "PTTL", "k").int();
             assert!(native <= i64::from(ttl), "PTTL is {native} of {ttl}");
             let lasted = eventually(SOON, || {
-                let granted = !cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000).is_nil();
+                let granted = matches!(cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000), Reply::Int(_));
                 granted.then(|| start.elapsed())
             });
             assert!(lasted >= Duration::from_millis(u64::from(ttl)), "{ttl} ms lasted {lasted:?}");

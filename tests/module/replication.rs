@@ -522,7 +522,7 @@ fn b89_a_lease_grows_only_by_the_delay_on_a_replica_that_lags() {
         let left = Holder::of(&mut other, "k").ttl;
         assert!(left <= 4000 - passed + 5, "{left} ms left, {passed} ms after the record arrived");
         let granted = eventually(SOON, || {
-            let granted = !cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000).is_nil();
+            let granted = matches!(cmd!(other, "LOCK.ACQUIRE", "k", "B", 50_000), Reply::Int(_));
             granted.then(Instant::now)
         });
         assert!(granted - before >= Duration::from_millis(4000), "after {:?}", granted - before);

@@ -2,8 +2,8 @@
 
 use crate::support::{SOON, assert_waits_after, at_once, expire_early, number};
 use redislock_testkit::{
-    Client, Clock, Fsync, LockInfo, Server, Version, assert_clean_memory, cmd, eventually, holders, now_ms,
-    on_every_server, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
+    Client, Clock, Fsync, LockInfo, Reply, Server, Version, assert_clean_memory, cmd, eventually, holders,
+    now_ms, on_every_server, promote, send, start_under_valgrind, until_waiting, wait_in_sync, waiters,
 };
 use std::time::{Duration, Instant};
 
@@ -264,7 +264,7 @@ fn a_stepped_clock_ends_no_lease() {
             clock.step(-step);
             assert_held(&mut client, &fences);
             // It still ends when it should.
-            eventually(SOON, || !cmd!(client, "LOCK.ACQUIRE", "short", "next", 1000).is_nil());
+            eventually(SOON, || matches!(cmd!(client, "LOCK.ACQUIRE", "short", "next", 1000), Reply::Int(_)));
         }
     });
 }

@@ -237,7 +237,8 @@ fn locks_are_taken_in_the_database_of_the_client() {
             cmd!(client, "MOVE", "moved", 1);
             client.cmd(&command.split(' ').collect::<Vec<_>>());
             let answers = cmd!(client, "EXEC");
-            assert!(!answers.array()[1].is_nil(), "{command}: {answers:?}");
+            let reply = &answers.array()[1];
+            assert!(!reply.is_error() && !reply.is_nil(), "{command}: {answers:?}");
             cmd!(client, "SELECT", 1).ok();
             cmd!(client, "MOVE", "moved", 0);
             cmd!(client, "SELECT", 0).ok();

@@ -135,7 +135,7 @@ fn b43_mrenew_and_mrelease_reply_null_for_a_lost_key() {
             let other = cmd!(client, "LOCK.ACQUIRE", "x", "B", 50_000).int();
             let before = cmd!(client, "DUMP", "x");
             let replies = say(&mut client, "LOCK.MRENEW 3 y x z A 60000");
-            assert!(replies.array()[1].is_nil() && !replies.array()[0].is_nil(), "{loss}");
+            assert!(replies.array()[1].is_nil() && replies.array()[0].int() > 0, "{loss}");
             let replies = say(&mut client, "LOCK.MRELEASE 3 x y z A");
             assert_eq!(replies, Reply::Array(vec![Reply::Nil, Reply::Int(0), Reply::Int(0)]), "{loss}");
             assert_eq!(cmd!(client, "DUMP", "x"), before);

@@ -66,6 +66,7 @@ impl Node {
     }
 }
 
+/// The result of a transmit. Without replies, it is reported as a failure.
 #[derive(Clone)]
 struct Answer {
     transmit: Transmit,
@@ -74,8 +75,8 @@ struct Answer {
 
 struct Driver {
     coordinator: Coordinator,
-    /// For each node.
-    under_way: Vec<VecDeque<Transmit>>,
+    /// For each node: the transmits that it has not run yet.
+    in_flight: Vec<VecDeque<Transmit>>,
     undelivered: Vec<Answer>,
     delivered: Vec<Answer>,
     requests: Vec<Call>,
@@ -93,7 +94,7 @@ impl Driver {
     fn new(nodes: usize, rng: &mut SmallRng) -> Self {
         Self {
             coordinator: Coordinator::new(Config::new(vec!["node"; nodes], rng.random())),
-            under_way: vec![VecDeque::new(); nodes],
+            in_flight: vec![VecDeque::new(); nodes],
             undelivered: Vec::new(),
             delivered: Vec::new(),
             requests: Vec::new(),
@@ -101,6 +102,7 @@ impl Driver {
         }
     }
 
+    /// Takes one random step, half of the time with an outdated timestamp.
     fn act(&mut self, nodes: &mut [Node], now: u64, rng: &mut SmallRng) {
         let timestamp = if rng.random() { now } else { rng.random_range(0..=now) };
         match rng.random_range(0..100) {
@@ -116,24 +118,27 @@ impl Driver {
             }
         }
         while let Some(transmit) = self.coordinator.poll_transmit() {
-            self.under_way[transmit.node()].push_back(transmit);
+            self.in_flight[transmit.node()].push_back(transmit);
         }
     }
 
+    /// Lets a random node run its next transmit, or loses that. Sometimes it also reports the following one as failed,
+    /// although that will still run.
     fn carry_command(&mut self, nodes: &mut [Node], now: u64, rng: &mut SmallRng) {
         let node = rng.random_range(0..nodes.len());
-        let Some(transmit) = self.under_way[node].pop_front() else { return };
+        let Some(transmit) = self.in_flight[node].pop_front() else { return };
 
         let run = |command| nodes[node].run(&words(command), now);
         let commands = transmit.commands();
         let replies = rng.random_ratio(9, 10).then(|| commands.iter().map(run).collect());
 
-        if let Some(next) = self.under_way[node].front().filter(|_| rng.random_ratio(1, 10)) {
+        if let Some(next) = self.in_flight[node].front().filter(|_| rng.random_ratio(1, 10)) {
             self.undelivered.push(Answer { transmit: next.clone(), replies: None });
         }
         self.undelivered.push(Answer { transmit, replies });
     }
 
+    /// Gives the coordinator a random answer: a new one, or a recent one again. A few are dropped.
     fn deliver_answer(&mut self, timestamp: u64, rng: &mut SmallRng) {
         let answer = if self.undelivered.is_empty() || rng.random_ratio(1, 4) {
             self.delivered.rchunks(30).next().and_then(|recent| recent.choose(rng))
@@ -150,6 +155,7 @@ impl Driver {
         }
     }
 
+    /// Releases, renews or cancels a recent lock, whatever its state, or requests a new one.
     fn use_lock(&mut self, timestamp: u64, rng: &mut SmallRng) {
         let now = at(timestamp);
         let ttl = ms(rng.random_range(100..1500));
@@ -169,6 +175,7 @@ impl Driver {
         }
     }
 
+    /// Checks the invariants at the top of this file, for each lock of this driver.
     fn check(
         &mut self,
         nodes: &[Node],
@@ -207,6 +214,7 @@ impl Driver {
     }
 }
 
+/// Runs one history, in which two drivers compete on one to five nodes.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let new_node = |_| Node { holder: None, counter: rng.random_range(0..1000), knows_gt: rng.random() };
@@ -232,7 +240,7 @@ fn no_order_repeat_or_delay_of_answers_fools_the_coordinator() {
     let seeds = std::env::var("REDISLOCK_SIM_SEEDS").map_or(100, |seeds| seeds.parse().unwrap());
 
     let mut counts = Counts::default();
-    for seed in 0..seeds {
+    for seed in redislock_testkit::seeds(seeds) {
         assert_eq!(play(seed, &mut counts), Ok(()), "seed {seed}");
     }
 
