@@ -242,7 +242,7 @@ impl Locker {
                 answers.iter().filter(|(_, answer)| matches!(answer, Err(Vote::Unreachable(_))));
             2 * unreachable.count() >= answers.len()
         };
-        self.driver.here().retrying(query, is_outage).await
+        self.driver.for_this_process().retrying(query, is_outage).await
     }
 }
 

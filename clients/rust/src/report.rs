@@ -1,4 +1,4 @@
-//! What goes to `tracing` and `metrics`. The engine only collects it, since a logger may block.
+//! What goes to `tracing` and `metrics`. The dispatcher only collects it, since a logger may block.
 
 use std::time::Duration;
 

@@ -70,7 +70,7 @@ impl Server {
     /// # Ok(()) });
     /// ```
     pub async fn ask(&self, commands: &[Cmd]) -> Result<Vec<Value>, Vote> {
-        self.driver.here().send(self.node, self.slot, commands.to_vec(), self.is_patient).await
+        self.driver.for_this_process().send(self.node, self.slot, commands.to_vec(), self.is_patient).await
     }
 
     /// Sends one command, and reads its reply.

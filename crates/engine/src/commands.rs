@@ -1,31 +1,36 @@
-//! The module's commands for each question.
+//! Encodes a question as the module's commands.
+//!
+//! Most questions need one command. Further ones follow in the same pipeline, to save round trips. [`replies`](crate::replies)
+//! reads their replies in the same order.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Cmd, cmd};
 
-use crate::terms::{Ask, Mode, Terms};
+use crate::question::Ask;
+use crate::terms::{Mode, Terms};
 use crate::time::millis;
 
-/// For how long a blind probe holds the lock if its release gets lost.
+/// The TTL of a trial acquisition. If its release is lost, it blocks the lock for only this long.
 const PROBE_TTL: Duration = Duration::from_millis(100);
 
-/// A mailbox, with the id of a request or the cursor of a read.
+/// A reference to a mailbox, in which the server leaves the outcomes of requests that wait.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Via {
     pub mailbox: Arc<[u8]>,
+    /// The id of a request, or the cursor of a read.
     pub number: u64,
 }
 
 /// Options that older modules don't know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// Sent only if it is above 1.
+    /// How many of a semaphore's permits to take. It is sent only if it is above 1.
     pub(crate) permits: u32,
     /// Whether a renewal has `GT`, so that it can't shorten the lease if it arrives late.
-    pub(crate) gt: bool,
+    pub(crate) only_extends: bool,
 }
 
 /// Whether a writer takes over a lease. A renewal succeeds in any mode, so the mode has to be looked up.
@@ -33,52 +38,42 @@ pub(crate) fn checks_mode(terms: &Terms, ask: Ask) -> bool {
     terms.takes_over && terms.mode == Mode::Exclusive && matches!(ask, Ask::Confirm { .. })
 }
 
-/// The commands for a question. The reply to the first one is the vote.
+/// Returns the pipeline for a question. The reply to its first command is the vote.
 pub(crate) fn commands(terms: &Terms, ask: Ask, options: Options, via: Option<&Via>) -> Vec<Cmd> {
-    let raise = |to: u64| command(terms, "LOCK.FENCE", "").arg(to).take();
+    // An argument that is `None` is left out.
     let mailbox = via.map(|via| ("VIA", &*via.mailbox, via.number));
+    let session = terms.binds(ask).then_some("SESSION");
 
-    let mut commands = vec![match ask {
-        Ask::Take { .. } => {
-            take(terms, terms.ttl, options).arg(terms.session.then_some("SESSION")).arg(mailbox).take()
-        }
+    let first = match ask {
+        Ask::Take { .. } => acquire(terms, terms.ttl, options).arg(session).arg(mailbox).take(),
         Ask::Queue { ttl, blocking_ttl, timeout } => {
             let ttl = if via.is_some() { ttl } else { blocking_ttl };
-            take(terms, ttl, options).arg(("WAIT", timeout)).arg(mailbox).take()
+            acquire(terms, ttl, options).arg(("WAIT", timeout)).arg(mailbox).take()
         }
-        Ask::Confirm { .. } => renew(terms, terms.ttl, terms.session),
-        Ask::Renew { ttl, reclaim, .. } => renew(terms, ttl, terms.binds(ask))
-            .arg(reclaim.map(|token| ("RECLAIM", token)))
-            .arg(options.gt.then_some("GT"))
-            .take(),
-        Ask::Raise { to } => raise(to),
-        Ask::Downgrade => command(terms, "LOCK.DOWNGRADE", ""),
+        Ask::Confirm { .. } => renew(terms, terms.ttl).arg(session).take(),
+        Ask::Renew { ttl, reclaim, .. } => {
+            let reclaim = reclaim.map(|token| ("RECLAIM", token));
+            let gt = options.only_extends.then_some("GT");
+            renew(terms, ttl).arg(session).arg(reclaim).arg(gt).take()
+        }
+        Ask::Raise { to } => raise_token(terms, to),
+        Ask::Downgrade => command("LOCK.DOWNGRADE", terms),
         Ask::Release => return release(terms),
         Ask::Ping | Ask::Other => cmd("PING"),
-    }];
+    };
 
-    if let Ask::Take { propose: Some(fence) } | Ask::Confirm { propose: Some(fence) } = ask {
-        commands.push(raise(fence));
+    let mut commands = vec![first];
+    if let Some(token) = ask.proposed_token() {
+        commands.push(raise_token(terms, token));
     }
     if checks_mode(terms, ask) {
         commands.extend(info(terms));
     }
     if let Some(replicas) = terms.replicas_for(ask) {
-        // WAIT covers only what its own connection has written. So only a reply that comes with a write counts as a
-        // grant. `HELD` has none, and is followed by a renewal.
+        // WAIT covers only the writes of its own connection, so it must be in the same pipeline as the grant.
         commands.push(cmd("WAIT").arg(replicas.count).arg(millis(replicas.within)).take());
     }
     commands
-}
-
-/// The beginning of a command for one key or for several: its name, the keys and the owner.
-fn command(terms: &Terms, single: &str, several: &str) -> Cmd {
-    let mut command = Cmd::with_capacity(8, 192);
-    match &terms.keys[..] {
-        [key] => command.arg(single).arg(key),
-        keys => command.arg(several).arg(keys.len()).arg(keys),
-    };
-    command.arg(&*terms.owner).take()
 }
 
 pub(crate) fn info(terms: &Terms) -> Vec<Cmd> {
@@ -86,52 +81,82 @@ pub(crate) fn info(terms: &Terms) -> Vec<Cmd> {
 }
 
 /// Takes the lock if it is free, and releases it at once.
-pub(crate) fn blind_probe(terms: &Terms) -> Vec<Cmd> {
-    let mut commands = vec![take(terms, PROBE_TTL, Options::default())];
+pub(crate) fn trial_acquire(terms: &Terms) -> Vec<Cmd> {
+    let mut commands = vec![acquire(terms, PROBE_TTL, Options::default())];
     commands.extend(release(terms));
     commands
 }
 
-fn take(terms: &Terms, ttl: Duration, options: Options) -> Cmd {
-    let single = if terms.nth.is_some() { "LOCK.REENTER" } else { "LOCK.ACQUIRE" };
-    let mut command = command(terms, single, "LOCK.MACQUIRE");
-    command.arg(millis(ttl));
-
-    match terms.mode {
-        Mode::Exclusive => &mut command,
-        Mode::Shared => command.arg("SHARED"),
-        Mode::Limited(limit) if options.permits > 1 => {
-            command.arg(("SHARED", "LIMIT", limit, "PERMITS", options.permits))
-        }
-        Mode::Limited(limit) => command.arg(("SHARED", "LIMIT", limit)),
-    };
-    command.arg(terms.nth.map(|nth| ("HOLD", nth))).take()
-}
-
-fn renew(terms: &Terms, ttl: Duration, binds: bool) -> Cmd {
-    command(terms, "LOCK.RENEW", "LOCK.MRENEW").arg(millis(ttl)).arg(binds.then_some("SESSION")).take()
-}
-
-/// A release that also ends the owner's wait. `LOCK.MRELEASE` does not do that by itself.
-pub(crate) fn withdrawal(terms: &Terms) -> Vec<Cmd> {
+/// `LOCK.RELEASE` also ends the owner's wait, but `LOCK.MRELEASE` does not. So several keys need both commands.
+pub(crate) fn release_and_leave_queue(terms: &Terms) -> Vec<Cmd> {
     let mut commands = release(terms);
-    if let [first, _, ..] = &terms.keys[..] {
-        commands.insert(0, cmd("LOCK.RELEASE").arg(first).arg(&*terms.owner).arg("ALL").take());
+    if terms.keys.len() > 1 {
+        commands.insert(0, cmd("LOCK.RELEASE").arg(&terms.keys[0]).arg(&*terms.owner).arg("ALL").take());
     }
     commands
 }
 
-fn release(terms: &Terms) -> Vec<Cmd> {
-    let mut release = command(terms, "LOCK.RELEASE", "LOCK.MRELEASE");
-    match (terms.keys.len(), terms.nth) {
-        // An inner hold, which may safely be released twice.
-        (1, Some(nth)) if nth > 1 => _ = release.arg("HOLD").arg(nth),
-        (1, _) => _ = release.arg("ALL"),
-        _ => {}
-    }
+fn acquire(terms: &Terms, ttl: Duration, options: Options) -> Cmd {
+    let name = match terms.keys.len() {
+        1 if terms.is_reentrant() => "LOCK.REENTER",
+        1 => "LOCK.ACQUIRE",
+        _ => "LOCK.MACQUIRE",
+    };
+    let mut command = command(name, terms);
+    command.arg(millis(ttl));
 
-    let downgrade = terms.upgrades.then(|| command(terms, "LOCK.DOWNGRADE", ""));
-    [release].into_iter().chain(downgrade).collect()
+    if terms.mode != Mode::Exclusive {
+        command.arg("SHARED");
+    }
+    if let Mode::Limited(limit) = terms.mode {
+        command.arg(("LIMIT", limit));
+        if options.permits > 1 {
+            command.arg(("PERMITS", options.permits));
+        }
+    }
+    if let Some(hold_count) = terms.nth {
+        command.arg(("HOLD", hold_count));
+    }
+    command
+}
+
+fn renew(terms: &Terms, ttl: Duration) -> Cmd {
+    let name = if terms.keys.len() == 1 { "LOCK.RENEW" } else { "LOCK.MRENEW" };
+    command(name, terms).arg(millis(ttl)).take()
+}
+
+fn raise_token(terms: &Terms, to: u64) -> Cmd {
+    command("LOCK.FENCE", terms).arg(to).take()
+}
+
+fn release(terms: &Terms) -> Vec<Cmd> {
+    // Both HOLD and ALL make the release idempotent.
+    let release = match terms.keys.len() {
+        1 if terms.is_nested() => command("LOCK.RELEASE", terms).arg(("HOLD", terms.nth)).take(),
+        1 => command("LOCK.RELEASE", terms).arg("ALL").take(),
+        _ => command("LOCK.MRELEASE", terms),
+    };
+
+    let mut commands = vec![release];
+    if terms.upgrades {
+        // This undoes an upgrade that has failed, so the outer hold has to be shared again.
+        commands.push(command("LOCK.DOWNGRADE", terms));
+    }
+    commands
+}
+
+/// Begins a command with its name, its keys and the owner.
+fn command(name: &str, terms: &Terms) -> Cmd {
+    // Reserving this much spares the usual command a reallocation.
+    const USUAL_ARGUMENTS: usize = 8;
+    const USUAL_BYTES: usize = 192;
+
+    let mut command = Cmd::with_capacity(USUAL_ARGUMENTS, USUAL_BYTES);
+    match &terms.keys[..] {
+        [key] => command.arg(name).arg(key),
+        keys => command.arg(name).arg(keys.len()).arg(keys),
+    };
+    command.arg(&*terms.owner).take()
 }
 
 #[cfg(test)]
@@ -176,6 +201,7 @@ mod tests {
         check(&plain, Ask::Release, "LOCK.RELEASE k A ALL");
         let reclaim = Ask::Renew { ttl: plain.ttl, binds: false, reclaim: Some(7) };
         check(&plain, reclaim, "LOCK.RENEW k A 1000 RECLAIM 7");
+
         let limited = terms(&["k"], Mode::Limited(3), true, None);
         check(
             &limited,
@@ -183,11 +209,13 @@ mod tests {
             "LOCK.ACQUIRE k A 1000 SHARED LIMIT 3 WAIT 5",
         );
         check(&limited, Ask::Confirm { propose: None }, "LOCK.RENEW k A 1000 SESSION");
+
         let mut nested = terms(&["k"], Mode::Exclusive, false, Some(2));
         check(&nested, Ask::Take { propose: None }, "LOCK.REENTER k A 1000 HOLD 2");
         check(&nested, Ask::Release, "LOCK.RELEASE k A HOLD 2");
         nested.upgrades = true;
         check(&nested, Ask::Release, "LOCK.RELEASE k A HOLD 2; LOCK.DOWNGRADE k A");
+
         let several = terms(&["x", "y"], Mode::Exclusive, false, None);
         check(
             &several,

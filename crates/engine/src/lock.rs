@@ -1,21 +1,28 @@
-//! The life of one owner's lock, from its request to its release.
+//! The state machine of one owner's lock, from its request to its release.
 //!
-//! [`Lock::step`] is the only way in. It first checks whether the lease has expired, then applies the input, and then
-//! starts what has become due. The work is divided like this:
+//! A holder must never rely on a lease that has ended, however late an answer arrives. So every input goes through
+//! [`Lock::step`], which checks the lease before it does anything else. These files handle the inputs:
 //!
-//! * [`holds`] takes, nests, downgrades and releases holds.
-//! * [`renewals`] decides when to renew, and wins back nodes that lack the lease.
-//! * [`rounds`] counts the votes of renewals, downgrades and releases.
-//! * [`metrics`] makes sure that each grant is counted once.
+//! | file | job |
+//! |---|---|
+//! | [`acquiring`] | requests the first hold, and nested ones |
+//! | [`releasing`] | releases, downgrades and cancels |
+//! | [`renewals`] | decides when to renew |
+//! | [`rounds`] | sends renewals, downgrades and releases to all nodes, and applies their results |
+//! | [`reacquiring`] | takes the lock again at a node that has lost the lease |
+//! | [`loss`] | notices that the lock is lost |
 
+mod acquiring;
 pub(crate) mod context;
-mod holds;
+mod loss;
 mod metrics;
 mod node;
+mod reacquiring;
+mod releasing;
 mod renewals;
 mod rounds;
+mod state;
 
-use std::collections::VecDeque;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,26 +30,24 @@ use std::time::Duration;
 use self::context::LockContext;
 use self::metrics::Metrics;
 use self::node::NodeLease;
-use crate::acquisition::{Acquisition, StaleNodes};
-use crate::context::{Answer, Id};
-use crate::error::{Error, LossReason};
-use crate::events::{Call, Ending, Event, Report, State};
+use self::state::{Holds, Renewal, Renewals, Round};
+use crate::acquisition::Acquisition;
+use crate::acquisition::state::StaleNodes;
+use crate::error::LossReason;
+use crate::events::{Call, State};
 use crate::lease::Lease;
-use crate::renewal::HolderRound;
-use crate::terms::{Ask, Terms};
+use crate::question::{Answer, Ask, Id};
+use crate::terms::Terms;
 use crate::time::Moment;
 use crate::votes::Vote;
 
-/// After a reconnection, the renewals of all locks are spread over this time.
-const RECONNECT_SPREAD: Duration = Duration::from_millis(250);
-
-/// What can happen to a lock. The coordinator's methods of the same names explain them.
+/// What can happen to a lock. Those up to `EndWaits` are the application's calls of the coordinator's methods.
 pub(crate) enum Input {
-    /// [`Acquisition::start`] explains `queues`.
     Acquire {
         call: Call,
         terms: Arc<Terms>,
         permits: u32,
+        /// If this is not empty, the request skips the first round, and waits at the first of these nodes.
         queues: Vec<usize>,
     },
     Accept(Call),
@@ -54,137 +59,103 @@ pub(crate) enum Input {
     Lose(LossReason),
     HandOver,
     EndWaits,
+
+    /// A node has answered a question about this operation.
     Answer(Ask, Answer),
-    /// The request with this serial is in its queue (`Refused`), or its node has become unreachable.
+    /// The request with this serial is queued (`Refused`), or its node has become unavailable.
     Waiting(Id, Vote),
+    /// The queues of these nodes are stuck behind a leftover lease.
     Avoid(StaleNodes),
+    /// A node has a new primary.
     Failover,
+    /// This node has a new connection.
     Connected(usize),
+    /// The connection to this node has ended.
     Disconnected(usize),
+    /// Time has passed.
     Time,
-}
-
-/// The hold that is being asked for. Holds have numbers, so there is one at a time.
-struct Request {
-    call: Call,
-    acquisition: Acquisition,
-}
-
-/// A nested request that waits for its turn.
-struct Deferred {
-    call: Call,
-    since: Moment,
-    until: Moment,
-    /// Whether it is a first hold or an upgrade. Any other hold needs nothing from other owners.
-    waits_for_others: bool,
-}
-
-/// A renewal that waits for its turn. The default is one in the background.
-#[derive(Default)]
-struct Renewal {
-    call: Option<Call>,
-    ttl: Option<Duration>,
-}
-
-/// A renewal, a downgrade or a release that is under way.
-struct Round {
-    ask: Ask,
-    /// `None` in the background.
-    call: Option<Call>,
-    /// The fence of the lock when the round began.
-    fence: u64,
-    voting: HolderRound,
-}
-
-/// The owner's holds, and the requests for further ones.
-#[derive(Default)]
-struct Holds {
-    count: u32,
-    request: Option<Request>,
-    deferred: Vec<Deferred>,
-    /// Holds that the application has not accepted. They are not renewed: it may never come for them.
-    unaccepted: Vec<Call>,
-    /// Whether an acquisition found that others want the lock, too.
-    met_others: bool,
-}
-
-/// What the next renewal depends on.
-#[derive(Default)]
-struct Renewals {
-    /// Renewals run one at a time, since each may have another ttl.
-    waiting: VecDeque<Renewal>,
-    /// Whether a release of this owner's last hold was sent for another lock.
-    may_be_released: bool,
-    /// The shortest ttl of a renewal whose connection has ended before the reply. The network may still deliver it.
-    unanswered_ttl: Option<Duration>,
-    /// Whether a node has another primary, and no renewal has succeeded since.
-    is_unconfirmed: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Lock {
     pub(crate) terms: Arc<Terms>,
+    /// How many of a semaphore's permits it takes. Any other lock has 1.
     pub(crate) permits: u32,
+    /// The fencing token.
     pub(crate) fence: u64,
 
     lease: Lease,
     nodes: Vec<NodeLease>,
-    /// When so many nodes may have closed a silent connection that the session has no majority.
+    /// For a lock that is bound to its connections: until when a majority of the servers is sure to keep them open.
     session_ends: Option<Moment>,
     lost: Option<LossReason>,
-    /// The calls that wait for the loss.
+    /// The calls that end when the lock is lost.
     watchers: Vec<Call>,
 
     holds: Holds,
     renewals: Renewals,
-    /// The oldest first.
+    /// The rounds that some node has not answered yet, the oldest first.
     rounds: Vec<Round>,
-    /// Questions with a lower serial belong to an earlier round than the last.
-    last_round: Id,
+    /// Questions with a higher serial were asked after the latest round began.
+    serial_before_latest_round: Id,
     metrics: Metrics,
 }
 
-/// What the coordinator uses.
 impl Lock {
+    /// Applies an input, and starts the work that has become due. It leaves its questions and events in `cx`.
     pub(crate) fn step(&mut self, input: Input, cx: &mut LockContext) {
-        // First of all, so that no late answer revives a lease that the application may have seen end.
-        if let Some(reason) = self.loss(cx.now) {
+        // This comes first, so that no late answer revives a lease that the application may have seen expire.
+        if let Some(reason) = self.loss_reason(cx.now) {
             self.lose(reason, cx);
         }
 
         self.apply(input, cx);
+
         if self.terms.session && self.is_held() {
             self.check_session(cx);
         }
-        self.renew_if_due(cx);
-        self.end_waiting_calls(cx);
+        if self.is_held() {
+            self.renew_if_due(cx);
+        } else {
+            self.fail_holder_calls(cx);
+        }
+        self.resolve_deferred_requests(cx);
     }
 
-    /// When the lock needs [`Input::Time`].
+    /// Returns when the lock needs [`Input::Time`].
     pub(crate) fn wake_at(&self) -> Moment {
-        let request = self.holds.request.iter().map(|request| request.acquisition.wake_at());
-        let deferred = self.holds.deferred.iter().map(|deferred| deferred.until);
-        let end = self.lease.valid_until.min(self.session_ends.unwrap_or(Moment::NEVER));
+        let mut next = self.next_background_renewal();
 
-        request.chain(deferred).chain(self.is_held().then_some(end)).fold(self.renew_at(), Moment::min)
+        if let Some(request) = &self.holds.request {
+            next = next.min(request.acquisition.wake_at());
+        }
+        for deferred in &self.holds.deferred {
+            next = next.min(deferred.deadline);
+        }
+        if self.is_held() {
+            next = next.min(self.lease.valid_until).min(self.session_ends.unwrap_or(Moment::NEVER));
+        }
+        next
     }
 
-    /// The clock decides, whether or not a step has noticed the time.
+    /// Returns the state at the time `now`. An expired lease counts as lost even before its timer has run.
     pub(crate) fn state(&self, now: Moment) -> State {
         if self.holds.count == 0 {
             return if self.holds.request.is_some() { State::Acquiring } else { State::Ended };
         }
 
-        let held = State::Held { fence: self.fence, valid_until: self.lease.valid_until };
-        self.loss(now).map_or(held, State::Lost)
+        match self.loss_reason(now) {
+            Some(reason) => State::Lost(reason),
+            None => State::Held { fence: self.fence, valid_until: self.lease.valid_until },
+        }
     }
 
-    /// As of the last step.
+    /// Returns whether the lock was held at the last step. Unlike [`Self::state`], it does not check the time.
     pub(crate) fn is_held(&self) -> bool {
         self.holds.count > 0 && self.lost.is_none()
     }
 
-    /// Whether the lock is held, or its first hold is being asked for.
+    /// Returns whether the lock is held or being acquired.
     pub(crate) fn is_in_use(&self) -> bool {
         self.is_held() || self.holds.request.is_some()
     }
@@ -193,123 +164,61 @@ impl Lock {
         self.holds.count == 1 && self.holds.request.is_none()
     }
 
-    /// Whether no hold and no call needs it any more.
-    pub(crate) fn is_over(&self) -> bool {
+    /// Returns whether no hold and no call needs it any more, so that the coordinator can forget it.
+    pub(crate) fn is_finished(&self) -> bool {
         self.holds.count == 0
             && self.holds.request.is_none()
             && self.rounds.iter().all(|round| round.voting.is_decided())
     }
 
-    /// The acquisition of the first hold, while it waits in a queue.
-    pub(crate) fn queued(&self) -> Option<&Acquisition> {
+    /// Returns the acquisition of the first hold, while it waits in a queue.
+    pub(crate) fn queued_acquisition(&self) -> Option<&Acquisition> {
         let acquisition = &self.holds.request.as_ref()?.acquisition;
         (self.holds.count == 0 && acquisition.is_queued()).then_some(acquisition)
     }
 
-    pub(crate) fn take_met_others(&mut self) -> bool {
-        take(&mut self.holds.met_others)
+    /// Returns whether the last step has found the lock contended, and resets that flag.
+    pub(crate) fn take_contention(&mut self) -> bool {
+        take(&mut self.holds.saw_contention)
     }
 
-    /// The application uses this lock's generated owner for another request, so it counts as a given one.
+    /// Treats the generated owner as a custom one from now on, because the application uses it for other requests.
     pub(crate) fn share_owner(&mut self) {
         Arc::make_mut(&mut self.terms).own = false;
     }
 
     fn apply(&mut self, input: Input, cx: &mut LockContext) {
         match input {
-            Input::Acquire { call, terms, permits, .. } if self.is_in_use() => {
-                self.nest(call, &terms, permits, cx);
-            }
             Input::Acquire { call, terms, permits, queues } => {
-                self.terms = terms.clone();
-                self.permits = permits;
-                self.nodes = vec![NodeLease::default(); cx.names.len()];
-                self.holds.request =
-                    Some(Request { call, acquisition: Acquisition::start(terms, &queues, cx) });
+                if self.is_in_use() {
+                    self.request_nested_hold(call, &terms, permits, cx);
+                } else {
+                    self.request_first_hold(call, terms, permits, &queues, cx);
+                }
             }
             Input::Accept(call) => self.accept(call, cx),
             Input::Cancel(call) => self.cancel(call, cx),
-            Input::Renew(call, ttl) => self.renewals.waiting.push_back(Renewal { call: Some(call), ttl }),
+            Input::Renew(call, ttl) => self.renewals.queue.push_back(Renewal { call: Some(call), ttl }),
             Input::Downgrade(call) => self.downgrade(call, cx),
             Input::Release(call) => self.release(Some(call), cx),
             Input::Watch(call) => self.watchers.push(call),
             Input::Lose(reason) => self.lose(reason, cx),
-            Input::HandOver => {
-                self.drop_hold(cx);
-                self.metrics.report_ending(Ending::Released, cx);
-            }
+            Input::HandOver => self.hand_over(cx),
             Input::EndWaits => self.end_waits(cx),
-            Input::Answer(ask, answer) => self.answered(ask, answer, cx),
-            Input::Waiting(serial, vote) => self.advance(cx, |acquisition, _| {
+
+            Input::Answer(ask, answer) => self.handle_answer(ask, answer, cx),
+            Input::Waiting(serial, vote) => self.step_acquisition(cx, |acquisition, _| {
                 acquisition.note_waiting(serial, vote);
                 None
             }),
-            Input::Avoid(stale) => self.advance(cx, |acquisition, cx| {
-                acquisition.avoid(stale, cx);
+            Input::Avoid(stale) => self.step_acquisition(cx, |acquisition, cx| {
+                acquisition.avoid_stale_nodes(stale, cx);
                 None
             }),
-            Input::Failover => {
-                self.renewals.is_unconfirmed = true;
-                self.lease.renew_at = self.lease.renew_at.min(cx.now);
-            }
-            Input::Connected(node) => {
-                let pause = cx.up_to(RECONNECT_SPREAD);
-                self.nodes[node].check_at(cx.now.after(pause));
-            }
+            Input::Failover => self.renew_after_failover(cx.now),
+            Input::Connected(node) => self.renew_after_reconnect(node, cx),
             Input::Disconnected(node) => self.nodes[node].unbind(),
-            Input::Time => self.advance(cx, Acquisition::woken),
-        }
-    }
-
-    fn end_waiting_calls(&mut self, cx: &mut LockContext) {
-        if !self.is_held() {
-            let renewals = self.renewals.waiting.drain(..).filter_map(|renewal| renewal.call);
-            for call in self.watchers.drain(..).chain(renewals) {
-                cx.done(call, Err(self.lost.clone().map_or_else(Error::not_held, Error::Lost)));
-            }
-        }
-
-        if self.can_nest() {
-            cx.events.extend(self.holds.deferred.drain(..).map(|deferred| Event::Retry(deferred.call)));
-        }
-
-        let now = cx.now;
-        for Deferred { call, since, until, .. } in
-            self.holds.deferred.extract_if(.., |deferred| deferred.until <= now)
-        {
-            cx.done(call, Err(Error::TimedOut { waited: until.since(since), votes: cx.no_votes() }));
-        }
-    }
-}
-
-/// Losing the lock.
-impl Lock {
-    fn loss(&self, now: Moment) -> Option<LossReason> {
-        let silence = || self.session_ends.filter(|end| *end <= now).map(|_| LossReason::SessionEnded);
-        self.lost.clone().or_else(|| self.lease.expiry(now)).or_else(silence)
-    }
-
-    fn lose(&mut self, reason: LossReason, cx: &mut LockContext) {
-        if !self.is_held() {
-            return;
-        }
-
-        cx.report(Report::Lost { terms: self.terms.clone(), fence: self.fence, reason: reason.clone() });
-        self.metrics.stop_counting(&self.terms, cx);
-        self.metrics.report_ending(Ending::of_loss(&reason, &self.terms), cx);
-
-        // The keys that are left would stay locked for nothing.
-        let has_other_keys = self.terms.keys.len() > 1 && matches!(reason, LossReason::Taken { .. });
-        // The rest of the lease would stand in the way of a request that is made again.
-        let is_asked_again =
-            self.holds.request.is_some() || !self.holds.unaccepted.is_empty() && !self.terms.takes_over;
-        self.lost = Some(reason);
-
-        if has_other_keys || is_asked_again {
-            self.interrupt_request(cx);
-            for node in 0..self.nodes.len() {
-                cx.ask(node, &self.terms, Ask::Release);
-            }
+            Input::Time => self.step_acquisition(cx, Acquisition::woken),
         }
     }
 }

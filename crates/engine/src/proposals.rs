@@ -1,4 +1,4 @@
-//! Whether this client may propose fencing tokens from its wall clock.
+//! Saves a round trip by proposing a fencing token from the wall clock, if that clock can be trusted.
 //!
 //! A server makes tokens from its clock, in microseconds. If a client proposes a slightly higher one, all nodes have the
 //! same token after one round trip. But a node that restarts without its data falls back on its clock. If proposals had
@@ -15,33 +15,36 @@ const LEAD_MICROS: u64 = 50_000;
 /// How far this machine's clock may be ahead of what the nodes have said.
 const TOLERANCE_MICROS: u64 = 200_000;
 
-/// After a proposal, a node counts on from it. A token so close above it says nothing about the node's clock.
-const COUNTED_ON: u64 = 10_000;
+/// After a proposal, a node increments that token for each grant. A token within this distance may stem from our own
+/// proposal, and must not confirm our clock.
+const MAX_INCREMENTS: u64 = 10_000;
 
 /// For how long a token counts as a reading of its node's clock. Clocks drift apart.
-const READING_LASTS: Duration = Duration::from_secs(600);
+const MAX_READING_AGE: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Proposals {
     /// For each node: the last token that did not come from this client's proposals.
     readings: Vec<Option<Reading>>,
-    highest: u64,
+    highest_proposal: u64,
 }
 
+/// A token, taken as a reading of its node's clock.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     token: u64,
-    heard: Moment,
+    received_at: Moment,
 }
 
 impl Proposals {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self { readings: vec![None; nodes], highest: 0 }
+        Self { readings: vec![None; nodes], highest_proposal: 0 }
     }
 
+    /// Records the token of a new grant.
     pub(crate) fn note_token(&mut self, node: usize, token: u64, now: Moment) {
-        if token > self.highest.saturating_add(COUNTED_ON) {
-            self.readings[node] = Some(Reading { token, heard: now });
+        if token > self.highest_proposal.saturating_add(MAX_INCREMENTS) {
+            self.readings[node] = Some(Reading { token, received_at: now });
         }
     }
 
@@ -53,15 +56,17 @@ impl Proposals {
         }
 
         let proposal = wall + LEAD_MICROS;
-        self.highest = self.highest.max(proposal);
+        self.highest_proposal = self.highest_proposal.max(proposal);
         Some(proposal)
     }
 }
 
 impl Reading {
+    /// Returns whether our clock, which shows `wall`, is not too far ahead of this node's.
     fn confirms(&self, wall: u64, now: Moment) -> bool {
-        let age = now.since(self.heard);
-        age < READING_LASTS && wall <= self.token + age.as_micros() as u64 + TOLERANCE_MICROS
+        let age = now.since(self.received_at);
+        let node_clock = || self.token + age.as_micros() as u64;
+        age < MAX_READING_AGE && wall <= node_clock() + TOLERANCE_MICROS
     }
 }
 

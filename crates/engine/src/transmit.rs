@@ -1,4 +1,7 @@
-//! What the driver has to send.
+//! The unit of work between the coordinator and its driver: a [`Transmit`] goes out, and a [`Delivery`] comes back.
+//!
+//! The driver returns each transmit together with its result. So the transmit itself remembers what it is for, and the
+//! driver needs to know nothing about locks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,11 +9,12 @@ use std::time::Duration;
 
 use redis::{Cmd, Value};
 
+use crate::cause::Cause;
 use crate::commands::{self, Options, Via};
-use crate::context::{Id, Question};
 use crate::events::LockId;
+use crate::lease::DRIFT_DIVISOR;
+use crate::question::{Ask, Id, Question};
 use crate::replies;
-use crate::terms::Ask;
 use crate::time::Moment;
 use crate::votes::Vote;
 
@@ -26,41 +30,65 @@ pub struct Transmit {
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
     /// The answer is a vote for this lock.
-    Vote { lock: LockId, owner_use: OwnerUse, is_last_release: bool },
+    Vote { lock: LockId, owner_sharing: OwnerSharing, is_last_release: bool },
     /// A release that no lock waits for. If the server can't run it, it is repeated until this moment.
-    Cleanup { until: Moment },
-    /// Finds out who holds the key, or if it is blind, only whether anybody does.
-    Probe { is_blind: bool },
+    Cleanup { retry_until: Moment },
+    /// Finds out who holds the key, to notice a queue that is stuck.
+    Probe(ProbeMethod),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ProbeMethod {
+    /// Reads the holders with `LOCK.INFO`.
+    ///
+    /// This has a side effect: the node no longer undoes a hand-off that it has shown. If that waiter has died, its short
+    /// lease has to expire, or be found stale.
+    #[default]
+    Info,
+    /// If the ACL denies that: acquires and releases the lock under a throwaway owner, which shows only whether it is free.
+    TrialAcquire,
+}
+
+/// Tells a lock's transmits apart. The serial is not enough: a question is resent if the node rejects an option.
+#[derive(PartialEq)]
+pub(crate) struct TransmitId {
+    serial: Id,
+    options: Options,
 }
 
 /// Whether a lock's generated owner has been passed on, to another request or another process.
 ///
 /// The lock and its transmits share this flag, because a transmit can fail after its lock is gone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnerUse {
-    is_passed_on: Arc<AtomicBool>,
+pub(crate) struct OwnerSharing {
+    is_shared: Arc<AtomicBool>,
 }
 
-impl OwnerUse {
-    pub(crate) fn pass_on(&self) {
-        self.is_passed_on.store(true, Ordering::Relaxed);
+impl OwnerSharing {
+    pub(crate) fn mark_shared(&self) {
+        self.is_shared.store(true, Ordering::Relaxed);
     }
 }
 
-/// What came of a transmit, from a driver that resends releases and uses mailboxes.
+/// The result of a transmit, from a driver that resends releases and uses mailboxes.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Delivery {
+    /// One reply for each command, or why there are none.
     pub replies: Result<Vec<Value>, Vote>,
     /// How often the commands were written to a connection.
     pub sent: u32,
-    /// For a wait through a mailbox: a moment from which a granted lease lasts for its ttl.
+    /// For a wait through a mailbox: a moment from which a granted lease lasts for its TTL.
     pub lease_start: Option<Moment>,
 }
 
 impl Transmit {
     pub(crate) fn new(question: Question, purpose: Purpose) -> Self {
         Self { question, purpose, options: Options::default() }
+    }
+
+    pub(crate) fn id(&self) -> TransmitId {
+        TransmitId { serial: self.question.serial, options: self.options }
     }
 
     /// Returns the index of the node in [`Config::nodes`](crate::Config::nodes).
@@ -88,8 +116,10 @@ impl Transmit {
 
     pub(crate) fn vote(&self, replies: &[Value]) -> Vote {
         let vote = replies::vote(&self.question.terms, self.question.ask, replies);
+        let lacks_permits = self.has_permits() && vote.cause() == Some(Cause::UnknownOption);
+
         match vote {
-            Vote::Rejected(why) if self.has_permits() && why.starts_with(replies::UNKNOWN_OPTION) => {
+            Vote::Rejected(why) if lacks_permits => {
                 Vote::Rejected(format!("permits need module 0.5.0 or later, and this server says: {why}"))
             }
             vote => vote,
@@ -108,9 +138,9 @@ impl Transmit {
     pub fn commands_via(&self, via: Option<&Via>) -> Vec<Cmd> {
         let Question { terms, ask, ends_wait, .. } = &self.question;
         match self.purpose {
-            Purpose::Probe { is_blind: true } => commands::blind_probe(terms),
-            Purpose::Probe { is_blind: false } => commands::info(terms),
-            _ if *ends_wait => commands::withdrawal(terms),
+            Purpose::Probe(ProbeMethod::TrialAcquire) => commands::trial_acquire(terms),
+            Purpose::Probe(ProbeMethod::Info) => commands::info(terms),
+            _ if *ends_wait => commands::release_and_leave_queue(terms),
             _ => commands::commands(terms, *ask, self.options, via),
         }
     }
@@ -119,17 +149,17 @@ impl Transmit {
     pub fn group(&self) -> Id {
         match self.purpose {
             Purpose::Vote { lock: LockId(id), .. } => id,
-            Purpose::Cleanup { .. } | Purpose::Probe { .. } => self.question.serial,
+            Purpose::Cleanup { .. } | Purpose::Probe(_) => self.question.serial,
         }
     }
 
     /// Whether only this lock ever uses its owner. Then a further release can do no harm.
     pub fn has_private_owner(&self) -> bool {
-        let is_passed_on = match &self.purpose {
-            Purpose::Vote { owner_use, .. } => owner_use.is_passed_on.load(Ordering::Relaxed),
-            Purpose::Cleanup { .. } | Purpose::Probe { .. } => false,
+        let is_shared = match &self.purpose {
+            Purpose::Vote { owner_sharing, .. } => owner_sharing.is_shared.load(Ordering::Relaxed),
+            Purpose::Cleanup { .. } | Purpose::Probe(_) => false,
         };
-        self.question.terms.own && !is_passed_on
+        self.question.terms.has_generated_owner() && !is_shared
     }
 
     /// Whether it is sent with `PERMITS`.
@@ -137,14 +167,16 @@ impl Transmit {
         self.options.permits > 1 && matches!(self.question.ask, Ask::Take { .. } | Ask::Queue { .. })
     }
 
-    /// The moment from which a waiter's lease lasts for its ttl, if a read of the mailbox says that `lease` is left.
+    /// Returns when a waiter's lease began at the earliest. A read of its mailbox, sent at `read_sent`, has delivered
+    /// the grant. The server says that the lease ends `lease` after that read arrived.
     ///
-    /// That time counts from the arrival of the read, which may have blocked long before the grant. The server's clock
-    /// has measured how long, so that part has a drift allowance of its own.
+    /// Suppose that the TTL is 30 s. A `lease` of 28 s means that the grant was 2 s old when the read arrived. One of
+    /// 31 s means that the read blocked for 1 s before the grant. The server's clock has measured that second, so it
+    /// gets an allowance for drift.
     pub fn lease_start(&self, read_sent: Moment, lease: Duration) -> Option<Moment> {
         let Ask::Queue { ttl, .. } = self.question.ask else { return None };
         match lease.checked_sub(ttl) {
-            Some(blocked) => Some(read_sent.after(blocked - blocked / 100)),
+            Some(blocked) => Some(read_sent.after(blocked - blocked / DRIFT_DIVISOR)),
             None => read_sent.before(ttl - lease),
         }
     }

@@ -1,4 +1,4 @@
-//! Connects to one member of a cluster. The engine decides which.
+//! Connects to one member of a cluster. The router decides which.
 
 use std::cell::RefCell;
 
@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 use super::{ConnectOptions, Opened, ended};
 use crate::address::{Seeds, moved_to};
-use crate::router::slots::Endpoint;
+use crate::router::slots::HostPort;
 
 /// How to connect to one server.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ struct Target {
 /// Connects to this member, or to the seed that answers first.
 pub(crate) async fn open(
     seeds: &Seeds,
-    member: Option<&Endpoint>,
+    member: Option<&HostPort>,
     options: &ConnectOptions,
 ) -> RedisResult<Opened> {
     let listed = |info| Target { info, config: None };
@@ -49,7 +49,7 @@ pub(crate) async fn open(
 #[derive(Default)]
 struct DryRun {
     /// The server that the stubs name for all slots.
-    member: Option<Endpoint>,
+    member: Option<HostPort>,
     targets: Vec<Target>,
 }
 
@@ -59,7 +59,7 @@ thread_local! {
 }
 
 /// How the client would connect to this member, or to its seeds.
-async fn dry_run(client: &ClusterClient, member: Option<&Endpoint>) -> RedisResult<Vec<Target>> {
+async fn dry_run(client: &ClusterClient, member: Option<&HostPort>) -> RedisResult<Vec<Target>> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
     let _turn = ONE_AT_A_TIME.lock().await;
 

@@ -1,4 +1,4 @@
-//! Many requests for free locks at once.
+//! Keeps a burst of requests for uncontended locks from delaying renewals.
 //!
 //! With the setting `replicas`, a request blocks its connection until the replicas have confirmed the grant. A burst
 //! would take one round trip for each request, and renewals would wait behind it. A request that names a mailbox is
@@ -9,29 +9,34 @@
 //! `NOMAILBOX` and changes nothing. From then on all requests use the real mailbox, for as long as that is open.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::message::RequestId;
 
-/// Behind so many unanswered requests, a request names a mailbox.
-pub(super) const FEW: usize = 2;
+/// A request counts as part of a burst if so many are unanswered on its connection.
+pub(super) const BURST_SIZE: usize = 2;
+
+/// How long a server waits for its replicas before it replies `NOREPLICAS`. The client must not time out sooner.
+pub(super) const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// No server gives a mailbox this name.
-pub(super) const UNKNOWN_MAILBOX: &[u8] = b"0";
+pub(super) const DUMMY_MAILBOX: &[u8] = b"0";
 
-/// How many requests with `SESSION` are under way at most.
-const WINDOW: usize = 32;
+/// Limits the requests with `SESSION` that are in flight, and so the round trips that a renewal has to wait for.
+const WINDOW_SIZE: usize = 32;
 
-/// Requests with `SESSION` can't name a mailbox. Most of them wait here, so that renewals and releases go ahead.
+/// Throttles requests with `SESSION`, which can't use a mailbox. They wait here, so that renewals and releases go
+/// ahead.
 #[derive(Default)]
-pub(super) struct Window {
+pub(super) struct SessionWindow {
     sent: Vec<RequestId>,
     backlog: VecDeque<RequestId>,
 }
 
-impl Window {
+impl SessionWindow {
     /// Returns whether the request may be sent now. Otherwise it joins the backlog.
     pub(super) fn enter(&mut self, request: RequestId) -> bool {
-        let has_room = self.sent.len() < WINDOW;
+        let has_room = self.sent.len() < WINDOW_SIZE;
         if has_room {
             self.sent.push(request);
         } else {
@@ -40,12 +45,12 @@ impl Window {
         has_room
     }
 
-    /// Returns whether that has made room.
+    /// Removes a finished request. Returns whether it was in the window.
     pub(super) fn leave(&mut self, request: RequestId) -> bool {
         self.sent.extract_if(.., |other| *other == request).count() > 0
     }
 
     pub(super) fn pop_backlog(&mut self) -> Option<RequestId> {
-        if self.sent.len() < WINDOW { self.backlog.pop_front() } else { None }
+        if self.sent.len() < WINDOW_SIZE { self.backlog.pop_front() } else { None }
     }
 }

@@ -1,4 +1,4 @@
-//! What all parts of the router share: the time, the connections, and the log.
+//! What all parts of the router share. The time and the random seed come from outside, so a simulation can replay it.
 
 use std::time::Duration;
 
@@ -33,6 +33,7 @@ impl Context {
         }
     }
 
+    /// Makes sure that the router's timers run no later than `deadline`.
     pub(super) fn wake_by(&mut self, deadline: Moment) {
         self.wake_at = self.wake_at.min(deadline);
     }
@@ -42,8 +43,8 @@ impl Context {
         self.last_id
     }
 
-    /// A random pause, so that clients don't come back together.
-    pub(super) fn up_to(&mut self, longest: Duration) -> Duration {
+    /// Returns a random delay of at most `longest`, so that clients don't all retry at the same moment.
+    pub(super) fn jitter(&mut self, longest: Duration) -> Duration {
         longest.mul_f64(self.rng.random())
     }
 }

@@ -1,7 +1,15 @@
-//! The error replies that decide where a request goes next.
+//! Classifies failures and error replies, because they decide whether a request is retried, and where.
 
 use redis::Value;
 use redislock_engine::{Vote, refusal};
+
+/// Why a request has no replies. It is `Unreachable` if a retry may help, and `Rejected` if not, as after a wrong password.
+pub(super) type Failure = Vote;
+
+/// Returns a failure after which a retry may help.
+pub(super) fn unreachable(why: &str) -> Failure {
+    Failure::Unreachable(why.into())
+}
 
 pub(super) fn has_code(reply: &Value, code: &str) -> bool {
     matches!(reply, Value::ServerError(error) if error.code() == code)

@@ -1,4 +1,4 @@
-//! Waiting without a connection for each waiter.
+//! Lets many requests wait for locks without a connection for each.
 //!
 //! A request that waits names the server's mailbox, and travels over the shared connection. The server answers
 //! `PENDING`, and later puts the outcome into the mailbox. One connection, the *reader*, fetches the outcomes of all
@@ -6,114 +6,184 @@
 //! requests leave their queues.
 
 use std::collections::BTreeMap;
-use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Value, from_redis_value_ref};
-use redislock_engine::{Id, Moment, Terms, Via, Vote, refusal};
+use redis::Value;
+use redislock_engine::{Id, Moment, Terms, Via, refusal};
 
 use super::connections::{ConnectionId, Peer, Role};
 use super::context::Context;
-use super::errors::{has_code, is_from_replica};
-use super::message::{LONGEST_READ, Message, Payload, RequestId};
+use super::errors::{Failure, has_code, is_from_replica};
+use super::mailbox_replies::{Batch, Outcome};
+use super::message::{MAX_READ_WAIT, Message, NO_LOCK, Payload, RequestId};
 use crate::report::Report;
 
-/// How long the reader goes on after the last wait, for the next one.
-const LINGER: Duration = Duration::from_secs(5);
+/// How long the reader continues after the last wait, so that the next one needs no new connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// By how much a read may be late. A dead reader has to be replaced before its mailbox expires.
-const LATE: Duration = Duration::from_secs(1);
+const READ_MARGIN: Duration = Duration::from_secs(1);
 
-/// After this time without an answered read, the mailbox has expired.
-const EXPIRED: Duration = Duration::from_secs(7);
+/// After this time without a reply, the mailbox has expired in the server, so reconnecting to it would be futile.
+const EXPIRY: Duration = Duration::from_secs(7);
 
-/// For how long a server waits for its replicas before it answers `NOREPLICAS`.
-pub(super) const CONFIRMATION: Duration = Duration::from_secs(1);
+/// The longest backoff before the reader reconnects. Many attempts must fit in before the mailbox expires.
+const MAX_RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The longest pause before another attempt to connect the reader.
-const RECONNECT: Duration = Duration::from_millis(250);
-
-/// How long requests block after a server has offered no mailbox. Then it may have been upgraded.
-const FALLBACK: Duration = Duration::from_secs(60);
+/// After a server has offered no mailbox, we try again after this time. The module may have been upgraded.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// If so many new mailboxes in a row are unknown to the shared connection, the two connections reach different servers.
-const MISSES: u32 = 3;
+/// Replacing the mailbox would then never end.
+const MAX_MISSES: u32 = 3;
 
 /// The mailbox at one server. It is created when it is needed, and again after it has ended.
 pub(super) struct Mailbox {
     peer: Peer,
-    current: Current,
+    current: Instance,
+    /// How many requests in a row have got `NOMAILBOX`.
     misses: u32,
-    /// Until when requests block instead.
+    /// Until when requests block a connection instead.
     unavailable_until: Option<Moment>,
 }
 
-/// What ends with the mailbox in the server.
+/// The state that is reset when the mailbox is replaced.
 #[derive(Default)]
-struct Current {
-    reader: Option<ConnectionId>,
-    /// `None` until the server has created it. So long, no request has been sent.
+struct Instance {
+    /// `None` until the server has created the mailbox. Until then, its requests are not sent.
     name: Option<Arc<[u8]>>,
     cursor: u64,
     /// The requests that use it, by their numbers, and thus in their order.
     requests: BTreeMap<Id, RequestId>,
-    read: Option<Read>,
-    heard: Moment,
-    used: Moment,
-    /// How many readers in a row have ended without an answer.
+    last_used: Moment,
+    /// Whether the server has the setting `replicas`. Then requests for free locks use the mailbox, too.
+    server_waits_for_replicas: bool,
+
+    reader: Option<ConnectionId>,
+    pending_read: Option<Read>,
+    last_reply: Moment,
+    /// How often the reader has failed since then.
     failures: u32,
     /// Whether the waiters were told that the server is unreachable.
-    is_unreachable: bool,
-    /// Whether a read was late before. The link may just be slow.
-    is_patient: bool,
-    /// Whether the server has the setting `replicas`, so that requests for free locks get their outcomes here, too.
-    has_confirmations: bool,
+    has_reported_outage: bool,
+    /// Whether a read has timed out before. The network may just be slow, so later ones get more time.
+    has_timed_out: bool,
 }
 
-/// The read that is under way.
 #[derive(Clone, Copy)]
 struct Read {
     sent: Moment,
-    due: Moment,
+    deadline: Moment,
 }
 
-/// What the router has to do for a request that uses the mailbox.
+/// News for a request that uses the mailbox.
 #[derive(Clone)]
 pub(super) enum Update {
-    /// Send it: the mailbox has been created.
-    Send,
-    /// The lease lasts for this time from the arrival of the read.
-    Granted { token: i64, lease: Duration, read_sent: Moment },
-    /// It ends with the reply that a blocking request would get, or with a failure.
-    Ended(Result<Value, Vote>),
-    /// It is in its queue (`Refused`), or the server has become unreachable.
-    Waiting(Vote),
-    /// The mailbox has ended. The first request that asks again creates a new one.
-    AskAgain,
+    /// The mailbox exists now, so the request can be sent.
+    Created,
+    Finished(Outcome),
+    /// The reader can't reach the server. The request keeps waiting.
+    Unreachable(Failure),
+    /// The reader works again, and the request is still queued.
+    Reconnected,
+    /// The mailbox has ended, so the request has to be made again. That creates a new one.
+    Ended,
 }
 
 pub(super) type Updates = Vec<(RequestId, Update)>;
 
+/// Its requests.
 impl Mailbox {
     pub(super) fn new(peer: Peer) -> Self {
-        Self { peer, current: Current::default(), misses: 0, unavailable_until: None }
+        Self { peer, current: Instance::default(), misses: 0, unavailable_until: None }
     }
 
-    /// Whether this request can wait here. An upgrade can't: only `RELEASE ALL` would end its wait, and that would also
-    /// end the owner's shared hold.
-    pub(super) fn takes(&self, terms: &Terms, now: Moment) -> bool {
+    /// Returns whether this request can wait here. A nested one can't: only `LOCK.RELEASE ... ALL` would cancel its wait,
+    /// and that would also end the outer hold.
+    pub(super) fn accepts(&self, terms: &Terms, now: Moment) -> bool {
         !terms.is_nested() && self.unavailable_until.is_none_or(|until| until <= now)
     }
 
-    pub(super) fn has(&self, request: RequestId) -> bool {
+    pub(super) fn contains(&self, request: RequestId) -> bool {
         self.current.requests.contains_key(&request.number)
     }
 
-    pub(super) fn has_confirmations(&self) -> bool {
-        self.current.has_confirmations
+    /// Registers a request before it is sent, since its outcome can arrive before the reply `PENDING`. Returns the
+    /// arguments of its option `VIA`, or `None` if it has to wait for [`Update::Created`].
+    pub(super) fn add(&mut self, request: RequestId, cx: &mut Context) -> Option<Via> {
+        self.current.requests.insert(request.number, request);
+        if self.current.reader.is_none() {
+            self.open_reader(Duration::ZERO, cx);
+        }
+
+        Some(Via { mailbox: self.current.name.clone()?, number: request.number })
     }
 
+    pub(super) fn remove(&mut self, request: RequestId, now: Moment) {
+        if self.current.requests.remove(&request.number).is_some() {
+            self.current.last_used = now;
+        }
+    }
+
+    pub(super) fn server_waits_for_replicas(&self) -> bool {
+        self.current.server_waits_for_replicas
+    }
+
+    pub(super) fn note_server_waits_for_replicas(&mut self) {
+        self.current.server_waits_for_replicas = true;
+    }
+
+    /// Records that a request has got `PENDING`, so the server knows the mailbox.
+    pub(super) fn note_pending(&mut self) {
+        self.misses = 0;
+    }
+
+    /// Replaces the mailbox, because a request has got `NOMAILBOX`.
+    pub(super) fn note_miss(&mut self, cx: &mut Context) -> Updates {
+        self.misses += 1;
+        if self.misses >= MAX_MISSES {
+            self.note_unavailable("the address leads to several servers".into(), cx);
+        }
+        self.replace(cx)
+    }
+
+    /// Stops using mailboxes for a while. Only the first time is logged.
+    pub(super) fn note_unavailable(&mut self, cause: String, cx: &mut Context) {
+        if self.unavailable_until.is_none() {
+            cx.reports.push(Report::NoMailbox { server: self.peer.name.clone(), cause });
+        }
+
+        self.unavailable_until = Some(cx.now.after(RETRY_INTERVAL));
+        self.misses = 0;
+    }
+
+    /// Gives the mailbox up. Its requests are made again, in their order.
+    pub(super) fn replace(&mut self, cx: &mut Context) -> Updates {
+        self.close(&Update::Ended, cx)
+    }
+
+    pub(super) fn close_if_idle(&mut self, cx: &mut Context) {
+        if self.current.requests.is_empty() {
+            self.close(&Update::Ended, cx);
+        }
+    }
+
+    /// Stops reading, after which the server lets the mailbox expire. Returns this update for each of its requests.
+    fn close(&mut self, update: &Update, cx: &mut Context) -> Updates {
+        let updates = self.for_all(update);
+        self.close_reader(cx);
+        self.current = Instance { last_used: cx.now, ..Instance::default() };
+        updates
+    }
+
+    fn for_all(&self, update: &Update) -> Updates {
+        self.current.requests.values().map(|request| (*request, update.clone())).collect()
+    }
+}
+
+/// Its reader.
+impl Mailbox {
     pub(super) fn is_healthy(&self) -> bool {
         self.current.failures == 0
     }
@@ -123,199 +193,120 @@ impl Mailbox {
     }
 
     pub(super) fn wake_at(&self) -> Moment {
-        self.current.read.map_or(Moment::NEVER, |read| read.due)
+        self.current.pending_read.map_or(Moment::NEVER, |read| read.deadline)
     }
 
-    /// Registers a request before it is sent, since its outcome can arrive before the reply `PENDING`. Returns what it
-    /// has to name, or `None` if it has to wait for [`Update::Send`].
-    pub(super) fn add(&mut self, request: RequestId, cx: &mut Context) -> Option<Via> {
-        self.current.requests.insert(request.number, request);
-        self.current
-            .reader
-            .get_or_insert_with(|| cx.connections.open(&self.peer, Role::Reader, Duration::ZERO));
-
-        Some(Via { mailbox: self.current.name.clone()?, number: request.number })
-    }
-
-    pub(super) fn remove(&mut self, request: RequestId, now: Moment) {
-        if self.current.requests.remove(&request.number).is_some() {
-            self.current.used = now;
-        }
-    }
-
-    pub(super) fn note_confirmations(&mut self) {
-        self.current.has_confirmations = true;
-    }
-
-    pub(super) fn note_pending(&mut self) {
-        self.misses = 0;
-    }
-
-    /// A request has got `NOMAILBOX`.
-    pub(super) fn note_miss(&mut self, cx: &mut Context) -> Updates {
-        self.misses += 1;
-        if self.misses >= MISSES {
-            self.note_unavailable("the address leads to several servers".into(), cx);
-        }
-        self.replace(cx)
-    }
-
-    pub(super) fn note_unavailable(&mut self, cause: String, cx: &mut Context) {
-        self.misses = 0;
-        if self.unavailable_until.replace(cx.now.after(FALLBACK)).is_none() {
-            cx.reports.push(Report::NoMailbox { server: self.peer.name.clone(), cause });
-        }
-    }
-
-    /// Sends the next read, which also acknowledges the outcomes of the last one.
+    /// Sends the next read, which also acknowledges the outcomes of the last one. The first read creates the mailbox.
     pub(super) fn read(&mut self, cx: &mut Context) {
         let current = &mut self.current;
         let Some(reader) = current.reader else { return };
 
-        let late = if current.is_patient { LATE.max(cx.node_timeout) } else { LATE };
-        let due = cx.now.after(LONGEST_READ).after(late);
-        current.read = Some(Read { sent: cx.now, due });
-        cx.wake_by(due);
+        let margin = if current.has_timed_out { READ_MARGIN.max(cx.node_timeout) } else { READ_MARGIN };
+        let deadline = cx.now.after(MAX_READ_WAIT).after(margin);
+        current.pending_read = Some(Read { sent: cx.now, deadline });
+        cx.wake_by(deadline);
 
-        let id = RequestId { group: 0, number: cx.next_id() };
+        let id = RequestId { group: NO_LOCK, number: cx.next_id() };
         let via = current.name.clone().map(|name| Via { mailbox: name, number: current.cursor });
         cx.connections.write(reader, id, Message { via, ..Message::new(Payload::ReadMailbox) });
     }
 
-    pub(super) fn replied(&mut self, reply: &Value, cx: &mut Context) -> Updates {
-        let Some(read) = self.current.read.take() else { return Vec::new() };
-        let Some(batch) = Batch::parse(reply) else { return self.read_failed(reply, cx) };
+    /// Handles the reply to a read, and sends the next one.
+    pub(super) fn handle_reply(&mut self, reply: &Value, cx: &mut Context) -> Updates {
+        let Some(read) = self.current.pending_read.take() else { return Vec::new() };
+        let Some(batch) = Batch::parse(reply) else { return self.handle_error_reply(reply, cx) };
         self.current.cursor = batch.cursor;
-        self.current.heard = cx.now;
+        self.current.last_reply = cx.now;
         self.current.failures = 0;
 
         let mut updates = Vec::new();
-        if take(&mut self.current.is_unreachable) {
-            updates = self.for_all(&Update::Waiting(Vote::Refused));
-        }
         if self.current.name.is_none() {
             self.current.name = Some(batch.mailbox.into());
-            updates = self.for_all(&Update::Send);
+            updates = self.for_all(&Update::Created);
+        } else if self.current.has_reported_outage {
+            self.current.has_reported_outage = false;
+            updates = self.for_all(&Update::Reconnected);
         }
-        updates.extend(batch.outcomes.iter().filter_map(|outcome| self.parse_outcome(outcome, read.sent)));
 
-        if cx.now.since(self.current.used) >= LINGER {
+        for (number, outcome) in batch.outcomes(read.sent) {
+            if let Some(request) = self.current.requests.get(&number) {
+                updates.push((*request, Update::Finished(outcome)));
+            }
+        }
+
+        if cx.now.since(self.current.last_used) >= IDLE_TIMEOUT {
             self.close_if_idle(cx);
         }
         self.read(cx);
         updates
     }
 
-    pub(super) fn check_deadline(&mut self, cx: &mut Context) -> Updates {
-        let Some(read) = self.current.read.filter(|read| read.due <= cx.now) else { return Vec::new() };
-        self.current.is_patient = true;
-        self.current.failures += 1;
-        self.reader_failed(&Vote::silent(read.due.since(read.sent)), cx)
-    }
-
-    /// Reconnects, and reads on with the same cursor. Then no outcome and no position is lost.
-    pub(super) fn reader_failed(&mut self, why: &Vote, cx: &mut Context) -> Updates {
-        if self.current.name.is_none() {
-            return self.close(&Update::Ended(Err(why.clone())), cx);
-        }
-        if self.current.requests.is_empty() || cx.now.since(self.current.heard) >= EXPIRED {
-            return self.replace(cx);
-        }
-
-        self.close_reader(cx);
-        self.current.failures += 1;
-
-        let is_repeated = self.current.failures > 1;
-        let pause = if is_repeated { cx.up_to(RECONNECT) } else { Duration::ZERO };
-        self.current.reader = Some(cx.connections.open(&self.peer, Role::Reader, pause));
-
-        let is_news = is_repeated && !replace(&mut self.current.is_unreachable, true);
-        if is_news { self.for_all(&Update::Waiting(why.clone())) } else { Vec::new() }
-    }
-
-    /// Gives the mailbox up, and has all its requests ask again, in their order.
-    pub(super) fn replace(&mut self, cx: &mut Context) -> Updates {
-        self.close(&Update::AskAgain, cx)
-    }
-
-    pub(super) fn close_if_idle(&mut self, cx: &mut Context) {
-        if self.current.requests.is_empty() {
-            self.replace(cx);
-        }
-    }
-
-    /// Stops reading, after which the server lets the mailbox expire.
-    fn close(&mut self, update: &Update, cx: &mut Context) -> Updates {
-        let updates = self.for_all(update);
-        self.close_reader(cx);
-        self.current = Current { used: cx.now, ..Current::default() };
-        updates
-    }
-
-    fn close_reader(&mut self, cx: &mut Context) {
-        self.current.read = None;
-        if let Some(reader) = self.current.reader.take() {
-            cx.connections.close(reader);
-        }
-    }
-
-    fn read_failed(&mut self, reply: &Value, cx: &mut Context) -> Updates {
-        if has_code(reply, "NOMAILBOX") || is_from_replica(reply) && self.current.name.is_some() {
+    fn handle_error_reply(&mut self, reply: &Value, cx: &mut Context) -> Updates {
+        let was_demoted = is_from_replica(reply) && self.current.name.is_some();
+        if was_demoted || has_code(reply, "NOMAILBOX") {
             return self.replace(cx);
         }
 
         let why = match reply {
-            Value::ServerError(error) if error.code() == "ERR" => Vote::Rejected(error.to_string()),
+            // An older module does not know LOCK.NEXT. `refusal` would report that as a missing module.
+            Value::ServerError(error) if error.code() == "ERR" => Failure::Rejected(error.to_string()),
             Value::ServerError(error) => refusal(error),
-            other => Vote::Rejected(format!("an answer of unknown shape: {other:?}")),
+            other => Failure::Rejected(format!("an answer of unknown shape: {other:?}")),
         };
-        let Vote::Rejected(cause) = why else { return self.reader_failed(&why, cx) };
 
-        self.note_unavailable(cause, cx);
-        self.replace(cx)
-    }
-
-    fn parse_outcome(&self, outcome: &Value, read_sent: Moment) -> Option<(RequestId, Update)> {
-        let [Value::Int(id), Value::BulkString(kind), details @ ..] = outcome.as_sequence()? else {
-            return None;
-        };
-        let request = *self.current.requests.get(&id.unsigned_abs())?;
-
-        let update = match (&kind[..], details) {
-            (b"granted", [Value::Int(token), _holds, Value::Int(lease), ..]) => {
-                let lease = Duration::from_millis(u64::try_from(*lease).unwrap_or(0));
-                Update::Granted { token: *token, lease, read_sent }
+        match why {
+            Failure::Rejected(cause) => {
+                self.note_unavailable(cause, cx);
+                self.replace(cx)
             }
-            (b"refused", _) => Update::Ended(Ok(Value::Nil)),
-            (b"error", [Value::BulkString(text), ..]) => Update::Ended(error_reply(text)),
-            _ => Update::Ended(Err(Vote::Rejected(format!("an outcome of unknown shape: {outcome:?}")))),
+            transient => self.handle_reader_failure(&transient, cx),
+        }
+    }
+
+    /// Replaces the reader if its read has timed out.
+    pub(super) fn check_deadline(&mut self, cx: &mut Context) -> Updates {
+        let Some(read) = self.current.pending_read.filter(|read| read.deadline <= cx.now) else {
+            return Vec::new();
         };
-        Some((request, update))
+        self.current.has_timed_out = true;
+
+        // A timeout counts as two failures. It has taken seconds, so the waiters are told at once.
+        self.current.failures += 1;
+        self.handle_reader_failure(&Failure::silent(read.deadline.since(read.sent)), cx)
     }
 
-    fn for_all(&self, update: &Update) -> Updates {
-        self.current.requests.values().map(|request| (*request, update.clone())).collect()
+    /// Reconnects, and continues with the same cursor, so that no outcome and no queue position is lost.
+    pub(super) fn handle_reader_failure(&mut self, why: &Failure, cx: &mut Context) -> Updates {
+        if self.current.name.is_none() {
+            return self.close(&Update::Finished(Outcome::Failed(why.clone())), cx);
+        }
+        if self.current.requests.is_empty() || cx.now.since(self.current.last_reply) >= EXPIRY {
+            return self.replace(cx);
+        }
+
+        self.close_reader(cx);
+        self.current.failures += 1;
+
+        // One closed connection is no outage yet.
+        let is_outage = self.current.failures > 1;
+        let delay = if is_outage { cx.jitter(MAX_RECONNECT_BACKOFF) } else { Duration::ZERO };
+        self.open_reader(delay, cx);
+
+        if is_outage && !self.current.has_reported_outage {
+            self.current.has_reported_outage = true;
+            return self.for_all(&Update::Unreachable(why.clone()));
+        }
+        Vec::new()
     }
-}
 
-/// The reply to a read.
-struct Batch<'a> {
-    mailbox: &'a [u8],
-    cursor: u64,
-    outcomes: &'a [Value],
-}
-
-impl<'a> Batch<'a> {
-    fn parse(reply: &'a Value) -> Option<Self> {
-        let Value::Array(parts) = reply else { return None };
-        let [Value::BulkString(mailbox), cursor, Value::Array(outcomes), ..] = &parts[..] else {
-            return None;
-        };
-        Some(Self { mailbox, cursor: from_redis_value_ref(cursor).ok()?, outcomes })
+    fn open_reader(&mut self, delay: Duration, cx: &mut Context) {
+        self.current.reader = Some(cx.connections.open(&self.peer, Role::MailboxReader, delay));
     }
-}
 
-fn error_reply(text: &[u8]) -> Result<Value, Vote> {
-    let line = String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
-    redis::parse_redis_value(format!("-{line}\r\n").as_bytes()).map_err(|_| Vote::Rejected(line))
+    fn close_reader(&mut self, cx: &mut Context) {
+        self.current.pending_read = None;
+        if let Some(reader) = self.current.reader.take() {
+            cx.connections.close(reader);
+        }
+    }
 }

@@ -1,4 +1,7 @@
-//! A connection for each request that blocks: one that waits for replicas, or waits for a lock and can't use a mailbox.
+//! Gives each blocking request a connection of its own, so that it does not hold up the shared one.
+//!
+//! A request blocks if it waits for replicas, or waits for a lock and can't use a mailbox. The number of busy connections
+//! is limited, so that one client can't use up the server's. Further requests wait in a backlog.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,21 +13,22 @@ use super::context::Context;
 use super::message::RequestId;
 
 /// How many idle connections to a server are kept for later waits for replicas.
-const MOST_IDLE: usize = 16;
+const MAX_IDLE: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Pool {
+    /// The number of connections, busy or idle.
     size: usize,
-    most_busy: usize,
+    max_busy: usize,
     /// By server.
     idle: FxHashMap<usize, Vec<ConnectionId>>,
-    /// The requests that wait for a connection. Some may be over.
+    /// The requests that wait for a connection. Some may have finished in the meantime.
     backlog: VecDeque<RequestId>,
 }
 
 impl Pool {
-    pub(super) fn new(most_busy: usize) -> Self {
-        Self { most_busy, ..Self::default() }
+    pub(super) fn new(max_busy: usize) -> Self {
+        Self { max_busy, ..Self::default() }
     }
 
     /// An idle connection or a new one; `None` if too many are busy.
@@ -45,13 +49,14 @@ impl Pool {
         Some(cx.connections.open(peer, Role::Pooled { carries_votes }, Duration::ZERO))
     }
 
-    /// Takes back a connection that has no request.
+    /// Takes back a connection that has no request. It is kept only if it `carries_votes`: its server was identified,
+    /// so it can serve any later request.
     pub(super) fn check_in(&mut self, id: ConnectionId, cx: &mut Context) {
         let Some(connection) = cx.connections.get(id) else { return };
         let Role::Pooled { carries_votes } = connection.role else { return };
 
         let idle = self.idle.entry(connection.server).or_default();
-        if carries_votes && idle.len() < MOST_IDLE {
+        if carries_votes && idle.len() < MAX_IDLE {
             idle.push(id);
         } else {
             self.size -= 1;
@@ -71,8 +76,9 @@ impl Pool {
         }
     }
 
-    pub(super) fn add_to_backlog(&mut self, request: RequestId, is_over: impl Fn(RequestId) -> bool) {
-        while self.backlog.front().is_some_and(|first| is_over(*first)) {
+    /// Adds a request. It also drops finished ones from the front, or the backlog would grow while the pool stays full.
+    pub(super) fn add_to_backlog(&mut self, request: RequestId, is_finished: impl Fn(RequestId) -> bool) {
+        while self.backlog.front().is_some_and(|first| is_finished(*first)) {
             self.backlog.pop_front();
         }
         self.backlog.push_back(request);
@@ -89,6 +95,6 @@ impl Pool {
 
     fn has_room(&self) -> bool {
         let idle: usize = self.idle.values().map(Vec::len).sum();
-        self.size - idle < self.most_busy
+        self.size - idle < self.max_busy
     }
 }

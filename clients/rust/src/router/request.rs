@@ -1,103 +1,163 @@
-//! One request on its way: where it is, how often it was sent, and when it is late.
+//! The state of one request: where it is, how often it was sent, and when it times out.
+//!
+//! After a failure, this decides what is safe. A request that was never written can be retried or dropped. One that was
+//! written may still run, so it is resent only if it is idempotent.
 
-use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use redislock_engine::{Ask, Moment, Question, Transmit, Vote};
+use redislock_engine::{Ask, Delivery, Id, Moment, Terms, Transmit};
 
 use super::connections::ConnectionId;
 use super::context::Context;
-use super::message::{Message, Payload, RequestId};
-use super::slots::Redirect;
+use super::errors::Failure;
+use super::message::{Message, NO_LOCK, Payload, RequestId};
+use super::{Event, RequestResult};
 
-/// The shortest pause after a transient error. The longest is ten times as long.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The shortest backoff after a transient error, which prevents a busy loop.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
 
-/// How many redirections a request follows. Members may disagree for a moment.
-const MOST_REDIRECTS: u32 = 16;
+/// The longest one, so that a request soon notices that the server has recovered.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct Request {
     pub(super) id: RequestId,
-    /// Its node, its kind and its time limits.
-    pub(super) question: Question,
+    pub(super) node: usize,
     pub(super) message: Message,
+    /// The lock operation that it performs, or `Other`.
+    pub(super) operation: Ask,
+    /// The keys, owner and TTL of its lock. They are empty if it belongs to no lock.
+    pub(super) terms: Arc<Terms>,
+
+    pub(super) created_at: Moment,
+    /// How long to wait for the replies to one attempt.
+    pub(super) timeout: Duration,
+    /// Until when the sender waits out an outage, in which the request is retried or stays queued. Only a holder's
+    /// release and the application's commands may have time for that. For other requests, it equals `created_at`.
+    pub(super) give_up_at: Moment,
+    /// Its one timer: when the current attempt times out, or the backoff ends.
+    deadline: Moment,
+    pub(super) is_backing_off: bool,
+
     /// The server that it was last routed to.
     pub(super) server: usize,
     /// The server that it must go to, whatever its key.
     pub(super) target: Option<usize>,
-    /// Whether its sender has had an answer. A release goes on after that.
-    pub(super) is_answered: bool,
-    /// For a wait through a mailbox: a moment from which a granted lease lasts for its ttl.
-    pub(super) lease_start: Option<Moment>,
     /// The connection in whose queue it is.
     connection: Option<ConnectionId>,
-    sent: u32,
-    deadline: Moment,
-    /// Whether it is sent again at its deadline, after a transient error.
-    is_paused: bool,
-    redirects: u32,
+    /// How many written copies may have run, or may yet.
+    times_sent: u32,
+    /// How many of a cluster's redirections it has followed.
+    pub(super) redirects: u32,
     /// The replies so far, if a cluster has redirected only some of the commands.
-    earlier_replies: Vec<Value>,
+    pub(super) earlier_replies: Vec<Value>,
+
+    /// Whether its sender has had a result. After a timeout, a release still continues in the background.
+    pub(super) is_reported: bool,
+    /// For a grant through a mailbox: a moment from which the lease lasts for its TTL.
+    pub(super) lease_start: Option<Moment>,
 }
 
+/// What it is.
 impl Request {
     pub(super) fn new(node: usize, payload: Payload, cx: &mut Context) -> Self {
-        let (group, question) = match &payload {
-            Payload::Lock(transmit) => (transmit.group(), transmit.question().clone()),
-            Payload::Ping => (0, question_without_lock(node, Ask::Ping, cx)),
-            _ => (0, question_without_lock(node, Ask::Other, cx)),
+        // The coordinator sets the operation and the times for a lock's request. All others get defaults.
+        let (group, operation, of_lock) = match &payload {
+            Payload::Lock(transmit) => (transmit.group(), transmit.question().ask, Some(transmit.question())),
+            Payload::Ping => (NO_LOCK, Ask::Ping, None),
+            _ => (NO_LOCK, Ask::Other, None),
         };
-        let deadline = cx.now.after(question.limit);
+
+        let timeout = of_lock.map_or(cx.node_timeout, |it| it.limit);
+        let deadline = cx.now.after(timeout);
         cx.wake_by(deadline);
 
         Self {
             id: RequestId { group, number: cx.next_id() },
-            question,
+            node,
+            operation,
+            terms: of_lock.map_or_else(Arc::default, |it| it.terms.clone()),
+            created_at: of_lock.map_or(cx.now, |it| it.asked),
+            timeout,
+            give_up_at: of_lock.map_or(cx.now, |it| it.retry_until),
             message: Message::new(payload),
+            deadline,
+            is_backing_off: false,
             server: node,
             target: None,
-            is_answered: false,
-            lease_start: None,
             connection: None,
-            sent: 0,
-            deadline,
-            is_paused: false,
+            times_sent: 0,
             redirects: 0,
             earlier_replies: Vec::new(),
+            is_reported: false,
+            lease_start: None,
         }
     }
 
+    /// Returns the coordinator's payload, if this is a lock's request.
     pub(super) fn transmit(&self) -> Option<&Transmit> {
         if let Payload::Lock(transmit) = &self.message.payload { Some(transmit) } else { None }
     }
 
+    /// Returns the coordinator's number for it. Copies of a release on different connections have the same one.
+    pub(super) fn serial(&self) -> Option<Id> {
+        Some(self.transmit()?.question().serial)
+    }
+
+    /// Returns whether it waits in a lock's queue.
+    pub(super) fn is_wait(&self) -> bool {
+        matches!(self.operation, Ask::Queue { .. })
+    }
+
+    pub(super) fn is_ping(&self) -> bool {
+        self.operation == Ask::Ping
+    }
+
+    pub(super) fn is_release(&self) -> bool {
+        self.operation == Ask::Release
+    }
+
+    /// Both are idempotent, and other clients wait for them. So they are resent until the server replies.
+    pub(super) fn is_release_or_downgrade(&self) -> bool {
+        matches!(self.operation, Ask::Release | Ask::Downgrade)
+    }
+
+    /// Returns whether it takes, changes or ends a lease without waiting in a queue.
+    pub(super) fn changes_lease(&self) -> bool {
+        !matches!(self.operation, Ask::Queue { .. } | Ask::Ping | Ask::Other)
+    }
+
+    /// Returns the event that takes this result to the sender. The router's own requests need none.
+    pub(super) fn result_event(&self, result: RequestResult) -> Option<Event> {
+        match &self.message.payload {
+            Payload::Lock(transmit) => {
+                let delivery =
+                    Delivery { replies: result, sent: self.times_sent, lease_start: self.lease_start };
+                Some(Event::Delivered(transmit.clone(), delivery))
+            }
+            Payload::Commands { .. } => Some(Event::Replied(self.id, result)),
+            _ => None,
+        }
+    }
+}
+
+/// Where it is.
+impl Request {
     pub(super) fn connection(&self) -> Option<ConnectionId> {
         self.connection
     }
 
-    /// How many copies may have run, or may yet.
-    pub(super) fn sent(&self) -> u32 {
-        self.sent
+    pub(super) fn names_mailbox(&self) -> bool {
+        self.message.via.is_some()
     }
 
-    pub(super) fn deadline(&self) -> Moment {
-        self.deadline
+    pub(super) fn was_sent(&self) -> bool {
+        self.times_sent > 0
     }
 
-    /// Whether it may wait for the end of this failure. A holder's release and a guarded write have time for that.
-    pub(super) fn outlasts(&self, failure: &Vote, now: Moment) -> bool {
-        now < self.question.retry_until && matches!(failure, Vote::Unreachable(_))
-    }
-
-    pub(super) fn set_deadline(&mut self, deadline: Moment, cx: &mut Context) {
-        self.deadline = deadline;
-        cx.wake_by(deadline);
-    }
-
-    pub(super) fn allow(&mut self, time: Duration, cx: &mut Context) {
-        self.set_deadline(cx.now.after(time), cx);
+    pub(super) fn was_resent(&self) -> bool {
+        self.times_sent > 1
     }
 
     /// Puts it into the queue of a connection, and writes it if that is open.
@@ -107,7 +167,7 @@ impl Request {
         self.server = connection.server;
 
         if connection.is_open {
-            self.sent += 1;
+            self.times_sent += 1;
             cx.connections.write(id, self.id, self.message.clone());
         }
     }
@@ -118,86 +178,58 @@ impl Request {
         }
     }
 
-    /// The server has said that it has not run the last copy.
-    pub(super) fn was_not_run(&mut self, cx: &mut Context) {
-        self.sent -= 1;
+    /// Counts the last copy as not sent, because the server has replied that it did not run it.
+    pub(super) fn mark_not_run(&mut self, cx: &mut Context) {
+        self.times_sent -= 1;
         self.message.via = None;
         self.detach(cx);
     }
 
-    /// Its server has to be looked up again.
+    /// Takes it off its connection, so that its server is looked up again.
     pub(super) fn forget_route(&mut self, cx: &mut Context) {
         self.target = None;
-        self.message.follows_ask = false;
+        self.message.needs_asking = false;
         self.detach(cx);
     }
+}
 
-    pub(super) fn pause(&mut self, cx: &mut Context) {
+/// When it times out.
+impl Request {
+    pub(super) fn deadline(&self) -> Moment {
+        self.deadline
+    }
+
+    pub(super) fn set_deadline(&mut self, deadline: Moment, cx: &mut Context) {
+        self.deadline = deadline;
+        cx.wake_by(deadline);
+    }
+
+    pub(super) fn set_deadline_in(&mut self, time: Duration, cx: &mut Context) {
+        self.set_deadline(cx.now.after(time), cx);
+    }
+
+    /// Returns whether it is still pending, although its sender has been told that it has failed.
+    pub(super) fn is_in_background(&self) -> bool {
+        self.is_reported
+    }
+
+    /// Returns the failure for a timeout. It names the whole time that the sender has allowed.
+    pub(super) fn timeout_failure(&self) -> Failure {
+        Failure::silent(self.timeout.max(self.give_up_at.since(self.created_at)))
+    }
+
+    /// Returns whether this failure is transient, and there is time left to retry.
+    pub(super) fn may_retry(&self, failure: &Failure, now: Moment) -> bool {
+        now < self.give_up_at && matches!(failure, Failure::Unreachable(_))
+    }
+
+    /// Takes it off its connection. It is routed again after a random delay.
+    pub(super) fn back_off(&mut self, cx: &mut Context) {
         self.forget_route(cx);
         self.redirects = 0;
-        self.is_paused = true;
+        self.is_backing_off = true;
 
-        let pause = RETRY_PAUSE + cx.up_to(RETRY_PAUSE * 9);
-        self.set_deadline(cx.now.after(pause).min(self.question.retry_until), cx);
+        let delay = MIN_BACKOFF + cx.jitter(MAX_BACKOFF - MIN_BACKOFF);
+        self.set_deadline(cx.now.after(delay).min(self.give_up_at), cx);
     }
-
-    /// Returns whether it was paused.
-    pub(super) fn resume(&mut self) -> bool {
-        take(&mut self.is_paused)
-    }
-
-    /// Takes the replies of a cluster's member. Returns all replies, or the redirection that the request has to follow.
-    pub(super) fn check_redirect(
-        &mut self,
-        replies: Vec<Value>,
-        cx: &mut Context,
-    ) -> Result<Vec<Value>, Redirect> {
-        // Every second reply is that of ASKING.
-        let step = if self.message.follows_ask { 2 } else { 1 };
-        let latest: Vec<Value> = replies.into_iter().skip(step - 1).step_by(step).collect();
-
-        let redirect = latest.iter().find_map(Redirect::parse).filter(|_| self.redirects < MOST_REDIRECTS);
-        let Some(redirect) = redirect else { return Ok(merge(take(&mut self.earlier_replies), latest)) };
-
-        if let Payload::Commands { commands, .. } = &mut self.message.payload {
-            // The application's commands must not run twice, so only the redirected ones are sent again.
-            let again = commands.iter().zip(&latest).filter(|(_, reply)| Redirect::parse(reply).is_some());
-            *commands = again.map(|(command, _)| command.clone()).collect();
-            self.earlier_replies = merge(take(&mut self.earlier_replies), latest);
-        } else if !self.question.ask.gives_back() && Redirect::parse(&latest[0]).is_none() {
-            // A lock's request is sent again as a whole, so it must have had no effect, or be safe to repeat.
-            return Ok(latest);
-        }
-
-        self.was_not_run(cx);
-        self.redirects += 1;
-        self.message.follows_ask = !redirect.is_permanent;
-        Err(redirect)
-    }
-}
-
-fn question_without_lock(node: usize, ask: Ask, cx: &Context) -> Question {
-    Question {
-        node,
-        serial: 0,
-        terms: Arc::default(),
-        ask,
-        asked: cx.now,
-        limit: cx.node_timeout,
-        retry_until: cx.now,
-        ends_wait: false,
-        undoes: None,
-    }
-}
-
-/// Puts the latest replies in the places of the earlier redirections.
-fn merge(mut earlier: Vec<Value>, latest: Vec<Value>) -> Vec<Value> {
-    if earlier.is_empty() {
-        return latest;
-    }
-
-    for (place, reply) in earlier.iter_mut().filter(|reply| Redirect::parse(reply).is_some()).zip(latest) {
-        *place = reply;
-    }
-    earlier
 }

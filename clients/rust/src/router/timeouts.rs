@@ -1,114 +1,118 @@
-//! Requests whose replies are late, and connections that have gone silent.
+//! Fails requests that get no reply in time, so that an unresponsive server holds up no caller.
+//!
+//! Each request has one timer, its `deadline`. At first that is its `timeout` after it was made. A sender that can wait out
+//! an outage also sets `give_up_at`, and then the timer is moved there before the request fails.
+//!
+//! A request that fails may still run, so some are not forgotten. They *continue in the background*: the sender gets the
+//! failure, but the request stays on its connection, with a new and longer timer.
+//!
+//! | the request is | when its timer runs out |
+//! |---|---|
+//! | in a backoff | it is sent again |
+//! | on no connection | it fails, and is forgotten |
+//! | on the shared connection | the same, but a release, a downgrade or a ping continues in the background |
+//! | on a pooled connection | it continues in the background, or the connection is closed if that is stuck |
+//! | in the background | its connection counts as dead, and is closed |
+//!
+//! [`reconnecting`](super::reconnecting) decides what becomes of the requests of a closed connection.
 
-use std::time::Duration;
-
-use redislock_engine::{Ask, Moment, Question, Vote};
-
-use super::message::{Payload, RequestId};
-use super::request::Request;
-use super::{Router, unreachable};
+use super::Router;
+use super::connections::ConnectionId;
+use super::errors::{Failure, unreachable};
+use super::message::RequestId;
 
 impl Router {
-    pub(crate) fn handle_timeout(&mut self) {
-        if self.cx.now < self.cx.wake_at {
-            return;
-        }
+    /// Applies the table above to all requests whose timers have run out.
+    pub(super) fn run_request_timers(&mut self) {
+        let due = self.requests.iter().filter(|request| request.deadline() <= self.cx.now);
 
-        let late = self.requests.iter().filter(|request| request.deadline() <= self.cx.now);
-        for id in late.map(|request| request.id).collect::<Vec<_>>() {
-            self.timed_out(id);
-        }
-        for server in 0..self.servers.servers().len() {
-            self.replace_silent_connections(server);
-        }
-        for node in 0..self.servers.nodes() {
-            if let Some(server) = self.servers.begin_refresh(node, &mut self.cx) {
-                self.ask_server(server, Payload::ReadSlots);
+        for id in due.map(|request| request.id).collect::<Vec<_>>() {
+            // Handling an earlier request may have finished or resent this one.
+            if self.requests.get(id).is_some_and(|request| request.deadline() <= self.cx.now) {
+                self.handle_deadline(id);
             }
         }
-
-        self.cx.wake_at =
-            self.requests.iter().map(Request::deadline).fold(self.servers.wake_at(), Moment::min);
     }
 
-    fn replace_silent_connections(&mut self, server: usize) {
-        if let Some(silent) = self.servers[server].shared.replace_if_silent(&mut self.cx) {
-            let why = unreachable("its connection went silent");
-            self.close(silent, &why);
-
-            // A blocked request may be at the same hung server, and nothing else would end it.
-            for blocked in self.cx.connections.blocked_at(server) {
-                self.close(blocked, &why);
-            }
-        }
-
-        let updates = self.servers[server].mailbox.check_deadline(&mut self.cx);
-        self.apply(server, updates);
-    }
-
-    fn timed_out(&mut self, id: RequestId) {
-        let now = self.cx.now;
-        let Some(request) = self.requests.get_mut(id).filter(|request| request.deadline() <= now) else {
-            return;
-        };
-        if request.resume() {
+    fn handle_deadline(&mut self, id: RequestId) {
+        let request = &mut self.requests[id];
+        if request.is_backing_off {
+            request.is_backing_off = false;
             return self.send_again(id);
         }
 
-        let question = request.question.clone();
-        let silent = Vote::silent(question.limit.max(question.retry_until.since(question.asked)));
-        let Some(connection) = request.connection() else { return self.timed_out_unattached(id, silent) };
+        let no_reply = request.timeout_failure();
+        let shared = self.servers[request.server].shared.id();
 
-        let server = request.server;
-        let was_sent = request.sent() > 0;
-        let is_shared = Some(connection) == self.servers[server].shared.id();
-        if request.is_answered || !is_shared && (question.ask == Ask::Release || !was_sent) {
-            self.answer(id, Err(silent.clone()));
-            return self.close(connection, &silent);
-        }
-
-        if is_shared {
-            let due = self.servers[server].shared.due(&question);
-            if now < due {
-                return request.set_deadline(due, &mut self.cx);
-            }
-            self.went_quiet(server, &question);
-        }
-
-        if now < question.retry_until {
-            self.requests[id].set_deadline(question.retry_until, &mut self.cx);
-        } else if question.ask.gives_back() || was_sent && (question.ask == Ask::Ping || !is_shared) {
-            self.continue_in_background(id, self.servers[server].shared.connect_error().unwrap_or(silent));
-        } else {
-            self.finish(id, Err(silent));
+        match request.connection() {
+            None => self.time_out_without_connection(id, no_reply),
+            Some(connection) if request.is_in_background() => self.close(connection, &no_reply),
+            Some(connection) if Some(connection) == shared => self.time_out_on_shared(id, no_reply),
+            Some(connection) => self.time_out_on_pooled(id, connection, no_reply),
         }
     }
 
-    fn timed_out_unattached(&mut self, id: RequestId, silent: Vote) {
-        let retry_until = self.requests[id].question.retry_until;
-        if self.cx.now < retry_until {
-            return self.requests[id].set_deadline(retry_until, &mut self.cx);
+    /// Fails a request that is held back or waits for the mailbox, and says what it has waited for.
+    fn time_out_without_connection(&mut self, id: RequestId, no_reply: Failure) {
+        let request = &mut self.requests[id];
+        if self.cx.now < request.give_up_at {
+            return request.set_deadline(request.give_up_at, &mut self.cx);
         }
 
-        let why = if self.requests.has_release_of(&self.requests[id].question) {
+        let why = if self.requests.has_release_of_same_owner(id) {
             unreachable("has not answered a release")
         } else if self.pool.is_in_backlog(id) {
             unreachable("the locker's limit of waits is reached")
         } else {
-            silent
+            no_reply
         };
         self.finish(id, Err(why));
     }
 
-    /// This question has had no answer in time on the shared connection.
-    fn went_quiet(&mut self, server: usize, question: &Question) {
-        if !self.servers[server].shared.is_quiet() {
-            // The ping stays in the queue, and ends the connection if the silence lasts.
-            self.ask_server(server, Payload::Ping);
+    fn time_out_on_shared(&mut self, id: RequestId, no_reply: Failure) {
+        // The server replies in order. While it works through earlier requests, each reply restarts this one's timeout.
+        let request = &mut self.requests[id];
+        let restarted = self.servers[request.server].shared.last_progress().after(request.timeout);
+        if self.cx.now < restarted {
+            return request.set_deadline(restarted, &mut self.cx);
         }
 
-        self.servers[server].shared.timed_out(question);
-        self.servers[server].shared.open_spare(question, self.has_sessions, Duration::ZERO, &mut self.cx);
-        self.servers.suspect_failover(server, &mut self.cx);
+        self.investigate_timeout(id);
+
+        let request = &mut self.requests[id];
+        if self.cx.now < request.give_up_at {
+            return request.set_deadline(request.give_up_at, &mut self.cx);
+        }
+
+        // A release or a downgrade must still reach the server. A ping stays so that its timer can close a dead connection.
+        if request.is_release_or_downgrade() || (request.is_ping() && request.was_sent()) {
+            self.fail_and_continue(id, no_reply);
+        } else {
+            self.finish(id, Err(no_reply));
+        }
+    }
+
+    /// A pooled connection carries one blocking request for a lock, or the copy of a release that follows it. Neither waits
+    /// for `give_up_at`: the former has none, and the latter is better off on the shared connection.
+    fn time_out_on_pooled(&mut self, id: RequestId, connection: ConnectionId, no_reply: Failure) {
+        let request = &self.requests[id];
+        let has_not_opened = !request.was_sent();
+        let is_behind_blocked_command = request.is_release();
+
+        if has_not_opened || is_behind_blocked_command {
+            // Closing also ends the blocked command. A release then continues in the background, on the shared connection.
+            self.report_result(id, Err(no_reply.clone()));
+            self.close(connection, &no_reply);
+        } else {
+            // It may still be granted. So it stays on its connection, where its release can follow it.
+            self.fail_and_continue(id, no_reply);
+        }
+    }
+
+    /// If the server is known to refuse connections, the sender gets that error, which says more than a timeout.
+    fn fail_and_continue(&mut self, id: RequestId, no_reply: Failure) {
+        let server = &self.servers[self.requests[id].server];
+        let why = server.shared.connect_error().unwrap_or(no_reply);
+        self.continue_in_background(id, why);
     }
 }

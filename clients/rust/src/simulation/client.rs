@@ -1,4 +1,4 @@
-//! A simulated program: the real engine on a clock of its own, and somebody who uses one lock through it.
+//! A simulated program: the real dispatcher on a clock of its own, and somebody who uses one lock through it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use redislock_engine::{Call, Config, Id, LockId, Mode, Moment, State, Terms, Wait, millis};
 
 use super::node::{Nanos, nanos};
-use crate::engine::{Engine, Operation, Outcome};
+use crate::dispatcher::{Dispatcher, Operation, Outcome};
 use crate::router::Router;
 
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ pub(super) enum Habit {
 }
 
 pub(super) struct Client {
-    pub(super) engine: Engine,
+    pub(super) dispatcher: Dispatcher,
     /// The server behind each of its nodes.
     pub(super) servers: Vec<usize>,
     pub(super) habit: Habit,
@@ -65,7 +65,7 @@ impl Client {
         }
         terms.session = matches!(habit, Habit::Any) && seed.is_multiple_of(3);
         Self {
-            engine: Engine::new(config, router),
+            dispatcher: Dispatcher::new(config, router),
             probes: true,
             servers: (0..nodes).collect(),
             habit,
@@ -101,7 +101,7 @@ impl Client {
 
     fn valid_modes(&mut self, now: Nanos) -> impl Iterator<Item = Mode> {
         let now = self.clock(now);
-        let coordinator = &mut self.engine.coordinator;
+        let coordinator = &mut self.dispatcher.coordinator;
         let valid = self
             .guards
             .iter()
@@ -111,7 +111,7 @@ impl Client {
 
     /// The server ends a session before its client can know.
     pub(super) fn is_excused(&self) -> bool {
-        self.terms.session && self.broken.iter().any(|id| self.engine.router.is_shared(*id))
+        self.terms.session && self.broken.iter().any(|id| self.dispatcher.router.is_shared(*id))
     }
 
     pub(super) fn wants(&self) -> bool {
@@ -120,21 +120,23 @@ impl Client {
 
     /// When this client wants to be woken, in true time.
     pub(super) fn wake_at(&self, now: Nanos) -> Nanos {
-        let wait = self.engine.poll_timeout().since(self.clock(now)).min(Duration::from_secs(1));
+        let wait = self.dispatcher.poll_timeout().since(self.clock(now)).min(Duration::from_secs(1));
         self.acts_at.min(now + (nanos(wait) as f64 / self.rate) as Nanos).max(now) + 1000
     }
 
-    /// Gives the engine an input. Returns the fence if the client has won the lock or an upgrade by it.
-    pub(super) fn step(&mut self, now: Nanos, input: impl FnOnce(&mut Engine)) -> Option<u64> {
-        self.engine.set_time(self.clock(now));
-        self.engine.coordinator.set_wall_clock(UNIX_EPOCH + Duration::from_micros(self.wall + now / 1000));
-        input(&mut self.engine);
-        self.engine.settle();
+    /// Gives the dispatcher an input. Returns the fence if the client has won the lock or an upgrade by it.
+    pub(super) fn step(&mut self, now: Nanos, input: impl FnOnce(&mut Dispatcher)) -> Option<u64> {
+        self.dispatcher.set_time(self.clock(now));
+        self.dispatcher
+            .coordinator
+            .set_wall_clock(UNIX_EPOCH + Duration::from_micros(self.wall + now / 1000));
+        input(&mut self.dispatcher);
+        self.dispatcher.dispatch();
         if self.acts_at <= now {
             self.act(now);
-            self.engine.settle();
+            self.dispatcher.dispatch();
         }
-        let outcomes = std::mem::take(&mut self.engine.outcomes);
+        let outcomes = std::mem::take(&mut self.dispatcher.outcomes);
         let call = self.call?;
         let lock = call.lock();
         let (_, outcome) = outcomes.into_iter().find(|(other, _)| *other == Operation::Lock(call))?;
@@ -143,10 +145,10 @@ impl Client {
             self.acts_at = now + nanos(self.some(1..100));
             return None;
         }
-        self.engine.coordinator.accept(call, self.clock(now));
-        self.engine.settle();
+        self.dispatcher.coordinator.accept(call, self.clock(now));
+        self.dispatcher.dispatch();
         let is_nested = self.guards.iter().any(|(other, _)| *other == lock);
-        let fence = self.engine.coordinator.fence(lock)?;
+        let fence = self.dispatcher.coordinator.fence(lock)?;
         let is_new = std::mem::replace(&mut self.fence, fence) != fence;
         self.upgrades += u64::from(is_nested && is_new);
         self.nested += u64::from(is_nested);
@@ -168,7 +170,7 @@ impl Client {
         self.acts_at = now + nanos(self.some(0..longest));
         match (self.call, self.guards.last().map(|(lock, _)| *lock), whim) {
             (Some(call), _, 1) => {
-                self.engine.cancel(Operation::Lock(call));
+                self.dispatcher.cancel(Operation::Lock(call));
                 self.call = None;
             }
             (None, Some(_), 1 | 2 | 4 | 6 | 7) if !self.terms.own && self.guards.len() < 3 => {
@@ -177,16 +179,16 @@ impl Client {
             (Some(_), Some(_), 6 | 7) => {}
             (_, Some(lock), 3 | 4) => {
                 let ttl = self.some(300..3000);
-                self.engine.coordinator.renew(lock, Some(ttl), self.clock(now));
+                self.dispatcher.coordinator.renew(lock, Some(ttl), self.clock(now));
             }
             (_, Some(lock), 5) => {
                 self.guards.iter_mut().for_each(|(_, mode)| *mode = Mode::Shared);
-                self.engine.coordinator.downgrade(lock, self.clock(now));
+                self.dispatcher.coordinator.downgrade(lock, self.clock(now));
             }
             (_, Some(lock), _) => {
                 self.lost += u64::from(!self.believes(now));
                 self.guards.pop();
-                self.engine.coordinator.release(lock, self.clock(now));
+                self.dispatcher.coordinator.release(lock, self.clock(now));
             }
             (None, None, _) if !matches!(self.habit, Habit::Retired) => {
                 self.terms.renews = whim == 0 || self.rng.random();
@@ -210,6 +212,6 @@ impl Client {
             1 | 3 => Wait::Try,
             _ => Wait::UpTo(self.some(1..5000)),
         };
-        self.call = Some(self.engine.acquire(self.terms.clone(), 1));
+        self.call = Some(self.dispatcher.acquire(self.terms.clone(), 1));
     }
 }

@@ -10,7 +10,7 @@ use redislock_engine::{Ask, Id, Mode, OwnerId, Report as LockReport, Vote};
 
 use super::client::{Client, Habit};
 use super::node::{Command, Nanos, Node, Reply, Sender, nanos};
-use crate::engine::Engine;
+use crate::dispatcher::Dispatcher;
 use crate::report::Report;
 use crate::router::connections::{Io, Opening};
 use crate::router::message::{Payload, RequestId};
@@ -249,7 +249,7 @@ impl World {
             self.clients.iter_mut().for_each(|client| client.habit = Habit::Retired);
             self.run_for(length);
             let leaks = self.clients.iter().enumerate().filter(|(_, client)| {
-                !client.engine.coordinator.is_idle() || !client.engine.router.is_idle()
+                !client.dispatcher.coordinator.is_idle() || !client.dispatcher.router.is_idle()
             });
             self.history.violations.extend(leaks.map(|(id, _)| format!("client {id} has leftovers")));
         }
@@ -304,7 +304,7 @@ impl World {
             _ if until > self.now => _ = self.at(until, event),
             Event::Up(end) => self.reaches_server(end),
             Event::Down(end) => self.reaches_client(end),
-            Event::Wake(client) => self.step(client, Engine::handle_timeout),
+            Event::Wake(client) => self.step(client, Dispatcher::handle_timeout),
             Event::Settle(node) => self.settle(node),
             Event::Fault => self.fault(),
             Event::Trouble(Trouble::Hang { node, length }) => {
@@ -452,24 +452,24 @@ impl World {
         let node =
             self.clients[client].servers.iter().position(|other| *other == server).expect("it is listed");
         let identity = self.tells_identities.then(|| (6379, server.to_string()));
-        self.step(client, |engine| match message {
-            Some(Down::Hello) => engine.handle_open(id, node, identity),
-            Some(Down::Reply(key, reply)) => engine.router.handle_replies(id, key, reply.values()),
-            Some(Down::Bye) => engine.router.close(id, &Vote::Unreachable("cut".into())),
+        self.step(client, |dispatcher| match message {
+            Some(Down::Hello) => dispatcher.handle_open(id, node, identity),
+            Some(Down::Reply(key, reply)) => dispatcher.router.handle_replies(id, key, reply.values()),
+            Some(Down::Bye) => dispatcher.router.close(id, &Vote::Unreachable("cut".into())),
             None => {}
         });
     }
 
     /// Does what the real driver does.
-    fn step(&mut self, client: usize, input: impl FnOnce(&mut Engine)) {
+    fn step(&mut self, client: usize, input: impl FnOnce(&mut Dispatcher)) {
         if let Some(fence) = self.clients[client].step(self.now, input) {
             self.won(client, fence);
         }
-        for report in self.clients[client].engine.reports.drain(..) {
+        for report in self.clients[client].dispatcher.reports.drain(..) {
             self.history.stale_queues +=
                 u64::from(matches!(report, Report::Lock(LockReport::StaleQueue { .. })));
         }
-        while let Some((id, io)) = self.clients[client].engine.router.poll_io() {
+        while let Some((id, io)) = self.clients[client].dispatcher.router.poll_io() {
             let end = (client, id);
             match io {
                 Io::Open(Opening { node, after, .. }) => {
@@ -545,7 +545,7 @@ impl World {
             5 | 6 if self.faults.pauses => self.nodes[node].busy_until = self.now + length / 4,
             7 if self.faults.network => {
                 // A blocked request leaves it to the system's keepalive to find such a connection.
-                let watched = self.clients[client].engine.router.watched();
+                let watched = self.clients[client].dispatcher.router.monitored_connections();
                 let end = (client, watched.choose(&mut self.rng).copied().unwrap_or_default());
                 if self.pipes.get(&end).is_some_and(|pipe| pipe.is_established) {
                     self.silence(end);

@@ -1,72 +1,94 @@
-//! One fencing token from the grants of several nodes.
+//! Derives one fencing token from the different tokens that the nodes have granted.
 //!
-//! Each node grants with a token of its own. The lock gets the highest of a majority, once a majority has it on record.
-//! Every later majority then has a node that grants a higher one.
+//! The lock gets the highest token of a majority, but only after a majority has recorded that token. Every later
+//! majority includes one of those nodes, so the next holder gets a higher token.
+//!
+//! For example, two of three nodes grant with the tokens 5 and 9. The client raises the 5 to 9 with `LOCK.FENCE`. When
+//! that has succeeded, it holds the lock with the token 9.
 
-use super::{Acquisition, Raising, Step};
+use super::standing::TokenRaise;
+use super::{Acquisition, Step};
 use crate::context::Context;
-use crate::terms::Ask;
+use crate::question::Ask;
 use crate::votes::Vote;
 
+/// One node's grant. Grants sort by their token.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
-    fence: u64,
+    token: u64,
     node: usize,
 }
 
 impl Acquisition {
-    /// The fence to send along with a request. If all nodes accept it, none has to be written back.
-    pub(super) fn proposal(&self, cx: &mut Context) -> Option<u64> {
+    /// Returns a token to send with the request. If the nodes accept it, they agree without a second round trip.
+    pub(super) fn propose_token(&self, cx: &mut Context) -> Option<u64> {
         if self.nodes.len() == 1 || self.terms.takes_over {
             return None;
         }
+
+        // A nested hold keeps the token of the outer one.
         self.terms.fence.or_else(|| cx.proposals.propose(cx.wall, cx.now))
     }
 
-    /// The fence of the lock, once a majority granted and a majority has it on record. Raises fences where that is
-    /// missing.
-    pub(super) fn agree_on_fence(&mut self, cx: &mut Context) -> Option<u64> {
-        let quorum = self.votes.quorum();
-        let grant = |node| Some(Grant { fence: self.votes.get(node)?.fence()?, node });
-        let mut grants: Vec<Grant> = (0..self.nodes.len()).filter_map(grant).collect();
-        grants.sort_unstable();
-
-        let on_record = |fence: u64| grants.iter().filter(|grant| grant.fence >= fence).count() >= quorum;
-        if let Some(grant) = grants.iter().skip(quorum - 1).find(|grant| on_record(grant.fence)) {
-            return Some(grant.fence);
+    /// Returns the lock's token if a majority has recorded it. If a majority has granted with different tokens, this
+    /// raises the lower ones, and returns `None` for now.
+    pub(super) fn agree_on_token(&mut self, cx: &mut Context) -> Option<u64> {
+        if !self.votes.are_won() {
+            return None;
         }
 
-        let highest = |majority: &[Grant]| majority[quorum - 1].fence;
-        let accepts =
-            |majority: &&[Grant]| majority.iter().all(|it| highest(majority) < self.nodes[it.node].ceiling);
-        let majority = grants.windows(quorum).find(accepts)?;
+        let grant_at = |node| Some(Grant { token: self.token_at(node)?, node });
+        let mut grants: Vec<Grant> = (0..self.nodes.len()).filter_map(grant_at).collect();
+        grants.sort_unstable();
 
-        let to = highest(majority);
-        for grant in majority.iter().filter(|grant| grant.fence < to) {
-            self.votes.reopen(grant.node);
-            self.nodes[grant.node].raising = Some(Raising { granted: grant.fence, to });
-            self.send(grant.node, Ask::Raise { to }, cx);
+        // The majority with the lowest tokens is the easiest to agree on. A node with a higher token counts, too.
+        let quorum = self.votes.quorum();
+        let token = highest_token(&grants[..quorum]);
+        let nodes_with_token = grants.iter().filter(|grant| grant.token >= token).count();
+        if nodes_with_token >= quorum {
+            return Some(token);
+        }
+
+        if let Some(majority) = grants.windows(quorum).find(|majority| self.may_agree(majority)) {
+            self.raise_tokens(majority, cx);
         }
         None
     }
 
-    /// Returns whether this vote refuses to raise a fence. The node's own grant stands then.
-    pub(super) fn note_refused_fence(&mut self, node: usize, vote: &Vote) -> bool {
-        let (Some(raising), Vote::Rejected(_)) = (self.nodes[node].raising.take(), vote) else {
-            return false;
-        };
-        self.nodes[node].ceiling = raising.to;
-        self.votes.set(node, Vote::Granted(raising.granted));
-        true
+    /// Returns whether none of these nodes is known to refuse the highest of their tokens.
+    fn may_agree(&self, majority: &[Grant]) -> bool {
+        let token = highest_token(majority);
+        majority.iter().all(|grant| token < self.nodes[grant.node].lowest_refused_token)
     }
 
-    /// A majority granted, but can't agree on a fence, since the highest is far off. That node's vote does not count.
-    pub(super) fn overrule_highest_fence(&mut self, cx: &mut Context) -> Step {
-        let fence = |node: &usize| self.votes.get(*node).and_then(Vote::fence);
-        let highest = (0..self.nodes.len()).max_by_key(fence)?;
-        let message = format!("its fencing token {} is refused by other nodes", fence(&highest)?);
+    /// Raises the tokens of these nodes to the highest among them. The replies replace their votes.
+    fn raise_tokens(&mut self, majority: &[Grant], cx: &mut Context) {
+        let to = highest_token(majority);
 
-        self.votes.set(highest, Vote::Rejected(message));
+        for grant in majority.iter().filter(|grant| grant.token < to) {
+            self.votes.clear(grant.node);
+            self.nodes[grant.node].pending_raise = Some(TokenRaise { from: grant.token, to });
+            self.send(grant.node, Ask::Raise { to }, cx);
+        }
+    }
+
+    /// A node refuses a token that is too far ahead of its clock. Its grant with the lower token is still valid.
+    pub(super) fn handle_refused_raise(&mut self, node: usize, raise: TokenRaise, cx: &mut Context) -> Step {
+        self.nodes[node].lowest_refused_token = raise.to;
+        self.votes.set(node, Vote::Granted(raise.from));
         self.count_votes(cx)
     }
+
+    /// Counts the grant with the highest token as an error, because the other nodes refuse to record that token.
+    pub(super) fn discard_highest_token(&mut self, cx: &mut Context) -> Step {
+        let node = (0..self.nodes.len()).max_by_key(|node| self.token_at(*node))?;
+        let message = format!("its fencing token {} is refused by other nodes", self.token_at(node)?);
+
+        self.votes.set(node, Vote::Rejected(message));
+        self.count_votes(cx)
+    }
+}
+
+fn highest_token(sorted: &[Grant]) -> u64 {
+    sorted[sorted.len() - 1].token
 }

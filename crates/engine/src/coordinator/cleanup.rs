@@ -1,94 +1,73 @@
-//! Releases that are sent again later, so that no lease stays behind without a holder.
+//! Releases leases that failed commands may have left behind. They would block the lock until they expire.
+//!
+//! No caller waits for such a *cleanup*. Its one danger is to end a lease that the same owner has acquired in the
+//! meantime, so it is never sent while that owner is in use. [`cleanup_schedule`](super::cleanup_schedule) has the timing.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
-use crate::context::{Context, Id};
-use crate::terms::{Ask, Terms};
-use crate::time::Moment;
+use super::Coordinator;
+use crate::cause::Cause;
+use crate::question::{Ask, Question};
+use crate::terms::Terms;
 use crate::transmit::{Purpose, Transmit};
+use crate::votes::Vote;
 
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+impl Coordinator {
+    /// Checks the server's reply to a release, and arranges a cleanup if the lease is still there.
+    pub(super) fn clean_up_after_release(&mut self, release: &Transmit, vote: &Vote) {
+        // LOCK.MRELEASE releases nothing if another value has replaced one of the locks.
+        let has_several_keys = release.question.terms.keys.len() > 1;
+        if has_several_keys && vote.cause() == Some(Cause::WrongType) && !self.is_owner_in_use(release) {
+            self.release_each_key(&release.question);
+        }
 
-#[derive(Default)]
-pub(super) struct Cleanups {
-    /// By the time at which they are due.
-    planned: BTreeMap<(Moment, Id), Cleanup>,
-}
-
-#[derive(Clone)]
-pub(super) struct Cleanup {
-    /// The transmit that may have left a lease behind.
-    pub(super) cause: Transmit,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Stray { pause: Duration },
-    FailedRelease { until: Moment },
-}
-
-impl Cleanups {
-    /// A request from a broken connection may still arrive, and take the lock for nobody. So its owner is released again,
-    /// with growing pauses. An owner that others use is left alone: it may hold the lock again.
-    pub(super) fn after_stray(&mut self, stray: &Transmit, cx: &mut Context) {
-        self.plan_stray(stray, FIRST_PAUSE, cx);
-    }
-
-    /// The server could not run this release. The lease is still there, so it is safe to repeat that for any owner.
-    pub(super) fn after_failed_release(&mut self, release: &Transmit, until: Moment, cx: &mut Context) {
-        if cx.now.after(FIRST_PAUSE) < until {
-            self.plan(release, Kind::FailedRelease { until }, FIRST_PAUSE, cx);
+        let is_transient_error = matches!(vote, Vote::Unreachable(_));
+        if is_transient_error {
+            self.retry_release_later(release);
         }
     }
 
-    /// The owner asks for one of its keys again, and a release would end the new lock.
-    pub(super) fn cancel(&mut self, request: &Terms) {
-        self.planned.retain(|_, cleanup| {
-            let terms = &cleanup.cause.question.terms;
-            terms.owner != request.owner || !terms.keys.iter().any(|key| request.keys.contains(key))
-        });
+    fn release_each_key(&mut self, release: &Question) {
+        for key in release.terms.keys.iter() {
+            let terms = Arc::new(Terms { keys: [key.clone()].into(), ..Terms::clone(&release.terms) });
+            let question = self.cx.question(release.node, terms, Ask::Release);
+            self.transmits.push_back(Transmit::new(question, Purpose::Cleanup { retry_until: self.cx.now }));
+        }
     }
 
-    pub(super) fn wake_at(&self) -> Moment {
-        self.planned.keys().next().map_or(Moment::NEVER, |(at, _)| *at)
-    }
-
-    pub(super) fn pop_due(&mut self, cx: &mut Context) -> Option<Cleanup> {
-        while self.wake_at() <= cx.now {
-            let (_, cleanup) = self.planned.pop_first()?;
-            match cleanup.kind {
-                Kind::Stray { .. } if !cleanup.cause.has_private_owner() => continue,
-                Kind::Stray { pause } => self.plan_stray(&cleanup.cause, pause * 2, cx),
-                Kind::FailedRelease { .. } => {}
+    fn retry_release_later(&mut self, release: &Transmit) {
+        let retry_until = match &release.purpose {
+            Purpose::Cleanup { retry_until } => *retry_until,
+            // Others may use this owner, too. So retry only a holder's release, and only while its lease may last.
+            Purpose::Vote { is_last_release: true, .. } if !release.has_private_owner() => {
+                release.question.asked.after(release.question.terms.ttl)
             }
-            return Some(cleanup);
-        }
-        None
-    }
-
-    fn plan_stray(&mut self, stray: &Transmit, pause: Duration, cx: &mut Context) {
-        if stray.has_private_owner() && pause < stray.question.terms.ttl {
-            self.plan(stray, Kind::Stray { pause }, pause, cx);
-        }
-    }
-
-    fn plan(&mut self, cause: &Transmit, kind: Kind, pause: Duration, cx: &mut Context) {
-        self.planned.insert((cx.now.after(pause), cx.next_id()), Cleanup { cause: cause.clone(), kind });
-    }
-}
-
-impl Cleanup {
-    pub(super) fn release(&self, cx: &mut Context) -> Transmit {
-        let cause = &self.cause.question;
-        let mut release = cx.question(cause.node, cause.terms.clone(), Ask::Release);
-        release.ends_wait = cause.ends_wait || matches!(cause.ask, Ask::Queue { .. });
-
-        let until = match self.kind {
-            Kind::FailedRelease { until } => until,
-            Kind::Stray { .. } => cx.now,
+            // Any other release is treated like one without a reply: it is repeated if nobody else uses its owner.
+            _ => return self.cleanups.add_stray(release, &mut self.cx),
         };
-        Transmit::new(release, Purpose::Cleanup { until })
+
+        if !self.is_owner_in_use(release) {
+            self.cleanups.add_failed_release(release, retry_until, &mut self.cx);
+        }
+    }
+
+    pub(super) fn send_due_cleanups(&mut self) {
+        while let Some(cleanup) = self.cleanups.pop_due(&mut self.cx) {
+            if !self.is_owner_in_use(&cleanup.failed) {
+                self.transmits.push_back(cleanup.to_release(&mut self.cx));
+            }
+        }
+    }
+
+    /// Returns whether this transmit's owner holds or is acquiring one of its keys through this coordinator.
+    fn is_owner_in_use(&self, transmit: &Transmit) -> bool {
+        let terms = &transmit.question.terms;
+        let mut locks = self.owners.locks_of_custom_owner(terms);
+        if let Purpose::Vote { lock, .. } = transmit.purpose {
+            locks.push(lock);
+        }
+
+        let mut entries = locks.iter().filter_map(|id| self.locks.get(id));
+        entries.any(|entry| entry.lock.is_in_use() && entry.lock.terms.owner == terms.owner)
     }
 }

@@ -1,4 +1,4 @@
-//! What all locks of a coordinator share, and where they leave their events.
+//! Extends the [`Context`] of rounds by what whole locks need: a queue for their events, and the state of connections.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
@@ -13,28 +13,28 @@ use crate::time::Moment;
 use crate::votes::Votes;
 
 /// How often the log says that requests wait for a server.
-const OUTAGE_REPORTS: Duration = Duration::from_secs(10);
+const OUTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The context of rounds, and what whole locks need beyond it.
+/// What all locks of a coordinator share. It dereferences to its [`Context`].
 pub(crate) struct LockContext {
-    rounds: Context,
+    base: Context,
     /// For each node: the earliest moment at which it may close the connection for being idle.
     pub(crate) connected_until: Vec<Moment>,
     pub(crate) events: VecDeque<Event>,
-    reports_outage_at: Moment,
+    next_outage_report: Moment,
 }
 
 impl LockContext {
-    pub(crate) fn new(rounds: Context) -> Self {
+    pub(crate) fn new(base: Context) -> Self {
         Self {
-            connected_until: vec![Moment::default(); rounds.names.len()],
-            rounds,
+            connected_until: vec![Moment::default(); base.names.len()],
+            base,
             events: VecDeque::new(),
-            reports_outage_at: Moment::default(),
+            next_outage_report: Moment::default(),
         }
     }
 
-    pub(crate) fn done(&mut self, call: Call, result: Result<(), Error>) {
+    pub(crate) fn finish_call(&mut self, call: Call, result: Result<(), Error>) {
         self.events.push_back(Event::Done(call, result));
     }
 
@@ -44,8 +44,8 @@ impl LockContext {
 
     /// Reports that a request waits for a server. A thousand waiters make one report.
     pub(crate) fn report_outage(&mut self, terms: &Arc<Terms>, votes: Votes) {
-        if self.reports_outage_at <= self.now {
-            self.reports_outage_at = self.now.after(OUTAGE_REPORTS);
+        if self.next_outage_report <= self.now {
+            self.next_outage_report = self.now.after(OUTAGE_REPORT_INTERVAL);
             self.report(Report::Outage { terms: terms.clone(), votes });
         }
     }
@@ -55,12 +55,12 @@ impl Deref for LockContext {
     type Target = Context;
 
     fn deref(&self) -> &Context {
-        &self.rounds
+        &self.base
     }
 }
 
 impl DerefMut for LockContext {
     fn deref_mut(&mut self) -> &mut Context {
-        &mut self.rounds
+        &mut self.base
     }
 }

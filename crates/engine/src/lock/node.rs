@@ -1,150 +1,169 @@
-//! What a holder knows of its lease at one node, and when it tries to win that node back.
+//! What a holder knows about its lease at one node.
+//!
+//! A lock needs only a majority, so any one node may lack the lease, or have an outdated one. This file tracks whether
+//! the node needs a release, whether its votes can be trusted, and when to try to [reacquire](super::reacquiring) the
+//! lock there.
 
 use std::time::Duration;
 
-use crate::acquisition::{At, Standing};
-use crate::context::{Answer, Id};
-use crate::replies::quarantine_left;
+use crate::acquisition::standing::{At, Standing};
+use crate::cause::Cause;
+use crate::question::{Answer, Id};
 use crate::time::Moment;
 use crate::votes::Vote;
 
-/// The pause after a node has not granted to the holder. It doubles with each further attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// The backoff after a node has not granted. It doubles with each attempt, so that a lasting refusal costs little.
+const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 
-/// A request should arrive after the end of a quarantine, and not just before it.
-const AFTER_QUARANTINE: Duration = Duration::from_millis(10);
+/// Added to the remaining time of a quarantine, so that the next request does not arrive just before its end.
+const QUARANTINE_MARGIN: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct NodeLease {
     may_exist: bool,
-    /// When the request was made that the node last granted over the present connection.
-    bound: Option<Moment>,
     mode: ModeCheck,
-    /// Whether the node has had the fence of the lock on record. If it renews with a lower token, it has lost an upgrade.
-    had_fence: bool,
-    /// When to renew early, because this node may lack the lease and be ready to grant it.
-    win_back_at: Option<Moment>,
-    attempts: u32,
-    /// The holder's last request to win this node back.
-    last_request: Option<Id>,
+    /// Whether the node has recorded the lock's fencing token.
+    has_token: bool,
+    /// If the lease is bound to the current connection: when we last sent a request that the node has granted.
+    binding_confirmed_at: Option<Moment>,
+
+    /// When to renew ahead of schedule. The renewal shows whether the node lacks the lease, and then we reacquire it.
+    early_renewal_at: Option<Moment>,
+    reacquire_attempts: u32,
+    /// The serial of the latest request to reacquire the lock.
+    reacquire_serial: Option<Id>,
 }
 
-/// A writer's owner may be a reader at a node that has missed an upgrade, or the release of an earlier lock. A renewal
-/// does not tell the mode, so such a node has no vote until it grants a new request.
+/// Whether the node's lease is known to have the lock's mode.
+///
+/// An exclusive holder may still have a shared lease at a node that has missed an upgrade, or the release of an earlier
+/// lock. That node would renew the lease, but also admit other readers. So its renewals must not count.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum ModeCheck {
     #[default]
-    Certain,
-    InDoubt {
-        /// The request whose grant settles it.
-        until_granted: Option<Id>,
-    },
+    Verified,
+    /// A grant of the `request` with this serial would verify the mode.
+    Unverified { request: Option<Id> },
 }
 
+/// The lease and its mode.
 impl NodeLease {
-    /// Whether a release has to go there.
+    /// Returns whether the node may have a lease, so that it needs a release.
     pub(super) fn may_exist(&self) -> bool {
         self.may_exist
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.mode != ModeCheck::Certain
+    pub(super) fn may_have_wrong_mode(&self) -> bool {
+        self.mode != ModeCheck::Verified
     }
 
-    /// Whether it is bound to the present connection. A node that has missed the last renewal does not count: it would
-    /// end the lease too early.
+    /// Records this node's part in a successful acquisition. `may_be_shared` means that the lock is now exclusive, but
+    /// that its owner may have had a shared lease before.
+    pub(super) fn record_acquisition(&mut self, standing: &Standing, has_token: bool, may_be_shared: bool) {
+        self.may_exist |= standing.at != At::Nothing;
+        self.has_token = has_token;
+
+        if standing.at == At::Held {
+            self.mode = ModeCheck::Verified;
+        } else if may_be_shared {
+            self.mode = ModeCheck::Unverified { request: standing.awaited };
+        }
+    }
+
+    /// Records that the node has granted a request or a renewal, so there is no need to reacquire the lock.
+    pub(super) fn record_grant(&mut self, answer: &Answer) {
+        self.early_renewal_at = None;
+        self.reacquire_attempts = 0;
+
+        if self.mode == (ModeCheck::Unverified { request: Some(answer.serial) }) {
+            self.mode = ModeCheck::Verified;
+        }
+    }
+
+    /// Records that such a grant came while the lock was held. It extends the lease, and keeps a session's binding.
+    pub(super) fn record_extension(&mut self, answer: &Answer) {
+        self.may_exist = true;
+
+        if self.binding_confirmed_at.is_some() {
+            self.bind(answer.asked);
+        }
+    }
+
+    /// Distrusts the node if it has renewed with a lower token than it once had, because it has lost an upgrade then.
+    pub(super) fn check_renewed_token(&mut self, token: u64, lock_token: u64) {
+        if self.has_token && token < lock_token {
+            self.mode = ModeCheck::Unverified { request: None };
+        }
+    }
+}
+
+/// Sessions: the option `SESSION` binds a lease to its connection.
+impl NodeLease {
+    /// Returns whether the lease is bound to the current connection. A node that has missed the last renewal does not
+    /// count, because its lease would expire too early.
     pub(super) fn is_bound(&self, last_renewal: Moment) -> bool {
-        self.bound >= Some(last_renewal) && !self.is_in_doubt()
+        self.binding_confirmed_at.is_some_and(|at| at >= last_renewal) && !self.may_have_wrong_mode()
+    }
+
+    pub(super) fn bind(&mut self, requested_at: Moment) {
+        self.binding_confirmed_at = self.binding_confirmed_at.max(Some(requested_at));
     }
 
     pub(super) fn unbind(&mut self) {
-        self.bound = None;
+        self.binding_confirmed_at = None;
     }
+}
 
-    /// An acquisition has won. `may_be_reader`: it is a writer's, whose owner may have had a shared lease before.
-    pub(super) fn acquired(&mut self, standing: &Standing, has_fence: bool, may_be_reader: bool) {
-        self.may_exist |= standing.at != At::Nothing;
-        self.had_fence = has_fence;
-
-        if standing.at == At::Held {
-            self.mode = ModeCheck::Certain;
-        } else if may_be_reader {
-            self.mode = ModeCheck::InDoubt { until_granted: standing.awaited };
-        }
-    }
-
-    /// The node has granted a request or a renewal. `binds`: that had `SESSION`.
-    pub(super) fn granted(&mut self, answer: &Answer, binds: bool, is_holder: bool) {
-        self.may_exist |= is_holder;
-        self.win_back_at = None;
-        self.attempts = 0;
-
-        // A renewal without SESSION keeps a binding, but makes none.
-        if binds || is_holder && self.bound.is_some() {
-            self.bound = self.bound.max(Some(answer.asked));
-        }
-        if self.mode == (ModeCheck::InDoubt { until_granted: Some(answer.serial) }) {
-            self.mode = ModeCheck::Certain;
-        }
-    }
-
-    /// Whether a renewal with this token counts for a lock with this fence.
-    pub(super) fn check_renewal(&mut self, token: u64, fence: u64) -> bool {
-        if token < fence && self.had_fence {
-            self.mode = ModeCheck::InDoubt { until_granted: None };
-        }
-        !self.is_in_doubt()
-    }
-
-    /// The node has not granted a request. In a rolling restart the next node stops right after this one's quarantine,
-    /// so the holder can't wait for its next renewal.
-    pub(super) fn not_granted(&mut self, vote: &Vote, now: Moment) {
-        // An earlier lock of this owner is left there. Probes can't tell it from the new one, so the release ends both.
+/// Reacquiring.
+impl NodeLease {
+    /// Schedules the next attempt after the node has not granted. The regular renewal could be too late: in a rolling
+    /// restart, the next node stops right after this one's quarantine.
+    pub(super) fn record_failed_request(&mut self, vote: &Vote, now: Moment) {
+        // An older lease of this owner is left there. Other clients can't tell that it is stale, so we must release it.
         self.may_exist |= matches!(vote, Vote::Held(_));
 
-        let pause = match quarantine_left(vote) {
-            Some(left) => {
-                self.attempts = 0;
-                left.saturating_add(AFTER_QUARANTINE)
+        let delay = match vote.cause() {
+            Some(Cause::Quarantine { remaining: Some(remaining) }) => {
+                self.reacquire_attempts = 0;
+                remaining.saturating_add(QUARANTINE_MARGIN)
             }
-            None => FIRST_PAUSE * 2_u32.saturating_pow(self.attempts),
+            _ => FIRST_BACKOFF * 2_u32.saturating_pow(self.reacquire_attempts),
         };
-        self.win_back_at = Some(now.after(pause));
+        self.schedule_early_renewal(now.after(delay));
     }
 
-    /// The node has a new connection, and may have restarted.
-    pub(super) fn check_at(&mut self, moment: Moment) {
-        self.win_back_at = Some(moment);
+    pub(super) fn schedule_early_renewal(&mut self, at: Moment) {
+        self.early_renewal_at = Some(at);
     }
 
-    pub(super) fn win_back_at(&self) -> Moment {
-        self.win_back_at.unwrap_or(Moment::NEVER)
+    pub(super) fn early_renewal_at(&self) -> Moment {
+        self.early_renewal_at.unwrap_or(Moment::NEVER)
     }
 
-    pub(super) fn renewal_begins(&mut self, now: Moment) {
-        self.win_back_at.take_if(|at| *at <= now);
+    pub(super) fn clear_due_renewal(&mut self, now: Moment) {
+        self.early_renewal_at.take_if(|at| *at <= now);
     }
 
-    /// The holder has asked for the lock again. `serial` is that of the request for its innermost hold.
-    pub(super) fn requested_again(&mut self, serial: Option<Id>) {
+    /// Records that the holder has requested the lock again. `serial` is that of the request for its innermost hold.
+    pub(super) fn begin_reacquiring(&mut self, serial: Option<Id>) {
         self.may_exist = true;
-        self.bound = None;
-        self.had_fence = false;
-        self.attempts = self.attempts.saturating_add(1);
+        self.has_token = false;
+        self.unbind();
+
+        self.reacquire_attempts = self.reacquire_attempts.saturating_add(1);
         self.await_grant(serial);
     }
 
-    /// Whether this answers the holder's last request to win the node back.
-    pub(super) fn is_last_request(&self, serial: Id) -> bool {
-        self.last_request == Some(serial)
+    /// Makes this the request whose grant reacquires the lock, and verifies its mode.
+    pub(super) fn await_grant(&mut self, serial: Option<Id>) {
+        self.reacquire_serial = serial;
+
+        if self.may_have_wrong_mode() {
+            self.mode = ModeCheck::Unverified { request: serial };
+        }
     }
 
-    /// From now on, the grant of this request wins the node back.
-    pub(super) fn await_grant(&mut self, serial: Option<Id>) {
-        self.last_request = serial;
-
-        if self.is_in_doubt() {
-            self.mode = ModeCheck::InDoubt { until_granted: serial };
-        }
+    pub(super) fn is_reacquiring_with(&self, serial: Id) -> bool {
+        self.reacquire_serial == Some(serial)
     }
 }

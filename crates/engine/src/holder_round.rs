@@ -1,11 +1,15 @@
-//! The second part of a lock's life: the holder renews, downgrades or releases it at a majority.
+//! Decides a holder's renewal, downgrade or release by majority.
+//!
+//! The result comes as soon as it is certain, so a slow node does not delay it. A failure tells a lost lock, which the
+//! nodes have refused, from an outage, after which the holder can retry.
 
 use std::sync::Arc;
 
-use crate::acquisition::WRONG_HOLD;
-use crate::context::{Answer, Context, Id};
+use crate::cause::Cause;
+use crate::context::Context;
 use crate::error::{Error, LossReason};
-use crate::terms::{Ask, Terms};
+use crate::question::{Answer, Ask, Id};
+use crate::terms::Terms;
 use crate::time::Moment;
 use crate::votes::{Vote, Votes};
 
@@ -28,9 +32,9 @@ struct Awaited {
 }
 
 impl HolderRound {
-    /// Asks each node what `ask_at` says. A node for which it says nothing has no vote.
+    /// Asks each node for the operation that `ask_at` returns. A node for which it returns `None` is skipped.
     pub fn start(terms: Arc<Terms>, ask_at: impl Fn(usize) -> Option<Ask>, cx: &mut Context) -> Self {
-        // The first node comes last: its queue hands the lock off, and by then the others should be free.
+        // Waiters queue at the first node. Release it last, so that the next holder finds the other nodes free.
         let mut awaited = Vec::new();
         for node in cx.order().to_vec().into_iter().rev() {
             let Some(ask) = ask_at(node) else { continue };
@@ -76,39 +80,49 @@ impl HolderRound {
         let index = self.awaited.iter().position(|awaited| *awaited == Awaited { node, serial })?;
         self.awaited.swap_remove(index);
 
-        let vote = match (ask, vote) {
-            // The first copy of the release has probably arrived.
-            (Ask::Release, Vote::Refused) if sent > 1 => Vote::Granted(0),
-            // The node has lost a nested hold or its release. The last release ends whatever it counts.
-            (Ask::Release, vote) if vote.says(WRONG_HOLD) => Vote::Granted(0),
-            // Another value has replaced the lock.
-            (_, vote) if vote.says("WRONGTYPE") => Vote::Refused,
-            (Ask::Renew { ttl, reclaim: None, .. }, vote)
-                if vote.says("QUARANTINE") && token.is_some() && cx.names.len() == 1 =>
-            {
-                self.votes.set(node, vote);
-                let serial = cx.ask(node, &self.terms, Ask::Renew { ttl, binds: false, reclaim: token });
-                self.awaited.push(Awaited { node, serial });
-                return None;
-            }
-            // The module is older than RECLAIM, so its answer to the plain renewal stands.
-            (Ask::Renew { reclaim: Some(_), .. }, vote) if vote.says("ERR") => {
-                self.votes.get(node).cloned().unwrap_or(vote)
-            }
-            (_, vote) => vote,
-        };
+        let may_reclaim = token.is_some() && cx.node_count() == 1;
+        if let Ask::Renew { ttl, reclaim: None, .. } = ask
+            && may_reclaim
+            && matches!(vote.cause(), Some(Cause::Quarantine { .. }))
+        {
+            self.votes.set(node, vote);
+            let serial = cx.ask(node, &self.terms, Ask::Renew { ttl, binds: false, reclaim: token });
+            self.awaited.push(Awaited { node, serial });
+            return None;
+        }
+
+        let vote = self.effective_vote(node, ask, vote, sent);
         self.votes.set(node, vote);
 
-        let is_certain = self.votes.are_won() || self.votes.are_blocked_by(|vote| vote.fence().is_none());
-        if self.is_decided || !(is_certain || self.is_complete()) {
+        let is_certain = self.votes.are_won() || self.votes.are_lost() || self.is_complete();
+        if self.is_decided || !is_certain {
             return None;
         }
         self.is_decided = true;
         Some(self.result())
     }
 
-    /// The nodes that hold nothing although a majority has renewed. They have restarted without their data, or were out
-    /// of reach. The holder should ask them for the lock again, or it would lose the lock with the next such nodes.
+    /// Translates the replies that mean something else to a holder than they seem to.
+    fn effective_vote(&self, node: usize, ask: Ask, vote: Vote, times_sent: u32) -> Vote {
+        const RELEASED: Vote = Vote::Granted(0);
+
+        match (ask, vote.cause()) {
+            // The release was resent, and its first copy has probably arrived.
+            (Ask::Release, _) if times_sent > 1 && vote == Vote::Refused => RELEASED,
+            // The node has missed a nested hold or its release. That is harmless, since the last release ends all holds.
+            (Ask::Release, Some(Cause::WrongHoldCount)) => RELEASED,
+            // Another value has replaced the lock, so it is lost.
+            (_, Some(Cause::WrongType)) => Vote::Refused,
+            // The module is too old for RECLAIM, so its answer to the plain renewal counts.
+            (Ask::Renew { reclaim: Some(_), .. }, Some(Cause::UnknownOption | Cause::Generic)) => {
+                self.votes.get(node).cloned().unwrap_or(vote)
+            }
+            _ => vote,
+        }
+    }
+
+    /// Returns the nodes that lack the lease although a majority has renewed it. They have restarted without their
+    /// data, or were unavailable. The holder should reacquire the lock there, before further nodes fail.
     pub fn nodes_without_the_lease(&self) -> Vec<usize> {
         if !self.votes.are_won() {
             return Vec::new();
