@@ -52,16 +52,7 @@ unsafe impl GlobalAlloc for Allocator {
             return unsafe { RedisAlloc.alloc(layout) };
         }
 
-        let Some(padded) = padded(layout) else { return std::ptr::null_mut() };
-
-        // SAFETY: the server ends the process if it has no memory, so the block exists. It is aligned for a pointer, so
-        // the value begins at least one pointer and at most one alignment after its start.
-        unsafe {
-            let block = RedisAlloc.alloc(padded);
-            let value = block.add(alignment(layout) - block.addr() % alignment(layout));
-            value.cast::<*mut u8>().sub(1).write(block);
-            value
-        }
+        alloc_padded(layout)
     }
 
     unsafe fn dealloc(&self, value: *mut u8, layout: Layout) {
@@ -70,9 +61,31 @@ unsafe impl GlobalAlloc for Allocator {
             return unsafe { RedisAlloc.dealloc(value, layout) };
         }
 
-        if let Some(padded) = padded(layout) {
-            // SAFETY: `alloc` has stored the start of the block before the value.
-            unsafe { RedisAlloc.dealloc(value.cast::<*mut u8>().sub(1).read(), padded) };
-        }
+        // SAFETY: the caller's promise.
+        unsafe { dealloc_padded(value, layout) };
+    }
+}
+
+#[cold]
+fn alloc_padded(layout: Layout) -> *mut u8 {
+    let Some(padded) = padded(layout) else { return std::ptr::null_mut() };
+
+    // SAFETY: the server ends the process if it has no memory, so the block exists. It is aligned for a pointer, so
+    // the value begins at least one pointer and at most one alignment after its start.
+    unsafe {
+        let block = RedisAlloc.alloc(padded);
+        let value = block.add(alignment(layout) - block.addr() % alignment(layout));
+        value.cast::<*mut u8>().sub(1).write(block);
+        value
+    }
+}
+
+/// # Safety
+/// `alloc_padded` has returned `value` for this layout, and nobody uses it afterwards.
+#[cold]
+unsafe fn dealloc_padded(value: *mut u8, layout: Layout) {
+    if let Some(padded) = padded(layout) {
+        // SAFETY: `alloc_padded` has stored the start of the block before the value.
+        unsafe { RedisAlloc.dealloc(value.cast::<*mut u8>().sub(1).read(), padded) };
     }
 }

@@ -9,16 +9,16 @@ use std::ffi::CStr;
 /// What happened to a key, in order. Nearly always there is one event.
 #[derive(Default)]
 pub(super) struct Events {
-    names: SmallVec<[&'static CStr; 1]>,
+    events: SmallVec<[Event; 8]>,
 }
 
 impl Events {
     pub(super) fn add(&mut self, event: Event) {
-        self.names.extend(name(event));
+        self.events.push(event);
     }
 
     pub(super) fn publish(&self, ctx: &WriteCtx, key: Str<'_>, is_deleted: bool) {
-        for event in &self.names {
+        for event in self.events.iter().copied().filter_map(name) {
             ctx.notify(raw::REDISMODULE_NOTIFY_MODULE, event, key);
         }
 

@@ -130,6 +130,7 @@ impl EvictedLocks {
     }
 
     /// Adds a lock to the parked ones.
+    #[cold]
     pub(super) fn park(&mut self, key: KeyBuf, evicted: EvictedLock) {
         self.first_parked_end = self.first_parked_end.min(evicted.lock.latest());
         self.parked.insert(SlotKey::new(key), evicted);
@@ -141,11 +142,15 @@ impl EvictedLocks {
             self.pressure.other_key_evicted();
         }
 
-        // If it was at the key of a parked lock, it has replaced that lock on replicas and in the AOF.
-        if !self.parked.is_empty()
-            && let Some(evicted) =
-                self.parked.get_mut(&SlotKey::new(Key { db: ctx.db(), name: name.as_bytes() }.to_buf()))
-        {
+        if !self.parked.is_empty() {
+            self.maybe_replaced(Key { db: ctx.db(), name: name.as_bytes() });
+        }
+    }
+
+    /// If another value was at the key of a parked lock, it has replaced that lock on replicas and in the AOF.
+    #[cold]
+    fn maybe_replaced(&mut self, key: Key<'_>) {
+        if let Some(evicted) = self.parked.get_mut(&SlotKey::new(key.to_buf())) {
             evicted.replicated_at = None;
         }
     }
@@ -349,11 +354,13 @@ impl EvictedLocks {
 /// The restored locks that have no native TTL.
 impl EvictedLocks {
     /// Has the module expire the lock of this key at `end`.
+    #[cold]
     pub(super) fn watch(&mut self, key: Key<'_>, end: Millis) {
         self.watched.insert(end, key);
     }
 
     /// Stops watching a lock that was to end at `end`: it has a native TTL again, or has left its key.
+    #[cold]
     pub(crate) fn unwatch(&mut self, key: Key<'_>, end: Millis) {
         if self.is_watching() {
             self.watched.remove(end, key);
@@ -366,10 +373,11 @@ impl EvictedLocks {
 
     /// When the first watched lock ends.
     pub(crate) fn next_watched_end(&self) -> Option<Millis> {
-        if !self.is_watching() {
-            return None;
-        }
+        if self.is_watching() { self.first_watched_end() } else { None }
+    }
 
+    #[cold]
+    fn first_watched_end(&self) -> Option<Millis> {
         self.watched.iter().next().map(|(end, _)| end)
     }
 

@@ -24,6 +24,7 @@ impl SlotKey {
 }
 
 /// The slot of a key. If the key has a hash tag, only that counts.
+#[inline(never)]
 pub(crate) fn slot_of(key: &[u8]) -> u16 {
     CRC.checksum(tag(key).unwrap_or(key)) % 16_384
 }

@@ -12,7 +12,7 @@ const BOUNDS: [u64; 7] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000];
 
 impl Durations {
     pub(crate) fn add(&mut self, millis: u64) {
-        let bucket = BOUNDS.iter().filter(|bound| **bound < millis).count();
+        let bucket = BOUNDS.iter().take_while(|bound| **bound < millis).count();
 
         self.counts[bucket] += 1;
         self.sum = self.sum.saturating_add(millis);

@@ -24,6 +24,7 @@ pub(super) enum GrantKind {
 }
 
 /// Checks a request against the holders. The caller must have removed the expired leases. Waiters don't matter here.
+#[inline(always)]
 pub(super) fn admission(
     lock: Option<&Lock>,
     owner: &[u8],
@@ -49,6 +50,7 @@ pub(super) fn admission(
 }
 
 /// Checks the request of a holder: for one more hold, for the same hold again, or for an upgrade.
+#[inline(never)]
 fn nest(
     lease: &Lease,
     holders: usize,

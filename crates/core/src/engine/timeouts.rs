@@ -97,10 +97,11 @@ impl<K: Keyspace> Transaction<'_, K> {
     /// Whether there is a backlog, and the holders of this key don't admit its first waiter. Ask this before a holder
     /// changes, and pass the answer to [`mark_after_change`](Self::mark_after_change).
     pub(super) fn is_blocked_in_backlog(&mut self, key: KeyId) -> bool {
-        if !self.engine.queues.has_backlog() {
-            return false;
-        }
+        self.engine.queues.has_backlog() && self.is_first_waiter_blocked(key)
+    }
 
+    #[cold]
+    fn is_first_waiter_blocked(&mut self, key: KeyId) -> bool {
         let first_waiter = self.engine.queues.waiters(self.keys.name(key)).next();
         let Some(mode) = first_waiter.map(|(_, waiter)| waiter.params.mode) else { return false };
 

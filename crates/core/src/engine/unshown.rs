@@ -13,6 +13,7 @@ use crate::request::{Completion, Fault, Outcome};
 
 impl Engine {
     /// Records that a reply contains this token, so its grant is never undone.
+    #[inline(never)]
     pub fn show(&mut self, fence: Fence) {
         self.unshown.remove(&fence);
     }

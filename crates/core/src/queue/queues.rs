@@ -160,7 +160,18 @@ impl Queues {
         queues.take(count).filter(is_first_key).map(|queue| self.key(queue))
     }
 
+    #[inline]
     pub(crate) fn queue_of(&self, key: Key<'_>) -> Option<QueueId> {
+        if self.has_queues() { self.look_up(key) } else { None }
+    }
+
+    /// Whether any key has a queue.
+    pub(crate) fn has_queues(&self) -> bool {
+        !self.by_key.is_empty()
+    }
+
+    #[inline(never)]
+    fn look_up(&self, key: Key<'_>) -> Option<QueueId> {
         self.by_key.get(&key.db)?.get(key.name).copied()
     }
 
