@@ -122,3 +122,11 @@ def test_the_packages_clients_print_no_password(front: Front, one_server: Server
 
     assert str(one_server.port) in printed
     assert MARK not in printed
+
+
+def test_a_password_that_is_a_common_word_leaves_no_gap_in_names(one_server: Server) -> None:
+    with redislock.Redis(port=one_server.port, password="redis") as client:
+        printed = repr(client)
+
+    assert printed.count("***") == printed.count("password=***")
+    assert "password=redis" not in printed

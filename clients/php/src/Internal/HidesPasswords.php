@@ -16,7 +16,7 @@ trait HidesPasswords
      */
     public function __debugInfo()
     {
-        $properties = get_object_vars($this);
+        $properties = get_mangled_object_vars($this);
 
         foreach ($properties as $name => $value) {
             if (is_object($value) && !str_starts_with($value::class, 'Redislock\\')) {

@@ -4,6 +4,7 @@ Some versions of redis-py print all settings in the `repr` of a client, and put 
 texts differs between versions, so this looks for the passwords themselves.
 """
 
+import re
 from typing import Any
 
 # A credential provider may show its password when it is printed, as a dataclass does.
@@ -16,9 +17,16 @@ def without_passwords(text: str, client: Any) -> str:
 
     # One password may contain another.
     for spelling in sorted(spellings, key=len, reverse=True):
-        text = text.replace(spelling, "***")
+        text = re.sub(_pattern_of(spelling), "***", text)
 
     return text
+
+
+def _pattern_of(spelling: str) -> str:
+    """A password such as `redis` is also a part of names and addresses. A gap in those would give it away."""
+    if spelling.isalpha():
+        return rf"(?<![\w.-]){spelling}(?![.:-]?\w)"
+    return re.escape(spelling)
 
 
 def _secrets_of(client: Any) -> list[object]:
