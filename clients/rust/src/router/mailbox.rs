@@ -57,7 +57,8 @@ struct Instance {
     /// The requests that use it, by their numbers, and thus in their order.
     requests: BTreeMap<Id, RequestId>,
     last_used: Moment,
-    /// Whether the server has the setting `replicas`. Then requests for free locks use the mailbox, too.
+    /// Whether the server has the setting `replicas`. Then even a request for a free lock would block, so it uses the
+    /// mailbox.
     server_waits_for_replicas: bool,
 
     reader: Option<ConnectionId>,
@@ -196,7 +197,9 @@ impl Mailbox {
         self.current.pending_read.map_or(Moment::NEVER, |read| read.deadline)
     }
 
-    /// Sends the next read, which also acknowledges the outcomes of the last one. The first read creates the mailbox.
+    /// Sends the next read, unless the reader has been closed. A read also acknowledges the outcomes of the last one.
+    ///
+    /// The router calls this when the reader has opened. The very first read creates the mailbox.
     pub(super) fn read(&mut self, cx: &mut Context) {
         let current = &mut self.current;
         let Some(reader) = current.reader else { return };
@@ -270,7 +273,7 @@ impl Mailbox {
         };
         self.current.has_timed_out = true;
 
-        // A timeout counts as two failures. It has taken seconds, so the waiters are told at once.
+        // The waiters are told from the second failure on. A timeout has taken seconds, so it counts once more than usual.
         self.current.failures += 1;
         self.handle_reader_failure(&Failure::silent(read.deadline.since(read.sent)), cx)
     }

@@ -123,6 +123,15 @@ impl Request {
         matches!(self.operation, Ask::Release | Ask::Downgrade)
     }
 
+    /// Returns whether it is of a kind that follows a timeout: a ping, or the release that undoes a failed attempt.
+    ///
+    /// Such a release differs from a holder's in that its sender does not wait out an outage. The same test also matches
+    /// downgrades.
+    pub(super) fn is_housekeeping(&self) -> bool {
+        let waits_out_outage = self.give_up_at != self.created_at;
+        self.is_ping() || (self.is_release_or_downgrade() && !waits_out_outage)
+    }
+
     /// Returns whether it takes, changes or ends a lease without waiting in a queue.
     pub(super) fn changes_lease(&self) -> bool {
         !matches!(self.operation, Ask::Queue { .. } | Ask::Ping | Ask::Other)

@@ -1,21 +1,25 @@
-//! The connection that all non-blocking requests to one server share, and what it shows about that server's health.
+//! Keeps the connection that all non-blocking requests to one server share, and tracks whether that server is reachable.
+//! Requests for an unreachable server can then fail at once, instead of each waiting for its timeout.
 //!
-//! A connection is *silent* from a timeout until its next reply. That has two causes that look alike: the server hangs, or
-//! only this connection is dead. Closing it would end the *sessions*, the leases that are bound to it. So a *spare* is opened
-//! beside it, and takes over only if the server accepts that while the first connection stays silent.
+//! | state | begins | ends |
+//! |---|---|---|
+//! | healthy | at first | with one of the other states |
+//! | can't connect | when an attempt to connect fails | when a later attempt succeeds |
+//! | silent | when a request times out | with any reply, or a new connection, such as a [`Spare`] |
 
 use std::time::Duration;
 
-use redislock_engine::{Ask, Moment};
+use redislock_engine::Moment;
 
 use super::connections::{Connection, ConnectionId, Peer, Role};
 use super::context::Context;
 use super::errors::Failure;
 use super::request::Request;
+use super::spare::{Spare, grace_period_for};
 use crate::report::Report;
 
-/// A silent connection is closed after this time, even if no spare has opened. Until then, a server that has only
-/// stalled can still run its commands in order.
+/// The timer of a request that continues in the background. When it runs out, [`timeouts`](super::timeouts) closes the
+/// connection. It is long, so that a server that has only stalled keeps its connection and its sessions.
 pub(super) const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// The first backoff after a failure to connect, which prevents a busy loop. It doubles each time.
@@ -24,19 +28,17 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 /// The longest one, so that a server that is back is found soon.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// If a renewal is stuck, the spare takes over after its timeout divided by this, so that a retry can still save the lease.
-const RENEWAL_GRACE_DIVISOR: u32 = 4;
-
 pub(super) struct SharedConnection {
     peer: Peer,
     id: Option<ConnectionId>,
     spare: Option<Spare>,
     connect_failure: Option<ConnectFailure>,
-    /// When the first request was made that has timed out since the last reply.
+    /// While the connection is silent: the creation time of the request whose timeout began the silence.
     silent_since: Option<Moment>,
     last_reply: Option<Moment>,
-    /// When the server last replied to a request that the next ones had to wait for. Their timeouts count from then,
-    /// because with the setting `replicas` each request can take a round trip to the replicas.
+    /// Like `last_reply`, but without replies to [housekeeping](Request::is_housekeeping). Each other reply restarts
+    /// the timeouts of the requests behind it, so that a long pipeline does not time out while the server works through
+    /// it.
     last_progress: Moment,
 }
 
@@ -44,14 +46,6 @@ pub(super) struct SharedConnection {
 struct ConnectFailure {
     why: Failure,
     max_backoff: Duration,
-}
-
-struct Spare {
-    id: ConnectionId,
-    /// How long the silent connection may still take once the spare is open.
-    grace: Duration,
-    /// `NEVER` until the spare is open.
-    takes_over_at: Moment,
 }
 
 impl SharedConnection {
@@ -110,7 +104,7 @@ impl SharedConnection {
     }
 
     pub(super) fn wake_at(&self) -> Moment {
-        self.spare.as_ref().map_or(Moment::NEVER, |spare| spare.takes_over_at)
+        self.spare.as_ref().map_or(Moment::NEVER, Spare::takes_over_at)
     }
 
     pub(super) fn opened(&mut self) {
@@ -124,12 +118,9 @@ impl SharedConnection {
         self.silent_since = None;
         self.close_spare(cx);
 
-        // A timeout causes pings, and releases that no holder waits for. If their replies extended the next deadline, a
-        // network that is too slow would go unnoticed.
-        let Some(request) = request else { return };
-        let has_time_to_retry = request.give_up_at != request.created_at;
-        let is_cleanup = request.is_release_or_downgrade() && !has_time_to_retry;
-        if !request.is_ping() && !is_cleanup {
+        // Each timeout causes housekeeping. If that counted as progress, it would extend the next request's timeout, and
+        // hide a network that is too slow.
+        if request.is_some_and(|request| !request.is_housekeeping()) {
             self.last_progress = cx.now;
         }
     }
@@ -166,42 +157,33 @@ impl SharedConnection {
         self.id = Some(cx.connections.open(&self.peer, Role::Shared, delay));
     }
 
-    /// Opens a spare `after` a delay, because the silence holds up this request. If there is one, it may take over
-    /// sooner.
+    /// Opens a spare after `delay`, if this stuck request is worth one. An existing spare is reused.
     pub(super) fn open_spare(
         &mut self,
         request: &Request,
         has_sessions: bool,
-        after: Duration,
+        delay: Duration,
         cx: &mut Context,
     ) {
+        // While we are still connecting, a second attempt would do no better.
         let is_open = self.connection(cx).is_some_and(|connection| connection.is_open);
-
-        // Replacing the connection ends all sessions. We accept that only to keep an ordinary lease from expiring.
-        let is_lease_at_risk = matches!(request.operation, Ask::Renew { .. }) && !request.terms.session;
-        if !is_open || (has_sessions && !is_lease_at_risk) {
+        if !is_open {
             return;
         }
 
-        // Closing the connection fails its other requests, so they get their full timeout, unless a lease is at risk.
-        let grace = if is_lease_at_risk { request.timeout / RENEWAL_GRACE_DIVISOR } else { cx.node_timeout };
-        let spare = self.spare.get_or_insert_with(|| {
-            let id = cx.connections.open(&self.peer, Role::Spare, after);
-            Spare { id, grace, takes_over_at: Moment::NEVER }
-        });
-
-        spare.grace = spare.grace.min(grace);
-        let is_spare_open = spare.takes_over_at != Moment::NEVER;
-        if is_spare_open {
-            spare.takes_over_at = spare.takes_over_at.min(cx.now.after(grace));
-            cx.wake_by(spare.takes_over_at);
+        let Some(grace_period) = grace_period_for(request, has_sessions, cx) else { return };
+        match &mut self.spare {
+            Some(spare) => spare.limit_grace_period(grace_period, cx),
+            None => {
+                let id = cx.connections.open(&self.peer, Role::Spare, delay);
+                self.spare = Some(Spare::new(id, grace_period));
+            }
         }
     }
 
     pub(super) fn spare_opened(&mut self, cx: &mut Context) {
         if let Some(spare) = &mut self.spare {
-            spare.takes_over_at = cx.now.after(spare.grace);
-            cx.wake_by(spare.takes_over_at);
+            spare.start_grace_period(cx);
         }
     }
 
@@ -213,7 +195,7 @@ impl SharedConnection {
 
     /// Lets the spare take over if its time has come. Returns the silent connection, which has to be closed.
     pub(super) fn replace_if_silent(&mut self, cx: &mut Context) -> Option<ConnectionId> {
-        let spare = self.spare.take_if(|spare| spare.takes_over_at <= cx.now)?;
+        let spare = self.spare.take_if(|spare| spare.takes_over_at() <= cx.now)?;
         self.opened();
         cx.connections.make_shared(spare.id);
         self.id.replace(spare.id)

@@ -11,7 +11,7 @@
 //! | in a backoff | it is sent again |
 //! | on no connection | it fails, and is forgotten |
 //! | on the shared connection | the same, but a release, a downgrade or a ping continues in the background |
-//! | on a pooled connection | it continues in the background, or the connection is closed if that is stuck |
+//! | on a pooled connection | it continues in the background, or the connection is closed if the request could not run |
 //! | in the background | its connection counts as dead, and is closed |
 //!
 //! [`reconnecting`](super::reconnecting) decides what becomes of the requests of a closed connection.
@@ -52,7 +52,7 @@ impl Router {
         }
     }
 
-    /// Fails a request that is held back or waits for the mailbox, and says what it has waited for.
+    /// Fails a request that waits for a release, the pool or the mailbox, and says what it has waited for.
     fn time_out_without_connection(&mut self, id: RequestId, no_reply: Failure) {
         let request = &mut self.requests[id];
         if self.cx.now < request.give_up_at {
@@ -77,6 +77,7 @@ impl Router {
             return request.set_deadline(restarted, &mut self.cx);
         }
 
+        // This sends a ping, and may open a spare connection. The request stays where it is.
         self.investigate_timeout(id);
 
         let request = &mut self.requests[id];
@@ -92,15 +93,14 @@ impl Router {
         }
     }
 
-    /// A pooled connection carries one blocking request for a lock, or the copy of a release that follows it. Neither waits
-    /// for `give_up_at`: the former has none, and the latter is better off on the shared connection.
+    /// Handles a request that blocks a connection of its own, or the release that was sent behind it to undo it.
     fn time_out_on_pooled(&mut self, id: RequestId, connection: ConnectionId, no_reply: Failure) {
         let request = &self.requests[id];
         let has_not_opened = !request.was_sent();
         let is_behind_blocked_command = request.is_release();
 
         if has_not_opened || is_behind_blocked_command {
-            // Closing also ends the blocked command. A release then continues in the background, on the shared connection.
+            // `close` ends the blocked command. It forgets an unsent request, and resends a release on the shared connection.
             self.report_result(id, Err(no_reply.clone()));
             self.close(connection, &no_reply);
         } else {
