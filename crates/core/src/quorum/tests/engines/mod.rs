@@ -25,16 +25,17 @@ mod world;
 
 use crate::quorum::REPLICAS_MAX;
 use crate::quorum::rule::Rule;
+use crate::seeds::seeds;
 use flaw::Flaw;
 use std::string::String;
 use std::{env, format};
 use walk::Walk;
 use world::Coverage;
 
-/// How many histories are tried for each size of the group. Their seeds count from 0.
+/// How many histories are tried for each size of the group. A thorough run adds as many with new seeds.
 fn walks() -> u64 {
     let is_thorough = env::var("THOROUGH").is_ok_and(|value| value == "yes");
-    if is_thorough { 100_000 } else { 2_000 }
+    if is_thorough { 50_000 } else { 2_000 }
 }
 
 /// The setup and the steps of a walk, one on each line.
@@ -48,7 +49,7 @@ fn no_random_history_has_two_holders_or_a_token_that_falls() {
     for size in 2..=usize::from(REPLICAS_MAX) + 1 {
         let mut coverage = Coverage::default();
 
-        for seed in 0..walks() {
+        for seed in seeds(walks()) {
             let walk = Walk::take(size, seed, None);
             let checker = &walk.world.checker;
 
