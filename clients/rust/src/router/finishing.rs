@@ -22,13 +22,14 @@ impl Router {
         if matches!(request.message.payload, Payload::ReadSlots)
             && let Some(table) = self.servers.slot_table(request.node)
         {
-            unblocked = table.take_held_back();
+            unblocked.extend(table.take_held_back());
         }
         for next in unblocked {
             self.route(next);
         }
 
-        // Only a limited number of requests for session locks is in flight.
+        // Only a limited number of requests for session locks is in flight. The others have no deadline yet, and
+        // `send_again` gives them one.
         let has_made_room = self.servers[request.server].session_window.leave(id);
         if has_made_room {
             while let Some(next) = self.servers[request.server].session_window.pop_backlog() {
@@ -46,19 +47,17 @@ impl Router {
     /// Gives the sender of a request its result, unless it has had one.
     pub(super) fn report_result(&mut self, id: RequestId, result: RequestResult) {
         let request = &mut self.requests[id];
-        if request.is_reported {
+        if request.has_result {
             return;
         }
-        request.is_reported = true;
+        request.has_result = true;
 
-        // A release can have copies on several connections. Success tells the sender that none can arrive any more, so
-        // only the last copy reports it. A copy that has failed or was resent can't promise that, and says so at once.
         let request = &self.requests[id];
-        let is_successful_release = request.is_release() && result.is_ok() && !request.was_resent();
-        if is_successful_release && self.has_pending_copy(request) {
+        if result.is_ok() && self.leaves_success_to_other_copy(request) {
             return;
         }
 
+        // The router is the sender of this request, and reads the setting again. Sessions use only a node's entry server.
         if matches!(request.message.payload, Payload::ReadIdleTimeout) && result.is_err() {
             self.servers[request.node].idle_timeout.invalidate();
         }
@@ -67,8 +66,17 @@ impl Router {
         }
     }
 
-    fn has_pending_copy(&self, release: &Request) -> bool {
-        let mut requests = self.requests.of_lock(release.id.group, release.node);
-        requests.any(|other| !other.is_reported && other.serial() == release.serial())
+    /// Returns whether this is a release that must not report its success, because a copy of it is still pending.
+    ///
+    /// A release goes over the shared connection, and a copy follows each of its lock's blocked requests on a pooled one.
+    /// Success tells the sender that no copy can arrive any more, so only the last one reports it. A copy that was resent
+    /// does report at once: its result warns the sender that the first attempt may still arrive.
+    fn leaves_success_to_other_copy(&self, request: &Request) -> bool {
+        if !request.is_release() || request.was_resent() {
+            return false;
+        }
+
+        let mut others = self.requests.of_lock(request.id.group, request.node);
+        others.any(|other| !other.has_result && other.serial() == request.serial())
     }
 }

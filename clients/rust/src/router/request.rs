@@ -53,8 +53,8 @@ pub(super) struct Request {
     /// The replies so far, if a cluster has redirected only some of the commands.
     pub(super) earlier_replies: Vec<Value>,
 
-    /// Whether its sender has had a result. After a timeout, a release still continues in the background.
-    pub(super) is_reported: bool,
+    /// Whether it has had its result. That may be a timeout, after which it continues in the background.
+    pub(super) has_result: bool,
     /// For a grant through a mailbox: a moment from which the lease lasts for its TTL.
     pub(super) lease_start: Option<Moment>,
 }
@@ -90,7 +90,7 @@ impl Request {
             times_sent: 0,
             redirects: 0,
             earlier_replies: Vec::new(),
-            is_reported: false,
+            has_result: false,
             lease_start: None,
         }
     }
@@ -219,7 +219,7 @@ impl Request {
 
     /// Returns whether it is still pending, although its sender has been told that it has failed.
     pub(super) fn is_in_background(&self) -> bool {
-        self.is_reported
+        self.has_result
     }
 
     /// Returns the failure for a timeout. It names the whole time that the sender has allowed.

@@ -5,7 +5,8 @@
 //! | request | way |
 //! |---|---|
 //! | waits for a lock | the shared connection, with the server's mailbox; without a mailbox, a pooled connection |
-//! | waits for replicas | a pooled connection, because `WAIT` blocks it |
+//! | has the client's option to wait for replicas | a pooled connection, because `WAIT` blocks it |
+//! | acquires without waiting | the shared connection, in one of the ways of [`Router::send_acquire`] |
 //! | any other | the shared connection |
 //!
 //! Releases are special, because a lost one blocks the lock until its lease expires. So they are queued even for an
@@ -43,7 +44,7 @@ impl Router {
 
         // An unanswered release of this owner could arrive after the request, and end its grant unnoticed.
         let must_follow_releases = !request.is_release_or_downgrade() && !request.is_ping();
-        if must_follow_releases && self.requests.hold_back(id) {
+        if must_follow_releases && self.requests.hold_back_if_release_pending(id) {
             return;
         }
 
@@ -132,29 +133,37 @@ impl Router {
     fn send_acquire(&mut self, id: RequestId, server: usize, can_use_mailbox: bool) {
         let request = &mut self.requests[id];
 
+        let state = &mut self.servers[server];
+
+        // A session lock can't use the mailbox, so it is throttled. It gets its deadline when its turn comes.
         if request.terms.session {
-            // A session lock can't use the mailbox.
-            if !self.servers[server].session_window.enter(id) {
-                // It gets its deadline when it is sent. That will happen, because the requests before it have theirs.
-                return request.set_deadline(Moment::NEVER, &mut self.cx);
-            }
-        } else if can_use_mailbox && self.servers[server].mailbox.server_waits_for_replicas() {
-            request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
-            return self.send_via_mailbox(id, server);
-        } else if can_use_mailbox && self.servers[server].shared.unanswered(&self.cx) >= BURST_SIZE {
-            // Only a server that would wait for replicas looks at the mailbox, so `NOMAILBOX` reveals that setting.
-            request.message.via = Some(Via { mailbox: DUMMY_MAILBOX.into(), number: id.number });
+            let has_room = state.session_window.enter(id);
+            return if has_room {
+                self.send_shared(id, server)
+            } else {
+                request.set_deadline(Moment::NEVER, &mut self.cx)
+            };
         }
 
+        // We know that the server has the setting.
+        if can_use_mailbox && state.mailbox.server_waits_for_replicas() {
+            request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
+            return self.send_via_mailbox(id, server);
+        }
+
+        // In a burst we find out. Only a server with the setting looks at the mailbox, and rejects one that does not exist.
+        if can_use_mailbox && state.shared.unanswered(&self.cx) >= BURST_SIZE {
+            request.message.via = Some(Via { mailbox: DUMMY_MAILBOX.into(), number: id.number });
+        }
         self.send_shared(id, server);
     }
 
     /// Sends a request over a pooled connection, or lets it wait for one.
     fn send_blocking(&mut self, id: RequestId, server: usize) {
         let request = &mut self.requests[id];
-        // A wait for replicas has a timeout, and its reply is a vote. A wait for the lock has neither.
-        let timeout = request.transmit().and_then(Transmit::timeout);
-        let carries_votes = timeout.is_some();
+        // The reply after a wait for replicas is a vote, so its connection must identify the server. After a wait for the
+        // lock, the vote comes from a renewal on the shared connection.
+        let carries_votes = !request.is_wait();
         let peer = &self.servers[server].peer;
 
         let Some(connection) = self.pool.check_out(peer, carries_votes, &mut self.cx) else {
@@ -164,12 +173,12 @@ impl Router {
             return self.pool.add_to_backlog(id, |other| self.requests.get(other).is_none());
         };
 
-        request.timeout = timeout.unwrap_or(Duration::MAX);
+        request.timeout = request.transmit().and_then(Transmit::timeout).unwrap_or(Duration::MAX);
         request.set_deadline_in(request.timeout, &mut self.cx);
         request.attach(connection, &mut self.cx);
 
-        // A wait without a timeout would not notice that its server has been replaced.
-        if timeout.is_none() {
+        // A wait for the lock has no timeout here, so it would not notice that its server has been replaced.
+        if request.is_wait() {
             self.servers.refresh_slots_soon(server, &mut self.cx);
         }
     }

@@ -14,6 +14,9 @@ use super::message::RequestId;
 use super::request::Request;
 use super::{Event, Router};
 
+/// How the coordinator is told that a request waits because somebody else holds the lock.
+const STILL_QUEUED: Vote = Vote::Refused;
+
 impl Router {
     /// Handles the immediate reply to a request that has named the server's mailbox.
     pub(super) fn handle_reply_with_mailbox(&mut self, id: RequestId, server: usize, replies: Vec<Value>) {
@@ -27,7 +30,7 @@ impl Router {
 
                 if request.is_wait() {
                     request.set_deadline(Moment::NEVER, &mut self.cx);
-                    self.report_wait_status(id, Vote::Refused);
+                    self.report_wait_status(id, STILL_QUEUED);
                 } else {
                     // It waits only for the replicas to acknowledge its grant.
                     request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
@@ -37,7 +40,7 @@ impl Router {
                 let updates = mailbox.note_miss(&mut self.cx);
                 self.apply_mailbox_updates(server, updates);
             }
-            // The server has decided at once.
+            // The server has decided at once. If it has granted, the holder can count its lease from the request.
             _ => {
                 request.lease_start = Some(request.created_at);
                 self.finish(id, Ok(replies));
@@ -55,7 +58,8 @@ impl Router {
     ) {
         let mailbox = &mut self.servers[server].mailbox;
 
-        // Every module that lacks VIA lacks PERMITS, too, so such a request can't succeed without VIA either.
+        // An old module rejects VIA as an unknown option. But if the request has PERMITS, the error may mean that option.
+        // It then proves nothing about VIA, and resending would fail again.
         let has_permits = self.requests[id].transmit().is_some_and(Transmit::has_permits);
         let lacks_via = |details: &str| details.starts_with("unknown option") && !has_permits;
 
@@ -73,6 +77,7 @@ impl Router {
 
     /// Sends, finishes or reports on the requests that the mailbox of this server has news for.
     pub(super) fn apply_mailbox_updates(&mut self, server: usize, updates: Updates) {
+        // In a cluster, a failing reader may mean a failover.
         if !self.servers[server].mailbox.is_healthy() {
             self.servers.refresh_slots_soon(server, &mut self.cx);
         }
@@ -90,7 +95,7 @@ impl Router {
                 Update::Finished(Outcome::NotGranted(reply)) => self.finish(id, Ok(vec![reply])),
                 Update::Finished(Outcome::Failed(why)) => self.finish(id, Err(why)),
                 Update::Unreachable(why) => self.report_wait_status(id, why),
-                Update::Reconnected => self.report_wait_status(id, Vote::Refused),
+                Update::Reconnected => self.report_wait_status(id, STILL_QUEUED),
                 Update::Ended if is_unsent && !request.is_wait() => self.send_again(id),
                 // The coordinator decides how to go on, because a wait needs a new timeout, and a sent request may have run.
                 Update::Ended => self.finish(id, Err(Failure::mailbox_ended())),
@@ -98,7 +103,8 @@ impl Router {
         }
     }
 
-    /// Returns whether a failure of this request may leave a waiter in the server's queue that nobody will remove.
+    /// Returns whether a failure of this request may leave a waiter in the server's queue that nobody will remove. It may be
+    /// a wait whose reply is lost, or a release that should have ended a wait.
     ///
     /// The coordinator removes it with a further release, but only if no other request uses that owner. Otherwise the only
     /// safe way is to replace the mailbox, which ends all its waits.
@@ -120,7 +126,7 @@ impl Router {
         }
     }
 
-    /// Tells the coordinator why a request still waits: the lock is held (`Refused`), or the server is unreachable.
+    /// Tells the coordinator why a request still waits: it is [`STILL_QUEUED`], or the server is unreachable.
     fn report_wait_status(&mut self, id: RequestId, status: Vote) {
         if let Some(transmit) = self.requests[id].transmit() {
             self.events.push_back(Event::Waiting(transmit.clone(), status));

@@ -4,8 +4,15 @@
 //! once that the request is queued, and delivers the outcome later. Without one, the request blocks its connection, and
 //! we hear nothing until the wait ends.
 //!
-//! With a single node, the grant usually completes the acquisition. With several it is only one vote, so a new round
-//! follows. [`monitoring`](super::monitoring) has the timers that run during the wait.
+//! A waiter may die before its grant, so it asks for no longer a lease than it can use:
+//!
+//! | case | TTL of the wait | after the grant |
+//! |---|---|---|
+//! | a single node with a mailbox | the lock's, up to 30 s | done, unless the lease needs a renewal first |
+//! | no mailbox | short | a round renews the lease, because the reply does not say when it began |
+//! | several nodes | short | a round renews the lease, and asks the other nodes |
+//!
+//! [`monitoring`](super::monitoring) has the timers that run during the wait.
 
 use std::time::Duration;
 
@@ -102,7 +109,8 @@ impl Acquisition {
         ttl.min(self.terms.ttl)
     }
 
-    /// Returns whether a grant from the queue can complete the acquisition, without a further round.
+    /// Returns whether a grant from the queue can complete the acquisition. Only a round can ask other nodes, bind a
+    /// session, or wait for replicas. And a nested hold can't use a mailbox.
     fn one_grant_suffices(&self) -> bool {
         self.nodes.len() == 1
             && !self.terms.session
@@ -147,6 +155,7 @@ impl Acquisition {
         let node = answer.node;
         self.nodes[node].record_answer(&answer, &self.terms);
 
+        // Only its duration shows whether a blocking request has found the lock contended.
         let was_blocking = answer.lease_start.is_none();
         if was_blocking && cx.now.since(self.attempt_started) > cx.node_timeout / UNCONTENDED_DIVISOR {
             self.met_others = true;
@@ -177,13 +186,16 @@ impl Acquisition {
     /// Fails if the error is final. Otherwise it retries.
     fn handle_failed_wait(&mut self, node: usize, vote: Vote, cx: &mut Context) -> Step {
         match (vote.cause(), vote) {
+            // Another user of this owner holds the lock.
             (_, Vote::Held(fence)) if self.nodes[node].at == At::Nothing => Some(Err(Error::Held { fence })),
+            // The wait has reached its timeout at the node.
             (_, Vote::Refused) if self.millis_left(cx) <= TIMEOUT_MARGIN_MILLIS => {
                 self.votes.set(node, Vote::Refused);
                 self.obstacle = Obstacle::Holder;
                 self.give_up(cx)
             }
             (Some(Cause::Deadlock), Vote::Rejected(why)) => Some(Err(Error::Deadlock(why))),
+            // The node will never grant again, and there is no other.
             (Some(Cause::Retired), vote) if self.nodes.len() == 1 => {
                 self.votes.set(node, vote);
                 Some(Err(Error::Rejected { votes: self.votes.clone() }))
@@ -197,6 +209,7 @@ impl Acquisition {
                 None
             }
             (_, vote) => {
+                // Keep the failure for the error that the application gets at its timeout.
                 if self.obstacle == Obstacle::Outage && vote.is_failure() {
                     self.votes.set(node, vote);
                 }
@@ -215,7 +228,8 @@ impl Acquisition {
         }
 
         // We don't know yet whether the lock is held. A round finds that out, and a blocking request would not.
-        if self.obstacle == Obstacle::Outage {
+        let may_be_free = self.obstacle == Obstacle::Outage;
+        if may_be_free {
             return self.begin_round(cx);
         }
 
@@ -223,6 +237,7 @@ impl Acquisition {
         let first_check = cx.now.after(cx.reply_timeout(self.terms.ttl));
         wait.health_check_at = wait.health_check_at.min(first_check);
 
+        // If the earlier wait has reached the node, it may have been granted.
         let node = wait.node;
         self.nodes[node].at = if self.nodes[node].at == At::Nothing { At::Asked } else { At::Unsure };
         self.send_wait(node, cx);

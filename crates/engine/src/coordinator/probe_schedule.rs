@@ -3,6 +3,15 @@
 //! Probes find *stale* nodes, whose queues are stuck behind a leftover lease ([`probing`](super::probing)). They must do
 //! that quickly, but cost little while a queue moves. So short waits get no probe, one probe serves all waiters for a
 //! key, and probes are frequent only while a *suspect* lease has to be confirmed as stale.
+//!
+//! A lease is suspect if a majority lacks it. That also happens briefly in a *hand-off* from one holder to the next, so it is
+//! stale only if it stays suspect for a while:
+//!
+//! | mode | used | interval while a lease is suspect | stale after |
+//! |---|---|---|---|
+//! | `LOCK.INFO` | usually | [`INTERVAL`] | [`INTERVAL`] |
+//! | quick check with `LOCK.INFO` | once, for a reader | [`SHORT_INTERVAL`] | [`SHORT_INTERVAL`] |
+//! | trial acquisition and release | if the ACL denies `LOCK.INFO` | [`SHORT_INTERVAL`] | [`TRIAL_CONFIRMATION_TIME`] |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,6 +59,7 @@ type Keys = Arc<[Vec<u8>]>;
 #[derive(Default)]
 pub(super) struct ProbeSchedule {
     watches: FxHashMap<Keys, Watch>,
+    /// Exactly one entry for each watch.
     timers: BTreeSet<(Moment, Keys)>,
 }
 
@@ -72,7 +82,7 @@ impl ProbeSchedule {
     pub(super) fn add_waiter(&mut self, keys: &Keys, waiter: LockId, cx: &Context) {
         // All earlier waiters have left, so the queue has moved.
         if self.waiters(keys).next().is_none() {
-            self.note_progress(keys, cx);
+            self.postpone_trials(keys, cx);
         }
 
         let watch = self.watches.entry(keys.clone()).or_insert_with(|| {
@@ -83,6 +93,7 @@ impl ProbeSchedule {
         watch.waiters.insert(waiter);
     }
 
+    /// The watch stays until its timer finds it unused, so that the next waiter can use what it has learned.
     pub(super) fn remove_waiter(&mut self, keys: &Keys, waiter: LockId) {
         if let Some(watch) = self.watches.get_mut(keys) {
             watch.waiters.remove(&waiter);
@@ -108,7 +119,7 @@ impl ProbeSchedule {
     }
 
     /// Postpones trial acquisitions, because the queue moves, and they would only disturb it.
-    pub(super) fn note_progress(&mut self, keys: &Keys, cx: &Context) {
+    pub(super) fn postpone_trials(&mut self, keys: &Keys, cx: &Context) {
         if cx.is_info_denied()
             && let Some(watch) = self.watches.get_mut(keys)
         {

@@ -1,4 +1,4 @@
-//! Acquires the holds of a reentrant lock, and keeps the client's hold count equal to the servers'.
+//! Acquires a lock's first hold and any nested ones, and keeps the client's hold count equal to the servers'.
 //!
 //! Each hold goes through an [`Acquisition`]. Its command names the expected hold count, which makes it idempotent. So
 //! only one hold is requested at a time. Further requests are *deferred*: when their turn comes, [`Event::Retry`] tells
@@ -62,11 +62,13 @@ impl Lock {
         }
 
         let terms = Terms {
+            // The hold count that we expect afterwards.
             nth: Some(self.holds.count + 1),
             ttl: outer.ttl,
             // The grant extends the whole lease. For an exclusive lease, only an exclusive grant may do that.
             mode: if outer.mode == Mode::Exclusive { Mode::Exclusive } else { inner.mode },
             upgrades,
+            // Only an upgrade gets a new token.
             fence: if upgrades { None } else { Some(self.fence) },
             ..inner.clone()
         };
@@ -96,6 +98,7 @@ impl Lock {
 
     fn defer(&mut self, call: Call, wait: Wait, upgrades: bool, cx: &LockContext) {
         let timeout = match wait {
+            // It waits only for its own owner's pending command, which is no reason to report the lock as taken.
             Wait::Try => cx.node_timeout,
             Wait::UpTo(timeout) => timeout,
             Wait::Unlimited => Duration::MAX,
@@ -157,6 +160,7 @@ impl Lock {
 
     fn add_hold(&mut self, won: &Won, cx: &mut LockContext) {
         // A lower token than before means that the server has gone back to an older lease, as from before an upgrade.
+        // That counts as its refusal, and `lose` tells the caller to retry. Several nodes have different tokens anyway.
         if self.nodes.len() == 1 && self.holds.count > 0 && won.fence < self.fence {
             let mut votes = cx.no_votes();
             votes.set(0, Vote::Refused);
@@ -185,6 +189,7 @@ impl Lock {
     fn update_node_leases(&mut self, won: &Won, acquisition: &Acquisition) {
         let terms = &acquisition.terms;
         let is_single_node = self.nodes.len() == 1;
+        // The token that the lock has after this hold. A single node has issued it, but one of several may lack it.
         let lock_token = won.fence.max(self.fence);
 
         // A custom owner may still have an older, shared lease at a node that has not granted the exclusive one.
@@ -203,8 +208,8 @@ impl Lock {
         self.permits = 1;
         Arc::make_mut(&mut self.terms).mode = Mode::Exclusive;
 
-        // A concurrent renewal may have counted a node where the lease is still shared. So the exclusive lease must
-        // count from the start of the upgrade, and not from that renewal.
+        // Suppose that nodes A and B have granted the upgrade, and B and C a concurrent renewal. C's lease is still shared,
+        // so the exclusive majority ends with A's lease. So no renewal so far may count from later than the upgrade.
         self.lease.cut(acquisition.terms.ttl, won.started);
         for round in &mut self.rounds {
             round.voting.started = round.voting.started.min(won.started);
@@ -216,7 +221,7 @@ impl Lock {
         }
     }
 
-    /// Records that the application has received this call's hold, so that background renewals can begin.
+    /// Records that the application has received this call's hold. Only then is it renewed, and counted in the metrics.
     pub(super) fn accept(&mut self, call: Call, cx: &mut LockContext) {
         self.holds.unaccepted.retain(|other| *other != call);
         if self.is_held() {

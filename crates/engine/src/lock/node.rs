@@ -1,8 +1,14 @@
 //! What a holder knows about its lease at one node.
 //!
-//! A lock needs only a majority, so any one node may lack the lease, or have an outdated one. This file tracks whether
-//! the node needs a release, whether its votes can be trusted, and when to try to [reacquire](super::reacquiring) the
-//! lock there.
+//! A lock needs only a majority, so any one node may lack the lease, or have an outdated one. The holder then
+//! [reacquires](super::reacquiring) the lock there. This file tracks four independent facts:
+//!
+//! | fact | from | until | consequence |
+//! |---|---|---|---|
+//! | a lease may exist | a request that may be granted | the lock's end | the node gets the release |
+//! | its mode may be wrong | a missed upgrade or release | a new request is granted | its renewals don't count |
+//! | it is bound to the connection | a grant with `SESSION` | a disconnect | it counts for the session |
+//! | an early renewal is due | a failed request, or a reconnect | any grant | that renewal starts the reacquiring |
 
 use std::time::Duration;
 
@@ -42,8 +48,10 @@ pub(super) struct NodeLease {
 enum ModeCheck {
     #[default]
     Verified,
-    /// A grant of the `request` with this serial would verify the mode.
-    Unverified { request: Option<Id> },
+    /// The mode may be wrong. A grant of the request with this serial will verify it.
+    AwaitsGrant(Id),
+    /// The mode may be wrong, and no request is pending.
+    NeedsReacquiring,
 }
 
 /// The lease and its mode.
@@ -66,22 +74,23 @@ impl NodeLease {
         if standing.at == At::Held {
             self.mode = ModeCheck::Verified;
         } else if may_be_shared {
-            self.mode = ModeCheck::Unverified { request: standing.awaited };
+            self.mode = standing.awaited.map_or(ModeCheck::NeedsReacquiring, ModeCheck::AwaitsGrant);
         }
     }
 
-    /// Records that the node has granted a request or a renewal, so there is no need to reacquire the lock.
+    /// Records that the node has granted a request or a renewal. That ends the reacquiring, and may verify the mode.
     pub(super) fn record_grant(&mut self, answer: &Answer) {
         self.early_renewal_at = None;
         self.reacquire_attempts = 0;
 
-        if self.mode == (ModeCheck::Unverified { request: Some(answer.serial) }) {
+        if self.mode == ModeCheck::AwaitsGrant(answer.serial) {
             self.mode = ModeCheck::Verified;
         }
     }
 
-    /// Records that such a grant came while the lock was held. It extends the lease, and keeps a session's binding.
-    pub(super) fn record_extension(&mut self, answer: &Answer) {
+    /// Records what a grant means in addition while the lock is held: the lease exists, and keeps its binding. Before
+    /// that, the acquisition may still release the grant, so only `record_acquisition` knows what is left.
+    pub(super) fn record_grant_while_held(&mut self, answer: &Answer) {
         self.may_exist = true;
 
         if self.binding_confirmed_at.is_some() {
@@ -90,9 +99,9 @@ impl NodeLease {
     }
 
     /// Distrusts the node if it has renewed with a lower token than it once had, because it has lost an upgrade then.
-    pub(super) fn check_renewed_token(&mut self, token: u64, lock_token: u64) {
+    pub(super) fn distrust_if_token_fell(&mut self, token: u64, lock_token: u64) {
         if self.has_token && token < lock_token {
-            self.mode = ModeCheck::Unverified { request: None };
+            self.mode = ModeCheck::NeedsReacquiring;
         }
     }
 }
@@ -145,8 +154,9 @@ impl NodeLease {
     }
 
     /// Records that the holder has requested the lock again. `serial` is that of the request for its innermost hold.
-    pub(super) fn begin_reacquiring(&mut self, serial: Option<Id>) {
+    pub(super) fn begin_reacquiring(&mut self, serial: Id) {
         self.may_exist = true;
+        // The node may refuse our token, so a lower one no longer proves that it has lost anything.
         self.has_token = false;
         self.unbind();
 
@@ -155,11 +165,11 @@ impl NodeLease {
     }
 
     /// Makes this the request whose grant reacquires the lock, and verifies its mode.
-    pub(super) fn await_grant(&mut self, serial: Option<Id>) {
-        self.reacquire_serial = serial;
+    pub(super) fn await_grant(&mut self, serial: Id) {
+        self.reacquire_serial = Some(serial);
 
         if self.may_have_wrong_mode() {
-            self.mode = ModeCheck::Unverified { request: serial };
+            self.mode = ModeCheck::AwaitsGrant(serial);
         }
     }
 

@@ -26,13 +26,15 @@ impl Lock {
             cx.ask(node, &self.terms, Ask::Release);
         }
 
-        let mut last_serial = None;
         for nth in 1..=self.holds.count {
             // The reply is not counted as a vote, so it need not wait for replicas.
             let terms = Arc::new(Terms { replicas: None, ..(*self.terms_of_hold(nth)).clone() });
-            last_serial = Some(cx.ask(node, &terms, Ask::Take { propose: Some(self.fence) }));
+            let serial = cx.ask(node, &terms, Ask::Take { propose: Some(self.fence) });
+
+            if nth == self.holds.count {
+                self.nodes[node].begin_reacquiring(serial);
+            }
         }
-        self.nodes[node].begin_reacquiring(last_serial);
     }
 
     /// Takes the next step, if this answers the latest request to reacquire the lock.
@@ -58,14 +60,14 @@ impl Lock {
         let wait = Ask::Queue { ttl, blocking_ttl: ttl, timeout: millis(self.terms.ttl) };
 
         let serial = cx.ask(node, &self.terms, wait);
-        self.nodes[node].await_grant(Some(serial));
+        self.nodes[node].await_grant(serial);
     }
 
     /// Step 3.
     fn handle_grant_from_queue(&mut self, answer: &Answer, cx: &mut LockContext) {
         let node = answer.node;
         self.nodes[node].record_grant(answer);
-        self.nodes[node].record_extension(answer);
+        self.nodes[node].record_grant_while_held(answer);
 
         // The queue has moved, so other clients are waiting. Our next request for this lock must not pass them.
         self.holds.saw_contention = true;

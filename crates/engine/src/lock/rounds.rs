@@ -3,6 +3,8 @@
 //! Each is a *round*: it goes to all nodes, and a [`HolderRound`] counts their votes. The caller gets the result as soon
 //! as a majority has decided it. But the round is kept until all nodes have answered, because a late answer can still
 //! show that a node lacks the lease. So several rounds can be open at once.
+//!
+//! All answers for a lock enter at [`Lock::handle_answer`], which passes on those that belong to an acquisition.
 
 use std::sync::Arc;
 
@@ -21,9 +23,14 @@ impl Lock {
     /// Returns whether the question with this serial releases the last hold.
     pub(crate) fn is_last_release(&self, serial: Id) -> bool {
         let is_release = |round: &Round| round.ask == Ask::Release && round.voting.awaits(serial);
-        self.holds.count == 0
-            && serial > self.serial_before_latest_round
-            && self.rounds.iter().any(is_release)
+
+        // The release of an inner hold may still be open, in an earlier round.
+        self.holds.count == 0 && self.is_of_latest_round(serial) && self.rounds.iter().any(is_release)
+    }
+
+    /// Serials only rise, so a round's questions are above the serial that was drawn when it began.
+    pub(super) fn is_of_latest_round(&self, serial: Id) -> bool {
+        serial > self.serial_before_latest_round
     }
 
     /// Sends a renewal to all nodes, or a downgrade or a release to those that may have the lease.
@@ -68,12 +75,13 @@ impl Lock {
             (Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { .. }, Vote::Granted(_)) => {
                 node.record_grant(answer);
                 if self.holds.count > 0 {
-                    node.record_extension(answer);
+                    node.record_grant_while_held(answer);
                 }
                 if self.terms.binds(ask) {
                     node.bind(answer.asked);
                 }
             }
+            // We may hold the lock through the other nodes, and then have to reacquire it at this one.
             (Ask::Take { .. } | Ask::Confirm { .. }, vote) if cx.node_count() > 1 => {
                 node.record_failed_request(vote, cx.now);
             }
@@ -83,36 +91,58 @@ impl Lock {
 
     /// Counts a vote in the round with this index, and finishes the round if the vote decides it.
     fn count_vote(&mut self, index: usize, ask: Ask, mut answer: Answer, cx: &mut LockContext) {
-        let reclaim_token = self.may_reclaim(cx.now).then_some(self.fence);
-        let round = &mut self.rounds[index];
-
-        // A node renews a lease in any mode. If it may have only a shared one, it does not protect an exclusive lock.
-        if let (Ask::Renew { .. }, Vote::Granted(token)) = (ask, &answer.vote) {
-            let node = &mut self.nodes[answer.node];
-            node.check_renewed_token(*token, round.fence);
-            if node.may_have_wrong_mode() {
-                answer.vote = Vote::Refused;
-            }
+        let is_renewal = matches!(ask, Ask::Renew { .. });
+        if is_renewal {
+            self.refuse_if_mode_may_be_wrong(&mut answer, self.rounds[index].fence);
         }
 
-        let known_without_lease = round.voting.nodes_without_the_lease();
+        // With this token, the round may assert to a node in quarantine that the lease has not ended.
+        let reclaim_token = self.may_reclaim(cx.now).then_some(self.fence);
+        let round = &mut self.rounds[index];
+        let missing_before = round.voting.nodes_without_the_lease();
+
         if let Some(result) = round.voting.answer(ask, answer, reclaim_token, cx) {
             let call = round.call;
             let started = round.voting.started;
             self.finish_round(call, ask, started, result, cx);
         }
-
-        // Reacquire the lock at each node as soon as we learn that it lacks the lease. The last vote may take long.
-        if matches!(ask, Ask::Renew { .. }) && self.is_held() && self.can_request_hold() {
-            for node in self.rounds[index].voting.nodes_without_the_lease() {
-                if !known_without_lease.contains(&node) {
-                    self.reacquire(node, cx);
-                }
-            }
+        if is_renewal {
+            self.reacquire_where_newly_missing(index, &missing_before, cx);
         }
 
+        // Rounds are removed only here, so `index` is still valid.
         if self.rounds[index].voting.is_complete() {
             self.rounds.remove(index);
+        }
+    }
+
+    /// Turns a renewal's grant into a refusal if the node may have only a shared lease for our exclusive lock.
+    fn refuse_if_mode_may_be_wrong(&mut self, answer: &mut Answer, lock_token: u64) {
+        let Vote::Granted(token) = answer.vote else { return };
+        let node = &mut self.nodes[answer.node];
+
+        node.distrust_if_token_fell(token, lock_token);
+        if node.may_have_wrong_mode() {
+            answer.vote = Vote::Refused;
+        }
+    }
+
+    /// Reacquires the lock at each node as soon as this round shows that it lacks the lease. The last vote may take long.
+    fn reacquire_where_newly_missing(
+        &mut self,
+        index: usize,
+        missing_before: &[usize],
+        cx: &mut LockContext,
+    ) {
+        // Reacquiring sends the hold count and the TTL, so neither may be changing.
+        if !self.is_held() || !self.can_request_hold() {
+            return;
+        }
+
+        for node in self.rounds[index].voting.nodes_without_the_lease() {
+            if !missing_before.contains(&node) {
+                self.reacquire(node, cx);
+            }
         }
     }
 
