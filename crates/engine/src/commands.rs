@@ -47,6 +47,7 @@ pub(crate) fn commands(terms: &Terms, ask: Ask, options: Options, via: Option<&V
     let first = match ask {
         Ask::Take { .. } => acquire(terms, terms.ttl, options).arg(session).arg(mailbox).take(),
         Ask::Queue { ttl, blocking_ttl, timeout } => {
+            // Without a mailbox, the request blocks its connection. Its grant only has to last until a round renews it.
             let ttl = if via.is_some() { ttl } else { blocking_ttl };
             acquire(terms, ttl, options).arg(("WAIT", timeout)).arg(mailbox).take()
         }
@@ -129,6 +130,7 @@ fn raise_token(terms: &Terms, to: u64) -> Cmd {
     command("LOCK.FENCE", terms).arg(to).take()
 }
 
+/// Ends a nested hold and keeps the outer ones. For any other hold, it ends the owner's whole lease.
 fn release(terms: &Terms) -> Vec<Cmd> {
     // Both HOLD and ALL make the release idempotent.
     let release = match terms.keys.len() {

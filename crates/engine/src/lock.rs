@@ -88,6 +88,7 @@ pub(crate) struct Lock {
     nodes: Vec<NodeLease>,
     /// For a lock that is bound to its connections: until when a majority of the servers is sure to keep them open.
     session_ends: Option<Moment>,
+    /// Set once a step has noticed the loss. The lease may have expired earlier, which `loss_reason` also checks.
     lost: Option<LossReason>,
     /// The calls that end when the lock is lost.
     watchers: Vec<Call>,
@@ -111,6 +112,7 @@ impl Lock {
 
         self.apply(input, cx);
 
+        // Checking the session can lose the lock, so `is_held` is tested again afterwards.
         if self.terms.session && self.is_held() {
             self.check_session(cx);
         }
@@ -207,6 +209,7 @@ impl Lock {
             Input::EndWaits => self.end_waits(cx),
 
             Input::Answer(ask, answer) => self.handle_answer(ask, answer, cx),
+            // Neither of the next two inputs can end the acquisition, so their result is `None`.
             Input::Waiting(serial, vote) => self.step_acquisition(cx, |acquisition, _| {
                 acquisition.note_waiting(serial, vote);
                 None

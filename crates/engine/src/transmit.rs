@@ -30,7 +30,13 @@ pub struct Transmit {
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
     /// The answer is a vote for this lock.
-    Vote { lock: LockId, owner_sharing: OwnerSharing, is_last_release: bool },
+    Vote {
+        lock: LockId,
+        /// Whether others may use the lock's owner, so that an extra release could end their lease.
+        owner_sharing: OwnerSharing,
+        /// Whether it releases the lock's last hold. If the server can't run it, it is retried even for a shared owner.
+        is_last_release: bool,
+    },
     /// A release that no lock waits for. If the server can't run it, it is repeated until this moment.
     Cleanup { retry_until: Moment },
     /// Finds out who holds the key, to notice a queue that is stuck.
@@ -41,8 +47,9 @@ pub(crate) enum Purpose {
 pub(crate) enum ProbeMethod {
     /// Reads the holders with `LOCK.INFO`.
     ///
-    /// This has a side effect: the node no longer undoes a hand-off that it has shown. If that waiter has died, its short
-    /// lease has to expire, or be found stale.
+    /// This has a side effect. A node usually undoes a grant to a waiter that has disconnected, but not once
+    /// `LOCK.INFO` has shown that grant to a client. The dead waiter's short lease then blocks the queue until it
+    /// expires, or a probe finds it stale.
     #[default]
     Info,
     /// If the ACL denies that: acquires and releases the lock under a throwaway owner, which shows only whether it is free.
@@ -145,7 +152,8 @@ impl Transmit {
         }
     }
 
-    /// A number above zero that the transmits of one lock have in common.
+    /// Returns the id of its lock, by which the driver finds that lock's other requests. A cleanup or a probe has no
+    /// lock, and gets its own serial. The id is never zero, which the driver uses for its other requests.
     pub fn group(&self) -> Id {
         match self.purpose {
             Purpose::Vote { lock: LockId(id), .. } => id,

@@ -53,6 +53,7 @@ pub(super) struct Mailbox {
 struct Instance {
     /// `None` until the server has created the mailbox. Until then, its requests are not sent.
     name: Option<Arc<[u8]>>,
+    /// The cursor of the last reply. The next read sends it back, which acknowledges that reply's outcomes.
     cursor: u64,
     /// The requests that use it, by their numbers, and thus in their order.
     requests: BTreeMap<Id, RequestId>,
@@ -244,6 +245,8 @@ impl Mailbox {
         updates
     }
 
+    /// Recovers in one of three ways. If the mailbox is gone, its requests are made again with a new one. If the server
+    /// rejects the read, they are made again without one. Any other error counts as a failure of the reader.
     fn handle_error_reply(&mut self, reply: &Value, cx: &mut Context) -> Updates {
         let was_demoted = is_from_replica(reply) && self.current.name.is_some();
         if was_demoted || has_code(reply, "NOMAILBOX") {
@@ -281,8 +284,10 @@ impl Mailbox {
     /// Reconnects, and continues with the same cursor, so that no outcome and no queue position is lost.
     pub(super) fn handle_reader_failure(&mut self, why: &Failure, cx: &mut Context) -> Updates {
         if self.current.name.is_none() {
+            // The mailbox was never created, so its requests were never sent, and have no position to keep.
             return self.close(&Update::Finished(Outcome::Failed(why.clone())), cx);
         }
+        // Reconnecting is futile if nobody waits, or if the server has let the mailbox expire.
         if self.current.requests.is_empty() || cx.now.since(self.current.last_reply) >= EXPIRY {
             return self.replace(cx);
         }

@@ -44,10 +44,12 @@ impl Router {
             *commands = redirected.map(|(command, _)| command.clone()).collect();
             request.earlier_replies = merge(take(&mut request.earlier_replies), replies);
         } else if !is_redirect(&replies[0]) && !request.is_release_or_downgrade() {
-            // Its first command has run, and is not idempotent.
+            // Only a later command was redirected. Resending the whole request would run the first one twice, which is
+            // safe only for a release or a downgrade. So the sender gets these replies, with the redirection among them.
             return Some(replies);
         }
 
+        // What is sent next counts as a first attempt: it has not run, or is safe to repeat.
         request.mark_not_run(&mut self.cx);
         request.redirects += 1;
         request.message.needs_asking = !redirect.is_permanent;

@@ -38,6 +38,7 @@ pub(super) struct Request {
     pub(super) give_up_at: Moment,
     /// Its one timer: when the current attempt times out, or the backoff ends.
     deadline: Moment,
+    /// Whether `deadline` is the end of a backoff, rather than the timeout of an attempt.
     pub(super) is_backing_off: bool,
 
     /// The server that it was last routed to.
@@ -181,6 +182,8 @@ impl Request {
         }
     }
 
+    /// Takes it out of its connection's queue. Unlike `mark_not_run`, this still counts a written copy as sent. Unlike
+    /// `forget_route`, it keeps the target of a redirection.
     pub(super) fn detach(&mut self, cx: &mut Context) {
         if let Some(connection) = self.connection.take() {
             cx.connections.dequeue(connection, self.id);

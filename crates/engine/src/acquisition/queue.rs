@@ -12,43 +12,38 @@
 //! | no mailbox | short | a round renews the lease, because the reply does not say when it began |
 //! | several nodes | short | a round renews the lease, and asks the other nodes |
 //!
-//! [`monitoring`](super::monitoring) has the timers that run during the wait.
+//! The application's timeout can end the wait at any moment, so two fields are kept ready for its error. `obstacle`
+//! chooses the kind of error, and `votes` lists what each node has said. `obstacle` starts as [`Obstacle::Outage`],
+//! because no node has answered yet, and becomes [`Obstacle::Holder`] when the lock is found to be taken.
+//!
+//! This file begins the wait. [`monitoring`](super::monitoring) has the timers that run during it,
+//! [`wait_outcome`](super::wait_outcome) handles its end, and [`wait_retries`](super::wait_retries) tries again.
 
 use std::time::Duration;
 
+use super::Acquisition;
 use super::standing::At;
 use super::state::{Obstacle, Ping, QueuedWait, State};
-use super::{Acquisition, Step, Won};
-use crate::cause::Cause;
 use crate::context::Context;
-use crate::error::Error;
-use crate::lease::{SHORT_LEASE, renewal_interval, validity};
-use crate::question::{Answer, Ask, Id};
+use crate::lease::SHORT_LEASE;
+use crate::question::{Ask, Id};
 use crate::terms::Wait;
 use crate::time::{Moment, millis};
 use crate::votes::Vote;
 
 /// The longest lease that a waiter asks for. If it dies right after the grant, the lock is blocked for so long.
-const MAX_WAITER_TTL: Duration = Duration::from_secs(30);
+pub(super) const MAX_WAITER_TTL: Duration = Duration::from_secs(30);
 
 /// After repeated lost rounds, a waiter asks for a lease of at least so many node timeouts. On a slow network, a shorter
 /// one would keep expiring before the next round has renewed it.
 const SLOW_NETWORK_LEASE_TIMEOUTS: u32 = 4;
 
 /// The node's timeout ends this much before ours. Then the node removes the waiter, and we need not send a release.
-const TIMEOUT_MARGIN_MILLIS: u64 = 2;
+pub(super) const TIMEOUT_MARGIN_MILLIS: u64 = 2;
 
 /// The argument of `WAIT` for a wait without a timeout.
 const NO_TIMEOUT: u64 = 0;
 
-/// Limits how often in a row a wait is resent without a backoff, so that a lasting error causes no busy loop.
-const MAX_RESENDS: u32 = 3;
-
-/// A blocking request that is answered within the node timeout divided by this has probably found the lock free. If it
-/// counted as contended, all later requests for that lock would block, too.
-const UNCONTENDED_DIVISOR: u32 = 20;
-
-/// Joining a queue.
 impl Acquisition {
     /// Waits at the first of the `available` nodes, and assumes the votes that a round would probably have had.
     pub(super) fn join_queue_without_round(&mut self, available: &[usize], cx: &mut Context) {
@@ -57,13 +52,20 @@ impl Acquisition {
             self.votes.set(node, Vote::Unreachable("did not answer lately".into()));
         }
 
-        // A blocking request gets no first reply. Without this refusal, its timeout would be reported as an outage.
-        if self.nodes.len() > 1 && available.len() >= self.votes.quorum() {
-            self.votes.set(queue_node, Vote::Refused);
-            self.obstacle = Obstacle::Holder;
+        // A blocking request gets no first reply. Unless we assume a refusal, its timeout would be reported as an outage.
+        // With a single node, our driver skips the round only if it expects a mailbox, which does give a first reply.
+        let has_available_majority = available.len() >= self.votes.quorum();
+        if self.nodes.len() > 1 && has_available_majority {
+            self.record_refusal(queue_node);
         }
 
         self.join_queue(queue_node, cx);
+    }
+
+    /// Records that somebody else holds the lock at this node, so that a timeout reports contention.
+    pub(super) fn record_refusal(&mut self, node: usize) {
+        self.votes.set(node, Vote::Refused);
+        self.obstacle = Obstacle::Holder;
     }
 
     /// Waits at `queue_node`. Keeps the grants of earlier nodes, and releases everything else.
@@ -86,7 +88,7 @@ impl Acquisition {
         });
     }
 
-    fn send_wait(&mut self, node: usize, cx: &mut Context) {
+    pub(super) fn send_wait(&mut self, node: usize, cx: &mut Context) {
         let timeout = match self.terms.wait {
             Wait::Unlimited => NO_TIMEOUT,
             _ => self.millis_left(cx).saturating_sub(TIMEOUT_MARGIN_MILLIS).max(1),
@@ -111,14 +113,14 @@ impl Acquisition {
 
     /// Returns whether a grant from the queue can complete the acquisition. Only a round can ask other nodes, bind a
     /// session, or wait for replicas. And a nested hold can't use a mailbox.
-    fn one_grant_suffices(&self) -> bool {
+    pub(super) fn one_grant_suffices(&self) -> bool {
         self.nodes.len() == 1
             && !self.terms.session
             && self.terms.replicas.is_none()
             && !self.terms.is_nested()
     }
 
-    fn millis_left(&self, cx: &Context) -> u64 {
+    pub(super) fn millis_left(&self, cx: &Context) -> u64 {
         millis(self.deadline().since(cx.now))
     }
 
@@ -139,126 +141,13 @@ impl Acquisition {
         self.met_others |= vote == Vote::Refused;
         self.votes.set(wait.node, vote);
 
-        if self.votes.are_blocked_by(Vote::is_failure) {
+        // The new vote can begin an outage or end one. The request keeps waiting in both cases.
+        let too_few_nodes_work = self.votes.are_blocked_by(Vote::is_failure);
+        if too_few_nodes_work {
             self.obstacle = Obstacle::Outage;
             self.outage_to_report = Some(self.votes.clone());
         } else {
             self.obstacle = Obstacle::Holder;
         }
-    }
-}
-
-/// Leaving it.
-impl Acquisition {
-    /// Handles the end of the wait: a grant, the node's timeout, or an error.
-    pub(super) fn handle_wait_outcome(&mut self, answer: Answer, cx: &mut Context) -> Step {
-        let node = answer.node;
-        self.nodes[node].record_answer(&answer, &self.terms);
-
-        // Only its duration shows whether a blocking request has found the lock contended.
-        let was_blocking = answer.lease_start.is_none();
-        if was_blocking && cx.now.since(self.attempt_started) > cx.node_timeout / UNCONTENDED_DIVISOR {
-            self.met_others = true;
-        }
-
-        if let Some(won) = self.usable_grant(&answer, cx) {
-            return Some(Ok(won));
-        }
-        if self.nodes[node].at == At::Held {
-            // The round renews the lease at this node, and asks the others.
-            self.begin_round(cx);
-            return None;
-        }
-        self.handle_failed_wait(node, answer.vote, cx)
-    }
-
-    /// Returns the lock if this answer grants the full TTL, and is so recent that no renewal is due yet.
-    fn usable_grant(&self, answer: &Answer, cx: &Context) -> Option<Won> {
-        let won = Won { fence: answer.vote.fence()?, started: answer.lease_start? };
-        let ttl = self.terms.ttl;
-        let age = cx.now.since(won.started);
-
-        let has_full_ttl = self.one_grant_suffices() && ttl <= MAX_WAITER_TTL;
-        let is_recent = age < renewal_interval(ttl) && validity(ttl, age).is_some();
-        (has_full_ttl && is_recent).then_some(won)
-    }
-
-    /// Fails if the error is final. Otherwise it retries.
-    fn handle_failed_wait(&mut self, node: usize, vote: Vote, cx: &mut Context) -> Step {
-        match (vote.cause(), vote) {
-            // Another user of this owner holds the lock.
-            (_, Vote::Held(fence)) if self.nodes[node].at == At::Nothing => Some(Err(Error::Held { fence })),
-            // The wait has reached its timeout at the node.
-            (_, Vote::Refused) if self.millis_left(cx) <= TIMEOUT_MARGIN_MILLIS => {
-                self.votes.set(node, Vote::Refused);
-                self.obstacle = Obstacle::Holder;
-                self.give_up(cx)
-            }
-            (Some(Cause::Deadlock), Vote::Rejected(why)) => Some(Err(Error::Deadlock(why))),
-            // The node will never grant again, and there is no other.
-            (Some(Cause::Retired), vote) if self.nodes.len() == 1 => {
-                self.votes.set(node, vote);
-                Some(Err(Error::Rejected { votes: self.votes.clone() }))
-            }
-            // With a generated owner this is not final: only a delayed request of our own can have replaced the wait.
-            (Some(Cause::Replaced), Vote::Rejected(why)) if self.terms.has_custom_owner() => {
-                Some(Err(Error::Replaced(why)))
-            }
-            (Some(Cause::MailboxEnded | Cause::TryAgain), Vote::Unreachable(_)) => {
-                self.resend_wait(cx);
-                None
-            }
-            (_, vote) => {
-                // Keep the failure for the error that the application gets at its timeout.
-                if self.obstacle == Obstacle::Outage && vote.is_failure() {
-                    self.votes.set(node, vote);
-                }
-                self.leave_failed_queue(cx);
-                None
-            }
-        }
-    }
-
-    /// Sends the wait again with the same owner, which keeps its position if it is still in the queue.
-    fn resend_wait(&mut self, cx: &mut Context) {
-        let State::Queued(wait) = &mut self.state else { return };
-        wait.resends += 1;
-        if wait.resends > MAX_RESENDS {
-            return self.back_off(cx);
-        }
-
-        // We don't know yet whether the lock is held. A round finds that out, and a blocking request would not.
-        let may_be_free = self.obstacle == Obstacle::Outage;
-        if may_be_free {
-            return self.begin_round(cx);
-        }
-
-        // This time there may be no mailbox, so the pings have to start again.
-        let first_check = cx.now.after(cx.reply_timeout(self.terms.ttl));
-        wait.health_check_at = wait.health_check_at.min(first_check);
-
-        // If the earlier wait has reached the node, it may have been granted.
-        let node = wait.node;
-        self.nodes[node].at = if self.nodes[node].at == At::Nothing { At::Asked } else { At::Unsure };
-        self.send_wait(node, cx);
-    }
-
-    /// Asks all nodes again. If the wait has failed quickly, it backs off first, to avoid a busy loop.
-    pub(super) fn leave_failed_queue(&mut self, cx: &mut Context) {
-        let State::Queued(wait) = &self.state else { return };
-
-        if cx.now.since(wait.since) < cx.reply_timeout(self.terms.ttl) {
-            self.back_off(cx);
-        } else {
-            self.leave_queue_for_round(cx);
-        }
-    }
-
-    pub(super) fn leave_queue_for_round(&mut self, cx: &mut Context) {
-        let State::Queued(wait) = &self.state else { return };
-
-        self.release_at(wait.node, cx);
-        self.retries.lost_rounds = 0;
-        self.begin_round(cx);
     }
 }

@@ -1,4 +1,7 @@
 //! Releases grants that an acquisition can't use, so that they don't block other clients until they expire.
+//!
+//! A release that arrives late could end a newer grant to the same owner. So a node is marked [`At::Leaving`] when its
+//! release is sent, and no round asks it for the lock while it has that mark.
 
 use super::standing::At;
 use super::state::State;
@@ -36,6 +39,8 @@ impl Acquisition {
     }
 
     /// Handles the answer to a release. A round that has begun in the meantime has not asked this node yet, and can now.
+    ///
+    /// Returns `None`, which means that the acquisition continues, unless this node's failure decides its result.
     pub(super) fn handle_release_answer(&mut self, node: usize, vote: &Vote, cx: &mut Context) -> Step {
         self.nodes[node].at = match vote {
             // The release may still arrive, so the node is unusable until a backoff generates a new owner.

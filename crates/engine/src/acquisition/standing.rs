@@ -49,6 +49,16 @@ impl Standing {
         Self { at, awaited: None, has_queued: false, pending_raise: None, lowest_refused_token: u64::MAX }
     }
 
+    /// Returns whether the node is known to have a lease of ours.
+    pub(super) fn has_lease(&self) -> bool {
+        self.at == At::Held
+    }
+
+    /// Returns whether the node has a lease of ours, or may have one because a reply is missing.
+    pub(super) fn may_have_lease(&self) -> bool {
+        self.at != At::Nothing
+    }
+
     /// Updates what the owner may have, after the node has answered a request for the lock.
     pub(super) fn record_answer(&mut self, answer: &Answer, terms: &Terms) {
         self.at = match (&answer.vote, self.at) {

@@ -68,6 +68,7 @@ pub(super) struct ProbeSchedule {
 struct Watch {
     waiters: BTreeSet<LockId>,
     observations: Observations,
+    /// How the `observations` were made. It starts as `Info`, and is chosen again for each probe.
     method: ProbeMethod,
     /// Its key in [`ProbeSchedule::timers`].
     probe_at: Moment,
@@ -75,6 +76,7 @@ struct Watch {
     quick_check_until: Option<Moment>,
     /// What the waiters were last told.
     stale: StaleNodes,
+    /// From when the waiters are told again, even if the stale nodes are the same.
     remind_at: Moment,
 }
 
@@ -128,6 +130,7 @@ impl ProbeSchedule {
         }
     }
 
+    /// Returns what the waiters were last told, unless it has expired, so that a new request avoids the same nodes.
     pub(super) fn stale_nodes(&self, keys: &Keys, now: Moment) -> Option<StaleNodes> {
         let stale = &self.watches.get(keys)?.stale;
         (now < stale.until).then(|| stale.clone())

@@ -96,6 +96,7 @@ impl Lock {
         Ok(())
     }
 
+    /// Sets a request aside until `resolve_deferred_requests` tells its caller to retry, or fails it at its timeout.
     fn defer(&mut self, call: Call, wait: Wait, upgrades: bool, cx: &LockContext) {
         let timeout = match wait {
             // It waits only for its own owner's pending command, which is no reason to report the lock as taken.
@@ -145,6 +146,7 @@ impl Lock {
         if let Some(votes) = acquisition.outage_to_report.take() {
             cx.report_outage(&acquisition.terms, votes);
         }
+        // Contention is reported once, when the acquisition ends.
         self.holds.saw_contention = result.is_some() && acquisition.met_others;
         if self.holds.count == 0 {
             // A backoff may have generated a new owner.
@@ -154,6 +156,7 @@ impl Lock {
         match result {
             Some(Ok(won)) => self.add_hold(&won, cx),
             Some(Err(error)) => self.fail_request(error, cx),
+            // The acquisition continues.
             None => {}
         }
     }

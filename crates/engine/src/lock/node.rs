@@ -1,12 +1,13 @@
 //! What a holder knows about its lease at one node.
 //!
 //! A lock needs only a majority, so any one node may lack the lease, or have an outdated one. The holder then
-//! [reacquires](super::reacquiring) the lock there. This file tracks four independent facts:
+//! [reacquires](super::reacquiring) the lock there. This file tracks five facts:
 //!
 //! | fact | from | until | consequence |
 //! |---|---|---|---|
 //! | a lease may exist | a request that may be granted | the lock's end | the node gets the release |
 //! | its mode may be wrong | a missed upgrade or release | a new request is granted | its renewals don't count |
+//! | it has the lock's token | an acquisition records it there | reacquiring, or a later hold without it | a lower token casts doubt on its mode |
 //! | it is bound to the connection | a grant with `SESSION` | a disconnect | it counts for the session |
 //! | an early renewal is due | a failed request, or a reconnect | any grant | that renewal starts the reacquiring |
 
