@@ -6,22 +6,23 @@
 //! |---|---|
 //! | waits for a lock | the shared connection, with the server's mailbox; without a mailbox, a pooled connection |
 //! | has the client's option to wait for replicas | a pooled connection, because `WAIT` blocks it |
-//! | acquires without waiting | the shared connection, in one of the ways of [`Router::send_acquire`] |
+//! | acquires without waiting | the shared connection; in a burst, with the mailbox or throttled |
 //! | any other | the shared connection |
+//!
+//! The third row is for a server with the setting `replicas`, which is not the client's option of the second row. Such a
+//! server blocks a connection until each grant is confirmed, so [a burst](super::bursts) would delay renewals.
+//!
+//! A request arrives here with a deadline for one round trip. A way on which the reply takes longer sets a later one.
 //!
 //! Releases are special, because a lost one blocks the lock until its lease expires. So they are queued even for an
 //! unreachable server. [The router's rules](super#the-order-of-commands) keep them in order with other requests.
 
-use std::time::Duration;
-
-use redislock_engine::{Ask, Moment, Transmit, Via};
+use redislock_engine::{Ask, Moment, Via};
 
 use super::Router;
 use super::bursts::{BURST_SIZE, DUMMY_MAILBOX, REPLICA_TIMEOUT};
-use super::connections::ConnectionId;
 use super::errors::Failure;
 use super::message::{Payload, RequestId};
-use crate::report::Report;
 
 /// In an outage, a spare connection opens after the request's timeout divided by this. Without a delay, each failing
 /// request would cause an attempt to connect.
@@ -33,6 +34,7 @@ impl Router {
         let Some(server) = self.choose_server(id) else { return };
         let request = &self.requests[id];
         let operation = request.operation;
+        let is_session = request.terms.session;
 
         let may_block = request.is_wait() || request.terms.replicas_for(operation).is_some();
         let can_use_mailbox = self.servers[server].mailbox.accepts(&request.terms, self.cx.now);
@@ -51,8 +53,9 @@ impl Router {
         match operation {
             Ask::Queue { .. } if can_use_mailbox => self.send_via_mailbox(id, server),
             _ if may_block => self.send_blocking(id, server),
-            // A mailbox does not help a request that proposes a token, because its LOCK.FENCE would block instead.
-            Ask::Take { propose } => self.send_acquire(id, server, can_use_mailbox && propose.is_none()),
+            Ask::Take { .. } if is_session => self.send_session_acquire(id, server),
+            // A request that proposes a token also has a LOCK.FENCE, which would block in spite of the mailbox.
+            Ask::Take { propose: None } if can_use_mailbox => self.send_acquire(id, server),
             _ => self.send_shared(id, server),
         }
     }
@@ -125,62 +128,36 @@ impl Router {
         }
     }
 
-    /// Sends a request for a lock that does not wait in a queue.
-    ///
-    /// If the server has the setting `replicas`, each one would block the shared connection until the replicas have
-    /// acknowledged it. So many such requests use the mailbox, or are throttled if they can't
-    /// ([`bursts`](super::bursts)).
-    fn send_acquire(&mut self, id: RequestId, server: usize, can_use_mailbox: bool) {
-        let request = &mut self.requests[id];
+    /// Sends a non-blocking acquire of a `SESSION` lock. It can't use the mailbox, so only a limited number are in flight
+    /// at once, on any server.
+    fn send_session_acquire(&mut self, id: RequestId, server: usize) {
+        let has_room = self.servers[server].session_window.enter(id);
 
+        if has_room {
+            self.send_shared(id, server);
+        } else {
+            // It gets a new deadline when its turn comes.
+            self.requests[id].set_deadline(Moment::NEVER, &mut self.cx);
+        }
+    }
+
+    /// Sends a non-blocking acquire that can use the mailbox. It does so only if the server has the setting `replicas`.
+    fn send_acquire(&mut self, id: RequestId, server: usize) {
+        let request = &mut self.requests[id];
         let state = &mut self.servers[server];
 
-        // A session lock can't use the mailbox, so it is throttled. It gets its deadline when its turn comes.
-        if request.terms.session {
-            let has_room = state.session_window.enter(id);
-            return if has_room {
-                self.send_shared(id, server)
-            } else {
-                request.set_deadline(Moment::NEVER, &mut self.cx)
-            };
-        }
-
-        // We know that the server has the setting.
-        if can_use_mailbox && state.mailbox.server_waits_for_replicas() {
+        if state.mailbox.server_waits_for_replicas() {
+            // The server's own wait comes on top of the round trip.
             request.set_deadline_in(request.timeout + REPLICA_TIMEOUT, &mut self.cx);
             return self.send_via_mailbox(id, server);
         }
 
-        // In a burst we find out. Only a server with the setting looks at the mailbox, and rejects one that does not exist.
-        if can_use_mailbox && state.shared.unanswered(&self.cx) >= BURST_SIZE {
+        // We may just not know of the setting yet, which matters only in a burst. A server without it ignores the dummy.
+        // A server with it rejects the request, which is then routed again, and takes the branch above.
+        if state.shared.unanswered(&self.cx) >= BURST_SIZE {
             request.message.via = Some(Via { mailbox: DUMMY_MAILBOX.into(), number: id.number });
         }
         self.send_shared(id, server);
-    }
-
-    /// Sends a request over a pooled connection, or lets it wait for one.
-    fn send_blocking(&mut self, id: RequestId, server: usize) {
-        let request = &mut self.requests[id];
-        // The reply after a wait for replicas is a vote, so its connection must identify the server. After a wait for the
-        // lock, the vote comes from a renewal on the shared connection.
-        let carries_votes = !request.is_wait();
-        let peer = &self.servers[server].peer;
-
-        let Some(connection) = self.pool.check_out(peer, carries_votes, &mut self.cx) else {
-            // It must not wait for ever: all pooled connections may be waiting for a lock that this caller holds.
-            self.cx.reports.push(Report::HeldBack);
-            request.set_deadline_in(self.cx.node_timeout, &mut self.cx);
-            return self.pool.add_to_backlog(id, |other| self.requests.get(other).is_none());
-        };
-
-        request.timeout = request.transmit().and_then(Transmit::timeout).unwrap_or(Duration::MAX);
-        request.set_deadline_in(request.timeout, &mut self.cx);
-        request.attach(connection, &mut self.cx);
-
-        // A wait for the lock has no timeout here, so it would not notice that its server has been replaced.
-        if request.is_wait() {
-            self.servers.refresh_slots_soon(server, &mut self.cx);
-        }
     }
 
     /// Routes a request that is on no connection, and gives it its full time.
@@ -195,17 +172,5 @@ impl Router {
     pub(super) fn retry_later(&mut self, id: RequestId) {
         self.requests[id].back_off(&mut self.cx);
         self.servers.refresh_slots_soon(self.requests[id].server, &mut self.cx);
-    }
-
-    pub(super) fn return_to_pool(&mut self, connection: ConnectionId) {
-        self.pool.check_in(connection, &mut self.cx);
-        self.route_backlog();
-    }
-
-    /// Routes the requests that wait for a pooled connection, as far as the pool has room.
-    pub(super) fn route_backlog(&mut self) {
-        while let Some(id) = self.pool.pop_backlog() {
-            self.route(id);
-        }
     }
 }
