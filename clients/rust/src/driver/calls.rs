@@ -118,6 +118,7 @@ impl PendingCall<'_> {
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let Some(operation) = self.operation else { return };
+        // In a forked child, the operation and the sockets belong to the parent.
         if self.inner.is_inherited() {
             return;
         }

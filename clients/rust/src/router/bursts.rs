@@ -50,6 +50,10 @@ impl SessionWindow {
         self.sent.extract_if(.., |other| *other == request).count() > 0
     }
 
+    /// Returns the next request of the backlog, if the window has room.
+    ///
+    /// This does not take that room, because the request may have ended in the meantime. If it has not, the caller
+    /// routes it again, and it takes its place through `enter`.
     pub(super) fn pop_backlog(&mut self) -> Option<RequestId> {
         if self.sent.len() < WINDOW_SIZE { self.backlog.pop_front() } else { None }
     }

@@ -55,6 +55,7 @@ impl Router {
         for id in queue {
             self.resend_or_fail(id, why);
         }
+        // A lost wait or release may have left our waiter in the server's queue. Ending the mailbox removes it.
         if may_orphan_waiter {
             self.replace_mailbox(server);
         }
@@ -64,6 +65,7 @@ impl Router {
     /// Closes all connections to a server that is no longer the primary. New connections find its successor.
     pub(crate) fn abandon(&mut self, server: usize) {
         let connections = self.cx.connections.select(|connection| connection.server == server);
+        // Reset these first. `close` resends releases, which must get a new connection instead of an old one.
         self.servers[server].shared = SharedConnection::new(self.servers[server].peer.clone());
         self.replace_mailbox(server);
 

@@ -99,8 +99,10 @@ impl Router {
             Ask::Release | Ask::Downgrade => false,
             // The outer holds still need their renewal.
             Ask::Renew { .. } if terms.is_nested() => false,
+            // The release ends the wait in the server. A queued wait has no timeout here, so it must be ended, too.
             Ask::Queue { .. } => true,
-            // It may be sent again, or get its grant later, through the mailbox.
+            // Its place on the connection proves nothing: after `NOMAILBOX` it may be sent again, behind the release,
+            // and after `PENDING` its grant comes later, through the mailbox.
             _ if request.names_mailbox() => true,
             _ => {
                 // The server runs the commands of one connection in order.
@@ -113,16 +115,20 @@ impl Router {
         for id in withdrawn.map(|request| request.id).collect::<Vec<_>>() {
             // Finishing one request can finish others.
             let Some(request) = self.requests.get(id) else { continue };
+            // Read these first, because `finish` forgets the request. It leaves the request's connection open.
             let pooled_connection = request.connection().filter(|connection| Some(*connection) != shared);
             let was_sent = request.was_sent();
 
             self.finish(id, Err(unreachable("was withdrawn")));
 
             match pooled_connection {
+                // Suppose that the request is delayed, and the release on the shared connection arrives first. That
+                // finds nothing, and the request is then granted. A copy behind the request ends that grant.
                 Some(connection) if was_sent => {
                     let copy = self.register(node, Payload::Lock(release.clone()));
                     self.requests[copy].attach(connection, &mut self.cx);
                 }
+                // The connection was still opening, so the server has seen nothing.
                 Some(connection) => self.return_to_pool(connection),
                 None => {}
             }

@@ -29,6 +29,7 @@ impl Router {
                 mailbox.note_pending();
 
                 if request.is_wait() {
+                    // The coordinator ends the wait at its timeout, and the mailbox's reader notices a dead server.
                     request.set_deadline(Moment::NEVER, &mut self.cx);
                     self.report_wait_status(id, STILL_QUEUED);
                 } else {

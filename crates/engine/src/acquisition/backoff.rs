@@ -50,6 +50,7 @@ impl Acquisition {
 
     /// Releases everything, and schedules the next round for `until`.
     pub(super) fn back_off_until(&mut self, until: Moment, cx: &mut Context) {
+        // This sends the releases. It also sets the state `Finished`, which is replaced below.
         self.cancel(cx);
         for standing in &mut self.nodes {
             standing.lowest_refused_token = u64::MAX;

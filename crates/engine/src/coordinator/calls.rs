@@ -25,6 +25,7 @@ impl Coordinator {
     /// accepts expires.
     pub fn accept(&mut self, call: Call, now: Moment) {
         if matches!(self.state(call.lock, now), State::Held { .. } | State::Lost(_)) {
+            // The application now learns a generated owner, and may use it for a request that has to find this lock.
             self.owners.insert(call.lock, &self.locks[&call.lock].lock.terms);
         }
         self.step(call.lock, Input::Accept(call));

@@ -63,6 +63,7 @@ impl Coordinator {
     fn is_owner_in_use(&self, transmit: &Transmit) -> bool {
         let terms = &transmit.question.terms;
         let mut locks = self.owners.locks_of_custom_owner(terms);
+        // That list lacks the transmit's own lock if its owner is a generated one.
         if let Purpose::Vote { lock, .. } = transmit.purpose {
             locks.push(lock);
         }

@@ -27,6 +27,8 @@ impl Coordinator {
         self.set_time(now);
         self.identify(node, identity)?;
 
+        // Holders renew soon, to take the lock again at this node if it has lost their leases. That needs a majority of
+        // other nodes, so it can't help with a single one.
         if self.nodes.len() > 1 {
             for lock in self.locks_where(Lock::is_held) {
                 self.step(lock, Input::Connected(node));
@@ -43,6 +45,7 @@ impl Coordinator {
     pub fn identify(&mut self, node: usize, identity: Option<(u16, String)>) -> Result<(), Vote> {
         let Some(identity) = identity else { return Ok(()) };
         let result = self.cx.identify(node, identity);
+        // A server that is listed twice would vote twice. While this error is set, it replaces the node's grants.
         self.nodes[node].set_duplicate_error(result.clone().err());
         result
     }
@@ -50,6 +53,8 @@ impl Coordinator {
     /// Reports that the connection to which sessions are bound has closed.
     pub fn handle_disconnect(&mut self, node: usize, now: Moment) {
         self.set_time(now);
+        // Serials only rise, so this one marks all questions so far as belonging to the closed connection. A late grant
+        // of a session to one of them must not count: the server ends that lease with the connection.
         self.nodes[node].note_disconnect(self.cx.next_id());
         for lock in self.sessions.clone() {
             self.step(lock, Input::Disconnected(node));
@@ -65,8 +70,10 @@ impl Coordinator {
     /// Reports the reply to a ping. It also extends the sessions to the time from `set_connected_until`.
     pub fn handle_pong(&mut self, node: usize, sent: Moment, now: Moment) {
         self.set_time(now);
+        // With this, an acquisition tells an outage from a network that is too slow for its TTL.
         self.cx.round_trips[node] = RoundTrip { asked: sent, took: now.since(sent) };
         for lock in self.sessions.clone() {
+            // Any step makes a session lock compute its end again, from `connected_until`.
             self.step(lock, Input::Time);
         }
     }

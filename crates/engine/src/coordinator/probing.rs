@@ -27,7 +27,8 @@ impl Coordinator {
     ) {
         let keys = &probe.terms.keys;
 
-        // If the ACL denies LOCK.INFO, probe again at once with the other method.
+        // If the ACL denies LOCK.INFO, probe again at once. After this note, probes are trials: they acquire the lock
+        // under a throwaway owner, and release it.
         if method == ProbeMethod::Info && reply.is_some_and(replies::is_denied) {
             self.cx.note_denied_info();
             self.probes.schedule(keys, self.cx.now);
@@ -38,6 +39,8 @@ impl Coordinator {
             ProbeMethod::TrialAcquire => Some(self.holders_from_trial(probe, reply)),
         };
 
+        // `record_result` replaces this list, and returns the same nodes again to remind the waiters. Read it first, so
+        // that only newly stale nodes are logged.
         let reported = self.probes.stale_nodes(keys, self.cx.now).unwrap_or_default();
         let Some(stale) = self.probes.record_result(probe, holders, &mut self.cx) else { return };
 
@@ -54,6 +57,7 @@ impl Coordinator {
     /// grant there, because that grant is not in the waiter's way.
     fn holders_from_trial(&self, probe: &Question, reply: Option<&Value>) -> Holders {
         let was_granted = matches!(reply, Some(Value::Int(_)));
+        // A waiter keeps its grants from the nodes before its queue's node, and those nodes then refuse the trial.
         let keeps_grant = |waiter| {
             let acquisition = self.locks[&waiter].lock.queued_acquisition();
             acquisition.is_some_and(|acquisition| acquisition.nodes[probe.node].at == At::Held)

@@ -72,6 +72,7 @@ impl Coordinator {
 
     /// Prepares for a request with a custom owner. Returns that owner's existing lock, if the request has to join it.
     fn lock_to_join(&mut self, terms: &Terms) -> Option<LockId> {
+        // A planned repeat of this owner's earlier release would end the new lease.
         self.cleanups.cancel(terms);
         if let Some(lock) = self.owners.lock_of_generated_owner(&terms.owner) {
             self.share_owner(lock);

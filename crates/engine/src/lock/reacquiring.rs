@@ -26,6 +26,7 @@ impl Lock {
             cx.ask(node, &self.terms, Ask::Release);
         }
 
+        // Each request adds one hold, so the node needs one for each of ours.
         for nth in 1..=self.holds.count {
             // The reply is not counted as a vote, so it need not wait for replicas.
             let terms = Arc::new(Terms { replicas: None, ..(*self.terms_of_hold(nth)).clone() });

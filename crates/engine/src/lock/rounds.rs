@@ -4,6 +4,11 @@
 //! as a majority has decided it. But the round is kept until all nodes have answered, because a late answer can still
 //! show that a node lacks the lease. So several rounds can be open at once.
 //!
+//! A renewal can lead to two repairs:
+//!
+//! * *Reacquiring*: a majority has renewed, but one node lacks the lease. We take the lock there again.
+//! * *Reclaiming*: the only node is in quarantine, and won't renew. We assert with `RECLAIM` that our lease is valid.
+//!
 //! All answers for a lock enter at [`Lock::handle_answer`], which passes on those that belong to an acquisition.
 
 use std::sync::Arc;
@@ -57,12 +62,16 @@ impl Lock {
     }
 
     /// Passes a node's answer to the round that waits for it, or else to the pending acquisition.
+    ///
+    /// `ask` is what this node was asked. It can differ from the round's `ask` in a renewal's `binds` and `reclaim`.
     pub(super) fn handle_answer(&mut self, ask: Ask, answer: Answer, cx: &mut LockContext) {
+        // Record the real answer first: the node has a lease that needs a release, even if its grant is then counted as
+        // a refusal. Recording a renewal never clears a doubt about the lease's mode.
         self.update_node_lease(ask, &answer, cx);
         self.continue_reacquiring(ask, &answer, cx);
 
         match self.rounds.iter().position(|round| round.voting.awaits(answer.serial)) {
-            Some(index) => self.count_vote(index, ask, answer, cx),
+            Some(index) => self.handle_round_answer(index, ask, answer, cx),
             None => self.step_acquisition(cx, |acquisition, cx| acquisition.answer(answer, cx)),
         }
     }
@@ -73,7 +82,9 @@ impl Lock {
 
         match (ask, &answer.vote) {
             (Ask::Take { .. } | Ask::Confirm { .. } | Ask::Renew { .. }, Vote::Granted(_)) => {
+                // Any grant ends the retries at this node.
                 node.record_grant(answer);
+                // Only a holder notes that the lease exists. A first acquisition may still release this grant.
                 if self.holds.count > 0 {
                     node.record_grant_while_held(answer);
                 }
@@ -89,25 +100,11 @@ impl Lock {
         }
     }
 
-    /// Counts a vote in the round with this index, and finishes the round if the vote decides it.
-    fn count_vote(&mut self, index: usize, ask: Ask, mut answer: Answer, cx: &mut LockContext) {
-        let is_renewal = matches!(ask, Ask::Renew { .. });
-        if is_renewal {
-            self.refuse_if_mode_may_be_wrong(&mut answer, self.rounds[index].fence);
-        }
-
-        // With this token, the round may assert to a node in quarantine that the lease has not ended.
-        let reclaim_token = self.may_reclaim(cx.now).then_some(self.fence);
-        let round = &mut self.rounds[index];
-        let missing_before = round.voting.nodes_without_the_lease();
-
-        if let Some(result) = round.voting.answer(ask, answer, reclaim_token, cx) {
-            let call = round.call;
-            let started = round.voting.started;
-            self.finish_round(call, ask, started, result, cx);
-        }
-        if is_renewal {
-            self.reacquire_where_newly_missing(index, &missing_before, cx);
+    /// Handles an answer that the round with this index waits for, and forgets the round after its last answer.
+    fn handle_round_answer(&mut self, index: usize, ask: Ask, answer: Answer, cx: &mut LockContext) {
+        match ask {
+            Ask::Renew { .. } => self.handle_renewal_answer(index, ask, answer, cx),
+            _ => self.count_vote(index, ask, answer, cx),
         }
 
         // Rounds are removed only here, so `index` is still valid.
@@ -116,7 +113,38 @@ impl Lock {
         }
     }
 
+    /// Counts a renewal's vote, and reacquires the lock at the nodes that turn out to lack the lease.
+    fn handle_renewal_answer(&mut self, index: usize, ask: Ask, mut answer: Answer, cx: &mut LockContext) {
+        // An upgrade may have raised `self.fence` since the round began. A node that has renewed before that upgrade
+        // rightly replies with the older token, so compare with the round's.
+        self.refuse_if_mode_may_be_wrong(&mut answer, self.rounds[index].fence);
+
+        // This list is empty until a majority has renewed, so one vote can add several nodes to it.
+        let missing_before = self.rounds[index].voting.nodes_without_the_lease();
+        self.count_vote(index, ask, answer, cx);
+        self.reacquire_where_newly_missing(index, &missing_before, cx);
+    }
+
+    /// Counts a vote, and finishes the round if the vote decides it.
+    fn count_vote(&mut self, index: usize, ask: Ask, answer: Answer, cx: &mut LockContext) {
+        // The round reclaims the lease only if it gets a token. That is a new command, so it names the current one.
+        let reclaim_token = self.may_reclaim(cx.now).then_some(self.fence);
+        let round = &mut self.rounds[index];
+
+        if let Some(result) = round.voting.answer(ask, answer, reclaim_token, cx) {
+            let call = round.call;
+            let started = round.voting.started;
+            self.finish_round(call, ask, started, result, cx);
+        }
+    }
+
     /// Turns a renewal's grant into a refusal if the node may have only a shared lease for our exclusive lock.
+    ///
+    /// Suppose that we hold a shared lock with the token 5, and upgrade it to an exclusive one with the token 9. A node
+    /// then restarts from older data, and has the shared lease again. It renews that, because a renewal names no mode.
+    /// But it also admits other readers, so it must not count for our majority. Its reply shows this: 5 instead of 9.
+    ///
+    /// A node that never granted the upgrade was marked as doubtful when the upgrade ended, and is refused here, too.
     fn refuse_if_mode_may_be_wrong(&mut self, answer: &mut Answer, lock_token: u64) {
         let Vote::Granted(token) = answer.vote else { return };
         let node = &mut self.nodes[answer.node];
