@@ -2,6 +2,15 @@
 //!
 //! No caller waits for such a *cleanup*. Its one danger is to end a lease that the same owner has acquired in the
 //! meantime, so it is never sent while that owner is in use. [`cleanup_schedule`](super::cleanup_schedule) has the timing.
+//!
+//! An owner is *private* if it was generated for one lock, and nobody will use it again. A release that has met a
+//! transient error is retried like this:
+//!
+//! | release | retries |
+//! |---|---|
+//! | of a private owner | with growing delays, until those reach the TTL, since an extra release can do no harm |
+//! | of any other owner's last hold | each second until it succeeds, for at most one TTL |
+//! | any other | none, because a cleanup could end a hold that somebody relies on |
 
 use std::sync::Arc;
 
@@ -31,6 +40,8 @@ impl Coordinator {
         for key in release.terms.keys.iter() {
             let terms = Arc::new(Terms { keys: [key.clone()].into(), ..Terms::clone(&release.terms) });
             let question = self.cx.question(release.node, terms, Ask::Release);
+
+            // With no time left for retries, each of these is sent once.
             self.transmits.push_back(Transmit::new(question, Purpose::Cleanup { retry_until: self.cx.now }));
         }
     }
@@ -38,11 +49,11 @@ impl Coordinator {
     fn retry_release_later(&mut self, release: &Transmit) {
         let retry_until = match &release.purpose {
             Purpose::Cleanup { retry_until } => *retry_until,
-            // Others may use this owner, too. So retry only a holder's release, and only while its lease may last.
+            // Others may use this owner, too. So retry only the release of its last hold, while the lease may last.
             Purpose::Vote { is_last_release: true, .. } if !release.has_private_owner() => {
                 release.question.asked.after(release.question.terms.ttl)
             }
-            // Any other release is treated like one without a reply: it is repeated if nobody else uses its owner.
+            // Treat it as a *stray*, a command without a reply. `add_stray` ignores it unless its owner is private.
             _ => return self.cleanups.add_stray(release, &mut self.cx),
         };
 
@@ -68,6 +79,7 @@ impl Coordinator {
             locks.push(lock);
         }
 
+        // An acquisition that backs off can get a new owner, so that lock may not have this one any more.
         let mut entries = locks.iter().filter_map(|id| self.locks.get(id));
         entries.any(|entry| entry.lock.is_in_use() && entry.lock.terms.owner == terms.owner)
     }
