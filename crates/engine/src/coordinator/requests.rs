@@ -12,10 +12,10 @@ use crate::lock::Input;
 use crate::terms::{Mode, Terms, Wait};
 use crate::time::Moment;
 
+#[doc(hidden)]
 impl Coordinator {
     /// Like `acquire`, with a number of `permits` for a semaphore. If the key was contended recently, the request skips
     /// its first round, and waits at a node that `can_queue`.
-    #[doc(hidden)]
     pub fn acquire_with(
         &mut self,
         terms: Terms,
