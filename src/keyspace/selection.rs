@@ -1,4 +1,4 @@
-//! Remembers which database a step has selected, so that the server is told only of a change.
+//! Remembers which database a step has selected, so that work on an open key selects its database only if needed.
 
 use crate::ffi::{OpenKey, Str, WriteCtx};
 use redislock_core::Db;
