@@ -60,11 +60,12 @@ async fn tries_for_a_busy_key_and_a_slow_node_delay_no_other_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tries_do_not_pile_up_while_a_majority_hangs() {
     let servers = servers(3);
-    let locker = locker(&servers);
+    let locker = builder(&servers).node_timeout(SOON / 4).build().unwrap();
     caught_up(&locker).await;
 
+    // Tries that ran in batches of 64 would need five timeouts.
     servers[1..].iter().for_each(Server::stop_signal);
-    let tries = (0..1_000).map(|number| start_try(&locker, format!("k{number}")));
+    let tries = (0..300).map(|number| start_try(&locker, format!("k{number}")));
     for outcome in timeout(SOON, join_all(tries)).await.expect("they pile up") {
         assert!(matches!(outcome, Ok(Err(Error::NoQuorum { .. }))), "{outcome:?}");
     }
