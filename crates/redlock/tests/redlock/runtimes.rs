@@ -91,3 +91,19 @@ fn every_call_says_so_when_the_runtime_of_the_coordinator_has_ended() {
         assert!(matches!(&error, RedlockError::Invalid(why) if why.contains("runtime")), "{error}");
     }
 }
+
+#[test]
+fn a_wait_ends_while_the_runtime_of_the_coordinator_stands_still() {
+    let servers = start::<3>();
+    let first_runtime = runtime();
+    let redlock = first_runtime.block_on(async {
+        Redlock::with_node_timeout(servers.iter().map(Server::url), SHORT_TIMEOUT).unwrap()
+    });
+
+    let outcome = runtime().block_on(async { timeout(PATIENCE, redlock.acquire(KEY, TTL, ms(200))).await });
+    let error = outcome.expect("it hangs").unwrap_err();
+    assert!(matches!(&error, RedlockError::NoQuorum(why) if why.contains("runtime")), "{error}");
+
+    // The abandoned attempt does not take the lock when its runtime goes on.
+    first_runtime.block_on(redlock.acquire(KEY, TTL, PATIENCE)).unwrap();
+}
