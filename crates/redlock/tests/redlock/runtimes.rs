@@ -105,5 +105,6 @@ fn a_wait_ends_while_the_runtime_of_the_coordinator_stands_still() {
     assert!(matches!(&error, RedlockError::NoQuorum(why) if why.contains("runtime")), "{error}");
 
     // The abandoned attempt does not take the lock when its runtime goes on.
-    first_runtime.block_on(redlock.acquire(KEY, TTL, PATIENCE)).unwrap();
+    let guard = first_runtime.block_on(redlock.acquire(KEY, TTL, PATIENCE)).unwrap();
+    first_runtime.block_on(guard.release()).unwrap();
 }
