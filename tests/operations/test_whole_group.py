@@ -90,7 +90,8 @@ async def test_a_primary_still_waits_for_replicas_that_run_without_a_link(
         await asyncio.sleep(5)
         assert not stopping.done(), stopping.result()
 
-        await primary.ask("ACL", "SETUSER", "default", "+@all")
+        # A replica whose PSYNC was just refused tries SYNC next, and would then stay unready for a failover.
+        await primary.ask("ACL", "SETUSER", "default", "+psync")
         hook = await stopping
         assert hook.status == 0, hook
 
