@@ -1,15 +1,25 @@
 """A renewal that the network delivers late, and a command of the background that bypasses the client."""
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
 from conftest import Front, one_of_each
 from kit.proxy import Proxy
+from servers import Server
 
 import redislock
 
 SHORT = 4
+WAYS = ("resent", "several", "script", "token", "timeout")
+
+
+@pytest.fixture
+def proxies(one_server: Server) -> Iterator[dict[str, Proxy]]:
+    """A proxy for each way. In a shared one, a fault could hit the background renewal of an earlier lock."""
+    with ExitStack() as running:
+        yield {way: running.enter_context(Proxy(one_server.port)) for way in WAYS}
 
 
 def extended_after_an_unanswered_renewal(front: Front, proxy: Proxy, way: str, seconds: float = 600) -> Any:
@@ -35,12 +45,12 @@ def extended_after_an_unanswered_renewal(front: Front, proxy: Proxy, way: str, s
 
 @one_of_each
 @pytest.mark.parametrize("is_reachable", [True, False])
-def test_a_late_renewal_ends_no_lease_that_the_holder_relies_on(front, proxy, one_server, is_reachable):
-    ways = ("resent", "several", "script", "token", "timeout")
-    locks = {way: extended_after_an_unanswered_renewal(front, proxy, way) for way in ways}
+def test_a_late_renewal_ends_no_lease_that_the_holder_relies_on(front, proxies, one_server, is_reachable):
+    locks = {way: extended_after_an_unanswered_renewal(front, proxy, way) for way, proxy in proxies.items()}
     if not is_reachable:
-        proxy.silent = True
-        proxy.silence()
+        for proxy in proxies.values():
+            proxy.silent = True
+            proxy.silence()
 
     for key, lock in locks.items():
         assert one_server.call("LOCK.RENEW", key, lock.local.token.decode(), SHORT * 1000) == lock.fence
