@@ -52,7 +52,13 @@ fn idle_work(waiters: usize) -> f64 {
 
     node.count_instructions();
 
-    // The median, since the node misses ticks while valgrind translates its code anew, or the machine is busy.
+    // The node misses ticks while valgrind translates its code anew. Each of these timeouts lasts for a tick or more.
+    let mut client = node.connect();
+    for _ in 0..10 {
+        say(&mut client, "BLPOP {k}empty 0.1").nil();
+    }
+
+    // The median, since it also misses ticks while the machine is busy.
     let mut seconds = [(); 5].map(|()| idle_second());
     seconds.sort_by(f64::total_cmp);
     seconds[2]
