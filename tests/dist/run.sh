@@ -14,8 +14,8 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # step its clock or to watch its disk.
 MODULE_TESTS=(arguments cluster confirmations copies deadlocks guard mailboxes operators ownership refusals replication
     restored sessions several sharing slots stored stories waiting)
-# This test in one of those files needs such a library, too.
-SKIPPED=(restored::a_stepped_clock_ends_no_lease)
+# These tests in those files need such a library, too.
+SKIPPED=(restored::a_stepped_clock_ends_no_lease guard::search::)
 
 cargo_flags=()
 while [[ $1 != -- ]]; do
@@ -55,7 +55,7 @@ test_archive() { # PLATFORM
 [[ -f $dist/SHA256SUMS ]] || die "there is nothing to test yet: run 'make dist' first"
 (cd "$dist" && sha256sum --check --quiet SHA256SUMS)
 for name in "${MODULE_TESTS[@]}"; do
-    [[ -f tests/module/$name.rs ]] || die "tests/module/$name.rs is gone: change MODULE_TESTS"
+    [[ -f tests/module/$name.rs || -d tests/module/$name ]] || die "tests/module/$name.rs is gone: change MODULE_TESTS"
 done
 
 # The primary that feeds each platform's replica has the module of this machine's archive, if there is one.
