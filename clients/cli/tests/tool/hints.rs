@@ -112,7 +112,14 @@ fn a_replica_that_survives_alone_is_shown_the_procedure() {
 
     primary.kill9();
     cmd!(sentinel.connect(), "SENTINEL", "SET", "primary", "down-after-milliseconds", 100).ok();
-    wait_until("it is down", || cmd!(sentinel.connect(), "INFO", "sentinel").text().contains("status=sdown"));
+
+    // Sentinel's first unanswered PING restarts its timeout, and so clears an earlier `s_down` for a moment.
+    wait_until("it stays down", || {
+        let state = cmd!(sentinel.connect(), "SENTINEL", "MASTER", "primary");
+        let unanswered_for: u64 = state.field("last-ping-sent").text().parse().unwrap();
+
+        unanswered_for > 100 && state.field("flags").text().contains("s_down")
+    });
     wait_until("the link is down", || survivor.info("master_link_status") == "down");
 
     // With another Sentinel, an outdated replica could be promoted.
