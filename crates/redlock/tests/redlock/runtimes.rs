@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use redislock_redlock::{Redlock, RedlockError};
 use redislock_testkit::{Server, eventually, until_waiting};
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::support::*;
 
@@ -93,18 +94,39 @@ fn every_call_says_so_when_the_runtime_of_the_coordinator_has_ended() {
 }
 
 #[test]
-fn a_wait_ends_while_the_runtime_of_the_coordinator_stands_still() {
+fn a_try_and_a_wait_end_while_the_runtime_of_the_coordinator_stands_still() {
     let servers = start::<3>();
-    let first_runtime = runtime();
-    let redlock = first_runtime.block_on(async {
-        Redlock::with_node_timeout(servers.iter().map(Server::url), SHORT_TIMEOUT).unwrap()
-    });
 
-    let outcome = runtime().block_on(async { timeout(PATIENCE, redlock.acquire(KEY, TTL, ms(200))).await });
-    let error = outcome.expect("it hangs").unwrap_err();
-    assert!(matches!(&error, RedlockError::NoQuorum(why) if why.contains("runtime")), "{error}");
+    for wait in [Duration::ZERO, ms(200)] {
+        let first_runtime = runtime();
+        let redlock = first_runtime.block_on(async {
+            Redlock::with_node_timeout(servers.iter().map(Server::url), SHORT_TIMEOUT).unwrap()
+        });
 
-    // The abandoned attempt does not take the lock when its runtime goes on.
-    let guard = first_runtime.block_on(redlock.acquire(KEY, TTL, PATIENCE)).unwrap();
-    first_runtime.block_on(guard.release()).unwrap();
+        let outcome = runtime().block_on(async { timeout(PATIENCE, redlock.acquire(KEY, TTL, wait)).await });
+        let error = outcome.expect("it hangs").unwrap_err();
+        assert!(matches!(&error, RedlockError::NoQuorum(why) if why.contains("runtime")), "{error}");
+
+        // The abandoned attempt runs first when its runtime goes on, and must not take the lock.
+        first_runtime.block_on(async {
+            sleep(ms(200)).await;
+            redlock.acquire(KEY, TTL, PATIENCE).await.unwrap().release().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn tries_from_another_runtime_outlast_a_burst() {
+    let servers = start::<3>();
+    let proxies = proxies(&servers);
+    let first_runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let redlock = first_runtime.block_on(redlock_behind(&proxies, 3 * SHORT_TIMEOUT));
+
+    // Each of these keys takes all admissions, so the last try waits for more than two node timeouts.
+    proxies.iter().for_each(|proxy| proxy.delay_replies(ms(250)));
+    let tries = (0..30).map(|number| redlock.try_acquire(format!("{number:010000}"), TTL));
+
+    for outcome in runtime().block_on(join_all(tries)) {
+        assert!(outcome.unwrap().is_held());
+    }
 }
