@@ -12,8 +12,12 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::{fs, thread};
 
-fn has_refused_a_sync(server: &Server) -> bool {
-    server.log().contains("sync was refused")
+/// How many syncs the server has refused. A starting group can meet a refusal, too, so compare two counts.
+fn refused_syncs(server: &Server) -> u64 {
+    let statistics = say(&mut server.connect(), "INFO commandstats").text().to_lowercase();
+    let Some((_, rest)) = statistics.split_once("cmdstat_lock.nosync:calls=") else { return 0 };
+
+    rest.split(',').next().unwrap().parse().unwrap()
 }
 
 /// Lets this action begin a snapshot that lasts until its child is killed. Later snapshots are fast.
@@ -41,7 +45,11 @@ fn start_tool(server: &Server) -> Client {
 }
 
 /// Restarts a replica, and waits until its primary has refused its full sync or has queued it.
-fn restart_and_ask(replica: &Server, primary: &Server) {
+///
+/// Returns whether the primary has refused it.
+fn restart_and_ask(replica: &Server, primary: &Server) -> bool {
+    let earlier_refusals = refused_syncs(primary);
+    let is_refused = || refused_syncs(primary) > earlier_refusals;
     let is_queued = || {
         let link = format!("port={},state=wait_bgsave", replica.port());
         say(&mut primary.connect(), "INFO replication").text().contains(&link)
@@ -49,7 +57,9 @@ fn restart_and_ask(replica: &Server, primary: &Server) {
 
     replica.kill9();
     replica.restart();
-    eventually(SOON, || has_refused_a_sync(primary) || is_queued());
+    eventually(SOON, || is_refused() || is_queued());
+
+    is_refused()
 }
 
 #[test]
@@ -89,7 +99,7 @@ fn assert_restarted_replica_waits_for_a_new_snapshot(primary: &Server, replica: 
     let tool = begin_endless_snapshot(primary, || start_tool(primary));
     settled(&mut primary.connect(), "LOCK.ACQUIRE k A 600000").int();
 
-    restart_and_ask(replica, primary);
+    assert!(restart_and_ask(replica, primary), "the replica has joined the snapshot");
     assert!(primary.log().contains("the running snapshot is older than its request"), "{}", primary.log());
 
     // The server gives up a snapshot that nobody waits for.
@@ -130,7 +140,7 @@ fn without_the_setting_a_replica_joins_the_snapshot_of_a_tool() {
         let _replica = settings.replica_of(&primary).start();
 
         until_field(&primary, "sync_full", "2");
-        assert!(!has_refused_a_sync(&primary));
+        assert_eq!(refused_syncs(&primary), 0);
         say(&mut primary.connect(), "FLUSHALL").ok();
     });
 }
@@ -142,16 +152,19 @@ fn replicas_queue_behind_a_backup_and_then_share_one_diskless_sync() {
         let group = Group::start_with(&with_replicas(settings, 2), 2);
         let primary = &group.primary;
         let mut admin = primary.connect();
+        let earlier_refusals = refused_syncs(primary);
 
         begin_endless_snapshot(primary, || say(&mut admin, "BGSAVE"));
-        group.replicas.iter().for_each(|replica| restart_and_ask(replica, primary));
+        for replica in &group.replicas {
+            assert!(!restart_and_ask(replica, primary));
+        }
         let forks = number(&mut admin, "total_forks");
 
         // This ends the backup.
         say(&mut admin, "FLUSHALL").ok();
         group.wait_in_sync();
 
-        assert!(!has_refused_a_sync(primary));
+        assert_eq!(refused_syncs(primary), earlier_refusals);
         assert_eq!(number(&mut admin, "total_forks"), forks + 1);
     });
 }
@@ -164,8 +177,7 @@ fn a_replica_queues_behind_the_diskless_sync_of_another() {
         let primary = &group.primary;
 
         begin_endless_snapshot(primary, || group.replicas[0].restart());
-        restart_and_ask(&group.replicas[1], primary);
-        assert_eq!(has_refused_a_sync(primary), version.is_redis_6());
+        assert_eq!(restart_and_ask(&group.replicas[1], primary), version.is_redis_6());
 
         say(&mut primary.connect(), "FLUSHALL").ok();
         wait_in_sync(primary, &group.replicas[1]);
@@ -300,7 +312,7 @@ fn restart_into_pause(primary: &Server) {
         say(&mut admin, "CONFIG SET key-load-delay 0");
     });
 
-    eventually(SOON, || has_refused_a_sync(primary) || primary.info("connected_slaves") != "0");
+    eventually(SOON, || refused_syncs(primary) > 0 || primary.info("connected_slaves") != "0");
 }
 
 #[test]
