@@ -294,6 +294,9 @@ fn save_for_a_slow_start(server: &Server) {
     for key in 0..120 {
         cmd!(admin, "SETRANGE", key, 256 * 1024, "x").int();
     }
+
+    // A replica can be in sync before the server has noticed the end of its snapshot.
+    until_field(server, "rdb_bgsave_in_progress", "0");
     say(&mut admin, "SAVE").ok();
 
     let mut configuration = fs::OpenOptions::new().append(true).open(server.config_file()).unwrap();
