@@ -6,9 +6,9 @@
 
 use super::clock::Clock;
 use super::cluster;
+use crate::ffi::Ctx;
 use crate::ffi::filtered::Filtered;
 use crate::ffi::replication::{self, NodeId};
-use crate::ffi::{Ctx, detached};
 use redislock_core::Millis;
 
 /// For how long a CLUSTER command may be the cause of a promotion, in milliseconds. By default it gives up after 5 s.
@@ -20,20 +20,42 @@ const ID_LENGTH: usize = 40;
 /// The commands since the last promotion that may cause the next one.
 #[derive(Default)]
 pub(crate) struct PlannedFailover {
-    /// The replication id and the offset in the last `PSYNC id offset FAILOVER`: where the primary has stopped.
-    end_of_stream: Option<[Vec<u8>; 2]>,
+    last_request: Option<FailoverRequest>,
     /// When the last plain CLUSTER FAILOVER came, and who was the primary then.
     planned: Option<(Millis, NodeId)>,
     /// When the last command came that can promote a node of a cluster without its primary.
     forced: Option<Millis>,
 }
 
+/// A `PSYNC id offset FAILOVER`, with which a primary asks its replica to take over.
+struct FailoverRequest {
+    /// The replication id and the offset: where the primary has stopped.
+    end_of_stream: [Vec<u8>; 2],
+    /// The server's [`command_counts`] before this command.
+    counts_before: Vec<Option<String>>,
+}
+
+impl FailoverRequest {
+    /// Whether the server is running this request now. One that it accepts promotes it at once. So if any command has ended
+    /// or was refused since, the promotion has another cause, and the request's words prove nothing.
+    fn is_running(&self, ctx: &Ctx) -> bool {
+        command_counts(ctx) == self.counts_before
+    }
+}
+
+/// How many commands the server has finished, and how many errors it has replied. A refused command raises only the second.
+fn command_counts(ctx: &Ctx) -> Vec<Option<String>> {
+    ctx.server_info(c"stats", &[c"total_commands_processed", c"total_error_replies"])
+}
+
 impl PlannedFailover {
     /// Remembers a command that this replica gets, if it may lead to a promotion.
-    pub(crate) fn watch(&mut self, command: &Filtered<'_>, clock: &Clock) {
+    pub(crate) fn watch(&mut self, ctx: &Ctx, command: &Filtered<'_>, clock: &Clock) {
         if command.is(0, "PSYNC") && command.is(3, "FAILOVER") {
             let word = |index| command.word(index).iter().copied().take(ID_LENGTH + 1).collect();
-            self.end_of_stream = Some([word(1), word(2)]);
+            let end_of_stream = [word(1), word(2)];
+
+            self.last_request = Some(FailoverRequest { end_of_stream, counts_before: command_counts(ctx) });
         }
 
         if !cluster::is_enabled() || !command.is(0, "CLUSTER") {
@@ -41,8 +63,7 @@ impl PlannedFailover {
         }
 
         if command.is(1, "FAILOVER") && command.word(2).is_empty() {
-            self.planned =
-                detached::with(replication::primary_in_cluster).map(|primary| (clock.now(), primary));
+            self.planned = replication::primary_in_cluster(ctx).map(|primary| (clock.now(), primary));
         } else if ["FAILOVER", "RESET", "REPLICATE"].into_iter().any(|name| command.is(1, name)) {
             self.forced = Some(clock.now());
         }
@@ -52,9 +73,9 @@ impl PlannedFailover {
     pub(crate) fn was_planned(&mut self, ctx: &Ctx, now: Millis) -> bool {
         let seen = std::mem::take(self);
 
-        if let Some(end_of_stream) = seen.end_of_stream {
+        if let Some(request) = seen.last_request.filter(|request| request.is_running(ctx)) {
             let own_end = ctx.server_info(c"replication", &[c"master_replid2", c"second_repl_offset"]);
-            return own_end.into_iter().flatten().map(String::into_bytes).eq(end_of_stream);
+            return own_end.into_iter().flatten().map(String::into_bytes).eq(request.end_of_stream);
         }
 
         // The cluster promotes a replica by itself only when its primary has failed.

@@ -11,6 +11,21 @@ pub(crate) fn say(client: &mut Client, line: &str) -> Reply {
     client.cmd(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// A connection that is not logged in, if the server needs a login.
+pub(crate) fn anonymous(server: &Server) -> Client {
+    let mut client = server.connect();
+    assert_eq!(say(&mut client, "RESET").text(), "RESET");
+
+    client
+}
+
+/// The arguments of a PSYNC that would resume exactly where this server's replication stream ends.
+pub(crate) fn stream_position(server: &Server) -> String {
+    let offset = number(&mut server.connect(), "master_repl_offset");
+
+    format!("{} {}", server.info("master_replid"), offset + 1)
+}
+
 /// Reads a numeric field of INFO on this connection. A new connection would add to `used_memory`.
 pub(crate) fn number(client: &mut Client, field: &str) -> i64 {
     client.info(field).expect("a field of INFO").parse().expect("a number")
