@@ -56,6 +56,9 @@ pub(super) fn unblocked(ctx: &ReadCtx, client: BlockedId) {
 
 /// The connection of a blocked client has closed.
 pub(super) fn disconnected(ctx: &Ctx, client: BlockedId) {
-    closed_connections::suspect(ctx.caller());
+    if let Some(connection) = ctx.apparent_caller() {
+        closed_connections::suspect(connection.id());
+    }
+
     submit(Message::Gone(client));
 }

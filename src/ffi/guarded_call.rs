@@ -1,8 +1,9 @@
 //! The inner command of LOCK.GUARD: its keys, its call with the caller's rights, and its reply.
 
 use super::api::{optional, required};
+use super::caller::IS_GUARDING;
 use super::command_spec::KeyPosition;
-use super::context::{Ctx, IS_GUARDING};
+use super::context::Ctx;
 use super::inner_call::{CallReply, forward, send};
 use super::late_reply;
 use super::rights::WriteCtx;

@@ -84,8 +84,6 @@ calls! {
         RedisModule_NotifyKeyspaceEvent(class, event.as_ptr(), key.raw());
     /// Reports a change of the key to clients that WATCH or track it.
     signal_modified(key: Str<'_>) = RedisModule_SignalModifiedKey(key.raw());
-    /// Closes a connection. The server runs none of its further commands.
-    disconnect(id: u64) = RedisModule_DeauthenticateAndCloseClient(id);
 }
 
 calls! {

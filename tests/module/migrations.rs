@@ -157,11 +157,12 @@ fn the_old_node_grants_nothing_while_it_still_has_the_keys() {
 fn a_slot_stays_if_the_new_node_cannot_read_its_locks() {
     on_every_server(|version| {
         let take = "LOCK.ACQUIRE bar A 600000";
-        for newer in ["encoding", "payload", "record"]
-            .into_iter()
-            .filter(|newer| *newer != "record" || version.has_atomic_migration())
-        {
-            let is_record = newer == "record";
+        for newer in ["encoding", "payload", "record", "transaction"] {
+            let is_record = matches!(newer, "record" | "transaction");
+            if is_record && !version.has_atomic_migration() {
+                continue;
+            }
+
             let cluster = pair(version, |builder| {
                 builder.module(variant("newer_format")).env("REDISLOCK_NEWER", newer)
             });
@@ -169,7 +170,11 @@ fn a_slot_stays_if_the_new_node_cannot_read_its_locks() {
             if is_record {
                 begin_slowly(&cluster);
             }
-            say(&mut old, take).int();
+
+            // The records of several keys travel in a transaction.
+            let request = if newer == "transaction" { "LOCK.MACQUIRE 2 bar {bar}2 A 600000" } else { take };
+            say(&mut old, request).int();
+
             if !version.has_atomic_migration() {
                 cluster.begin_migration(slot_of("bar"), 0, 1);
                 assert!(new.migrate_here(&mut old, "bar").is_error());

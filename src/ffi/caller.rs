@@ -1,0 +1,74 @@
+//! Who has sent the running command.
+//!
+//! An *inner command* is one that LOCK.GUARD, a script or another module runs. The server takes the client for it from a
+//! pool, and that client keeps the id of the last connection that any module has answered through it, as VSIM does. Whoever
+//! trusts that id acts for a stranger. So only this file reads it, and an inner command has no caller.
+
+use super::api::required;
+use super::context::Ctx;
+use super::rights::WriteCtx;
+use redislock_core::Client;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether the inner command of a LOCK.GUARD is running. The server's flags don't show that in a transaction, or if the
+/// command may block.
+pub(super) static IS_GUARDING: AtomicBool = AtomicBool::new(false);
+
+impl Ctx {
+    /// The client that has sent the command; `None` for an inner command.
+    ///
+    /// The server gives no sign of another module's call that is part of a transaction, or that may block. That module runs
+    /// with all permissions anyway.
+    pub(crate) fn caller(&self) -> Option<Client> {
+        let flags = self.flags();
+
+        // The server forbids a connection to block only in a transaction.
+        let is_of_module = flags.forbids_blocking() && !flags.is_multi();
+        if is_of_module || flags.is_script() {
+            return None;
+        }
+
+        self.apparent_caller()
+    }
+
+    /// As [`Ctx::caller`], but it recognizes only the inner command of LOCK.GUARD. That saves 1 % of a lock's cost. Use it only
+    /// where a wrong client gives nobody access, as in the field `client` of LOCK.INFO.
+    pub(crate) fn apparent_caller(&self) -> Option<Client> {
+        if IS_GUARDING.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        // SAFETY: a living context.
+        Client::new(unsafe { required!(RedisModule_GetClientId)(self.raw()) })
+    }
+
+    /// The id of the caller's connection; `None` if the caller is not a connected client.
+    pub(crate) fn connection(&self) -> Option<u64> {
+        self.caller().map(Client::id).filter(|id| self.is_connected(*id))
+    }
+
+    /// Whether the caller must not be blocked: a transaction, a script, or another module. A module can allow its call to
+    /// block, but Valkey 9.1 crashes if it then aborts that call.
+    pub(crate) fn denies_blocking(&self) -> bool {
+        self.flags().forbids_blocking()
+            || self.apparent_caller().is_none_or(|caller| !self.is_connected(caller.id()))
+    }
+}
+
+impl WriteCtx {
+    /// Closes the caller's connection after the reply, where that is safe. Otherwise this does nothing.
+    ///
+    /// The server first gives the connection to the default user, and would run the rest of a transaction with that user's
+    /// permissions. Only the stream of another server gains nothing by that, since it has all permissions.
+    pub(crate) fn disconnect_caller(&self) {
+        let Some(caller) = self.caller() else { return };
+
+        let flags = self.flags();
+        if flags.is_multi() && !flags.is_replicated() {
+            return;
+        }
+
+        // SAFETY: a living context.
+        unsafe { required!(RedisModule_DeauthenticateAndCloseClient)(self.raw(), caller.id()) };
+    }
+}
