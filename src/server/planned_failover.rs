@@ -36,8 +36,9 @@ struct FailoverRequest {
 }
 
 impl FailoverRequest {
-    /// Whether the server is running this request now. One that it accepts promotes it at once. So if any command has ended
-    /// or was refused since, the promotion has another cause, and the request's words prove nothing.
+    /// Whether the server is surely running this request now. It may have refused the request, and be promoted by another
+    /// command. So the request counts only if no command has ended or was refused since. If CLIENT PAUSE has postponed it
+    /// behind other commands, that costs a needless quarantine.
     fn is_running(&self, ctx: &Ctx) -> bool {
         command_counts(ctx) == self.counts_before
     }
@@ -67,6 +68,12 @@ impl PlannedFailover {
         } else if ["FAILOVER", "RESET", "REPLICATE"].into_iter().any(|name| command.is(1, name)) {
             self.forced = Some(clock.now());
         }
+    }
+
+    /// This replica follows another primary now, which ends a CLUSTER FAILOVER. That the former primary is healthy says nothing
+    /// about a later promotion.
+    pub(crate) fn primary_changed(&mut self) {
+        self.planned = None;
     }
 
     /// Whether the promotion that has just happened was a planned one. This forgets the commands.

@@ -2,7 +2,9 @@
 
 use crate::group::{MAX_TTL, assert_quarantine, fail_over_in_cluster, until_field};
 use crate::support::{SOON, anonymous, at_once, say, send_at_once, stream_position};
-use redislock_testkit::{Builder, Cluster, Proxy, Server, cmd, eventually, on_every_server, wait_in_sync};
+use redislock_testkit::{
+    Builder, Cluster, Proxy, Server, cmd, eventually, on_every_server, wait_in_sync, wait_until_members_agree,
+};
 
 fn with_quarantine(builder: Builder) -> Builder {
     // During FAILOVER a period of 1 means ten pings a second, and the replica may never be seen to have them all.
@@ -187,9 +189,37 @@ fn a_refused_request_neither_causes_nor_spares_the_quarantine_of_a_cluster_failo
 
         wait_in_sync(other, one);
         send_without_login(one, &failover_request(one));
-        send_without_login(one, "CLUSTER FAILOVER");
 
         say(&mut one.connect(), "CLUSTER FAILOVER TAKEOVER").ok();
         assert_eq!(one.info("lock_quarantine_cause"), "promotion");
+    });
+}
+
+#[test]
+fn a_refused_cluster_failover_spares_no_quarantine_when_a_later_primary_crashes() {
+    on_every_server(|version| {
+        // Without the barrier, the cluster would move one of the two replicas to another shard.
+        let settings =
+            |builder| with_quarantine(builder).default_user_off().config("cluster-migration-barrier", 99);
+        let cluster = Cluster::start_with(version, 3, settings);
+        let first = cluster.node(0);
+        let [second, third] = [(); 2].map(|()| cluster.add_replica(0, settings));
+
+        // In the end, the first primary is a healthy replica, and leaves the election to the third.
+        say(&mut first.connect(), "CONFIG SET cluster-replica-no-failover yes").ok();
+        send_without_login(&third, "CLUSTER FAILOVER");
+
+        // The third must hear of the switch from the second. If the first tells it, it can stay a replica of that replica.
+        first.stop_signal();
+        say(&mut second.connect(), "CLUSTER FAILOVER TAKEOVER").ok();
+        until_field(&third, "master_port", &second.port().to_string());
+        first.resume();
+
+        wait_until_members_agree(&third);
+        wait_in_sync(&second, &third);
+
+        second.kill9();
+        eventually(3 * SOON, || third.info("role") == "master");
+        assert_eq!(third.info("lock_quarantine_cause"), "promotion");
     });
 }
