@@ -1,7 +1,7 @@
 //! Who has sent the running command.
 //!
-//! An *inner command* is one that LOCK.GUARD, a script or another module runs. The server takes the client for it from a
-//! pool, and that client keeps the id of the last connection that any module has answered through it, as VSIM does. Whoever
+//! An *inner command* is one that LOCK.GUARD, a script or another module runs. The server may take the client for it from a
+//! pool. That client keeps the id of the last connection that any module has answered through it, as VSIM does. Whoever
 //! trusts that id acts for a stranger. So only this file reads it, and an inner command has no caller.
 
 use super::api::required;
@@ -17,8 +17,7 @@ pub(super) static IS_GUARDING: AtomicBool = AtomicBool::new(false);
 impl Ctx {
     /// The client that has sent the command; `None` for an inner command.
     ///
-    /// The server gives no sign of another module's call that is part of a transaction, or that may block. That module runs
-    /// with all permissions anyway.
+    /// There is one gap: the server gives no sign of another module's call that is part of a transaction, or that may block.
     pub(crate) fn caller(&self) -> Option<Client> {
         let flags = self.flags();
 

@@ -22,11 +22,19 @@ pub(super) fn log_in_anna(server: &Server) -> Client {
 /// That takes a command that replies from a thread: FT.SEARCH beside the stand-in for search, or else VSIM on Redis 8.
 /// On a server with neither, this has no effect.
 pub(super) fn leave_id_in_pool(ben: &mut Client) {
-    let has_search = !say(ben, "FT.SEARCH index query").is_error();
+    let has_search = send_if_known(ben, "FT.SEARCH index query");
 
-    if !has_search && !say(ben, "VADD {t}ben:vectors VALUES 2 1 0 a").is_error() {
+    if !has_search && send_if_known(ben, "VADD {t}ben:vectors VALUES 2 1 0 a") {
         assert_eq!(say(ben, "VSIM {t}ben:vectors ELE a").texts(), ["a"]);
     }
+}
+
+/// Returns whether the server has this command. If so, it must succeed.
+fn send_if_known(client: &mut Client, line: &str) -> bool {
+    let reply = say(client, line);
+    assert!(!reply.is_error() || reply.error().starts_with("ERR unknown command"), "{reply:?}");
+
+    !reply.is_error()
 }
 
 /// Sends a pipeline, and returns the replies that come before the connection closes.
