@@ -1,11 +1,11 @@
 /** Real servers on loopback, each with the module and an ordinary connection for looking at it. */
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
+import { nextPort } from "./ports.js";
 
 const { REDISLOCK_SERVERS_DIR: folder, REDISLOCK_MODULE: module, REDISLOCK_SERVERS: only } = process.env;
 if (!folder || !module)
@@ -85,8 +85,7 @@ export const start = (...moduleSettings: string[]): Promise<Server> =>
 
 /** A server with these lines as its configuration. */
 export async function run(...lines: string[]): Promise<Server> {
-  // Each suite has its own ports. Another one may need a port again on which nothing listens now.
-  const port = randomInt(10_400, 10_600);
+  const port = await nextPort();
   const cwd = mkdtempSync("server-");
   writeFileSync(`${cwd}/conf`, [`port ${port}`, "bind 127.0.0.1", ...lines].join("\n"));
   const server = spawn(program, lines[0]?.startsWith("sentinel") ? ["conf", "--sentinel"] : ["conf"], { cwd });
