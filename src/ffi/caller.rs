@@ -1,8 +1,10 @@
 //! Who has sent the running command.
 //!
-//! An *inner command* is one that LOCK.GUARD, a script or another module runs. The server may take the client for it from a
-//! pool. That client keeps the id of the last connection that any module has answered through it, as VSIM does. Whoever
-//! trusts that id acts for a stranger. So only this file reads it, and an inner command has no caller.
+//! An *inner command* is a command that LOCK.GUARD, a script or another module runs. The server may run it on a client
+//! object from a pool, and does not reset that object's id. For example, Ben's VSIM leaves his client id in the pool, and
+//! Anna's next guarded command then seems to come from Ben.
+//!
+//! So only this file reads the client id, and it reports no caller for an inner command.
 
 use super::api::required;
 use super::context::Ctx;
@@ -58,7 +60,7 @@ impl WriteCtx {
     /// Closes the caller's connection after the reply, where that is safe. Otherwise this does nothing.
     ///
     /// The server first gives the connection to the default user, and would run the rest of a transaction with that user's
-    /// permissions. Only the stream of another server gains nothing by that, since it has all permissions.
+    /// permissions. So in a transaction, this closes only a replication link, which already has all permissions.
     pub(crate) fn disconnect_caller(&self) {
         let Some(caller) = self.caller() else { return };
 

@@ -209,7 +209,7 @@ fn a_refused_cluster_failover_spares_no_quarantine_when_a_later_primary_crashes(
         say(&mut first.connect(), "CONFIG SET cluster-replica-no-failover yes").ok();
         send_without_login(&third, "CLUSTER FAILOVER");
 
-        // The third must hear of the switch from the second. If the first tells it, it can stay a replica of that replica.
+        // If `third` learns of the failover from `first`, Redis can leave it a replica of `first`. So freeze `first`.
         first.stop_signal();
         say(&mut second.connect(), "CLUSTER FAILOVER TAKEOVER").ok();
         until_field(&third, "master_port", &second.port().to_string());

@@ -30,7 +30,8 @@ impl Setup {
     }
 
     fn configure(self, builder: Builder) -> Builder {
-        // Nobody is logged in at first, and whoever becomes the default user may do everything.
+        // The default user is off, so a new connection is not logged in. That user has all permissions, so the probe
+        // succeeds if a fault runs it as that user.
         let builder = builder.default_user("default off ~* &* +@all");
 
         // On a replica, too, only the permissions keep the probe from writing.
