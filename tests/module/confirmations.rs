@@ -1,7 +1,7 @@
 //! The setting `replicas` while the primary stays the primary: which replies wait, and what a failure leaves behind.
 
 use crate::group::{Group, MAX_TTL, open, point, settled, until_field, with_replicas};
-use crate::support::{SOON, ask, say, wait, waiter};
+use crate::support::{SOON, ask, new_mailbox, say, wait, waiter};
 use redislock_testkit::{Client, Holder, Reply, Server, cmd, eventually, holders, on_every_server};
 
 /// Reads a mailbox until it has an outcome after this cursor.
@@ -10,10 +10,6 @@ fn outcome(client: &mut Client, mailbox: &str, cursor: usize) -> Vec<Reply> {
         let read = cmd!(client, "LOCK.NEXT", mailbox, cursor, "WAIT", 0);
         read.array()[2].array().first().map(|outcome| outcome.array().to_vec())
     })
-}
-
-fn new_mailbox(client: &mut Client) -> String {
-    cmd!(client, "LOCK.NEXT", "NEW", 0).array()[0].text().to_owned()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Errors name their real cause, and one client's fault does not become everybody's.
 
-use crate::support::{SOON, at_once, say, waiter};
+use crate::support::{SOON, at_once, new_mailbox, say, waiter};
 use redislock_testkit::{Client, Cluster, Server, Version, cmd, eventually, on_every_server};
 
 const LIMIT: usize = 20;
@@ -12,10 +12,6 @@ fn small_server(version: Version) -> (Server, Client) {
 
     cmd!(client, "LOCK.ACQUIRE", "k", "A", 600_000).int();
     (server, client)
-}
-
-fn new_mailbox(client: &mut Client) -> String {
-    cmd!(client, "LOCK.NEXT", "NEW", 0).array()[0].text().to_owned()
 }
 
 fn wait_via(owner: &str, mailbox: &str, index: usize) -> String {

@@ -19,6 +19,11 @@ pub(crate) fn anonymous(server: &Server) -> Client {
     client
 }
 
+/// Creates a mailbox, and returns its name.
+pub(crate) fn new_mailbox(client: &mut Client) -> String {
+    say(client, "LOCK.NEXT NEW 0").array()[0].text().to_owned()
+}
+
 /// The arguments of a PSYNC that would resume exactly where this server's replication stream ends.
 pub(crate) fn stream_position(server: &Server) -> String {
     let offset = number(&mut server.connect(), "master_repl_offset");

@@ -1,7 +1,7 @@
 //! An inner command has no caller, although its pooled client can have the id of another user's connection.
 
 use super::support::{allow_anna, leave_id_in_pool, log_in_anna};
-use crate::support::{at_once, say};
+use crate::support::{at_once, new_mailbox, say};
 use redislock_testkit::{Client, Holder, Server, cmd, holders, on_every_server, waiters};
 
 /// Anna holds `anna:lock`. Ben holds `ben:lock` with SESSION, has a mailbox, and has left his id in the pool.
@@ -26,10 +26,6 @@ impl Scene {
 
         Self { anna, ben, mailbox }
     }
-}
-
-fn new_mailbox(client: &mut Client) -> String {
-    say(client, "LOCK.NEXT NEW 0").array()[0].text().to_owned()
 }
 
 /// Runs a test on each server that has LOCK.GUARD, without and with the stand-in for search.

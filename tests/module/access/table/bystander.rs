@@ -4,7 +4,7 @@ use super::contexts::load_function;
 use super::setups::{Servers, Setup};
 use crate::access::support::{exchange, leave_id_in_pool};
 use crate::group::settled;
-use crate::support::{SOON, at_once, say};
+use crate::support::{SOON, at_once, new_mailbox, say};
 use redislock_testkit::{Client, Reply, eventually};
 
 pub(super) const LOCK: &str = "{t}ben:lock";
@@ -63,7 +63,7 @@ impl Bystander {
         }
         servers.wait_in_sync();
 
-        let mailbox = say(&mut session, "LOCK.NEXT NEW 0").array()[0].text().to_owned();
+        let mailbox = new_mailbox(&mut session);
         let wait = format!("LOCK.ACQUIRE {LOCK} ben-next {TTL} WAIT 0 VIA {mailbox} 1");
         assert_eq!(settled(&mut session, &wait).text(), "PENDING");
 
