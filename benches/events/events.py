@@ -5,11 +5,13 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 
-from setups import TAG, Cluster, ClusterWithOneReplica, SentinelGroup, SentinelGroupWithOneReplica, Setup, ask
+from setups import TAG, Cluster, ClusterWithOneReplica, SentinelGroup, SentinelGroupWithOneReplica, Setup
 
 from kit.paths import ROOT, VERSIONS, server_program
+from kit.polling import ask
 from kit.server import Server
 from kit.waiting import until
 
@@ -19,7 +21,7 @@ class Event:
     """One row. `version` is a name of scripts/servers.txt."""
 
     name: str
-    setup: type[Setup]
+    setup: Callable[[ExitStack, str], Setup]
     happen: Callable[[Setup], None]
     version: str = VERSIONS[0]
 

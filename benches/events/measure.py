@@ -74,7 +74,7 @@ def measure(event: Event) -> Result:
             pauses=" ".join(f"{pause:.1f}" for pause in pauses),
             holders_lost=sum(not holder.release() for holder in holders),
             holders=HOLDERS,
-            split_vote=setup.has_logged("-failover-abort-not-elected"),
+            split_vote=setup.had_split_vote(),
             load_average=round(os.getloadavg()[0], 1),
             worst_delay=round(probe.worst_delay, 2),
         )

@@ -54,6 +54,7 @@ class Server:
         self.address = f"{host}:{self.port}"
         self.url = f"redis://{self.address}"
         self.is_sentinel = is_sentinel
+        self._settings = settings
 
         # A child process that saves may outlive the server, and write into the folder while that is removed.
         folder = tempfile.TemporaryDirectory(prefix="redislock-", dir=parent, ignore_cleanup_errors=True)
@@ -87,6 +88,10 @@ class Server:
         lines = [f"bind {self.host}", f"port {self.port}"]
         if not self.is_sentinel:
             lines += ['save ""', "repl-diskless-sync-delay 0"]
+
+            # The manual advises this with `replicas`, and it is not the default of Redis 6.2.
+            if "replicas" in self._settings:
+                lines.append("repl-diskless-sync yes")
 
         self.file.write_text("\n".join([*lines, config, ""]))
 

@@ -7,11 +7,10 @@ confirm a lease of ten minutes in that moment. The servers have the settings of 
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
-from group import Load, count_overlaps, is_settled, module_settings, start_sentinels
+from leases import Load, count_overlaps, start_group
 
 from kit.polling import ask, says
 from kit.proxy import Proxy
-from kit.server import Server
 from kit.waiting import until
 
 PARTITIONS = 20
@@ -47,31 +46,23 @@ def try_partition(resets_connections: bool) -> int | None:
 
     Returns how many held keys the new primary does not refuse, or None if the old primary has not granted again.
     """
-    settings = module_settings()
-
     with contextlib.ExitStack() as running:
         # Only the clients reach the primary directly.
-        primary = running.enter_context(Server(settings=settings))
-        network = running.enter_context(Proxy(primary.port))
+        group = start_group(running, has_proxy=True)
 
-        config = f"replicaof 127.0.0.1 {network.port}"
-        replicas = [running.enter_context(Server(settings=settings, config=config)) for _ in range(2)]
-        until(lambda: is_settled(primary.port), "the replicas sync", pause=0.1)
-        start_sentinels(running, network.port)
-
-        load = Load(primary.port)
+        load = Load(group.primary.port)
         load.start()
         running.callback(load.stop)
         until(lambda: len(load.held) >= 50, "the primary grants")
 
-        cut_off(network, resets_connections)
+        cut_off(group.network, resets_connections)
         successor = until(
-            lambda: next((replica for replica in replicas if says(replica, "role:master")), None),
+            lambda: next((replica for replica in group.replicas if says(replica, "role:master")), None),
             "Sentinel promotes a replica",
             pause=0.05,
         )
         short_grants_before = load.short_grants
-        repair(network)
+        repair(group.network)
 
         until(lambda: has_majority(successor.port), "the other replica follows the new primary", pause=0.1)
         load.stop()

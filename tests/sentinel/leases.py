@@ -1,4 +1,4 @@
-"""A primary with two replicas and three Sentinels, and the load on it."""
+"""Long leases on a Sentinel group with the manual's settings, and whether a new primary grants them again."""
 
 import contextlib
 import itertools
@@ -6,10 +6,10 @@ import os
 import re
 import threading
 
+from kit.group import ServerGroup
 from kit.paths import ROOT
 from kit.polling import ask
 from kit.resp import Connection
-from kit.server import Server
 from kit.waiting import until
 
 TTL = 600_000
@@ -49,17 +49,12 @@ def module_settings() -> list[str]:
     return next(line for line in lines if "replicas 2" in line).split()
 
 
-def start_sentinels(running: contextlib.ExitStack, port: int) -> list[Server]:
-    """Starts three Sentinels for the primary at this port, and waits until they know each other and the replicas."""
-    config = f"sentinel monitor locks 127.0.0.1 {port} 2\n"
-    config += "sentinel down-after-milliseconds locks 5000\nsentinel failover-timeout locks 4000"
-    sentinels = [running.enter_context(Server(config=config, is_sentinel=True)) for _ in range(3)]
+def start_group(running: contextlib.ExitStack, has_proxy: bool = False) -> ServerGroup:
+    group = ServerGroup(running, settings=module_settings(), has_proxy=has_proxy)
+    until(lambda: is_settled(group.primary.port), "the primary has both replicas", pause=0.1)
 
-    def knows_all(sentinel: Server) -> bool:
-        return "slaves=2,sentinels=3" in (ask(sentinel.port, "INFO", "sentinel") or "")
-
-    until(lambda: all(map(knows_all, sentinels)), "the Sentinels meet", pause=0.1)
-    return sentinels
+    group.start_sentinels("sentinel down-after-milliseconds locks 5000\nsentinel failover-timeout locks 4000")
+    return group
 
 
 def count_overlaps(port: int, held: list[int]) -> int:
