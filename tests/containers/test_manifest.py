@@ -53,3 +53,10 @@ def test_a_pod_runs_only_shipped_scripts(template: Any) -> None:
 
     for action in [container, container["readinessProbe"]["exec"], container["lifecycle"]["preStop"]["exec"]]:
         assert action["command"][0].startswith("/usr/share/redislock/")
+
+
+def test_full_syncs_need_no_disk() -> None:
+    """Redis 6.2 syncs through a file by default. A replica with a full disk then keeps the other one waiting."""
+    (config_map,) = [each for each in MANIFESTS if each["kind"] == "ConfigMap"]
+
+    assert "repl-diskless-sync yes" in config_map["data"]["redis.conf"].splitlines()
