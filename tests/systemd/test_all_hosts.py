@@ -11,8 +11,8 @@ from hosts import Host
 COLD_START_SECONDS = 90
 """How long the replicas wait for their primary."""
 
-FEW_WRITES = 100
-"""Half of what a hook loses if it waits for stopped replicas. A closer limit would test the speed of the machine."""
+FEW_WRITES = 40
+"""Two seconds of writes, doubled for a busy machine. A hook that waits for stopped replicas loses 200."""
 
 Shutdown = Callable[[Group, Application], float]
 """Turns all hosts off. Returns the time at which the last primary began to go down."""
