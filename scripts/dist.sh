@@ -55,6 +55,7 @@ make_archive() { # PLATFORM
     build_module "$1" "$folder"
     build_tool "$1" "$folder"
     cp redis.conf.example packaging/{stop-hook.sh,ready-probe.sh,start-wait.sh,systemd.conf} CHANGELOG.md LICENSE-{MIT,APACHE} "$folder/"
+    cp monitoring/{redislock.lua,alerts.yml,dashboard.json} "$folder/"
     write_licenses >"$folder/LICENSE-LIBRARIES"
 
     tar --create --directory "$work" --sort name --owner 0 --group 0 --numeric-owner --mode u=rwX,go=rX \

@@ -6,18 +6,31 @@ from pathlib import Path
 from foreign import MODULE, PLATFORM, RUN, SERVER
 from support import VERSION, output, serve
 
+from kit.paths import ROOT
+
 FOLDER = MODULE.parent
 TOOL = FOLDER / "redislock"
+MONITORING = {file.name for file in (ROOT / "monitoring").iterdir()}
 
 
 def test_it_has_these_files() -> None:
     programs = {"libredislock.so", "redislock", "stop-hook.sh", "ready-probe.sh", "start-wait.sh"}
     texts = {"redis.conf.example", "systemd.conf", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSE-LIBRARIES"}
 
-    assert {file.name for file in FOLDER.iterdir()} == programs | texts
+    assert {file.name for file in FOLDER.iterdir()} == programs | texts | MONITORING
     assert {file.name for file in FOLDER.iterdir() if os.access(file, os.X_OK)} == programs
     for library in ["\nredis-module ", "\ntokio ", "\nmusl:", "\nlibunwind:"]:
         assert library in (FOLDER / "LICENSE-LIBRARIES").read_text()
+
+
+def test_the_manual_installs_its_scripts_and_monitoring_files(tmp_path: Path) -> None:
+    lines = (ROOT / "docs/install.md").read_text().splitlines()
+    commands = [line.removeprefix("sudo ") for line in lines if line.startswith("sudo install ")]
+
+    output("sh", "-ec", "\n".join(commands).replace(" /usr/", f" {tmp_path}/"), cwd=FOLDER)
+
+    installed = {file.name for file in (tmp_path / "share/redislock").iterdir()}
+    assert installed == {"stop-hook.sh", "ready-probe.sh", "start-wait.sh", "systemd.conf"} | MONITORING
 
 
 def test_the_tool_needs_no_library() -> None:
