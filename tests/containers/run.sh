@@ -17,7 +17,7 @@ use_python
 PYTHONPATH+=:$PWD/tests/dist
 
 USUAL_SCENES="node_dies or without_its_volume or dies_in_the_promotion"
-unprivileged=(tests/containers/test_{manifest,hooks,start_wait,charts}.py)
+unprivileged=(tests/containers/test_{manifest,hooks,start_wait,charts,judge}.py)
 images=(tests/containers/test_images.py)
 
 as_root=()
