@@ -1,5 +1,6 @@
-"""What `make run` and `make test` do on a machine that lacks something. Its PATH has only the programs of a test."""
+"""What the first commands do on a machine that lacks something. Its PATH has only the programs of a test."""
 
+import json
 import os
 import pty
 import shutil
@@ -10,7 +11,7 @@ import pytest
 
 from kit.paths import ROOT, server_program
 
-BASICS = ["bash", "cut", "dirname", "env", "grep", "ln", "mkdir", "paste", "realpath", "sed", "sort", "xargs", "echo"]
+BASICS = "bash cut dirname echo env grep ln mkdir paste realpath rm sed sort xargs"
 
 
 class Machine:
@@ -20,8 +21,9 @@ class Machine:
         self.folder = folder
         self.calls = folder / "calls"
         self.calls.touch()
+        self.environment = {"PATH": str(folder), "REDISLOCK_SERVERS_DIR": str(folder / "servers")}
 
-        for name in BASICS:
+        for name in BASICS.split():
             (folder / name).symlink_to(shutil.which(name) or name)
 
         self.add("uname", f"echo {system}")
@@ -39,14 +41,15 @@ class Machine:
 
     def run(self, script: str, *arguments: str, typed: str | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a script, at a terminal if something is typed."""
-        environment = {"PATH": str(self.folder), "REDISLOCK_SERVERS_DIR": str(self.folder / "servers")}
         keyboard, terminal = pty.openpty()
 
         try:
             os.write(keyboard, (typed or "").encode())
             source = subprocess.DEVNULL if typed is None else terminal
             command = [ROOT / "scripts" / script, *arguments]
-            return subprocess.run(command, stdin=source, env=environment, capture_output=True, text=True, timeout=300)
+            return subprocess.run(
+                command, stdin=source, env=self.environment, capture_output=True, text=True, timeout=300
+            )
         finally:
             os.close(keyboard)
             os.close(terminal)
@@ -86,3 +89,54 @@ def test_a_server_on_the_path_is_used_if_none_can_be_fetched(tmp_path: Path, nam
     chosen = machine.run("servers.sh").stdout.strip()
 
     assert (tmp_path / "servers" / chosen / "redis-server").samefile(server_program("default"))
+
+
+@pytest.mark.parametrize("has_failing_download", [False, True])
+def test_in_ci_only_the_matrix_needs_a_download(tmp_path: Path, has_failing_download: bool) -> None:
+    machine = Machine(tmp_path)
+    machine.environment["CI"] = "true"
+    machine.add("redis-server", "echo Redis server v=7.0.15 sha=0")
+    if has_failing_download:
+        machine.add("micromamba", "exit 1")
+
+    usual = machine.run("servers.sh")
+    assert (usual.returncode, usual.stdout) == (0, "given\n")
+    assert "the tests use the installed server" in usual.stderr
+
+    matrix = machine.run("servers.sh", "all")
+    assert matrix.returncode != 0
+    assert "from conda-forge" in matrix.stderr.splitlines()[-1]
+
+
+def test_only_cargo_prefers_the_installed_server(tmp_path: Path) -> None:
+    machine = Machine(tmp_path)
+    machine.add("redis-server", "echo Redis server v=7.0.15 sha=0")
+
+    rows = (ROOT / "scripts/servers.txt").read_text().splitlines()
+    name, version = next(row for row in rows if not row.startswith("#")).split()[:2]
+    machine.add("listed", f"echo Redis server v={version} sha=0")
+    machine.add("micromamba", f"mkdir -p files/bin; ln -s {tmp_path}/listed files/bin/redis-server")
+
+    assert machine.run("servers.sh", "installed").stdout == "given\n"
+    assert machine.run("servers.sh").stdout == f"{name}\n"
+
+    (tmp_path / "redis-server").unlink()
+    assert machine.run("servers.sh", "installed").stdout == f"{name}\n"
+    assert machine.calls.read_text() == ""
+
+
+def test_cargo_test_finds_the_installed_server_or_each_test_says_what_to_do(tmp_path: Path) -> None:
+    build = ["cargo", "test", "--workspace", "--test=kit", "--no-run", "--message-format=json"]
+    messages = subprocess.run(build, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout.splitlines()
+    artifacts = [json.loads(message) for message in messages]
+    program = next(artifact["executable"] for artifact in artifacts if artifact.get("target", {}).get("name") == "kit")
+
+    machine = Machine(tmp_path)
+    command = [program, "starts_and_answers", "says_why_it_does_not_start"]
+
+    without = subprocess.run(command, env=machine.environment, capture_output=True, text=True, timeout=300)
+    assert without.stdout.count("there is no server: install Redis") == 2, without.stdout
+
+    (tmp_path / "redis-server").symlink_to(server_program("default"))
+    installed = subprocess.run(command, env=machine.environment, capture_output=True, text=True, timeout=300)
+    assert "2 passed; 0 failed" in installed.stdout, installed.stdout
