@@ -7,18 +7,42 @@ from contextlib import asynccontextmanager, suppress
 from subprocess import PIPE
 
 from groups import Deployment, key_in
-from nodes import BOUND, PASSWORD, fields, until
+from nodes import BOUND, PASSWORD, Node, fields, until
 from other_application import beside_other_applications
 from sender import Sender
 
 from kit.resp import ServerError
 
 TTL = 30_000
+LOCK = key_in(0, "order")
 HOLDERS_PER_SHARD = 2
+LOCK_LOST = 76
+"""An exit status of `redislock exec`."""
+
+
+async def answer_to(owner: str, server: Node) -> str:
+    """Asks for `LOCK`. Returns "granted", "refused" or the code of the error."""
+    try:
+        token = await server.ask("LOCK.ACQUIRE", LOCK, owner, TTL)
+    except ServerError as error:
+        return str(error).split()[0]
+
+    return "granted" if token else "refused"
+
+
+async def begins_a_quarantine(server: Node) -> None:
+    """Waits for the quarantine, and fails if the rival Ben gets any other answer than a lack of replicas before it."""
+
+    async def is_in_quarantine() -> bool:
+        answer = await answer_to("ben", server)
+        assert answer in ("NOREPLICAS", "QUARANTINE"), answer
+        return answer == "QUARANTINE"
+
+    await until("the quarantine begins", is_in_quarantine)
 
 
 class LongHolder:
-    """`redislock exec` with its default lease, and a command that runs until its input ends."""
+    """`redislock exec`, with a command that runs until its input ends."""
 
     def __init__(self, deployment: Deployment, key: str, process: asyncio.subprocess.Process) -> None:
         self._deployment = deployment
@@ -26,8 +50,8 @@ class LongHolder:
         self._process = process
 
     @classmethod
-    async def start(cls, deployment: Deployment, key: str) -> "LongHolder":
-        options = ["--node-timeout", "5s", "--key", key, "--wait", f"{BOUND}s"]
+    async def start(cls, deployment: Deployment, key: str, ttl: int = TTL) -> "LongHolder":
+        options = ["--node-timeout", "5s", "--key", key, "--ttl", f"{ttl}ms", "--wait", f"{BOUND}s"]
         command = [*deployment.tool(), "exec", *options, "sh", "-c", "echo held; exec cat"]
         environment = os.environ | {"REDISCLI_AUTH": PASSWORD}
         process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
@@ -72,6 +96,10 @@ class LongHolder:
 
         _, errors = await self._process.communicate()
         assert self._process.returncode == 0, f"{self._key}: {errors.decode()}"
+
+    async def loses_its_lock(self) -> None:
+        """Waits until the tool has ended its command for that reason."""
+        assert await self._process.wait() == LOCK_LOST
 
 
 class ShortLocks:
