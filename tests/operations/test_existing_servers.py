@@ -79,9 +79,11 @@ async def take_step_2(deployment: Deployment) -> None:
     line = block(f"{title}, on Redis 6.2 and 7.0")
     deployment.module = line.removeprefix("loadmodule ")
 
-    if isinstance(deployment, Cluster):
+    if not isinstance(deployment, SingleServer):
+        preparation = "Prepare a cluster node" if isinstance(deployment, Cluster) else "Prepare a server with replicas"
+
         for server in deployment.servers:
-            await send(server, "Prepare a cluster node")
+            await send(server, preparation)
             assert await server.ask("CONFIG", "GET", "repl-diskless-sync") == ["repl-diskless-sync", "yes"]
 
     if deployment.site.server in OLD_SERVERS:

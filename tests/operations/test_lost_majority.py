@@ -1,33 +1,24 @@
 """The steps of docs/maintenance.md for a group that has lost two of its three machines."""
 
+import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
 from groups import Cluster, Deployment, SentinelGroup, key_in, redis_commands
+from load import LOCK, TTL, answer_to, begins_a_quarantine
+from machines import machines_of
 from nodes import PASSWORD, Node, Site, until
 from other_application import OtherApplication, beside_other_applications, pause_until_replicated
 
 from kit.resp import ServerError
 
-TTL = 30_000
-LOCK = key_in(0, "order")
 NEWER_KEY = key_in(0, "newer")
 KINDS = [SentinelGroup, pytest.param(Cluster, marks=pytest.mark.thorough)]
 
 
-async def answer_to(owner: str, server: Node) -> str:
-    """Asks for the lock. Returns "granted", "refused" or the code of the error."""
-    try:
-        token = await server.ask("LOCK.ACQUIRE", LOCK, owner, TTL)
-    except ServerError as error:
-        return str(error).split()[0]
-
-    return "granted" if token else "refused"
-
-
-async def promote_a_lagging_survivor(group: SentinelGroup, application: OtherApplication) -> Node:
-    """Loses both servers that know of Anna's lock, and takes the manual's first steps."""
+async def lose_all_but_a_lagging_replica(group: SentinelGroup, application: OtherApplication) -> Node:
+    """Loses the machines of both servers that know of Anna's lock. Returns the survivor."""
     primary, replica, survivor = group.servers
 
     # As the manual says, the writes that the survivor has not received are lost. All earlier ones must stay.
@@ -39,12 +30,21 @@ async def promote_a_lagging_survivor(group: SentinelGroup, application: OtherApp
     await primary.ask("CLIENT", "UNPAUSE")
     assert await answer_to("anna", primary) == "granted"
 
-    for node in (primary, replica, *group.sentinels):
-        node.server.kill()
-    group.servers = [survivor]
-    group.sentinels = []
+    crash_machine(group, primary)
+    crash_machine(group, replica)
     await survivor.ask("CONFIG", "SET", "masterauth", PASSWORD)
     application.acknowledged = {number: application.acknowledged[number] for number in replicated}
+
+    return survivor
+
+
+async def promote_a_lagging_survivor(group: SentinelGroup, application: OtherApplication) -> Node:
+    """After that loss, takes the first steps of the rebuild."""
+    survivor = await lose_all_but_a_lagging_replica(group, application)
+
+    await group.sentinels[-1].stop()
+    group.servers = [survivor]
+    group.sentinels = []
 
     await survivor.ask("REPLICAOF", "NO", "ONE")
     await survivor.ask("CONFIG", "REWRITE")
@@ -55,15 +55,10 @@ async def promote_a_lagging_survivor(group: SentinelGroup, application: OtherApp
 
 
 async def grants_only_after_a_quarantine(server: Node) -> None:
-    async def is_in_quarantine() -> bool:
-        answer = await answer_to("ben", server)
-        assert answer in ("NOREPLICAS", "QUARANTINE"), answer
-        return answer == "QUARANTINE"
-
     async def grants() -> bool:
         return await answer_to("ben", server) == "granted"
 
-    await until("the quarantine begins", is_in_quarantine)
+    await begins_a_quarantine(server)
     await until("the quarantine ends", grants)
 
 
@@ -83,18 +78,37 @@ async def test_a_survivor_with_new_replicas_waits_for_the_lost_leases(site: Site
         await group.satisfies_the_doctor()
 
 
-@pytest.mark.thorough
-async def test_a_survivor_that_goes_on_alone_waits_for_the_lost_leases(site: Site) -> None:
+@pytest.mark.on_every_server
+async def test_a_survivor_that_goes_on_alone_waits_for_the_lost_leases_and_not_for_its_primary(site: Site) -> None:
     group = SentinelGroup(site)
     await group.start()
+    *_, machine = await machines_of(group)
 
     async with beside_other_applications(group) as [application]:
-        survivor = await promote_a_lagging_survivor(group, application)
+        survivor = await lose_all_but_a_lagging_replica(group, application)
+        assert "up to 90 s late" in (await machine.choose_role()).output
 
-        for command in redis_commands("maintenance", "Go on with one server"):
-            await survivor.ask(*command)
+        await machine.follow("Leave Sentinel")
+        await machine.follow("Make the survivor a primary")
+        assert await survivor.ask("LOCK.INFO", LOCK) is None
+        assert await answer_to("ben", survivor) == "NOREPLICAS"
 
+        if site.server == "redis-6.2":
+            await survivor.stop()
+            survivor.edit("replicas 2", "quarantine yes replicas 0")
+            await asyncio.sleep(TTL / 1000)
+            await survivor.start()
+        else:
+            await machine.follow("Go on with one server")
+
+        group.servers = [survivor]
+        group.sentinels = []
         await grants_only_after_a_quarantine(survivor)
+
+        await survivor.stop()
+        assert await machine.boot() == "", "the server still starts through start-wait.sh"
+        assert not machine.is_sentinel_running()
+        await begins_a_quarantine(survivor)
 
 
 @dataclass
