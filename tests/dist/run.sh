@@ -12,10 +12,13 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 # The files of tests/module that run on every platform. Most others load a library of this machine into the server, to
 # step its clock or to watch its disk.
-MODULE_TESTS=(arguments cluster confirmations copies deadlocks guard mailboxes operators ownership refusals replication
-    restored sessions several sharing slots stored stories waiting)
+MODULE_TESTS=(
+    commands/{acquire,arguments,break,downgrade,guard,info,macquire,next,operators,reenter,release,renew,sessions,sharing,stories}
+    cluster/{slots,topology} failover/{confirmations,replication} hosting/{full_cluster,other_slots,refusals}
+    persistence/{evictions,stored} waiting/{deadlocks,queues}
+)
 # These tests in those files need such a library, too.
-SKIPPED=(restored::a_stepped_clock_ends_no_lease guard::search::)
+SKIPPED=(evictions::a_stepped_clock_ends_no_lease guard::search::)
 
 cargo_flags=()
 while [[ $1 != -- ]]; do
@@ -49,13 +52,19 @@ test_archive() { # PLATFORM
     echo "dist-test: $1"
     FOREIGN_PLATFORM=$1 FOREIGN_MODULE=$folder/libredislock.so pytest tests/dist/test_{archive,module}.py
     REDISLOCK_SERVERS_DIR=$target/cross/servers REDISLOCK_SERVERS=$1 REDISLOCK_MODULE=$folder/libredislock.so \
-        "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${MODULE_TESTS[@]/%/::}" "${SKIPPED[@]/#/--skip=}"
+        "${CARGO:-cargo}" test --quiet "${cargo_flags[@]}" --test module -- "${filters[@]}" "${SKIPPED[@]/#/--skip=}"
 }
 
 [[ -f $dist/SHA256SUMS ]] || die "there is nothing to test yet: run 'make dist' first"
 (cd "$dist" && sha256sum --check --quiet SHA256SUMS)
+
+filters=()
 for name in "${MODULE_TESTS[@]}"; do
     [[ -f tests/module/$name.rs || -d tests/module/$name ]] || die "tests/module/$name.rs is gone: change MODULE_TESTS"
+
+    # `break` is a keyword of Rust.
+    name=${name/break/r#break}
+    filters+=("${name/\//::}::")
 done
 
 # The primary that feeds each platform's replica has the module of this machine's archive, if there is one.

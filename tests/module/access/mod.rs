@@ -5,5 +5,6 @@
 
 mod disconnects;
 mod inner_commands;
+mod owners;
 mod support;
 mod table;

@@ -1,0 +1,5 @@
+//! Locks in Redis Cluster.
+
+mod migrations;
+mod slots;
+mod topology;

@@ -1,0 +1,11 @@
+//! Locks survive restarts, crashes, upgrades and eviction.
+
+mod compatibility;
+mod crash;
+mod default_user;
+mod evictions;
+mod failed_saves;
+mod moved_ttls;
+mod rdb_and_aof;
+mod stored;
+mod upgrades;
