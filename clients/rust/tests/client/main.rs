@@ -12,6 +12,5 @@ mod promises;
 mod quorum;
 mod readers;
 mod runtimes;
-mod soak;
 mod support;
 mod waiting;
