@@ -9,7 +9,15 @@ mod doc {
 
 /// These examples have leases of a few milliseconds, which a busy machine does not keep. They must pass once.
 fn at_a_quiet_moment(example: fn()) {
-    assert!((0..50).any(|_| std::panic::catch_unwind(example).is_ok()));
+    for _ in 1..50 {
+        let Err(panic) = std::panic::catch_unwind(example) else { return };
+
+        let formatted = panic.downcast_ref::<String>().map(String::as_str);
+        let cause = formatted.or(panic.downcast_ref::<&str>().copied());
+        redislock_testkit::report_retry(cause.unwrap_or("a panic without a message"));
+    }
+
+    example();
 }
 
 #[cfg(feature = "blocking")]

@@ -11,9 +11,9 @@ pub(crate) fn workspace() -> &'static Path {
     package.ancestors().nth(2).expect("this package lies two folders below the workspace")
 }
 
-/// The shared object to load: `REDISLOCK_MODULE`, or the one built beside this test (`target/debug/libredislock.so`).
+/// The shared object to load: `REDISLOCK_MODULE`, or the one of this test's profile (`target/debug/libredislock.so`).
 ///
-/// Cargo doesn't always build it together with a test, so in the second case it is built first when a source is newer.
+/// `cargo test` does not build it, so in the second case it is built first if it is missing or a source is newer.
 ///
 /// # Panics
 /// When there is none.
@@ -26,28 +26,14 @@ pub fn module_path() -> PathBuf {
             let path = if path.is_relative() && !path.exists() { workspace().join(path) } else { path };
             path.canonicalize().unwrap_or_else(|error| panic!("REDISLOCK_MODULE={}: {error}", path.display()))
         }
-        None => beside_test(),
+        None => up_to_date_module(),
     })
     .clone()
 }
 
-/// The module for the tests of other packages: `REDISLOCK_MODULE`, or the one that was built last in the target folder.
-///
-/// # Panics
-/// When there is none.
-pub fn newest_module() -> PathBuf {
-    if std::env::var_os("REDISLOCK_MODULE").is_some() {
-        return module_path();
-    }
-    let built = ["release", "debug"].map(|profile| target().join(profile).join("libredislock.so"));
-    let newest = built.into_iter().filter_map(|path| Some((modified(&path)?, path))).max();
-    newest.expect("build the module first: cargo build --release -p redislock").1
-}
-
-fn beside_test() -> PathBuf {
-    let test = std::env::current_exe().expect("a test knows its own path");
-    // target/<profile>/deps/<test>
-    let profile_dir = test.parent().and_then(Path::parent).expect("a test lies in a target folder");
+fn up_to_date_module() -> PathBuf {
+    // This is target/PROFILE/build/PACKAGE/out. The test's own path would not do: a doctest runs in a temporary folder.
+    let profile_dir = Path::new(env!("OUT_DIR")).ancestors().nth(3).expect("it lies in a target folder");
     let module = profile_dir.join("libredislock.so");
     if is_stale(&module) {
         build(profile_dir);

@@ -4,7 +4,7 @@
 //! its times, including the round trips, are multiplied by `scale`. A wrong order of the requests fails at any scale.
 
 use redislock_redlock::{Redlock, RedlockError, RedlockGuard};
-use redislock_testkit::Proxy;
+use redislock_testkit::{Proxy, report_retry};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +18,7 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 async fn play(scene: impl AsyncFn(u64) -> Outcome) {
     if let Err(why) = scene(1).await {
-        println!("again in slow motion, after: {why}");
+        report_retry(format_args!("in slow motion, after: {why}"));
         scene(SLOW_MOTION).await.unwrap();
     }
 }

@@ -1,0 +1,14 @@
+//! Reports of tests that try again.
+
+use std::fmt::Display;
+use std::io::{Write, stderr};
+
+/// Prints that the current test tries again, and why.
+///
+/// It writes to standard error directly. The test runner hides the output of `eprintln!` if the test passes in the end.
+pub fn report_retry(cause: impl Display) {
+    let thread = std::thread::current();
+    let line = format!("RETRY: {}: {cause}\n", thread.name().unwrap_or("a test"));
+
+    let _ = stderr().write_all(line.as_bytes());
+}
