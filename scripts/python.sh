@@ -26,6 +26,12 @@ use_separate_python() { # NAME PIP_ARGUMENT...
     unset PYTHONDONTWRITEBYTECODE
 }
 
+# Prints how many workers pytest gets for tests that mostly wait: five for each core, up to a limit.
+pytest_workers() { # LIMIT
+    local workers=$((5 * $(nproc)))
+    echo $((workers < $1 ? workers : $1))
+}
+
 # Suites run concurrently, and a second installation would replace files that the first suite is using. So pip runs under a
 # lock, and only if its input has changed.
 install_once() ( # NAME PIP_ARGUMENT...

@@ -17,12 +17,14 @@ awk -v status="$status" '
 
     /^(FAILED|CRASHED|    run it again): / { problems = problems $0 "\n" }
 
+    /^RETRY: / { retries = retries $0 "\n" }
+
     END {
         if (status != 0 && problems == "") {
             problems = "FAILED outside of the tests: see the errors above\n"
         }
 
-        printf "\n%s%d passed, %d failed\n", problems, passed, failed
+        printf "\n%s%s%d passed, %d failed\n", retries, problems, passed, failed
         exit status != 0
     }
 ' "$log"

@@ -37,7 +37,7 @@ take_from_release() {
 
 # pytest exits with 1 if a test has failed, and with 5 if ONLY selects none.
 run_pytest() { # ARGUMENT...
-    pytest --numprocesses 4 --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" "$@" || (($? == 1 || $? == NO_TEST))
+    pytest --numprocesses "$(pytest_workers 4)" --dist worksteal -k "$ONLY" --junit-xml "$reports/pytest.xml" "$@" || (($? == 1 || $? == NO_TEST))
 }
 
 # Each of the following functions writes to $reports. It fails if the tests can't run, but not if one of them fails.

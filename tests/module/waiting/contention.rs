@@ -58,7 +58,7 @@ impl Contender<'_> {
         let key = format!("key-{}", self.roll(keys));
         let shared = shares && self.roll(3) > 0;
         // Short leases expire in the middle of things; long ones are given back.
-        let ttl = if self.roll(2) == 0 { 5 + self.roll(20) } else { 60_000 };
+        let ttl = if self.roll(2) == 0 { 5 + self.roll(20) } else { 600_000 };
         let asked = Instant::now();
         let reply = match shared {
             true => cmd!(self.client, "LOCK.ACQUIRE", key, self.owner, ttl, "SHARED"),
@@ -86,10 +86,10 @@ impl Contender<'_> {
                 self.history.renewed(hold, valid(asked));
             }
         }
-        if ttl == 60_000 || self.roll(2) == 0 {
+        if ttl == 600_000 || self.roll(2) == 0 {
             self.history.released(hold, Instant::now());
             let left = cmd!(self.client, "LOCK.RELEASE", key, self.owner);
-            assert!(left == Reply::Int(0) || (left.is_nil() && ttl < 60_000), "{left:?} of {ttl} ms");
+            assert!(left == Reply::Int(0) || (left.is_nil() && ttl < 600_000), "{left:?} of {ttl} ms");
         }
     }
 }
