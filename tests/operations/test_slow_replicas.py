@@ -4,7 +4,8 @@ import shutil
 from functools import partial
 
 import pytest
-from groups import Cluster, Deployment, SentinelGroup
+from faulty_cli import faulty_cli
+from groups import NO_MODULE, Cluster, Deployment, SentinelGroup
 from nodes import Node, Outcome, Site, until
 from other_application import beside_other_applications
 from slow_replicas import GroupWithSlowLinks
@@ -18,8 +19,6 @@ FAR_BEHIND = 60
 MICROSECONDS = 1_000_000
 FEW_WRITES = 100
 """Four seconds of writes, and room for a busy machine. A hook that waits for saving replicas takes 200."""
-
-with_one_or_two_replicas = pytest.mark.parametrize("replicas", [2, pytest.param(1, marks=pytest.mark.thorough)])
 
 
 async def start(deployment: SentinelGroup | Cluster, replicas: int = 2) -> None:
@@ -37,8 +36,7 @@ async def run_hook(deployment: Deployment) -> Outcome:
 
 
 @pytest.mark.on_every_server
-@with_one_or_two_replicas
-@pytest.mark.parametrize("lag", [8, pytest.param(15, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize(("lag", "replicas"), [(8, 2), pytest.param(15, 1, marks=pytest.mark.thorough)])
 async def test_the_hook_does_not_switch_while_all_replicas_lag(site: Site, lag: int, replicas: int) -> None:
     group = GroupWithSlowLinks(site)
     await start(group, replicas)
@@ -56,8 +54,8 @@ async def test_the_hook_does_not_switch_while_all_replicas_lag(site: Site, lag: 
         if not await primary.ask("CONFIG", "GET", "shutdown-timeout"):
             return
 
-        # On a busy machine, the lag can exceed the default of 10 s.
-        await primary.ask("CONFIG", "SET", "shutdown-timeout", 60)
+        # The default of 10 s would leave a busy machine too little room.
+        await primary.ask("CONFIG", "SET", "shutdown-timeout", 2 * lag)
         await primary.stop()
 
         for replica in group.servers[1:]:
@@ -70,15 +68,31 @@ async def test_the_hook_does_not_switch_while_all_replicas_lag(site: Site, lag: 
 async def test_the_hook_fails_if_a_lagging_replica_is_promoted(site: Site) -> None:
     group = GroupWithSlowLinks(site, first_priority=PREFERRED)
     await start(group)
-    _, lagging, _ = group.servers
+    primary, lagging, _ = group.servers
 
-    with pytest.raises(AssertionError, match="acknowledged writes are lost"):
-        async with beside_other_applications(group):
-            group.links[0].lag = FAR_BEHIND
-            hook = await run_hook(group)
+    group.links[0].lag = FAR_BEHIND
+    await primary.ask("SET", "customer", 1)
+    hook = await run_hook(group)
 
     assert (hook.status, "writes may be lost" in hook.output) == (1, True), hook
+    assert await lagging.ask("GET", "customer") is None
     assert await group.primaries() == [lagging]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("lag", "status"), [(0, 0), (FAR_BEHIND, 1)])
+async def test_a_new_primary_that_hides_its_offset_is_trusted_if_none_lagged(site: Site, lag: int, status: int) -> None:
+    group = GroupWithSlowLinks(site, first_priority=PREFERRED)
+    await start(group)
+    primary, promoted, _ = group.servers
+    cli = faulty_cli(site, f'*" {promoted.port} INFO replication "*) exit 1 ;;')
+
+    group.links[0].lag = lag
+    await primary.ask("SET", "customer", 1)
+    hook = await primary.script("stop-hook.sh", REDISLOCK_CLI=cli)
+
+    assert (hook.status, "writes may be lost" in hook.output) == (status, status == 1), hook
+    assert await group.primaries() == [promoted]
 
 
 @pytest.mark.on_every_server
@@ -130,8 +144,15 @@ async def test_no_lagging_replica_takes_over_in_a_cluster(site: Site) -> None:
         assert hook.status == 0, hook
 
 
-async def begin_slow_shutdown(replicas: list[Node]) -> None:
+async def begin_slow_shutdown(primary: Node, replicas: list[Node]) -> None:
     """Sends SIGTERM. Each replica then saves for at least 20 s, in which it stays connected, and reads nothing."""
+
+    async def have_all_acknowledged() -> bool:
+        _, _, connected = await primary.ask("ROLE")
+        return all(int(offset) > 0 for _, _, offset in connected)
+
+    await until("the replicas are past their first sync", have_all_acknowledged)
+
     for replica in replicas:
         # A server that is writing its first append-only file ignores the signal.
         await replica.shows(aof_rewrite_in_progress=0, aof_rewrite_scheduled=0)
@@ -144,13 +165,18 @@ async def begin_slow_shutdown(replicas: list[Node]) -> None:
 
 @pytest.mark.quick
 @pytest.mark.on_every_server
-@with_one_or_two_replicas
-async def test_a_primary_does_not_wait_for_replicas_that_save_before_they_stop(site: Site, replicas: int) -> None:
+@pytest.mark.parametrize(("saving", "stopped"), [(1, 1), (2, 0), pytest.param(1, 0, marks=pytest.mark.thorough)])
+async def test_a_primary_does_not_wait_for_replicas_that_save(site: Site, saving: int, stopped: int) -> None:
+    """If a replica has stopped, the hook is waiting for it. Otherwise the group looks complete, and ready to switch."""
     group = SentinelGroup(site)
-    await start(group, replicas)
+    await start(group, replicas=saving + stopped)
+    primary, *replicas = group.servers
 
     async with beside_other_applications(group) as (application,):
-        await begin_slow_shutdown(group.servers[1:])
+        for replica in replicas[saving:]:
+            await replica.stop()
+
+        await begin_slow_shutdown(primary, replicas[:saving])
         replicated = len(application.acknowledged)
 
         hook = await run_hook(group)
@@ -159,6 +185,26 @@ async def test_a_primary_does_not_wait_for_replicas_that_save_before_they_stop(s
     print(f"the primary took {unreplicated} writes that no replica has")
     assert unreplicated <= FEW_WRITES, hook
     assert (hook.status, "have been silent" in hook.output) == (1, True), hook
+
+
+@pytest.mark.thorough
+async def test_silent_replicas_are_not_taken_for_none(site: Site) -> None:
+    """Without the setting `replicas`, the hook succeeds on a primary that has no replicas."""
+    group = SentinelGroup(site, NO_MODULE)
+    await start(group)
+    primary, *replicas = group.servers
+
+    async with beside_other_applications(group):
+        await begin_slow_shutdown(primary, replicas)
+        hook = await run_hook(group)
+        assert (hook.status, "have been silent" in hook.output) == (1, True), hook
+
+        for replica in replicas:
+            replica.server.kill()
+        await primary.shows(connected_slaves=0)
+
+        hook = await run_hook(group)
+        assert (hook.status, "nothing to switch" in hook.output) == (0, True), hook
 
 
 async def restart_empty_and_slow(replica: Node) -> None:
