@@ -1,0 +1,78 @@
+//! The README's section "Testing". A doctest only compiles it, since it would not run a `#[tokio::test]`.
+
+use std::time::Duration;
+
+use redislock_client::{Error, Locker};
+use redislock_testkit::{Server, Version, newest_module};
+
+/// The code under test. It returns false if somebody else is shipping the order.
+async fn ship(locker: &Locker, order: &str, work: impl Future<Output = ()>) -> Result<bool, Error> {
+    let guard = match locker.lock(order).try_acquire().await {
+        Err(Error::Refused { .. }) => return Ok(false),
+        other => other?,
+    };
+
+    guard.run(work).await?;
+    guard.release().await?;
+    Ok(true)
+}
+
+#[tokio::test]
+async fn ship_handles_a_busy_lock_and_a_lost_one() -> Result<(), Error> {
+    let server = start_server();
+    let locker = connect(&server);
+    let order = "ship-test:order:1";
+
+    // Each request has its own owner, so one locker can also play the rival.
+    let rival = locker.lock(order).acquire().await?;
+    assert!(!ship(&locker, order, async {}).await?);
+
+    rival.release().await?;
+    assert!(ship(&locker, order, async {}).await?);
+
+    let lose_the_lock = async {
+        locker.break_lock(order, None, None).await.unwrap();
+    };
+    assert!(matches!(ship(&locker, order, lose_the_lock).await, Err(Error::Lost(_))));
+
+    locker.close().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stopped_server_is_an_outage() -> Result<(), Error> {
+    let server = start_server();
+    let locker = connect(&server);
+    assert!(ship(&locker, "order", async {}).await?);
+
+    server.kill9();
+    assert!(matches!(ship(&locker, "order", async {}).await, Err(Error::NoQuorum { .. })));
+
+    Ok(())
+}
+
+#[test]
+fn this_file_has_the_example() {
+    let (_, section) = include_str!("../README.md").split_once("\n## Testing\n").expect("the section");
+    let (_, from_example) = section.split_once("```rust,no_run\n").expect("an example");
+    let (example, _) = from_example.split_once("```").expect("its end");
+
+    let (_, items) = example.split_once("\n\n").expect("imports, and then items");
+    let on_our_server = items.replace(
+        r#"let locker = Locker::connect("redis://127.0.0.1")?;"#,
+        "let server = start_server();\n    let locker = connect(&server);",
+    );
+
+    assert!(include_str!("readme.rs").contains(&on_our_server));
+}
+
+fn start_server() -> Server {
+    Server::builder(Version::first()).module(newest_module()).start()
+}
+
+/// A locker that gives a busy machine time to answer, and does not retry.
+fn connect(server: &Server) -> Locker {
+    let builder = Locker::builder().node(server.url());
+
+    builder.node_timeout(Duration::from_secs(10)).retry_for(Duration::ZERO).build().expect("a locker")
+}
