@@ -5,9 +5,10 @@ cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 export REDISLOCK_SERVERS=$1
 
+# With fewer than three processors, Java 17 runs no future in the common ForkJoinPool, which hides the faults of waits there.
 # The tests cause trouble on purpose. Those that expect a log line add a handler of their own.
 # shellcheck disable=SC2016 # the $ is part of a class's name
-exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$2" \
+exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:ActiveProcessorCount=8 -cp "$2" \
     -Dserver="${REDISLOCK_SERVERS_DIR:-$root/target/servers}/$1/redis-server" \
     -Dmodule="${REDISLOCK_MODULE:-$root/target/release/libredislock.so}" \
     -Djava.util.logging.config.file=/dev/null \

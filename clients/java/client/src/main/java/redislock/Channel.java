@@ -136,6 +136,10 @@ final class Channel {
         return !retired && !closed.get();
     }
 
+    boolean isClosed() {
+        return closed.get();
+    }
+
     void retire() {
         retired = true;
     }

@@ -19,6 +19,9 @@ record Grant(
         double deadline,
         String server,
         @Nullable Channel channel) {
+    /** A call gives up after this many grants that were over. One pause of the process explains only one of them. */
+    static final int MOST_LATE = 5;
+
     /** A grant in the reply to a request or a renewal. */
     static Grant of(long fence, long ttl, Channel.Reply reply, Node node) {
         double deadline = Clock.deadline(reply.asked(), ttl);
@@ -42,5 +45,11 @@ record Grant(
     /** The owner holds the lock, but only a renewal can tell for how long. */
     static Grant unconfirmed(Node node) {
         return new Grant(0, 0, 0, 0, node.address, null);
+    }
+
+    /** Whether the lease may have ended already: by its deadline, or with the connection of its session. */
+    boolean isOver(boolean hasSession) {
+        boolean hasLostSession = hasSession && channel != null && channel.isClosed();
+        return hasLostSession || Clock.now() >= deadline;
     }
 }

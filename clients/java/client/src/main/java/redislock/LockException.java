@@ -85,6 +85,12 @@ public class LockException extends RuntimeException {
         return noAnswer("the server did not answer within " + (long) ms + " ms", new TimeoutException());
     }
 
+    static LockException wokeTooLate(String name) {
+        String message = "the lease of " + name + " was over each time that the calling thread could continue:"
+                + " the ttl is too short for this process, so raise it";
+        return new LockException("", message, null);
+    }
+
     static LockException locksClosed() {
         return new LockException("", "this Locks object is closed", null);
     }
