@@ -86,6 +86,9 @@ async fn all_tasks_are_granted_and_a_holder_renews_and_releases_meanwhile() {
     let guard = redlock.acquire(KEY, TTL, PATIENCE).await.unwrap();
 
     let mut burst = start_burst(&redlock, TASKS, 8, PATIENCE);
+
+    // On a busy machine, starting all tasks can take the worker longer than a node timeout.
+    on_the_worker_thread(async {}).await;
     let _first = burst.join_next().await.unwrap().unwrap().unwrap();
     guard.extend(TTL).await.unwrap();
     guard.release().await.unwrap();
