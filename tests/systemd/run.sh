@@ -12,7 +12,7 @@ use_python
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 # Each test has its own hosts, which mostly wait.
-WORKERS=8
+WORKERS=$(pytest_workers 8)
 
 as_root=()
 [[ $(id -u) == 0 ]] || as_root=(sudo)
