@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 use_python
 
 # Each procedure has six to nine servers, which mostly wait.
-MOST_WORKERS=14
+MOST_WORKERS=$(pytest_workers 14)
 
 # Some steps of the manual are only for this server, so each run needs it.
 scripts/servers.sh redis-7.0 >/dev/null
