@@ -21,6 +21,7 @@ MARKED_TABLE = re.compile(r"^<!-- (?P<name>\w+) -->\n(?:\|.*\n)*", re.MULTILINE)
 TABLES: dict[str, Callable[[Results], str]] = {
     "server": server.locks,
     "requests": server.requests,
+    "growth": server.growth,
     "other_applications": server.other_applications,
     "memory": server.memory,
     "libraries": libraries.by_language,

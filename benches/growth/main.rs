@@ -1,44 +1,25 @@
-//! What a command costs in instructions of the server, as something grows that others do.
+//! Counts the server's instructions for one command, as the number of locks or waiters grows: `growth SIZE...`.
 //!
-//! Instructions are the same on a busy machine and on an idle one, as times are not. They are counted by valgrind's
-//! callgrind on Redis 7.0, for one command at a time. Those of a PING are taken off, which stand for reading a request
-//! and writing a reply. Two runs differ by up to 200 instructions a command: names are hashed by a secret of each start.
-//!
-//! The table of bursts (`stalls.rs`) has times instead, from the first selected server. The cost for other clients
-//! (`other_commands.rs`) is counted in pipelines, on Redis 8.8.
-//!
-//! What is printed is Markdown. A cell is empty where the point before took 50 million instructions: this one could take
-//! minutes. By default, the rows of docs/benchmarks.json are measured. `cargo bench --package redislock --bench growth -- renew`
-//! measures the rows with that word in their names, and `-- all` every row.
+//! `make bench TABLES=growth` starts it. Each line that it prints has the name of a curve, a size, and the instructions.
 
 mod curves;
 mod meter;
-mod other_commands;
-mod scenes;
-mod stalls;
-mod table;
 
-/// The beginnings of the names of the rows that are measured by default.
-const PUBLISHED: [&str; 8] = [
-    "other clients",
-    "RENEW, beside",
-    "MRENEW of N keys, per key",
-    "WAIT behind",
-    "the same, where",
-    "an expiry",
-    "an idle second in a cluster",
-    "burst",
-];
+use std::thread;
+
+use curves::CURVES;
 
 fn main() {
-    let word = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let is_wanted = |name: &str| match word.as_deref() {
-        None => PUBLISHED.iter().any(|beginning| name.starts_with(beginning)),
-        Some("all") => true,
-        Some(word) => name.to_lowercase().contains(&word.to_lowercase()),
-    };
+    // Cargo adds `--bench`, and `cargo test --benches` starts it without any size.
+    let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
+    let sizes: Vec<usize> = arguments.map(|size| size.parse().expect("a size")).collect();
 
-    for table in [other_commands::table(), curves::table(), stalls::table()] {
-        table.print(is_wanted);
+    for (name, cost) in CURVES {
+        // Most of the time goes by in waiting for callgrind, so the sizes are measured concurrently.
+        thread::scope(|scope| {
+            for &size in &sizes {
+                scope.spawn(move || println!("{name} {size} {}", cost(size)));
+            }
+        });
     }
 }

@@ -5,12 +5,11 @@
   batch, divided by its number of locks. Only Rust needs it.
 - `line NAME URLS WAITERS`: one holds the lock, and so many wait for it. Answers how long each hand-off took, and which
   part of the queue was passed over.
-- `apart NAME URLS WAITERS`: as `line`, but each waiter has a client of its own, as if it were another process.
 - `hot NAME URLS WORKERS`: so many share one client, hold the lock for a millisecond, and ask again at once. Answers how
   long each one waited for each grant. The last wait of each worker counts only until the load ends.
 - `take NAME URLS LEASE`: takes the lock, and keeps it. Only Python needs it.
 
-PHP has only `alone` and `hot`, whose workers are processes.
+Java, Go and PHP have only `alone` and `hot`. The workers of PHP are processes.
 
 The first answer says that it is ready. The lines that it reads say how many measurements are wanted, and after how
 many seconds it is enough. Times are microseconds, leases milliseconds.

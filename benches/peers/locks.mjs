@@ -164,16 +164,11 @@ async function hot(make, orders, workers) {
 
 const [what, name, urls, number] = process.argv.slice(1);
 
-// Connects, and returns what makes locks with these connections.
-function connect() {
-  const clients = urls.split(",").map((url) => new Redis(url));
-  // A server that was stopped is no reason to end.
-  for (const client of clients) client.on("error", () => {});
+const clients = urls.split(",").map((url) => new Redis(url));
+// A server that was stopped is no reason to end.
+for (const client of clients) client.on("error", () => {});
 
-  return contestants[name](clients, LEASE);
-}
-
-const make = what === "apart" ? () => connect()() : connect();
+const make = contestants[name](clients, LEASE);
 const orders = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-await { alone, line, apart: line, hot }[what](make, orders, Number(number));
+await { alone, line, hot }[what](make, orders, Number(number));
 process.exit();

@@ -269,6 +269,5 @@ if __name__ == "__main__":
         "alone": lambda: alone(make),
         "take": lambda: take(make),
         "line": lambda: line(make, int(number)),
-        "apart": lambda: line(lambda: CONTESTANTS[name](urls, LEASE)(), int(number)),
         "hot": lambda: hot(make, int(number)),
     }[what]()

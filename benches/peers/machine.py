@@ -12,7 +12,7 @@ from pathlib import Path
 
 from servers import DEBIAN, NODE, PACKAGES, REDIS
 
-from kit.paths import ROOT, SERVERS
+from kit.paths import ROOT
 
 
 def machine():
@@ -82,10 +82,8 @@ VERSIONS: dict[str, Callable[[], dict[str, str]]] = {
 
 
 def versions(needs: list[str]) -> dict[str, str]:
-    # benches/growth/meter.rs chooses its own server.
-    server = SERVERS / "redis-7.0/redis-server" if "growth" in needs else REDIS
-    brand = subprocess.check_output([server, "--version"], text=True).split()[0]
-    found = {brand: said_by(server, "--version"), "redislock": in_rust("redislock")}
+    brand = subprocess.check_output([REDIS, "--version"], text=True).split()[0]
+    found = {brand: said_by(REDIS, "--version"), "redislock": in_rust("redislock")}
     for need in needs:
         found |= VERSIONS[need]()
     return found

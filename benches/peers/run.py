@@ -27,7 +27,7 @@ from kit.paths import ROOT
 FOLDER = PACKAGES / "smoke" if SMOKE else ROOT / "docs"
 
 
-def save(name: str, figures: Table | list[str]) -> None:
+def save(name: str, figures: Table) -> None:
     measured = {"machine": machine(), "versions": versions(TABLES[name].needs), "figures": figures}
 
     (FOLDER / "pictures").mkdir(parents=True, exist_ok=True)
@@ -47,11 +47,7 @@ def measure(name: str) -> None:
     start = time.monotonic()
     figures = TABLES[name].measure()
 
-    if isinstance(figures, list):
-        print(*figures, "", sep="\n")
-    else:
-        print_table(figures)
-
+    print_table(figures)
     save(name, figures)
     print(f"{name}: measured in {time.monotonic() - start:.0f} s\n", flush=True)
 
@@ -83,7 +79,7 @@ def measure_all(names: list[str]) -> None:
 
 
 def main() -> None:
-    names = [word for word in sys.argv[1:] if word != "--needs"] or [name for name in TABLES if name != "growth"]
+    names = [word for word in sys.argv[1:] if word != "--needs"] or list(TABLES)
     if unknown := [name for name in names if name not in TABLES]:
         sys.exit(f"there is no table {unknown[0]!r}, only: {' '.join(TABLES)}")
     if "--needs" in sys.argv:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Brings the contestants, measures the tables that are named (all but growth by default), and writes docs/benchmarks.md.
+# Brings the contestants, measures the tables that are named (all by default), and writes docs/benchmarks.md.
 # All that it brings stays below the target folder.
 #   REDISLOCK_MODULE   the module
 #   REDISLOCK_SERVERS  the first of them is measured; the tables with DELEX need Redis 8.4 or later

@@ -34,6 +34,7 @@ MANY_TASKS = 64
 CONTENDING_WORKERS = 50
 CONTENDING_PHP_PROCESSES = 20
 REDLOCK_NODES = 3
+GROWTH_SIZES = ["10", "100", "1000"]
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
 
 # Takes the argument `module`.
@@ -41,8 +42,7 @@ StartRedis = Callable[..., AbstractContextManager[Server]]
 
 
 class Measurement(NamedTuple):
-    # Only `growth` gives lines of Markdown.
-    measure: Callable[[], Table | list[str]]
+    measure: Callable[[], Table]
     # What run.sh must bring.
     needs: list[str]
 
@@ -60,7 +60,7 @@ def on_redis(language: str, names: list[str], start: StartRedis = redis_server, 
 def queues(contestants: list[Contestant], sizes: list[int]) -> Table:
     """Hand-offs on loopback, with one column for each number of waiters."""
     return {
-        f"{size:,}": in_batches(contestants, partial(one_queue, waiters=size, what="line"), repeats(2))
+        f"{size:,}": in_batches(contestants, partial(one_queue, waiters=size), repeats(2))
         for size in (sizes[-1:] if SMOKE else sizes)
     }
 
@@ -94,18 +94,6 @@ def contended_lock(language: str) -> Table:
     contestants = on_redis(language, LIBRARIES[language], distant_redis_server)
 
     return {"contended": {each.name: contended(each, workers) for each in contestants}}
-
-
-def hand_offs(language: str) -> Table:
-    """Hand-offs between clients, over the delayed link. The delay is most of their time, so one batch is enough."""
-    contestants = on_redis(language, LIBRARIES[language], distant_redis_server)
-
-    # A Java client has dozens of threads, and a hundred of them would measure only the scheduler.
-    clients = 3 if SMOKE else 20 if language == "java" else 100
-
-    return {
-        f"{clients} clients": in_batches(contestants, partial(one_queue, waiters=clients, what="apart"), repeats(1))
-    }
 
 
 def redlock() -> Table:
@@ -142,9 +130,14 @@ def killed() -> Table:
     return {"time": in_batches(contestants, kill_holders, repeats(3))}
 
 
-def growth() -> list[str]:
-    rows = ["an expiry"] if SMOKE else []
-    return output_of(PACKAGES / "growth", *rows).strip().splitlines()
+def growth() -> Table:
+    columns: Table = {size: {} for size in (GROWTH_SIZES[:1] if SMOKE else GROWTH_SIZES)}
+
+    for line in output_of(PACKAGES / "growth", *columns).splitlines():
+        curve, size, instructions = line.split()
+        columns[size][curve] = {"instructions": int(instructions)}
+
+    return columns
 
 
 def failover(script: str, *arguments: str) -> Table:
@@ -156,7 +149,7 @@ def output_of(*command: str | Path) -> str:
     return subprocess.check_output([*on(CORES), *command], text=True)
 
 
-# They are measured in this order. Those that the page shows come first.
+# They are measured in this order.
 TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
@@ -173,10 +166,5 @@ TABLES = {
     "postgres": Measurement(partial(other, "PostgreSQL", postgres), ["python", "debian"]),
     "etcd": Measurement(partial(other, "etcd", etcd, *SYNCED), ["python", "debian"]),
     "commands": Measurement(commands, ["rust"]),
-    **{
-        f"{name}-hand-offs": Measurement(partial(hand_offs, name), [name, "delay"])
-        for name in LIBRARIES
-        if name != "php"
-    },
     "growth": Measurement(growth, ["growth"]),
 }

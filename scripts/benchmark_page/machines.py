@@ -13,10 +13,6 @@ def runs(results: Results) -> str:
     software_by_run: dict[str, list[str]] = defaultdict(list)
 
     for name, result in results.tables.items():
-        # The page shows nothing of `growth`, which has a server of its own.
-        if name == "growth":
-            continue
-
         versions = dict(result["versions"])
         run = RUN.format(version=versions.pop("redislock"), **result["machine"])
         tables_by_run[run].append(f"`{name}`")

@@ -19,6 +19,14 @@ OTHER_COMMANDS = {
     "EXPIRE": "`EXPIRE`, pipelined",
     "SET EX, not pipelined": "`SET EX`, not pipelined",
 }
+CURVES = {
+    "uncontended": "acquire and release a lock, beside N other locks",
+    "renewal": "renew N keys with `LOCK.MRENEW`, for each key",
+    "hand-off": "hand a lock to the first of N waiters",
+    "queue": "begin to wait behind N waiters",
+    "chain": "begin to wait behind a chain of N owners, each waiting for the next",
+    "search": "begin to wait behind N owners that each hold a permit and wait for two keys",
+}
 
 
 def locks(results: Results) -> str:
@@ -52,6 +60,16 @@ def other_applications(results: Results) -> str:
     ]
 
     return table(["command", "processor time", "instructions"], rows)
+
+
+def growth(results: Results) -> str:
+    columns = results["growth"]
+    rows = [
+        [label, *(f"{round(column[name]['instructions'], -2):,}" for column in columns.values())]
+        for name, label in CURVES.items()
+    ]
+
+    return table(["instructions to", *(f"N = {int(size):,}" for size in columns)], rows)
 
 
 def memory(results: Results) -> str:

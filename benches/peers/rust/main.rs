@@ -50,15 +50,11 @@ async fn serve() {
     let mut orders = Orders(BufReader::new(tokio::io::stdin()));
     let urls: Vec<String> = urls.split(',').map(str::to_owned).collect();
     let work = async {
-        let contestant = Contestant::new(name, urls.clone(), LEASE).await;
+        let contestant = Contestant::new(name, urls, LEASE).await;
         match what.as_str() {
             "alone" => alone(&contestant, &mut orders).await,
             "many" => many(&contestant, number, &mut orders).await,
-            "line" => line(async || contestant.lock().await, number, &mut orders).await,
-            "apart" => {
-                let own_client = async || Contestant::new(name, urls.clone(), LEASE).await.lock().await;
-                line(own_client, number, &mut orders).await;
-            }
+            "line" => line(&contestant, number, &mut orders).await,
             "hot" => hot(&contestant, number, &mut orders).await,
             _ => panic!("unknown: {what}"),
         }
@@ -172,7 +168,7 @@ struct Line {
     runs: watch::Sender<bool>,
 }
 
-async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Orders) {
+async fn line(contestant: &Contestant, waiters: u64, orders: &mut Orders) {
     let line = Rc::new(Line {
         waiting: RefCell::default(),
         requests: Cell::default(),
@@ -182,7 +178,7 @@ async fn line(new_lock: impl AsyncFn() -> Lock, waiters: u64, orders: &mut Order
         runs: watch::Sender::new(false),
     });
     for number in 0..=waiters {
-        let lock = new_lock().await;
+        let lock = contestant.lock().await;
         tokio::task::spawn_local(turns(line.clone(), lock));
         if number == 0 {
             line.grants.subscribe().wait_for(|grants| *grants == 1).await.expect("it is there");
