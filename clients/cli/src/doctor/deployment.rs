@@ -46,8 +46,8 @@ fn even(servers: &[Facts], nodes: usize) -> Option<Finding> {
     let (lost, fewer) = (nodes / 2 - 1, nodes - 1);
     let why = format!(
         "A majority of {nodes} nodes is {} of them, so locks survive the loss of {lost}. That is no better than with \
-         {fewer} nodes, so remove one or add one. All clients must use the same list of nodes: stop them, and let \
-         their locks expire, before you change it.",
+         {fewer} nodes, so remove one or add one. All clients must use the same list of nodes, so change it as \
+         docs/redlock.md describes.",
         nodes / 2 + 1
     );
     Some(first.finding("even", format!("the number of nodes is even: {nodes}"), why, Vec::new()))
