@@ -26,7 +26,7 @@ trap 'rm -f "$log"' EXIT
 # shellcheck disable=SC2317 # run_part calls it
 go_test() { # SERVER VERSIONS ARGUMENT...
     # The tests wait much more than they compute.
-    REDISLOCK_SERVERS=$1 "$2" go test -count 1 -timeout 30m -parallel 12 "${@:3}" . | tee "$log" || return
+    REDISLOCK_SERVERS=$1 "$2" go test -count 1 -timeout 30m -parallel $((6 * $(nproc))) "${@:3}" . | tee "$log" || return
 
     ! grep -qF '[no tests to run]' "$log" || return "$NO_TEST"
 }

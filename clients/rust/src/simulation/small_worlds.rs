@@ -317,7 +317,7 @@ fn in_every_order_nobody_holds_beside_another_and_nobody_stands_still() {
 
 #[test]
 #[ignore = "long: a million worlds"]
-fn soak_in_every_order_with_faults_before_anybody_queues() {
+fn in_every_order_with_faults_before_anybody_queues() {
     search(Fault::Hang, false);
     search(Fault::Death, false);
     search(Fault::HangAndReturn, false);
