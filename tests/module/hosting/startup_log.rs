@@ -33,10 +33,14 @@ fn the_recommended_setups_start_without_a_warning() {
             Group::start_with(&with_aof.module_args(["replicas", "2", "quarantine-time", "30000"]), 2);
         assert!(group.primary.log().contains("quarantine after a start"));
 
-        // The test has ended the first quarantine by hand, and a busy machine can delay the replicas.
+        // The test has ended the first quarantine by hand, and a busy machine can delay the replicas. They start together,
+        // so one may ask for its sync while the other's snapshot is being written.
+        let expected =
+            ["LOCK.QUARANTINE END", "no majority", "the running snapshot is older than its request"];
+
         for server in group.replicas.iter().chain([&group.primary]) {
             let mut lines = warnings(server);
-            lines.retain(|line| !line.contains("LOCK.QUARANTINE END") && !line.contains("no majority"));
+            lines.retain(|line| !expected.iter().any(|text| line.contains(text)));
             assert_eq!(lines, [""; 0]);
         }
     });
