@@ -428,8 +428,7 @@ fn rdb_aof_and_full_sync_include_evicted_locks() {
                 }
                 "a dump" => assert!(server.terminate().success()),
                 _ => {
-                    assert!(!cmd!(client, "BGREWRITEAOF").is_error());
-                    eventually(SOON, || client.info("aof_rewrite_in_progress").as_deref() == Some("0"));
+                    server.rewrite_aof();
                     server.kill9();
                 }
             }
