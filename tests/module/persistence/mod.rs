@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod crash;
+mod damaged_aof;
 mod default_user;
 mod evictions;
 mod failed_saves;
