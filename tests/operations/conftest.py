@@ -20,6 +20,7 @@ MARKERS = {
     "on_every_server": "servers behave differently here, so a thorough run uses all of REDISLOCK_SERVERS",
     "on_redis_7_0": "the manual's steps differ on Redis 7.0, which Debian 12 has, so every run adds that server",
     "thoroughly_on_redis_7_0": "only a thorough run adds Redis 7.0",
+    "thoroughly_on_valkey_sid": "Valkey 9.1.2 has a fix here, so a thorough run adds the Valkey of Debian's sid",
     "only_on_valkey_9": "needs a command of Valkey 9",
 }
 # All these servers sync their files to the disk. In memory, that does not stall them or other tests.
@@ -40,6 +41,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     needs_redis_7_0 = "on_redis_7_0" in markers or (IS_THOROUGH and "thoroughly_on_redis_7_0" in markers)
     if needs_redis_7_0 and "redis-7.0" not in servers:
         servers = [*servers, "redis-7.0"]
+
+    if IS_THOROUGH and "thoroughly_on_valkey_sid" in markers and "valkey-sid" not in servers:
+        servers = [*servers, "valkey-sid"]
 
     if "only_on_valkey_9" in markers:
         servers = ["valkey-9.1"]

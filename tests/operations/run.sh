@@ -15,7 +15,7 @@ MOST_WORKERS=$(pytest_workers 14)
 
 # Some steps of the manual are only for this server, so each run needs it.
 scripts/servers.sh redis-7.0 >/dev/null
-[[ ${THOROUGH:-} != yes ]] || scripts/servers.sh valkey-9.1 >/dev/null
+[[ ${THOROUGH:-} != yes ]] || scripts/servers.sh valkey-9.1 valkey-sid >/dev/null
 
 pytest=(pytest tests/operations)
 [[ ${THOROUGH:-} == yes ]] || pytest+=(-m "not thorough")

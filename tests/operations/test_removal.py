@@ -1,16 +1,15 @@
 """The removal of the module from each kind of deployment, and from a backup."""
 
-import re
-import shlex
 from contextlib import suppress
 
 import pytest
 from groups import Cluster, SentinelGroup, SingleServer
-from nodes import IS_THOROUGH, PASSWORD, Node, Site, succeeds
+from machines import run_block
+from nodes import IS_THOROUGH, PASSWORD, Node, Site
 from other_application import beside_other_applications
-from removal import PAGE, STEPS, follow_the_doctor, follow_the_page, unload
+from removal import STEPS, follow_the_doctor, follow_the_page, unload
 
-from kit.paths import MODULE, server_program
+from kit.paths import MODULE
 
 
 async def one_server(site: Site) -> SingleServer:
@@ -95,10 +94,21 @@ async def test_removal_from_an_old_backup(site: Site) -> None:
         await node.start()
     assert "AUX module data I can't load" in node.server.log()
 
-    *_, script = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-    script = script.replace("/usr/lib/redis/modules/libredislock.so", shlex.quote(str(MODULE)))
-    script = script.replace("redis-server", shlex.quote(str(server_program(site.server))))
-    await succeeds("timeout", 300, "sh", "-c", f'cd "$0"\n{script}\nwait', node.server.folder)
+    backup = node.server.folder / "dump.rdb"
+    whole = backup.read_bytes()
+
+    backup.unlink()
+    missing = await run_block(node, "maintenance", "Make a backup plain")
+    assert missing.status != 0, missing
+    assert not backup.exists()
+
+    backup.write_bytes(whole[:-20])
+    damaged = await run_block(node, "maintenance", "Make a backup plain")
+    assert damaged.status == 1, damaged
+
+    backup.write_bytes(whole)
+    intact = await run_block(node, "maintenance", "Make a backup plain")
+    assert intact.status == 0, intact
 
     await node.start()
     assert await node.ask("KEYS", "*") == ["customer"]
