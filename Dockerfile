@@ -1,4 +1,5 @@
 # An official image of Redis or Valkey, with the module. docs/containers.md says how to use it.
+# The default is not pinned to a tested version, because that might not read the files of a newer server.
 ARG SERVER=redis:8
 # What SERVER is built on: debian or alpine. They have different C libraries.
 ARG SYSTEM=debian
