@@ -7,13 +7,14 @@ majority, as in a partition. Their rivals reach all nodes.
 import asyncio
 import itertools
 import re
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 
 import pytest
 from groups import Deployment, operator
 from load import LOCK, LongHolder
 from machines import run_block
-from nodes import PASSWORD, Node, Site, run
+from nodes import PASSWORD, Node, Site, run, until
 
 from kit.paths import MODULE, ROOT
 
@@ -85,6 +86,32 @@ async def nodes_with_the_lock(nodes: list[Node]) -> list[Node]:
     assert outcome.status == 0, outcome
 
     return [node for node in nodes if f"{node.address}\n{LOCK}\n" in outcome.output]
+
+
+async def owners_at(nodes: list[Node]) -> dict[Node, str]:
+    """Reads them from the output of the page's command. Nodes at which the lock is free are left out."""
+    urls = NodeList(nodes).url()
+    outcome = await run_block(nodes[0], "redlock", "Show the owner at each node", REDISLOCK_NODES=urls, KEY=LOCK)
+    assert outcome.status == 0, outcome
+
+    by_address = dict(re.findall(r"([\d.]+:\d+)\nexclusive.*\n +held by (\S+)", outcome.output))
+    return {node: by_address[node.address] for node in nodes if node.address in by_address}
+
+
+@asynccontextmanager
+async def standbys_attempt(nodes: list[Node], owner: str) -> AsyncIterator[None]:
+    """Sends the coordinator's commands for an attempt that fails, and pauses before its release.
+
+    If the first node grants, the coordinator keeps that grant for a node timeout, to win a split vote. So a standby
+    that retries is in this state for most of the time.
+    """
+    for node in nodes:
+        await node.ask("LOCK.REENTER", LOCK, owner, 600_000, "HOLD", 1)
+
+    yield
+
+    for node in nodes:
+        await node.ask("LOCK.RELEASE", LOCK, owner, "ALL")
 
 
 class Change:
@@ -187,3 +214,34 @@ async def test_a_change_of_redlock_nodes_is_not_complete_while_an_old_holder_ren
     assert four[-1] in await nodes_with_the_lock(four)
     await holder.finishes()
     assert await nodes_with_the_lock(four) == []
+
+
+@pytest.mark.quick
+async def test_the_owners_show_an_old_holder_although_a_standby_has_its_key_at_the_new_redlock_node(site: Site) -> None:
+    four = sorted(await new_nodes(site, 4), key=lambda node: node.port)
+    added, *three = four
+
+    async def have_one_owner(nodes: list[Node]) -> bool:
+        owners = await owners_at(nodes)
+        return list(owners) == nodes and len(set(owners.values())) == 1
+
+    old_holder = await LongHolder.start(NodeList(three), LOCK)
+    await until("the old nodes show the holder", lambda: have_one_owner(three))
+    assert added not in await owners_at(four)
+
+    for standby in ("first-attempt", "second-attempt"):
+        async with standbys_attempt(four, standby):
+            assert await nodes_with_the_lock(four) == four, "the keys look as if the change were complete"
+            assert not await have_one_owner(four)
+            assert (await owners_at(four))[added] == standby
+
+    await old_holder.finishes()
+
+    # After its restart with the new list, the holder passes the same check.
+    holder = await LongHolder.start(NodeList(four), LOCK)
+    await until("all nodes show the holder", lambda: have_one_owner(four))
+
+    async with standbys_attempt(four, "third-attempt"):
+        assert await have_one_owner(four)
+
+    await holder.finishes()
