@@ -37,6 +37,11 @@ pub(crate) fn start<const N: usize>() -> [Server; N] {
     start_with(|builder| builder)
 }
 
+/// Starts nodes for [`requested_ttls`].
+pub(crate) fn start_with_command_log<const N: usize>() -> [Server; N] {
+    start_with(|builder| builder.config("slowlog-log-slower-than", 0).config("slowlog-max-len", 100_000))
+}
+
 pub(crate) fn redlock(servers: &[Server]) -> Redlock {
     Redlock::with_node_timeout(servers.iter().map(Server::url), PATIENCE).unwrap()
 }
@@ -85,6 +90,19 @@ pub(crate) fn calls(server: &Server, command: &str) -> u64 {
     let rest = statistics.lines().find_map(|line| line.strip_prefix(&prefix));
 
     rest.map_or(0, |rest| rest.split(',').next().unwrap().parse().unwrap())
+}
+
+/// The TTLs with which a node has run a command, named in upper case. The oldest comes first.
+pub(crate) fn requested_ttls(server: &Server, command: &str) -> Vec<Duration> {
+    let log = cmd!(server.connect(), "SLOWLOG", "GET", 100_000);
+    let requests = log.array().iter().rev().map(|entry| entry.array()[3].texts());
+
+    requests.filter(|words| words[0] == command).map(|words| ms(words[3].parse().unwrap())).collect()
+}
+
+/// A release waits for all nodes that are up, and follows all earlier requests on the same connections.
+pub(crate) async fn until_requests_have_run(redlock: &Redlock) {
+    redlock.try_acquire("barrier", TTL).await.unwrap().release().await.unwrap();
 }
 
 #[track_caller]
