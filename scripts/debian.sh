@@ -12,6 +12,7 @@ debian_mirror() {
 # With lists of its own, in ./apt, apt needs no root and leaves the sources of this machine alone.
 debian_apt() { # ARGUMENT...
     apt-get -qq -o "Dir::Etc::SourceList=$PWD/apt/list" -o "Dir::Etc::SourceParts=$PWD/apt/parts" \
+        -o "Dir::Etc::Preferences=$PWD/apt/preferences" \
         -o "Dir::State::Lists=$PWD/apt/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$PWD/apt" \
         -o "APT::Architecture=$(<apt/architecture)" -o "APT::Architectures=$(<apt/architecture)" \
         -o "APT::Sandbox::User=$(id -un)" -o Debug::NoLocking=true -o Acquire::Retries=3 "$@"
@@ -25,6 +26,14 @@ use_debian() { # SUITE ARCHITECTURE [deb-src]
     echo "$2" >apt/architecture
     echo "deb [$options target=Packages] $(debian_mirror) $1 main" >apt/list
     [[ $# == 2 ]] || echo "deb-src [$options] $(debian_mirror) $1 main" >>apt/list
+
+    debian_apt update
+}
+
+# After `use_debian sid`, makes debian_apt take these packages from experimental. Those that it lacks come from sid.
+prefer_experimental() { # PATTERNS
+    sed -i 'p; s/ sid main$/ experimental main/' apt/list
+    printf '%s\n' "Package: $1" 'Pin: release a=experimental' 'Pin-Priority: 900' >apt/preferences
 
     debian_apt update
 }
