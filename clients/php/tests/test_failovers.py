@@ -5,7 +5,9 @@ import re
 import signal
 from contextlib import ExitStack, suppress
 
+import pytest
 from support import LIBRARIES, Worker, address_of, end_quarantine, form_cluster, readme_block, refusal, start_group
+from versions import with_each_php_and_predis
 
 from kit.resp import ServerError
 from kit.server import Server
@@ -54,6 +56,36 @@ def test_under_sentinel(stack: ExitStack, programs: list[str]) -> None:
     for server in (primary, sentinels[0]):
         server.process.send_signal(signal.SIGSTOP)
     renew_and_hand_off(pairs, replicas)
+
+
+@with_each_php_and_predis
+@pytest.mark.parametrize("given_as", ["urls", "connections"])
+def test_predis_skips_silent_sentinels(stack: ExitStack, php: str, given_as: str) -> None:
+    primary = stack.enter_context(Server())
+    config = f"sentinel monitor locks {primary.host} {primary.port} 2"
+    first, second, third = [stack.enter_context(Server(is_sentinel=True, config=config)) for _ in range(3)]
+
+    worker = Worker(stack, php)
+    worker.define(urls=[f"tcp://{each.address}?timeout=2" for each in (first, second, third)])
+    worker.run(rf"""
+        $connections = array_map((new Predis\Connection\Factory())->create(...), $urls);
+        $connect = fn () => new Predis\Client(${given_as}, ['replication' => 'sentinel', 'service' => 'locks']);
+    """)
+
+    # Each call makes a new client, and has only one attempt.
+    take = r"return (new Redislock\Locks($connect, retryFor: 0))->lock('k', 600)->run(fn () => true, wait: 0)"
+    assert worker.run(take)
+
+    for sentinel in (first, second):
+        sentinel.process.send_signal(signal.SIGSTOP)
+    assert worker.run(take)
+
+    third.process.send_signal(signal.SIGSTOP)
+    worker.send(take)
+    assert worker.answer()["transient"]
+
+    first.process.send_signal(signal.SIGCONT)
+    assert worker.run(take), "a Sentinel that was skipped is asked again"
 
 
 def test_in_a_cluster(stack: ExitStack, programs: list[str]) -> None:
