@@ -3,9 +3,10 @@
 from contextlib import ExitStack
 
 import pytest
-from support import LIBRARIES, Worker, address_of
-from versions import with_oldest_and_newest_php
+from support import HERE, LIBRARIES, Worker, address_of
+from versions import with_each_php_and_predis, with_oldest_and_newest_php
 
+from kit.server import Server
 from kit.states import Group
 from kit.waiting import until
 
@@ -72,8 +73,7 @@ def test_every_method_in(stack: ExitStack, php: str, state: str) -> None:
 
     for worker in workers:
         worker.run(f"ini_set('error_log', '{group.primary.folder}/warnings')")
-        for number, (kind, _) in enumerate(CELLS):
-            worker.run(f"$key = 'cell {worker.process.pid} {number}'; {SETUPS[kind]}; $cells[] = [$key, $lock]")
+        set_up_all(worker)
 
     with group.state(state):
         for worker in workers:
@@ -84,6 +84,11 @@ def test_every_method_in(stack: ExitStack, php: str, state: str) -> None:
 
     stranded = group.primary.call("KEYS", "*cell *")
     assert not stranded, stranded
+
+
+def set_up_all(worker: Worker) -> None:
+    for number, (kind, _) in enumerate(CELLS):
+        worker.run(f"$key = 'cell {worker.process.pid} {number}'; {SETUPS[kind]}; $cells[] = [$key, $lock]")
 
 
 def call_all(worker: Worker, state: str) -> None:
@@ -97,6 +102,47 @@ def call_all(worker: Worker, state: str) -> None:
         else:
             assert answer == {"value": True}, (cell, answer)
             assert cell not in MUST_FAIL.get(state, GRANTS), cell
+
+
+@with_each_php_and_predis
+@pytest.mark.parametrize("is_outage", [False, True], ids=["healthy", "outage"])
+def test_no_method_causes_a_deprecation_notice(stack: ExitStack, php: str, is_outage: bool) -> None:
+    server = stack.enter_context(Server())
+    log = server.folder / "php.log"
+    sources = HERE.parent / "src"
+
+    worker = Worker(stack, php)
+    worker.run(f"""
+        error_reporting(E_ALL);
+        ini_set('log_errors', '1');
+        ini_set('error_log', '{log}');
+    """)
+    worker.boot({"client": "predis", "default": address_of(server)}, retry_for=0, default_ttl=600)
+
+    # PHP reports deprecated syntax when it compiles a file.
+    for file in sources.rglob("*.php"):
+        worker.run(f"require_once '{file}'")
+
+    set_up_all(worker)
+    server.call("CONFIG", "SET", "min-replicas-to-write", int(is_outage))
+
+    for number, (_, expression) in enumerate(CELLS):
+        worker.send(f"[$key, $lock] = $cells[{number}]; return {expression}")
+        answer = worker.answer()
+        error = answer.get("error", "")
+        assert answer.get("value") or "needs Redis 7.0" in error or (is_outage and "NOREPLICAS" in error), answer
+
+    # The releases that have failed are sent at the end of the script.
+    server.call("CONFIG", "SET", "min-replicas-to-write", 0)
+    worker.send("trigger_error('notices reach the log', E_USER_DEPRECATED); exit")
+    assert worker.process.wait(120) == 0
+
+    logged = log.read_text()
+    assert "notices reach the log" in logged
+    assert ("will be sent again" in logged) == is_outage
+
+    # The libraries and frameworks have notices of their own.
+    assert [line for line in logged.splitlines() if f" in {sources}" in line] == []
 
 
 def test_a_lost_majority_ends_symfonys_wait(stack: ExitStack, php: str) -> None:
