@@ -55,7 +55,7 @@ async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock
     let waits = !matches!(request.wait(), Wait::UpTo(Duration::ZERO));
     tokio::select! {
         biased;
-        lock = client.acquire(request, args.exec()) => lock,
+        lock = client.acquire(request, args) => lock,
         never = show_wait(client, request, args.json), if waits => match never {},
     }
 }
@@ -73,7 +73,7 @@ async fn show_wait(client: &Client, request: &Request, as_json: bool) -> Infalli
             sleep(Duration::from_secs(1)).await;
         }
     }
-    let _shown = spinner(&request.keys.join(" "));
+    let _shown = spinner(&request.shown_keys());
     pending().await
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::Owner;
+use redislock_client::Owner;
 
 /// Any bytes, so that they can be read and cannot change the terminal.
 pub(crate) fn text(bytes: &[u8]) -> String {
