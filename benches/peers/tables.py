@@ -58,7 +58,7 @@ def on_redis(language: str, names: list[str], start: StartRedis = redis_server, 
 
 
 def queues(contestants: list[Contestant], sizes: list[int]) -> Table:
-    """Hand-offs on loopback, with one column for each number of waiters."""
+    """Hand-offs, with one column for each number of waiters."""
     return {
         f"{size:,}": in_batches(contestants, partial(one_queue, waiters=size), repeats(2))
         for size in (sizes[-1:] if SMOKE else sizes)
@@ -96,14 +96,21 @@ def contended_lock(language: str) -> Table:
     return {"contended": {each.name: contended(each, workers) for each in contestants}}
 
 
+def redlock_libraries(start: StartRedis) -> list[Contestant]:
+    in_rust = on_redis("rust", ["redislock-redlock", "redislock", "rslock"], start, REDLOCK_NODES)
+
+    return in_rust + on_redis("node", ["redis-semaphore", "node-redlock"], start, REDLOCK_NODES)
+
+
 def redlock() -> Table:
-    in_rust = on_redis("rust", ["redislock-redlock", "redislock", "rslock"], nodes=REDLOCK_NODES)
-    contestants = in_rust + on_redis("node", ["redis-semaphore", "node-redlock"], nodes=REDLOCK_NODES)
+    contestants = redlock_libraries(redis_server)
+    in_rust = [each for each in contestants if each.language == "rust"]
 
     return {
         "free": alone(contestants),
         "many tasks": alone(in_rust, tasks=MANY_TASKS),
-        **queues(contestants, [200]),
+        # Loopback would hide the round trips of a hand-off, and the collisions of waiters that poll.
+        **queues(redlock_libraries(distant_redis_server), [1, 200]),
         "free, one killed": alone(contestants, partial(signal_last, signal.SIGKILL)),
         "free, one hangs": alone(contestants, partial(signal_last, signal.SIGSTOP)),
     }
@@ -154,7 +161,7 @@ TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
     "memory": Measurement(memory, []),
-    "redlock": Measurement(redlock, ["rust", "node"]),
+    "redlock": Measurement(redlock, ["rust", "node", "delay"]),
     **{name: Measurement(partial(uncontended, name), [name]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),
     "python-clients": Measurement(python_clients, ["python"]),
