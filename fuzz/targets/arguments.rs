@@ -20,7 +20,7 @@ mod reply;
 mod string;
 
 use arguments::Args;
-use command_spec::{Keys, Spec};
+use command_spec::{KeySpec, Spec};
 use libfuzzer_sys::fuzz_target;
 use reply::Error;
 use std::ffi::c_int;
@@ -107,7 +107,7 @@ static SPEC: Spec = Spec {
     complexity: c"",
     flags: c"",
     categories: "",
-    keys: Keys::None,
+    keys: KeySpec::None,
 };
 
 /// Reads what the commands read, in their order.
