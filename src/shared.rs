@@ -7,7 +7,7 @@
 
 use crate::ffi::main_thread::MainThread;
 use crate::ffi::{Ctx, detached};
-use crate::keyspace::Tracker;
+use crate::keyspace::RemovedLocks;
 use crate::message::Message;
 use crate::server::clock::Clock;
 use crate::server::{client_events, cluster};
@@ -20,7 +20,7 @@ struct Shared {
     is_primary: AtomicBool,
     inbox: MainThread<Vec<Message>>,
     timers: MainThread<Timers>,
-    tracker: Tracker,
+    removed_locks: RemovedLocks,
 }
 
 static SHARED: Shared = Shared {
@@ -28,7 +28,7 @@ static SHARED: Shared = Shared {
     is_primary: AtomicBool::new(true),
     inbox: MainThread::new(Vec::new()),
     timers: MainThread::new(Timers::new()),
-    tracker: Tracker::new(),
+    removed_locks: RemovedLocks::new(),
 };
 
 /// Prepares all parts when the module is loaded.
@@ -68,6 +68,6 @@ pub(crate) fn timers() -> RefMut<'static, Timers> {
 }
 
 /// The locks that the server or other commands have removed from their keys.
-pub(crate) fn tracker() -> &'static Tracker {
-    &SHARED.tracker
+pub(crate) fn removed_locks() -> &'static RemovedLocks {
+    &SHARED.removed_locks
 }

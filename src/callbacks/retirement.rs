@@ -7,7 +7,7 @@ use crate::ffi::data_type::{self, AuxMode};
 use crate::ffi::{Ctx, QueryCtx, value};
 use crate::server::files::{self, Files};
 use crate::server::settings::{self, RETIRE};
-use crate::shared::{clock, timers, tracker};
+use crate::shared::{clock, removed_locks, timers};
 use crate::state::{self, State};
 use std::ffi::CStr;
 
@@ -32,7 +32,9 @@ pub(super) fn tick() {
 
 /// Whether the module has nothing to store any more, not even the token counter.
 pub(super) fn is_complete(state: &State) -> bool {
-    RETIRE.is_on() && !state.quorum.uses_quarantine() && value::count() + tracker().evicted().count() == 0
+    RETIRE.is_on()
+        && !state.quorum.uses_quarantine()
+        && value::count() + removed_locks().evicted().count() == 0
 }
 
 pub(super) fn forked(ctx: &QueryCtx) {

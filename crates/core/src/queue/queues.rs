@@ -151,7 +151,11 @@ impl Queues {
     /// All keys of a request are in one slot, so its first key represents the others.
     ///
     /// One call looks at `count` queues, and moves the cursor past them. After the last queue, it is 0 again.
-    pub fn samples<'a>(&'a self, cursor: &mut u64, count: usize) -> impl Iterator<Item = Key<'a>> + use<'a> {
+    pub fn first_keys<'a>(
+        &'a self,
+        cursor: &mut u64,
+        count: usize,
+    ) -> impl Iterator<Item = Key<'a>> + use<'a> {
         let is_first_key = |queue: &QueueId| self.head(*queue).is_some_and(|head| head.queues[0] == *queue);
 
         let queues = self.all.range(QueueId(*cursor)..).map(|(queue, _)| *queue);
@@ -196,7 +200,7 @@ impl Queues {
     }
 
     /// The request of an owner in this queue. There is at most one.
-    pub(crate) fn own(&self, owner: &[u8], queue: QueueId) -> Option<WaiterId> {
+    pub(crate) fn request_of(&self, owner: &[u8], queue: QueueId) -> Option<WaiterId> {
         let arrival = self.by_owner.get(owner)?.get(queue)?;
         Some(self.waiters[&arrival].id)
     }
@@ -224,7 +228,7 @@ impl Queues {
     }
 
     /// The youngest waiter of this user that names the owner with HOLDING.
-    pub(crate) fn naming(&self, owner: &Owner, user: User) -> Option<&Waiter> {
+    pub(crate) fn waiter_holding(&self, owner: &Owner, user: User) -> Option<&Waiter> {
         if self.by_holding.is_empty() {
             return None;
         }

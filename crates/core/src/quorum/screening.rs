@@ -8,7 +8,7 @@
 //! with the module answers with the offset at which the transaction begins. One without it discards the transaction.
 //! Its routine acknowledgement may have that offset by chance, but comes only once a second.
 
-use super::terms::{Ack, Link, LinkState};
+use super::types::{Ack, Link, LinkState};
 use crate::time::Millis;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
