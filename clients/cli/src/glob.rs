@@ -1,44 +1,49 @@
-//! Patterns for keys, as SCAN and KEYS have them, for keys that the server cannot choose itself.
+//! Glob-style patterns in the dialect of SCAN and KEYS. LOCK.BUSY has no MATCH option, so its keys are filtered here.
 
-/// Whether the whole key fits the pattern. `*` stands for any bytes, `?` for one byte, `[a-z]` for one byte of a set, and
-/// `[^a-z]` for one byte that is not in the set. The byte after a backslash stands for itself.
-pub(crate) fn fits(mut pattern: &[u8], mut key: &[u8]) -> bool {
-    // Behind the last star, and what it may still begin with. An earlier star need not be tried again.
-    let mut retry: Option<(&[u8], &[u8])> = None;
+/// Whether the whole key matches the pattern. `*` matches any bytes, `?` one byte, `[a-z]` one byte of a class, and
+/// `[^a-z]` one byte outside of it. A backslash escapes the next byte.
+pub(crate) fn matches(mut pattern: &[u8], mut key: &[u8]) -> bool {
+    // The pattern after the last star, and the part of the key that this star has not consumed. After a mismatch, the
+    // star consumes one more byte, and matching resumes there. Earlier stars never need to be tried again.
+    let mut backtrack: Option<(&[u8], &[u8])> = None;
+
     loop {
         if let [b'*', rest @ ..] = pattern {
             pattern = rest;
-            retry = Some((rest, key));
+            backtrack = Some((rest, key));
         } else if key.is_empty() {
             return pattern.is_empty();
-        } else if let Some(rest) = one(pattern, key[0]) {
+        } else if let Some(rest) = match_byte(pattern, key[0]) {
             (pattern, key) = (rest, &key[1..]);
-        } else if let Some((rest, [_, later @ ..])) = retry {
+        } else if let Some((rest, [_, later @ ..])) = backtrack {
             (pattern, key) = (rest, later);
-            retry = Some((rest, later));
+            backtrack = Some((rest, later));
         } else {
             return false;
         }
     }
 }
 
-/// What follows in the pattern, if it begins with something that this byte fits.
-fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
-    let (fits, rest) = match pattern {
+/// Matches one byte against the pattern's first element. Returns the rest of the pattern, or `None` for a mismatch.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    let (is_match, rest) = match pattern {
         [] => return None,
         [b'?', rest @ ..] => (true, rest),
-        [b'[', rest @ ..] => set(rest, byte),
+        [b'[', rest @ ..] => match_class(rest, byte),
         [b'\\', escaped, rest @ ..] => (*escaped == byte, rest),
-        [same, rest @ ..] => (*same == byte, rest),
+        [literal, rest @ ..] => (*literal == byte, rest),
     };
-    fits.then_some(rest)
+
+    is_match.then_some(rest)
 }
 
-/// Whether a set, whose `[` has been read, has this byte; and what follows it. A set without end ends with the pattern.
-fn set(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
+/// Returns whether a class contains the byte, and the pattern after the class. `pattern` begins after the `[`. As in
+/// Redis, a class without a `]` extends to the end of the pattern.
+fn match_class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let is_negated = pattern.first() == Some(&b'^');
     let mut rest = &pattern[usize::from(is_negated)..];
     let mut found = false;
+
     loop {
         rest = match rest {
             [] => return (found != is_negated, rest),
@@ -51,8 +56,8 @@ fn set(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
                 found |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 rest
             }
-            [one, rest @ ..] => {
-                found |= *one == byte;
+            [literal, rest @ ..] => {
+                found |= *literal == byte;
                 rest
             }
         };
@@ -61,11 +66,11 @@ fn set(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::fits;
+    use super::matches;
 
     #[test]
     fn patterns_choose_as_the_server_does() {
-        for (pattern, chosen, left) in [
+        for (pattern, matching, others) in [
             ("*", &["", "a", "a/b"][..], &[][..]),
             ("orders:*", &["orders:", "orders:1:2"], &["order:1", "xorders:1"]),
             (
@@ -83,11 +88,11 @@ mod tests {
             (r"[\]]", &["]"], &["\\"]),
             ("{a,b}", &["{a,b}"], &["a"]),
         ] {
-            for key in chosen {
-                assert!(fits(pattern.as_bytes(), key.as_bytes()), "{pattern} {key}");
+            for key in matching {
+                assert!(matches(pattern.as_bytes(), key.as_bytes()), "{pattern} {key}");
             }
-            for key in left {
-                assert!(!fits(pattern.as_bytes(), key.as_bytes()), "{pattern} {key}");
+            for key in others {
+                assert!(!matches(pattern.as_bytes(), key.as_bytes()), "{pattern} {key}");
             }
         }
     }

@@ -1,221 +1,146 @@
-//! `redislock info`, `list`, `waiters` and `break`.
+//! `redislock info`, `waiters`, `list` and `break`. Each asks all nodes, and prints one result for each.
 
-use std::time::Duration;
+use serde_json::{Value as Json, json};
 
-use serde_json::{Value, json};
-
-use crate::args::{Args, Command};
-use crate::ask::{ALL, Answer, Peer, Peers, refusal, whose};
-use crate::client::{Broken, Client, HolderInfo, LockInfo, PerNode, Vote, WaiterInfo, failure, status};
+use crate::args::{Args, Break};
+use crate::client::{Client, PerNode, node_failure};
 use crate::exit::{End, Failure, UNAVAILABLE};
-use crate::list;
-use crate::lock::{self, Lock};
-use crate::output::{report, write};
-use crate::owner::{self, Taken};
-use crate::words::{label, millis, name, text, time};
+use crate::format::escaped;
+use crate::name::Name;
+use crate::output::{Output, print, print_json_answer};
+use crate::owner::{self, Confirmation, Revoked};
+use crate::query::{ALL, Answer, classify_refusal};
+use crate::{list, lock, lock_json, lock_text};
 
-pub(crate) async fn run(args: &Args) -> Result<End, Failure> {
+/// One node's result in both formats.
+struct Rendered {
+    text: String,
+    json: Json,
+}
+
+pub(crate) async fn info(args: &Args, key: &Name) -> Result<End, Failure> {
     let client = Client::new(args)?;
-    let as_json = args.json;
-    match &args.command {
-        Command::Info(key) => {
-            let locks =
-                lock::ask_nodes(&client, &lock::resolve_key(&client, key.name()).await, None, 1).await;
-            let locks = answered(locks, |lock| Ok((lock.info?, lock.peers)));
-            show(as_json, locks, info_json, info_text)
-        }
-        Command::List { pattern, owner } => {
-            let names = |keys: &Vec<Vec<u8>>| keys.iter().map(|key| text(key)).collect::<Vec<_>>();
-            let answers = match owner {
-                Some(owner) => owner::keys(&client, pattern, owner, as_json).await?,
-                None => list::keys(&client, pattern, as_json).await,
-            };
-            show(as_json, answers, |keys| json!(names(keys)), |keys| names(keys).join("\n"))
-        }
-        Command::Waiters(key) => {
-            let locks =
-                lock::ask_nodes(&client, &lock::resolve_key(&client, key.name()).await, None, ALL).await;
-            let locks = answered(locks, |lock| Ok((lock.waiters?, lock.peers)));
-            show(as_json, locks, waiters_json, waiters_text)
-        }
-        Command::Break { key: Some(key), owner, fence, .. }
-        | Command::Break { named_key: Some(key), owner, fence, .. } => {
-            let key = &lock::resolve_key(&client, key).await;
-            let owner = match owner {
-                Some(owner) => Some(lock::resolve_owner(&client, key, owner).await?),
-                None => None,
-            };
-            let answers = client.break_lock(key, owner.as_deref(), *fence).await?;
-            let as_text = |broken: &Broken| broken_text(key, owner.as_deref(), broken);
-            show(as_json, answers, |broken| json!(broken.holders), as_text)
-        }
-        Command::Break { key: None, owner: Some(owner), yes, .. } => {
-            let answers = owner::take_all(&client, owner, *yes, as_json).await?;
-            let as_value = |taken: &Taken| json!({ "revoked": taken.revoked, "withdrawn": taken.withdrawn });
-            let as_text = |taken: &Taken| {
-                format!("{} locks revoked, {} requests withdrawn", taken.revoked, taken.withdrawn)
-            };
-            show(as_json, answers, as_value, as_text)
-        }
-        _ => Ok(End::Code(0)),
+    let key = lock::resolve_key(&client, key).await;
+    let states = lock::ask_nodes(&client, &key, None, 1).await;
+
+    print_results(args.output(), states, |state| {
+        let info = state.info?;
+
+        Ok(Rendered {
+            text: lock_text::info(info.as_ref(), &state.peers),
+            json: lock_json::info(info.as_ref(), &state.peers),
+        })
+    })
+}
+
+pub(crate) async fn waiters(args: &Args, key: &Name) -> Result<End, Failure> {
+    let client = Client::new(args)?;
+    let key = lock::resolve_key(&client, key).await;
+    let states = lock::ask_nodes(&client, &key, None, ALL).await;
+
+    print_results(args.output(), states, |state| {
+        let waiters = state.waiters?;
+
+        Ok(Rendered {
+            text: lock_text::waiters(&waiters, &state.peers),
+            json: lock_json::waiters(&waiters, &state.peers),
+        })
+    })
+}
+
+pub(crate) async fn list_keys(args: &Args, pattern: &str, owner: Option<&Name>) -> Result<End, Failure> {
+    let client = Client::new(args)?;
+    let output = args.output();
+
+    let results = match owner {
+        Some(owner) => owner::keys(&client, pattern, owner, output).await?,
+        None => list::keys(&client, pattern, output).await,
+    };
+
+    print_results(output, results, |keys| {
+        let keys: Vec<_> = keys.iter().map(|key| escaped(key)).collect();
+        Ok(Rendered { text: keys.join("\n"), json: keys.into() })
+    })
+}
+
+pub(crate) async fn break_locks(args: &Args, options: &Break) -> Result<End, Failure> {
+    let client = Client::new(args)?;
+
+    match options.key() {
+        Some(key) => break_one_lock(&client, key, options, args.output()).await,
+        None => break_all_of_owner(&client, options, args.output()).await,
     }
 }
 
-fn broken_text(key: &[u8], owner: Option<&[u8]>, Broken { holders, left }: &Broken) -> String {
-    let (key, s) = (text(key), if *holders == 1 { "" } else { "s" });
-    match (holders, owner, left) {
-        (0, None, _) => format!("Nobody holds {key}."),
-        (0, Some(owner), _) => {
-            format!("{} does not hold {key}, or has another fence.", text(owner))
-        }
-        (_, _, None) => format!("Taken away from {holders} holder{s}."),
-        (_, _, Some(left)) => {
-            let left = time(Duration::from_secs(left.as_secs() + 1));
-            format!(
-                "Taken away from {holders} holder{s}. A command may run for up to {left} until it is told to end."
-            )
-        }
-    }
-}
-
-/// Shows every server's answer. The status tells whether any of them answered, and if not, why.
-pub(crate) fn show<T>(
-    as_json: bool,
-    answers: Vec<PerNode<T>>,
-    as_value: impl Fn(&T) -> Value,
-    as_text: impl Fn(&T) -> String,
+async fn break_one_lock(
+    client: &Client,
+    key: &Name,
+    options: &Break,
+    output: Output,
 ) -> Result<End, Failure> {
-    let several = answers.len() > 1;
-    let statuses = answers.iter().map(|(_, answer)| answer.as_ref().err().map_or(0, status));
-    let code = statuses.min().unwrap_or(UNAVAILABLE);
-    for (node, answer) in &answers {
-        match answer {
-            Ok(answer) if as_json => line(&json!({ "node": node, "answer": as_value(answer) }).to_string())?,
-            Ok(answer) => {
-                line(if several { node } else { "" })?;
-                line(&as_text(answer))?;
+    let key = lock::resolve_key(client, key).await;
+    let owner = match &options.owner {
+        Some(owner) => Some(lock::resolve_owner(client, &key, owner).await?),
+        None => None,
+    };
+
+    let results = client.break_lock(&key, owner.as_deref(), options.fence).await?;
+
+    print_results(output, results, |broken| {
+        Ok(Rendered { text: lock_text::broken(&key, owner.as_deref(), &broken), json: json!(broken.holders) })
+    })
+}
+
+async fn break_all_of_owner(client: &Client, options: &Break, output: Output) -> Result<End, Failure> {
+    let owner = options.owner.as_ref().expect("clap requires a key or an owner");
+    let confirmation = if options.yes { Confirmation::Given } else { Confirmation::Ask };
+
+    let results = owner::revoke_all(client, owner, confirmation, output).await?;
+
+    print_results(output, results, |Revoked { locks, requests }| {
+        Ok(Rendered {
+            text: format!("{locks} locks revoked, {requests} requests withdrawn"),
+            json: json!({ "revoked": locks, "withdrawn": requests }),
+        })
+    })
+}
+
+/// Prints each node's result or error. `render` fails if the node has refused the part that is to be shown.
+///
+/// The exit status is the lowest of all nodes, so it is 0 if any node has answered.
+fn print_results<T>(
+    output: Output,
+    results: Vec<PerNode<T>>,
+    render: impl Fn(T) -> Answer<Rendered>,
+) -> Result<End, Failure> {
+    let has_several_nodes = results.len() > 1;
+    let mut code = UNAVAILABLE;
+
+    for (node, result) in results {
+        let rendered = match result.and_then(|result| render(result).map_err(classify_refusal)) {
+            Ok(rendered) => rendered,
+            Err(why) => {
+                let failure = node_failure(&node, &why);
+                output.error(&failure);
+                code = code.min(failure.code);
+                continue;
             }
-            Err(vote) => report(as_json, &failure(node, vote)),
+        };
+
+        match output {
+            Output::Json => print_json_answer(&node, rendered.json)?,
+            Output::Text if has_several_nodes => {
+                print_unless_empty(&node)?;
+                print_unless_empty(&rendered.text)?;
+            }
+            Output::Text => print_unless_empty(&rendered.text)?,
         }
+        code = 0;
     }
+
     Ok(End::Code(code))
 }
 
-/// Writes a line, unless there is nothing in it.
-fn line(text: &str) -> Result<(), Failure> {
-    if text.is_empty() { Ok(()) } else { write(&format!("{text}\n")) }
-}
-
-/// What is wanted of each node's answer. A refusal is none.
-fn answered<T>(locks: Vec<PerNode<Lock>>, part: impl Fn(Lock) -> Answer<T>) -> Vec<PerNode<T>> {
-    let part = |lock: Result<Lock, Vote>| lock.and_then(|lock| part(lock).map_err(refusal));
-    locks.into_iter().map(|(node, lock)| (node, part(lock))).collect()
-}
-
-fn info_text((info, peers): &(Option<LockInfo>, Answer<Peers>)) -> String {
-    let Some(info) = info else { return "free".to_owned() };
-    let limit = info.limit.map(|limit| format!(", at most {limit}")).unwrap_or_default();
-    let mut lines = vec![format!("{}{limit}, {} waiting", info.mode, info.waiters)];
-    lines.extend(info.holders.iter().map(|holder| holder_text(holder, peers)));
-    lines.join("\n")
-}
-
-fn holder_text(holder: &HolderInfo, peers: &Answer<Peers>) -> String {
-    if holder.owner.is_empty() {
-        return format!("  held by {}, {} left", name(&holder.owner), time(holder.ttl));
-    }
-    let session = if holder.session { ", bound to its connection" } else { "" };
-    let label = match holder.label.as_str() {
-        "" => String::new(),
-        given => format!("\n    label: {}", label(given)),
-    };
-
-    format!(
-        "  held by {} with fence {} ({} holds{}) for {}, {} left{session}, client {}{label}",
-        text(&holder.owner),
-        holder.fence,
-        holder.holds,
-        permits_text(holder.permits),
-        time(holder.held),
-        time(holder.ttl),
-        whose(holder.client, peers),
-    )
-}
-
-fn waiters_text((waiters, peers): &(Vec<WaiterInfo>, Answer<Peers>)) -> String {
-    if waiters.is_empty() {
-        return "nobody waits".to_owned();
-    }
-    waiters.iter().map(|waiter| waiter_text(waiter, peers)).collect::<Vec<_>>().join("\n")
-}
-
-fn waiter_text(waiter: &WaiterInfo, peers: &Answer<Peers>) -> String {
-    let left = waiter.timeout.map_or("without limit".to_owned(), |left| format!("{} left", time(left)));
-    let (owner, client) = (text(&waiter.owner), whose(waiter.client, peers));
-    format!(
-        "{owner} ({}{}) for {}, {left}, client {client}",
-        waiter.mode,
-        permits_text(waiter.permits),
-        time(waiter.waited)
-    )
-}
-
-/// As in the server's replies, only a weight above 1 is shown.
-fn permits_text(permits: u64) -> String {
-    if permits > 1 { format!(", {permits} permits") } else { String::new() }
-}
-
-fn with_permits(mut entry: Value, permits: u64) -> Value {
-    if permits > 1 {
-        entry["permits"] = permits.into();
-    }
-    entry
-}
-
-fn info_json((info, peers): &(Option<LockInfo>, Answer<Peers>)) -> Value {
-    let Some(info) = info else { return Value::Null };
-    let holders: Vec<_> = info.holders.iter().map(|holder| holder_json(holder, peers)).collect();
-    json!({ "mode": info.mode, "limit": info.limit, "waiters": info.waiters, "holders": holders })
-}
-
-pub(crate) fn holder_json(holder: &HolderInfo, peers: &Answer<Peers>) -> Value {
-    let entry = json!({
-        "owner": text(&holder.owner),
-        "label": label(&holder.label),
-        "host": holder.host.as_deref().map(label),
-        "process": holder.process,
-        "holds": holder.holds,
-        "fence": holder.fence,
-        "ttl_ms": millis(holder.ttl),
-        "held_ms": millis(holder.held),
-        "session": holder.session,
-        "client": client_json(holder.client, peers),
-    });
-
-    with_permits(entry, holder.permits)
-}
-
-fn waiters_json((waiters, peers): &(Vec<WaiterInfo>, Answer<Peers>)) -> Value {
-    let waiter = |waiter: &WaiterInfo| {
-        let entry = json!({
-            "owner": text(&waiter.owner),
-            "label": label(&waiter.label),
-            "mode": waiter.mode,
-            "waited_ms": millis(waiter.waited),
-            "timeout_ms": waiter.timeout.map(millis),
-            "client": client_json(waiter.client, peers),
-        });
-
-        with_permits(entry, waiter.permits)
-    };
-    waiters.iter().map(waiter).collect()
-}
-
-/// A connection, with who is at its other end where that may be asked.
-fn client_json(id: Option<u64>, peers: &Answer<Peers>) -> Value {
-    let Some(id) = id else { return Value::Null };
-    match peers.as_ref().ok().and_then(|peers| peers.get(&id)) {
-        Some(Peer { addr, name, user }) => json!({ "id": id, "addr": addr, "name": name, "user": user }),
-        None => json!({ "id": id }),
-    }
+fn print_unless_empty(text: &str) -> Result<(), Failure> {
+    if text.is_empty() { Ok(()) } else { print(&format!("{text}\n")) }
 }

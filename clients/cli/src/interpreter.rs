@@ -10,7 +10,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::words::text;
+use crate::format::escaped;
 
 /// Linux reads only so many bytes of a `#!` line.
 const MAX_SHEBANG_LENGTH: u64 = 256;
@@ -28,7 +28,7 @@ pub(crate) fn why_not_found(program: &OsStr) -> Option<String> {
         return Some(CRLF_ADVICE.to_owned());
     }
 
-    Some(format!("the interpreter {} in its #! line was not found", text(interpreter)))
+    Some(format!("the interpreter {} in its #! line was not found", escaped(interpreter)))
 }
 
 /// Whether the program is a script whose `#!` line ends with CRLF.

@@ -1,68 +1,96 @@
-//! The keys that are locked or waited for.
+//! Finds the keys of the locks that are held or waited for.
 
-use crate::ask::{self, ALL, Answer, Queue, Walk, refusal};
 use crate::client::redis::{Value, cmd};
 use crate::client::{Client, PerNode, Server, Vote};
 use crate::glob;
-use crate::output::warn;
+use crate::output::Output;
+use crate::query::{self, ALL, Answer, LockScan, Queue, classify_refusal};
 
-/// The keys of all locks that somebody holds or waits for.
-pub(crate) async fn keys(client: &Client, pattern: &str, as_json: bool) -> Vec<PerNode<Vec<Vec<u8>>>> {
+pub(crate) type Keys = Vec<Vec<u8>>;
+
+/// The sorted keys that match the pattern, for each node. `output` is for warnings.
+pub(crate) async fn keys(client: &Client, pattern: &str, output: Output) -> Vec<PerNode<Keys>> {
     let mut answers = Vec::new();
+
     for (node, servers) in client.servers().await {
-        answers.push((node, keys_of(servers, pattern, as_json).await));
+        let keys = match servers {
+            Ok(servers) => keys_at_node(&servers, pattern, output).await,
+            Err(why) => Err(why),
+        };
+        answers.push((node, keys));
     }
+
     answers
 }
 
-async fn keys_of(
-    servers: Result<Vec<Server>, Vote>,
-    pattern: &str,
-    as_json: bool,
-) -> Result<Vec<Vec<u8>>, Vote> {
+/// A node has several servers if it is a cluster.
+async fn keys_at_node(servers: &[Server], pattern: &str, output: Output) -> Result<Keys, Vote> {
     let mut keys = Vec::new();
-    for server in servers? {
-        keys.extend(keys_at(&server, pattern, as_json).await?);
+    for server in servers {
+        keys.extend(keys_at_server(server, pattern, output).await?);
     }
-    // A slot that moves meanwhile is seen twice.
+
+    // Two servers can report the same key if its slot migrates meanwhile.
     keys.sort();
     keys.dedup();
     Ok(keys)
+}
+
+pub(crate) async fn keys_at_server(server: &Server, pattern: &str, output: Output) -> Result<Keys, Vote> {
+    let mut keys = held_keys(server, pattern).await?;
+
+    // SCAN misses a lock that has waiters but no holder, since its key does not exist.
+    for queue in fetch_queues(server, output).await? {
+        let is_in_database = server.db().is_none_or(|db| db == queue.db);
+
+        if is_in_database && glob::matches(pattern.as_bytes(), &queue.key) {
+            keys.push(queue.key);
+        }
+    }
+
+    keys.sort();
+    keys.dedup();
+    Ok(keys)
+}
+
+async fn held_keys(server: &Server, pattern: &str) -> Result<Keys, Vote> {
+    let mut scan = LockScan::default();
+    let mut keys = Vec::new();
+
+    loop {
+        let batch = scan.next_batch(server, pattern).await?.map_err(classify_refusal)?;
+        keys.extend(batch);
+
+        if scan.is_at_start() {
+            return Ok(keys);
+        }
+    }
+}
+
+/// If the user may not send LOCK.BUSY, or the module lacks it, this prints a warning and returns no queues.
+async fn fetch_queues(server: &Server, output: Output) -> Result<Vec<Queue>, Vote> {
+    let error = match query::send(server, query::lock_busy(ALL)).await? {
+        Ok(queues) => return Ok(queues),
+        Err(error) => error,
+    };
+
+    let why = if is_unknown_command(&error) && has_module(server).await? {
+        "the module is old, and has no LOCK.BUSY"
+    } else if error.starts_with("NOPERM") {
+        &error
+    } else {
+        return Err(classify_refusal(error));
+    };
+
+    output.warn(&format!("{}: keys that have waiters but no holder are left out: {why}", server.name()));
+    Ok(Vec::new())
 }
 
 async fn has_module(server: &Server) -> Result<bool, Vote> {
-    let help: Answer<Value> = ask::one(server, cmd("LOCK.HELP")).await?;
-    Ok(!help.is_err_and(|why| why.starts_with("ERR unknown command")))
+    let help: Answer<Value> = query::send(server, cmd("LOCK.HELP")).await?;
+    Ok(!help.is_err_and(|error| is_unknown_command(&error)))
 }
 
-/// The keys at one server. Only LOCK.BUSY knows those that are waited for, but not held. Without it, this says that they
-/// are missing.
-pub(crate) async fn keys_at(server: &Server, pattern: &str, as_json: bool) -> Result<Vec<Vec<u8>>, Vote> {
-    let mut walk = Walk::default();
-    let mut keys = Vec::new();
-    loop {
-        keys.extend(walk.step(server, pattern).await?.map_err(refusal)?);
-        if walk.is_at_start() {
-            break;
-        }
-    }
-    let queues: Answer<Vec<Queue>> = ask::one(server, ask::busy(ALL)).await?;
-    match queues {
-        Ok(queues) => {
-            let queues = queues.into_iter().filter(|queue| server.db().is_none_or(|db| db == queue.db));
-            keys.extend(queues.map(|queue| queue.key).filter(|key| glob::fits(pattern.as_bytes(), key)));
-        }
-        Err(mut why) => {
-            if why.starts_with("ERR unknown command") && has_module(server).await? {
-                why = "the module is old, and has no LOCK.BUSY".to_owned();
-            } else if !why.starts_with("NOPERM") {
-                return Err(refusal(why));
-            }
-            let left_out = "keys that have waiters but no holder are left out";
-            warn(as_json, &format!("{}: {left_out}: {why}", server.name()));
-        }
-    }
-    keys.sort();
-    keys.dedup();
-    Ok(keys)
+fn is_unknown_command(error: &str) -> bool {
+    error.starts_with("ERR unknown command")
 }

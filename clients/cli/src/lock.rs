@@ -5,22 +5,30 @@
 
 use futures_util::future::join_all;
 
-use crate::ask::{self, Answer, Peers, read};
 use crate::client::redis::Value;
-use crate::client::{Client, LockInfo, PerNode, Server, Vote, WaiterInfo};
+use crate::client::{Client, HolderInfo, LockInfo, PerNode, Server, Vote, WaiterInfo};
 use crate::exit::Failure;
 use crate::name::Name;
 use crate::owner_name;
+use crate::peers::{self, Peers};
+use crate::query::{self, Answer, decode};
 
 /// What one node reports about a lock. Each field has the node's error text if it refused that command.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Lock {
+pub(crate) struct LockState {
     /// `None` when nobody holds or waits.
     pub(crate) info: Answer<Option<LockInfo>>,
     /// The first waiters of the queue.
     pub(crate) waiters: Answer<Vec<WaiterInfo>>,
     /// The clients behind the connections of these holders and waiters.
     pub(crate) peers: Answer<Peers>,
+}
+
+impl LockState {
+    /// Empty if the lock is free, or if LOCK.INFO was refused.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &HolderInfo> {
+        self.info.iter().flatten().flat_map(|info| &info.holders)
+    }
 }
 
 /// Asks all nodes of the key concurrently about its lock, and about the first `max_waiters` of its queue.
@@ -31,7 +39,7 @@ pub(crate) async fn ask_nodes(
     key: &[u8],
     db: Option<i64>,
     max_waiters: usize,
-) -> Vec<PerNode<Lock>> {
+) -> Vec<PerNode<LockState>> {
     let requests = client.servers_of(key).into_iter().map(|server| async move {
         (server.name().to_owned(), ask_node(&server, key, db, max_waiters).await)
     });
@@ -43,7 +51,7 @@ pub(crate) async fn ask_nodes(
 pub(crate) async fn resolve_key(client: &Client, name: &Name) -> Vec<u8> {
     let has_lock = async |key: &[u8]| lock_infos(client, key).await.next().is_some();
 
-    name.bytes(has_lock).await
+    name.resolve(has_lock).await
 }
 
 /// Returns the owner that a typed name means, if it was typed in full. The nodes are asked only if it has escapes.
@@ -52,7 +60,7 @@ pub(crate) async fn resolve_exact_owner(client: &Client, key: &[u8], name: &Name
         lock_infos(client, key).await.flat_map(|info| info.holders).any(|holder| holder.owner == owner)
     };
 
-    name.bytes(is_holder).await
+    name.resolve(is_holder).await
 }
 
 /// Returns the owner that a typed name means. The name may lack the label, the free text at the end of an owner.
@@ -72,15 +80,22 @@ async fn lock_infos(client: &Client, key: &[u8]) -> impl Iterator<Item = LockInf
 }
 
 /// Asks one node. The error says why the node could not be asked, for example because it is unreachable.
-async fn ask_node(server: &Server, key: &[u8], db: Option<i64>, max_waiters: usize) -> Result<Lock, Vote> {
-    let replies = ask::in_db(server, db, vec![ask::info(key), ask::waiters(key, max_waiters)]).await?;
-    let info: Answer<Option<LockInfo>> = read(replies.first().unwrap_or(&Value::Nil));
-    let waiters: Answer<Vec<WaiterInfo>> = read(replies.get(1).unwrap_or(&Value::Nil));
+async fn ask_node(
+    server: &Server,
+    key: &[u8],
+    db: Option<i64>,
+    max_waiters: usize,
+) -> Result<LockState, Vote> {
+    let replies =
+        query::send_in_db(server, db, vec![query::lock_info(key), query::lock_waiters(key, max_waiters)])
+            .await?;
+    let info: Answer<Option<LockInfo>> = decode(replies.first().unwrap_or(&Value::Nil));
+    let waiters: Answer<Vec<WaiterInfo>> = decode(replies.get(1).unwrap_or(&Value::Nil));
 
     let holders = info.iter().flatten().flat_map(|lock| &lock.holders);
     let holder_connections = holders.filter_map(|holder| holder.client);
     let waiter_connections = waiters.iter().flatten().filter_map(|waiter| waiter.client);
-    let peers = ask::peers(server, holder_connections.chain(waiter_connections)).await?;
+    let peers = peers::fetch(server, holder_connections.chain(waiter_connections)).await?;
 
-    Ok(Lock { info, waiters, peers })
+    Ok(LockState { info, waiters, peers })
 }

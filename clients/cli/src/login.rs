@@ -1,4 +1,4 @@
-//! Passwords and certificates, which stand in files or in the environment: every user can read a command line.
+//! Passwords and certificates. They come from files or the environment, because every user can read a command line.
 
 use std::path::{Path, PathBuf};
 
@@ -54,7 +54,7 @@ impl Login {
             // A server without a password refuses `AUTH password`, but accepts `AUTH default password`. So a variable
             // that is set for another server does no harm.
             (Some(password), user) => builder = builder.login(user.as_deref().or(Some("default")), password),
-            (None, Some(_)) => return Err(wrong("--user needs --password-file or REDISCLI_AUTH")),
+            (None, Some(_)) => return Err(usage_error("--user needs --password-file or REDISCLI_AUTH")),
             (None, None) => {}
         }
 
@@ -63,7 +63,7 @@ impl Login {
                 builder =
                     builder.sentinel_login(user.as_deref(), read_password("--sentinel-password-file", file)?);
             }
-            (None, Some(_)) => return Err(wrong("--sentinel-user needs --sentinel-password-file")),
+            (None, Some(_)) => return Err(usage_error("--sentinel-user needs --sentinel-password-file")),
             (None, None) => {}
         }
 
@@ -93,7 +93,7 @@ impl Login {
                 client_key: read("--key-file", key)?,
             }),
             (None, None) => None,
-            _ => return Err(wrong("--cert and --key-file go together: give both or neither")),
+            _ => return Err(usage_error("--cert and --key-file go together: give both or neither")),
         };
 
         let is_given = root_cert.is_some() || client_tls.is_some();
@@ -101,22 +101,22 @@ impl Login {
     }
 }
 
-fn wrong(message: impl Into<String>) -> Failure {
+fn usage_error(message: impl Into<String>) -> Failure {
     Failure::new(USAGE, message)
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(file).map_err(|error| wrong(format!("{option} {}: {error}", file.display())))
+    std::fs::read(file).map_err(|error| usage_error(format!("{option} {}: {error}", file.display())))
 }
 
 fn read_password(option: &str, file: &Path) -> Result<String, Failure> {
     let bytes = read(option, file)?;
 
-    password_in(&bytes).map_err(|problem| wrong(format!("{option} {}: {problem}", file.display())))
+    parse_password(&bytes).map_err(|problem| usage_error(format!("{option} {}: {problem}", file.display())))
 }
 
 /// Editors add a line ending, and some add a byte order mark. Spaces may belong to the password.
-fn password_in(bytes: &[u8]) -> Result<String, &'static str> {
+fn parse_password(bytes: &[u8]) -> Result<String, &'static str> {
     let text = std::str::from_utf8(bytes).map_err(|_| "the file is not UTF-8")?;
     let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
 
@@ -137,11 +137,11 @@ mod tests {
     #[test]
     fn a_password_is_read_as_editors_save_it() {
         for saved in ["a b ", "a b \n", "a b \r\n", "\u{feff}a b \r\n\r\n"] {
-            assert_eq!(password_in(saved.as_bytes()).as_deref(), Ok("a b "), "{saved:?}");
+            assert_eq!(parse_password(saved.as_bytes()).as_deref(), Ok("a b "), "{saved:?}");
         }
 
         for wrong in [&b""[..], b"\n", b"user\npassword\n", b"\xff\xfea\0"] {
-            assert!(password_in(wrong).is_err(), "{wrong:?}");
+            assert!(parse_password(wrong).is_err(), "{wrong:?}");
         }
     }
 }

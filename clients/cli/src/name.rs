@@ -25,7 +25,7 @@ impl Name {
 
     /// The bytes that the user means. A backslash may belong to the name, as in `jobs\nightly`. So escapes count only
     /// if the servers don't know the name as it was typed.
-    pub(crate) async fn bytes(&self, is_known: impl AsyncFnOnce(&[u8]) -> bool) -> Vec<u8> {
+    pub(crate) async fn resolve(&self, is_known: impl AsyncFnOnce(&[u8]) -> bool) -> Vec<u8> {
         match self.unescaped() {
             Some(bytes) if !is_known(&self.typed).await => bytes,
             _ => self.typed.clone(),
@@ -38,44 +38,59 @@ impl Name {
     }
 }
 
-/// The reverse of [`crate::words::text`]. `None` if a backslash begins no escape.
+/// The reverse of [`crate::format::escaped`]. `None` if a backslash begins no escape.
 fn unescape(mut text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
+
     while let Some((plain, escape)) = text.split_once('\\') {
         bytes.extend(plain.bytes());
-        let (kind, digits);
-        (kind, text) = escape.split_at_checked(1)?;
-        match kind {
-            "0" => bytes.push(0),
-            "t" => bytes.push(b'\t'),
-            "n" => bytes.push(b'\n'),
-            "r" => bytes.push(b'\r'),
-            "\\" | "'" | "\"" => bytes.extend(kind.bytes()),
-            "x" => {
-                (digits, text) = text.split_at_checked(2)?;
-                bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            }
-            "u" => {
-                (digits, text) = text.strip_prefix('{')?.split_once('}')?;
-                bytes.extend(char::from_u32(u32::from_str_radix(digits, 16).ok()?)?.to_string().bytes());
-            }
-            _ => return None,
-        }
+        text = decode_escape(escape, &mut bytes)?;
     }
+
     bytes.extend(text.bytes());
     Some(bytes)
+}
+
+/// Decodes the escape whose backslash precedes `text`, and appends it to `bytes`. Returns the text after the escape.
+fn decode_escape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
+    let (kind, mut rest) = text.split_at_checked(1)?;
+
+    match kind {
+        "0" => bytes.push(0),
+        "t" => bytes.push(b'\t'),
+        "n" => bytes.push(b'\n'),
+        "r" => bytes.push(b'\r'),
+        "\\" | "'" | "\"" => bytes.extend(kind.bytes()),
+        // A byte, such as `\xff`.
+        "x" => {
+            let (digits, after) = rest.split_at_checked(2)?;
+            bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            rest = after;
+        }
+        // A character, such as `\u{202e}`.
+        "u" => {
+            let (digits, after) = rest.strip_prefix('{')?.split_once('}')?;
+            let character = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+            bytes.extend(character.to_string().bytes());
+            rest = after;
+        }
+        _ => return None,
+    }
+
+    Some(rest)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::text;
+    use crate::format::escaped;
 
     #[test]
     fn what_is_shown_is_read_back() {
         for bytes in (0..=u16::MAX).map(u16::to_be_bytes) {
-            assert_eq!(unescape(&text(&bytes)).unwrap(), bytes);
+            assert_eq!(unescape(&escaped(&bytes)).unwrap(), bytes);
         }
+
         for plain in [r"App\Jobs", r"a\", r"\x4", r"\xä", r"\ä", r"\u{d800}", r"\u{41"] {
             assert_eq!(unescape(plain), None, "{plain}");
         }

@@ -1,30 +1,53 @@
-//! The nodes that the user has named.
+//! Parses the nodes that the user has named with `--node` or REDISLOCK_NODES.
 
 use crate::exit::{Failure, USAGE};
 
 pub(crate) const DEFAULT: &str = "redis://127.0.0.1:6379";
 pub(crate) const VARIABLE: &str = "REDISLOCK_NODES";
 
-/// The URL of each node in these values, which come from the variable or from `--node`.
-pub(crate) fn urls(values: &[String], from_variable: bool) -> Result<Vec<String>, Failure> {
-    let source = if from_variable { VARIABLE } else { "--node" };
-    let wrong = |why: String| Failure::new(USAGE, format!("{source}: {why}"));
+/// Where the list of nodes comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    CommandLine,
+    Environment,
+}
+
+/// Returns the URL of each node. One value may list several nodes.
+pub(crate) fn urls(values: &[String], source: Source) -> Result<Vec<String>, Failure> {
+    let source_name = match source {
+        Source::CommandLine => "--node",
+        Source::Environment => VARIABLE,
+    };
+
+    parse(values, source).map_err(|why| Failure::new(USAGE, format!("{source_name}: {why}")))
+}
+
+fn parse(values: &[String], source: Source) -> Result<Vec<String>, String> {
     let mut urls = Vec::new();
+
     for value in values {
-        match redislock_client::node_urls(value).map_err(|error| wrong(error.to_string()))? {
-            found if !found.is_empty() => urls.extend(found),
-            _ if from_variable => urls.push(DEFAULT.to_owned()),
-            // A script that names its server must not lock on another one because a variable of its own is not set.
-            _ => return Err(wrong(format!("{value:?} names no node"))),
+        let listed = redislock_client::node_urls(value).map_err(|error| error.to_string())?;
+
+        if !listed.is_empty() {
+            urls.extend(listed);
+        } else if source == Source::Environment {
+            urls.push(DEFAULT.to_owned());
+        } else {
+            // With `--node "$SERVER"` and an unset variable, a script must not lock on the default server.
+            return Err(format!("{value:?} names no node"));
         }
     }
-    // `redis://a:1,:password@b` may be two nodes, or one.
-    match urls.iter().find(|url| url.rsplit_once('@').is_some_and(|(login, _)| login.contains(','))) {
-        Some(url) => {
-            Err(wrong(format!("the login of {:?} has a comma: percent-encode it as %2C", without_login(url))))
-        }
-        None => Ok(urls),
+
+    if let Some(url) = urls.iter().find(|url| has_comma_in_login(url)) {
+        return Err(format!("the login of {:?} has a comma: percent-encode it as %2C", without_login(url)));
     }
+
+    Ok(urls)
+}
+
+/// Such a URL is ambiguous: `redis://a:1,:password@b` may be two nodes, or one.
+fn has_comma_in_login(url: &str) -> bool {
+    url.rsplit_once('@').is_some_and(|(login, _)| login.contains(','))
 }
 
 /// Whether a value names no node.
@@ -32,8 +55,10 @@ pub(crate) fn is_empty(value: &str) -> bool {
     redislock_client::node_urls(value).is_ok_and(|urls| urls.is_empty())
 }
 
+/// The URL for an error message. Its query is removed, too, since that can contain a password.
 fn without_login(url: &str) -> String {
     let url = url.split('?').next().unwrap_or_default();
+
     match (url.find("://"), url.rfind('@')) {
         (Some(scheme), Some(at)) => format!("{}{}", &url[..scheme + 3], &url[at + 1..]),
         _ => url.to_owned(),
@@ -47,8 +72,8 @@ mod tests {
     #[test]
     fn an_empty_variable_is_not_set_and_an_empty_option_is_wrong() {
         for empty in ["", " ", "\"\"", "''"] {
-            assert_eq!(urls(&[empty.into()], true).unwrap(), [DEFAULT]);
-            assert_eq!(urls(&[empty.into()], false).unwrap_err().code, USAGE);
+            assert_eq!(urls(&[empty.into()], Source::Environment).unwrap(), [DEFAULT]);
+            assert_eq!(urls(&[empty.into()], Source::CommandLine).unwrap_err().code, USAGE);
         }
     }
 }

@@ -1,19 +1,25 @@
-//! All that one owner holds or waits for, and how it is taken away.
+//! `list --owner`, and `break --owner` without a key: all locks that one owner holds or waits for.
+//!
+//! No command lists an owner's locks, so this inspects every lock. The typed name may fit several owners, as
+//! `owner_name.rs` explains. So it first collects the claims of all those candidates, and then chooses the owner.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 
-use crate::ask::{self, ALL, Answer, read, refusal};
 use crate::client::redis::{Cmd, cmd};
 use crate::client::{Client, LockInfo, Owner, PerNode, Server, Vote, WaiterInfo};
 use crate::exit::{Failure, USAGE};
-use crate::list::keys_at;
+use crate::format::escaped;
+use crate::list::{Keys, keys_at_server};
 use crate::name::Name;
-use crate::output::note;
+use crate::output::{Output, print_to_stderr};
 use crate::owner_name;
-use crate::words::text;
+use crate::query::{self, ALL, Answer, classify_refusal, decode};
 
-/// What an owner has of one lock.
+/// How many LOCK.INFO commands are sent in one pipeline.
+const BATCH_SIZE: usize = 1000;
+
+/// A lock that an owner holds, waits for, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Claim {
     key: Vec<u8>,
@@ -24,32 +30,33 @@ struct Claim {
 }
 
 /// The owner that the user means, and its claims at each node.
-struct Found {
+struct OwnerClaims {
     owner: Owner,
     claims: Vec<PerNode<Vec<Claim>>>,
 }
 
-/// The keys of all that an owner holds or waits for.
+/// The keys that match the pattern, and that the owner holds or waits for.
 pub(crate) async fn keys(
     client: &Client,
     pattern: &str,
     name: &Name,
-    as_json: bool,
-) -> Result<Vec<PerNode<Vec<Vec<u8>>>>, Failure> {
+    output: Output,
+) -> Result<Vec<PerNode<Keys>>, Failure> {
     let keys = |claims: Vec<Claim>| claims.into_iter().map(|claim| claim.key).collect();
-    let found = find(client, pattern, name, as_json).await?;
+    let found = find(client, pattern, name, output).await?;
 
     Ok(found.claims.into_iter().map(|(node, claims)| (node, claims.map(keys))).collect())
 }
 
-async fn find(client: &Client, pattern: &str, name: &Name, as_json: bool) -> Result<Found, Failure> {
-    let mut claims = candidates(client, pattern, name, as_json).await;
+async fn find(client: &Client, pattern: &str, name: &Name, output: Output) -> Result<OwnerClaims, Failure> {
+    let mut claims = candidates(client, pattern, name, output).await;
     let mut known = owners_in(&claims);
 
-    // The name must mean the same owner with every pattern, and a better match may have only other keys.
+    // The pattern must not change which owner the name means. Without an exact match so far, a better candidate may
+    // have only keys outside of the pattern.
     let everywhere;
     if pattern != "*" && !known.is_empty() && !known.contains(&name.typed()) {
-        everywhere = candidates(client, "*", name, as_json).await;
+        everywhere = candidates(client, "*", name, output).await;
         known.extend(owners_in(&everywhere));
     }
 
@@ -58,7 +65,7 @@ async fn find(client: &Client, pattern: &str, name: &Name, as_json: bool) -> Res
         at_node.retain(|claim| claim.owner == owner.as_bytes());
     }
 
-    Ok(Found { owner, claims })
+    Ok(OwnerClaims { owner, claims })
 }
 
 fn owners_in(found: &[PerNode<Vec<Claim>>]) -> Vec<&[u8]> {
@@ -67,40 +74,51 @@ fn owners_in(found: &[PerNode<Vec<Claim>>]) -> Vec<&[u8]> {
 }
 
 /// The claims of all owners that the name may mean.
-async fn candidates(client: &Client, pattern: &str, name: &Name, as_json: bool) -> Vec<PerNode<Vec<Claim>>> {
+async fn candidates(client: &Client, pattern: &str, name: &Name, output: Output) -> Vec<PerNode<Vec<Claim>>> {
     let mut answers = Vec::new();
 
     for (node, servers) in client.servers().await {
-        let claims = async {
-            let mut claims = Vec::new();
-            for server in servers? {
-                claims.extend(candidates_at(&server, pattern, name, as_json).await?);
-            }
-            claims.sort_by(|one: &Claim, other| one.key.cmp(&other.key));
-            Ok(claims)
+        let claims = match servers {
+            Ok(servers) => candidates_at_node(&servers, pattern, name, output).await,
+            Err(why) => Err(why),
         };
-        answers.push((node, claims.await));
+        answers.push((node, claims));
     }
 
     answers
 }
 
-async fn candidates_at(
+async fn candidates_at_node(
+    servers: &[Server],
+    pattern: &str,
+    name: &Name,
+    output: Output,
+) -> Result<Vec<Claim>, Vote> {
+    let mut claims = Vec::new();
+    for server in servers {
+        claims.extend(candidates_at_server(server, pattern, name, output).await?);
+    }
+
+    claims.sort_by(|a, b| a.key.cmp(&b.key));
+    Ok(claims)
+}
+
+async fn candidates_at_server(
     server: &Server,
     pattern: &str,
     name: &Name,
-    as_json: bool,
+    output: Output,
 ) -> Result<Vec<Claim>, Vote> {
     let mut claims = Vec::new();
 
-    for keys in keys_at(server, pattern, as_json).await?.chunks(1000) {
-        let questions: Vec<_> = keys.iter().map(|key| ask::info(key)).collect();
+    for keys in keys_at_server(server, pattern, output).await?.chunks(BATCH_SIZE) {
+        let commands: Vec<_> = keys.iter().map(|key| query::lock_info(key)).collect();
 
-        for (key, reply) in keys.iter().zip(server.ask(&questions).await?) {
-            let Some(lock) = read::<Option<LockInfo>>(&reply).map_err(refusal)? else { continue };
-            let waiters = if lock.waiters > 0 { waiters(server, key).await? } else { Vec::new() };
+        for (key, reply) in keys.iter().zip(server.ask(&commands).await?) {
+            let Some(lock) = decode::<Option<LockInfo>>(&reply).map_err(classify_refusal)? else { continue };
+            let waiters = if lock.waiters > 0 { fetch_waiters(server, key).await? } else { Vec::new() };
 
-            claims.extend(candidates_of(key, &lock, &waiters, name));
+            claims.extend(candidates_of_lock(key, &lock, &waiters, name));
         }
     }
 
@@ -108,7 +126,7 @@ async fn candidates_at(
 }
 
 /// One claim for each owner, even if it both holds the lock and waits to upgrade it.
-fn candidates_of(key: &[u8], lock: &LockInfo, waiters: &[WaiterInfo], name: &Name) -> Vec<Claim> {
+fn candidates_of_lock(key: &[u8], lock: &LockInfo, waiters: &[WaiterInfo], name: &Name) -> Vec<Claim> {
     let holding = lock.holders.iter().map(|holder| &holder.owner);
     let waiting = waiters.iter().map(|waiter| &waiter.owner);
     let owners: BTreeSet<_> =
@@ -124,85 +142,108 @@ fn candidates_of(key: &[u8], lock: &LockInfo, waiters: &[WaiterInfo], name: &Nam
     owners.into_iter().map(claim).collect()
 }
 
-async fn waiters(server: &Server, key: &[u8]) -> Result<Vec<WaiterInfo>, Vote> {
-    ask::one(server, ask::waiters(key, ALL)).await?.map_err(refusal)
+async fn fetch_waiters(server: &Server, key: &[u8]) -> Result<Vec<WaiterInfo>, Vote> {
+    query::send(server, query::lock_waiters(key, ALL)).await?.map_err(classify_refusal)
 }
 
-/// What became of an owner's claims at one node.
+/// What an owner has lost at one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
-    /// Locks that it held, and holds no longer.
-    pub(crate) revoked: u64,
-    /// The queues that it has left.
-    pub(crate) withdrawn: u64,
+pub(crate) struct Revoked {
+    /// How many of its locks were broken.
+    pub(crate) locks: u64,
+    /// How many of its requests were removed from their queues.
+    pub(crate) requests: u64,
 }
 
-/// Takes everything away from an owner: its locks are broken, and its requests leave their queues. Asks first, unless
-/// the answer is known to be yes.
-pub(crate) async fn take_all(
+/// Whether the user must still agree before anything is revoked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Ask,
+    /// `--yes`
+    Given,
+}
+
+/// Breaks all locks of an owner, and removes it from all queues.
+pub(crate) async fn revoke_all(
     client: &Client,
     name: &Name,
-    yes: bool,
-    as_json: bool,
-) -> Result<Vec<PerNode<Taken>>, Failure> {
-    let Found { owner, claims: found } = find(client, "*", name, as_json).await?;
+    confirmation: Confirmation,
+    output: Output,
+) -> Result<Vec<PerNode<Revoked>>, Failure> {
+    let OwnerClaims { owner, claims } = find(client, "*", name, output).await?;
 
-    if !owners_in(&found).is_empty() && !yes && !confirm(&found, &owner)? {
-        let nothing = |(node, claims): PerNode<_>| (node, claims.map(|_| Taken::default()));
-        return Ok(found.into_iter().map(nothing).collect());
-    }
+    let must_ask = confirmation == Confirmation::Ask && !owners_in(&claims).is_empty();
+    let is_confirmed = if must_ask {
+        print_claims(&claims);
+        ask_for_confirmation(&owner)?
+    } else {
+        true
+    };
 
     let mut answers = Vec::new();
-    for (index, (node, claims)) in found.into_iter().enumerate() {
-        let taken = async {
-            let mut taken = Taken::default();
-            for claim in claims? {
-                let server = &client.servers_of(&claim.key)[index];
-                take(server, &owner, &claim, &mut taken).await?;
-            }
-            Ok(taken)
+
+    for (node_index, (node, claims)) in claims.into_iter().enumerate() {
+        let revoked = match claims {
+            Ok(claims) if is_confirmed => revoke_at_node(client, node_index, &claims).await,
+            Ok(_) => Ok(Revoked::default()),
+            Err(why) => Err(why),
         };
-        answers.push((node, taken.await));
+        answers.push((node, revoked));
     }
+
     Ok(answers)
 }
 
-async fn take(server: &Server, owner: &Owner, claim: &Claim, taken: &mut Taken) -> Result<(), Vote> {
-    if let Some(fence) = claim.fence {
-        taken.revoked +=
-            number(server, cmd("LOCK.BREAK").arg(&claim.key).arg(owner.as_bytes()).arg(fence).take()).await?;
-    }
-    if claim.waits {
-        // Gives the lock back as well, if it was granted in the meantime.
-        number(server, cmd("LOCK.RELEASE").arg(&claim.key).arg(owner.as_bytes()).arg("ALL").take()).await?;
-        taken.withdrawn += 1;
-    }
-    Ok(())
-}
+async fn revoke_at_node(client: &Client, node_index: usize, claims: &[Claim]) -> Result<Revoked, Vote> {
+    let mut revoked = Revoked::default();
 
-async fn number(server: &Server, command: Cmd) -> Result<u64, Vote> {
-    let answer: Answer<Option<u64>> = ask::one(server, command).await?;
-    answer.map(Option::unwrap_or_default).map_err(refusal)
-}
+    for Claim { key, owner, fence, waits } in claims {
+        let server = &client.servers_of(key)[node_index];
 
-/// Shows what would be taken away, and asks the person at the terminal.
-fn confirm(found: &[PerNode<Vec<Claim>>], owner: &Owner) -> Result<bool, Failure> {
-    for (node, claims) in found {
-        for claim in claims.iter().flatten() {
-            let held = claim.fence.map(|fence| format!("held with fence {fence}"));
-            let waits = claim.waits.then(|| "waited for".to_owned());
-            let how: Vec<_> = held.into_iter().chain(waits).collect();
-            note(&format!("{}, {} ({node})", text(&claim.key), how.join(", ")));
+        if let Some(fence) = fence {
+            let command = cmd("LOCK.BREAK").arg(key).arg(owner).arg(fence).take();
+            revoked.locks += send_for_count(server, command).await?;
+        }
+
+        if *waits {
+            // This also releases the lock, if it was granted in the meantime.
+            let command = cmd("LOCK.RELEASE").arg(key).arg(owner).arg("ALL").take();
+            send_for_count(server, command).await?;
+            revoked.requests += 1;
         }
     }
+
+    Ok(revoked)
+}
+
+/// Sends a command whose reply is a number. Null counts as 0.
+async fn send_for_count(server: &Server, command: Cmd) -> Result<u64, Vote> {
+    let answer: Answer<Option<u64>> = query::send(server, command).await?;
+    answer.map(Option::unwrap_or_default).map_err(classify_refusal)
+}
+
+fn print_claims(claims_per_node: &[PerNode<Vec<Claim>>]) {
+    for (node, claims) in claims_per_node {
+        for claim in claims.iter().flatten() {
+            let held = claim.fence.map(|fence| format!(", held with fence {fence}")).unwrap_or_default();
+            let waited_for = if claim.waits { ", waited for" } else { "" };
+
+            print_to_stderr(&format!("{}{held}{waited_for} ({node})", escaped(&claim.key)));
+        }
+    }
+}
+
+fn ask_for_confirmation(owner: &Owner) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::new(
             USAGE,
             "nothing was taken away: there is no terminal to ask for confirmation. Add --yes to go ahead",
         ));
     }
-    // Where it cannot be shown, the answer is what counts.
-    let _ = write!(std::io::stderr(), "Take all of this away from {}? [y/N] ", text(owner.as_bytes()));
+
+    // The user can answer even if the prompt can't be written.
+    let _ = write!(std::io::stderr(), "Take all of this away from {}? [y/N] ", escaped(owner.as_bytes()));
+
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))

@@ -4,8 +4,8 @@
 //! column of its own, so an operator who copies the owner from there has only the first part.
 
 use crate::exit::{Failure, USAGE};
+use crate::format::{escaped, without_label};
 use crate::name::Name;
-use crate::words::{text, without_label};
 
 /// Whether [`resolve`] could choose this owner.
 pub(crate) fn may_mean(name: &Name, owner: &[u8]) -> bool {
@@ -30,7 +30,8 @@ pub(crate) fn resolve(name: &Name, known: &[&[u8]]) -> Result<Vec<u8>, Failure> 
         [] => Ok(name.spellings().last().unwrap_or_default()),
         [owner] => Ok(owner.to_vec()),
         _ => {
-            let owners: Vec<String> = labelled.iter().map(|owner| format!("\"{}\"", text(owner))).collect();
+            let owners: Vec<String> =
+                labelled.iter().map(|owner| format!("\"{}\"", escaped(owner))).collect();
             let message = format!(
                 "--owner matches several owners that differ only in their labels. Name one of them in full: {}",
                 owners.join(", ")

@@ -1,4 +1,4 @@
-//! The wait for a lock, and what the user sees of it.
+//! Waits for the lock of `exec` or `acquire`, and shows the progress.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::args::{Args, Request, Wait};
 use crate::client::{Client, Lock};
 use crate::exit::{End, Failure};
-use crate::output::warn;
+use crate::output::Output;
 use crate::signals::Signals;
 
 /// Waits for the lock, and gives it to `work`. A signal ends the wait.
@@ -23,68 +23,86 @@ pub(crate) async fn with_lock(
 ) -> Result<End, Failure> {
     loop {
         let client = Client::new(args)?;
-        let attempt = async {
-            tokio::select! {
-                lock = acquire(&client, request, args) => work(lock?).await.map(Some),
-                received = signals.next() => Ok((!received.is_stop()).then_some(End::Signal(received.signal))),
-            }
-        };
         let outcome = tokio::select! {
             biased;
-            never = show_rejections(&client, request, args.json) => match never {},
-            outcome = attempt => outcome,
+            never = warn_of_misconfigured_nodes(&client, request, args.output()) => match never {},
+            outcome = attempt(&client, args, request, signals, &work) => outcome,
         };
         client.close().await;
+
         if let Some(end) = outcome? {
             return Ok(end);
         }
-        // A stopped process can't use a lock. So its request has left the queue, and waits anew when the process goes on.
+
+        // A stopped process can't use a lock. So its request has left the queue, and is sent again after SIGCONT.
         let _ = raise(Signal::SIGSTOP);
     }
 }
 
-/// Names the nodes that will never vote. A quorum of the others would hide them until one more node fails.
-async fn show_rejections(client: &Client, request: &Request, as_json: bool) -> Infallible {
-    for why in client.rejections(&request.keys[0]).await {
-        warn(as_json, &why);
+/// Returns `None` if a stop signal, such as that of Ctrl-Z, has interrupted the wait.
+async fn attempt(
+    client: &Client,
+    args: &Args,
+    request: &Request,
+    signals: &Signals,
+    work: &impl AsyncFn(Lock) -> Result<End, Failure>,
+) -> Result<Option<End>, Failure> {
+    tokio::select! {
+        lock = acquire(client, request, args) => work(lock?).await.map(Some),
+        received = signals.next() => {
+            if received.is_stop() { Ok(None) } else { Ok(Some(End::Signal(received.signal))) }
+        }
     }
+}
+
+/// Without a warning, a majority of the other nodes would hide a misconfigured one until one more node fails.
+/// This never returns, so that `select!` can run it alongside the real work.
+async fn warn_of_misconfigured_nodes(client: &Client, request: &Request, output: Output) -> Infallible {
+    for why in client.misconfigured_nodes(&request.keys[0]).await {
+        output.warn(&why);
+    }
+
     pending().await
 }
 
 async fn acquire(client: &Client, request: &Request, args: &Args) -> Result<Lock, Failure> {
     let waits = !matches!(request.wait(), Wait::UpTo(Duration::ZERO));
+
     tokio::select! {
         biased;
         lock = client.acquire(request, args) => lock,
-        never = show_wait(client, request, args.json), if waits => match never {},
+        never = show_wait(client, request, args.output()), if waits => match never {},
     }
 }
 
-/// Shows what is waited for: first for the servers, if they are out of reach, and then for the lock.
-async fn show_wait(client: &Client, request: &Request, as_json: bool) -> Infallible {
-    // Most locks are free. Then no server need be asked whether it is there.
+/// Prints a warning if too few servers answer. Once enough do, it shows a spinner until this future is dropped.
+async fn show_wait(client: &Client, request: &Request, output: Output) -> Infallible {
+    // Most locks are granted within this time, which saves the PINGs.
     sleep(Duration::from_millis(200)).await;
+
     if let Some(why) = client.outage(&request.keys[0]).await {
-        warn(
-            as_json,
-            &format!("the lock can't be requested because too few servers answer, trying again: {why}"),
-        );
+        output.warn(&format!(
+            "the lock can't be requested because too few servers answer, trying again: {why}"
+        ));
+
         while client.outage(&request.keys[0]).await.is_some() {
             sleep(Duration::from_secs(1)).await;
         }
     }
-    let _shown = spinner(&request.shown_keys());
+
+    let _spinner = spinner(&request.shown_keys());
+
     pending().await
 }
 
-/// What is shown on a terminal meanwhile; nothing elsewhere.
+/// The spinner is visible only on a terminal.
 fn spinner(name: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template("{spinner} waiting for {msg} ({elapsed})");
-    let spinner = ProgressBar::new_spinner().with_message(name.to_owned());
-    let spinner = match style {
-        Ok(style) => spinner.with_style(style),
-        Err(_) => spinner,
-    };
+    let mut spinner = ProgressBar::new_spinner().with_message(name.to_owned());
+
+    if let Ok(style) = ProgressStyle::with_template("{spinner} waiting for {msg} ({elapsed})") {
+        spinner = spinner.with_style(style);
+    }
+
     spinner.enable_steady_tick(Duration::from_millis(200));
     spinner
 }

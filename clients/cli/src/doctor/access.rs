@@ -1,64 +1,75 @@
-//! Users who may do more to locks than they need to.
+//! Rules for ACL users that have more permissions on locks than they need.
 
 use super::facts::Facts;
 use super::finding::Finding;
 
-/// What takes locks.
-pub(super) const TAKES: &str = "lock.acquire";
-/// What only administrators may do. CONFIG and ACL would not tell, since some of their subcommands are for everybody.
-pub(super) const ADMINISTERS: &str = "shutdown";
-/// What shows or ends the locks of everybody.
-pub(super) const FOR_OPERATORS: [&str; 6] =
+/// A user who may send this command takes locks.
+pub(super) const ACQUIRE_COMMAND: &str = "lock.acquire";
+/// A user who may send this command is an administrator. CONFIG or ACL would not show that, since some of their
+/// subcommands are for everybody.
+pub(super) const ADMIN_COMMAND: &str = "shutdown";
+/// The commands that show or end the locks of all owners.
+pub(super) const OPERATOR_COMMANDS: [&str; 6] =
     ["lock.break", "lock.busy", "lock.log", "lock.quarantine", "flushall", "flushdb"];
-/// What moves locks, or chooses their database.
-pub(super) const MOVES: [&str; 3] = ["rename", "move", "select"];
+/// The commands that move a lock, or select its database.
+pub(super) const MOVE_COMMANDS: [&str; 3] = ["rename", "move", "select"];
 
 pub(super) fn examine(server: &Facts) -> Vec<Finding> {
-    let users = server.users.iter().filter_map(|line| User::read(line));
-    let users: Vec<_> = users.filter(|user| user.is_on && user.may(server, TAKES)).collect();
-    let too_much = users.iter().filter_map(|user| applications(server, user));
-    let open = users.iter().find(|user| user.name == "default" && user.has_no_password && is_exposed(server));
-    too_much.chain(open.map(|_| open_door(server))).collect()
+    let users = server.users.iter().filter_map(|line| User::parse(line));
+    let users: Vec<_> = users.filter(|user| user.is_on && user.may_send(server, ACQUIRE_COMMAND)).collect();
+
+    let mut findings: Vec<_> = users.iter().filter_map(|user| excess_permissions(server, user)).collect();
+
+    let needs_no_login = users.iter().any(|user| user.name == "default" && user.has_no_password);
+    if needs_no_login && is_exposed(server) {
+        findings.push(missing_password(server));
+    }
+
+    findings
 }
 
-/// Looks at a user as an application's, if it may take locks and may not administer the server.
-fn applications(server: &Facts, user: &User<'_>) -> Option<Finding> {
-    if user.may(server, ADMINISTERS) || !server.categories.contains_key(ADMINISTERS) {
+/// A user who takes locks and is no administrator belongs to an application, and does not need the operators' commands.
+fn excess_permissions(server: &Facts, user: &User<'_>) -> Option<Finding> {
+    if user.may_send(server, ADMIN_COMMAND) || !server.categories.contains_key(ADMIN_COMMAND) {
         return None;
     }
-    let rights: Vec<_> = FOR_OPERATORS.into_iter().filter(|command| user.may(server, command)).collect();
-    (!rights.is_empty()).then(|| {
-        let list = rights.join(", ").to_uppercase();
+
+    let allowed: Vec<_> =
+        OPERATOR_COMMANDS.into_iter().filter(|command| user.may_send(server, command)).collect();
+
+    (!allowed.is_empty()).then(|| {
+        let list = allowed.join(", ").to_uppercase();
         let why = "This user takes locks, so it seems to belong to an application. With these commands, a mistake in \
                    that application can show or end the locks of all others. Deny each command by its name, unless \
                    the application needs it. Before Redis 7.2, `-@dangerous` does not cover the commands of modules.";
 
-        let denials = user.denials(server, &rights);
+        let denials = user.denials(server, &allowed);
         let words = ["ACL", "SETUSER", user.name].into_iter().chain(denials.iter().map(String::as_str));
-        let change = server.send(&words.collect::<Vec<_>>());
+        let change = server.cli_command(&words.collect::<Vec<_>>());
 
-        let commands = [change].into_iter().chain(server.keep_users()).collect();
+        let commands = [change].into_iter().chain(server.save_users_command()).collect();
         server.finding("access", format!("the user {} may send {list}", user.name), why, commands)
     })
 }
 
-/// Whether other machines reach the server without a password. Redis 6.2 protects only servers that do not say to which
-/// addresses they listen.
+/// Whether other machines can connect without a password. In Redis 6.2, protected mode has no effect if `bind` is set.
 fn is_exposed(server: &Facts) -> bool {
     let (Some(addresses), Some(protected)) = (server.setting("bind"), server.setting("protected-mode"))
     else {
         return false;
     };
+
     let is_local = |address: &str| {
         let address = address.trim_start_matches('-');
         address.starts_with("127.") || address == "::1" || address == "localhost"
     };
-    let listens = addresses.is_empty() || !addresses.split_whitespace().all(is_local);
-    let is_old = server.info("redis_version").starts_with("6.");
-    listens && (protected == "no" || (is_old && !addresses.is_empty()))
+    let listens_externally = addresses.is_empty() || !addresses.split_whitespace().all(is_local);
+
+    let ignores_protected_mode = server.info("redis_version").starts_with("6.") && !addresses.is_empty();
+    listens_externally && (protected == "no" || ignores_protected_mode)
 }
 
-fn open_door(server: &Facts) -> Finding {
+fn missing_password(server: &Facts) -> Finding {
     let problem = "the user default has no password";
 
     // A password on one server of a group would lock the others out.
@@ -72,48 +83,60 @@ fn open_door(server: &Facts) -> Finding {
     let why = "Anybody who can reach the server can end all locks. Choose a password, and give it to all \
                applications first, because their new connections will need it. Then run the command by itself, and \
                type the password: it reads the next line of input.";
-    let set = server.send(&["CONFIG", "SET", "requirepass"]);
+    let set = server.cli_command(&["CONFIG", "SET", "requirepass"]);
 
     // An ACL file overrides requirepass at the next start, so the password must be saved there.
-    let keep = server.keep_users().map(|line| format!(" && {line}")).unwrap_or_default();
+    let keep = server.save_users_command().map(|line| format!(" && {line}")).unwrap_or_default();
     let command = format!("read -r REDISCLI_AUTH && {set} \"$REDISCLI_AUTH\" && export REDISCLI_AUTH{keep}");
     server.finding("password", problem, why, vec![command])
 }
 
+/// One line of ACL LIST.
 pub(super) struct User<'a> {
     pub(super) name: &'a str,
     pub(super) is_on: bool,
     has_no_password: bool,
-    /// The root rules, and then those of each selector. A command is allowed if any of these lists allows it.
-    rules: Vec<Vec<&'a str>>,
+    /// A command is allowed if the root rules allow it, or the rules of any selector.
+    root_rules: Vec<&'a str>,
+    selectors: Vec<Vec<&'a str>>,
 }
 
 impl<'a> User<'a> {
     /// Reads a line such as `user app on #1f.. ~* &* +@all -@dangerous (~x +get)`.
-    pub(super) fn read(line: &'a str) -> Option<Self> {
+    pub(super) fn parse(line: &'a str) -> Option<Self> {
         let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
-        let mut lists = rules.split(" (");
-        let root = lists.next()?;
-        let selectors = lists.map(|selector| selector.strip_suffix(')').unwrap_or(selector));
-        let rules: Vec<Vec<_>> =
-            [root].into_iter().chain(selectors).map(|list| list.split_whitespace().collect()).collect();
 
-        let has = |word: &str| rules.first().is_some_and(|words| words.contains(&word));
-        Some(Self { name, is_on: has("on"), has_no_password: has("nopass"), rules })
+        let mut lists = rules.split(" (");
+        let root_rules: Vec<_> = lists.next()?.split_whitespace().collect();
+        let selectors = lists.map(|selector| selector.strip_suffix(')').unwrap_or(selector));
+
+        Some(Self {
+            name,
+            is_on: root_rules.contains(&"on"),
+            has_no_password: root_rules.contains(&"nopass"),
+            root_rules,
+            selectors: selectors.map(|selector| selector.split_whitespace().collect()).collect(),
+        })
+    }
+
+    fn rule_lists(&self) -> impl Iterator<Item = &Vec<&'a str>> {
+        std::iter::once(&self.root_rules).chain(&self.selectors)
     }
 
     /// Whether it has all keys, and all commands except some that have nothing to do with locks.
     pub(super) fn is_unrestricted(&self, server: &Facts) -> bool {
         let has_all = |rules: &Vec<&str>| rules.contains(&"~*") && rules.contains(&"+@all");
-        // COMMAND INFO may be denied to the doctor.
-        let may = |command: &str| self.may(server, command) || !server.categories.contains_key(command);
 
-        self.rules.iter().any(has_all) && may(TAKES) && MOVES.into_iter().all(may)
+        // COMMAND INFO may be denied to the doctor.
+        let may_send =
+            |command: &str| self.may_send(server, command) || !server.categories.contains_key(command);
+
+        self.rule_lists().any(has_all) && may_send(ACQUIRE_COMMAND) && MOVE_COMMANDS.into_iter().all(may_send)
     }
 
     /// Whether it may send a command that this server has, for some keys.
-    fn may(&self, server: &Facts, command: &str) -> bool {
-        self.rules.iter().any(|rules| allows(rules, server, command))
+    fn may_send(&self, server: &Facts, command: &str) -> bool {
+        self.rule_lists().any(|rules| allows(rules, server, command))
     }
 
     /// The arguments of ACL SETUSER that deny these commands, and change nothing else.
@@ -122,11 +145,14 @@ impl<'a> User<'a> {
         let mut arguments = denied.clone();
 
         // A root rule does not restrict a selector, and a selector can't be changed. So all selectors are written anew.
-        let selectors = &self.rules[1..];
-        if selectors.iter().any(|rules| commands.iter().any(|command| allows(rules, server, command))) {
+        let allows_any = |rules: &Vec<&str>| commands.iter().any(|command| allows(rules, server, command));
+
+        if self.selectors.iter().any(allows_any) {
             arguments.push("clearselectors".to_owned());
-            arguments
-                .extend(selectors.iter().map(|rules| format!("({} {})", rules.join(" "), denied.join(" "))));
+
+            for rules in &self.selectors {
+                arguments.push(format!("({} {})", rules.join(" "), denied.join(" ")));
+            }
         }
 
         arguments
@@ -139,7 +165,7 @@ fn allows(rules: &[&str], server: &Facts, command: &str) -> bool {
 
     let covers = |rule: &str| match rule.strip_prefix('@') {
         Some("all") => true,
-        Some(category) => categories.iter().any(|of| of.trim_start_matches('@') == category),
+        Some(category) => categories.iter().any(|name| name.trim_start_matches('@') == category),
         None => rule.eq_ignore_ascii_case(command),
     };
     let decides = |rule: &&str| match rule.split_at_checked(1) {
@@ -161,14 +187,15 @@ mod tests {
         let dangerous: &[&str] = if has_categories { &["@write", "@dangerous", "@lock"] } else { &[] };
         let list = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let categories = [
-            (TAKES, list(module)),
+            (ACQUIRE_COMMAND, list(module)),
             ("lock.break", list(dangerous)),
             ("flushall", list(&["@keyspace", "@write", "@slow", "@dangerous"])),
-            (ADMINISTERS, list(&["@admin", "@slow", "@dangerous"])),
+            (ADMIN_COMMAND, list(&["@admin", "@slow", "@dangerous"])),
         ];
+
         Facts {
             users: vec![user.to_owned()],
-            categories: categories.map(|(name, of)| (name.to_owned(), of)).into(),
+            categories: categories.map(|(name, names)| (name.to_owned(), names)).into(),
             ..Facts::default()
         }
     }
@@ -196,12 +223,14 @@ mod tests {
             let server = server(has_categories, &format!("user app on #1f2e ~lock:* resetchannels {rules}"));
             let commands: Vec<_> =
                 examine(&server).into_iter().flat_map(|finding| finding.commands).collect();
+
             let expected = match expected {
                 "" => vec![],
                 denied => vec![format!("redis-cli ACL SETUSER app {denied}")],
             };
             assert_eq!(commands, expected, "{rules}");
         }
+
         assert_eq!(examine(&server(false, "user app off ~* &* +@all -@dangerous")), []);
     }
 
@@ -229,6 +258,7 @@ mod tests {
             server.info.insert("redis_version".into(), version.into());
             server.settings.insert("bind".into(), bind.into());
             server.settings.insert("protected-mode".into(), protected.into());
+
             let found = examine(&server).iter().any(|finding| finding.rule == "password");
             assert_eq!(found, open, "{version} {bind} {protected} {user}");
         }

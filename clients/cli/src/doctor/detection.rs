@@ -6,20 +6,20 @@ use super::facts::Facts;
 use super::finding::Finding;
 
 /// The manual's value for `cluster-node-timeout` and `down-after-milliseconds`.
-pub(super) const ADVISED: Duration = Duration::from_secs(5);
+pub(super) const ADVISED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// About how long it takes from the detection of a failure until the holders have renewed at the new primary.
-const SWITCH: Duration = Duration::from_secs(5);
+const SWITCHOVER_TIME: Duration = Duration::from_secs(5);
 
 /// Says why holders lose their locks if a failure is noticed only after `detection`. `None` if they keep them.
 /// `advised_detection` is that time once the finding's command has been run.
 pub(super) fn too_slow(detection: Duration, advised_detection: Duration, ttl: Duration) -> Option<String> {
-    let failover = detection.saturating_add(SWITCH);
+    let failover = detection.saturating_add(SWITCHOVER_TIME);
     if failover < survived_outage(ttl) {
         return None;
     }
 
-    let advised_failover = advised_detection + SWITCH;
+    let advised_failover = advised_detection + SWITCHOVER_TIME;
     let cure = if advised_failover < survived_outage(ttl) {
         format!("Lower the setting, or use a TTL of at least {} s", sufficient_ttl(failover))
     } else if advised_failover < failover {
@@ -48,19 +48,20 @@ fn sufficient_ttl(outage: Duration) -> u64 {
 }
 
 /// A shard without replicas has no failover to wait for.
-pub(super) fn node_timeout(server: &Facts, ttl: Duration) -> Option<Finding> {
+pub(super) fn slow_cluster_failover(server: &Facts, ttl: Duration) -> Option<Finding> {
     if server.info("cluster_enabled") != "1" || server.is_alone() {
         return None;
     }
 
     // The timeout begins with an unanswered PING, and members send one at least every half of it.
     let detection = |timeout: Duration| timeout + timeout / 2;
-    let timeout = Duration::from_millis(server.number("cluster-node-timeout")?);
-    let why = too_slow(detection(timeout), detection(timeout.min(ADVISED)), ttl)?;
+    let timeout = Duration::from_millis(server.setting_number("cluster-node-timeout")?);
+    let why = too_slow(detection(timeout), detection(timeout.min(ADVISED_TIMEOUT)), ttl)?;
 
-    let commands = match timeout > ADVISED {
-        true => server.set(&[("cluster-node-timeout", &ADVISED.as_millis().to_string())]),
-        false => Vec::new(),
+    let commands = if timeout > ADVISED_TIMEOUT {
+        server.config_commands(&[("cluster-node-timeout", &ADVISED_TIMEOUT.as_millis().to_string())])
+    } else {
+        Vec::new()
     };
 
     let problem = format!("cluster-node-timeout is {} ms", timeout.as_millis());

@@ -22,10 +22,10 @@ pub(super) fn examine(servers: &[Facts]) -> Vec<Finding> {
         let group: Vec<&Facts> = [primary].into_iter().chain(replicas).collect();
 
         for name in setting_names(primary) {
-            let model = model_for(name, &group).unwrap_or(primary);
+            let reference = reference_for(name, &group).unwrap_or(primary);
             let unreported = group.iter().filter(|server| !has_own_finding(name, server, servers));
 
-            findings.extend(unreported.filter_map(|server| difference(name, server, model)));
+            findings.extend(unreported.filter_map(|server| difference(name, server, reference)));
         }
     }
 
@@ -39,31 +39,33 @@ fn setting_names(server: &Facts) -> Vec<&str> {
     names
 }
 
-/// The server whose value the others should copy. It need not be the primary: if that has lost `sync-long-leases`,
-/// copying its value would remove the protection from the whole group.
-fn model_for<'a>(name: &str, group: &[&'a Facts]) -> Option<&'a Facts> {
-    let is_protected = |server: &&Facts| server.setting("lock.sync-long-leases") == Some("yes");
+/// The server whose value the others should copy, or `None` for the primary. If the primary has lost
+/// `sync-long-leases`, copying its value would remove the protection from the whole group.
+fn reference_for<'a>(name: &str, group: &[&'a Facts]) -> Option<&'a Facts> {
+    if name != SYNC_LONG_LEASES {
+        return None;
+    }
 
-    group.iter().copied().find(is_protected).filter(|_| name == SYNC_LONG_LEASES)
+    group.iter().copied().find(|server| server.setting("lock.sync-long-leases") == Some("yes"))
 }
 
 /// Whether another rule already tells this server to change this setting.
 fn has_own_finding(name: &str, server: &Facts, servers: &[Facts]) -> bool {
     match name {
         "foreign-locks" => true,
-        SYNC_LONG_LEASES => failover::long_leases(server, servers).is_some(),
+        SYNC_LONG_LEASES => failover::unsynced_long_leases(server, servers).is_some(),
         _ => false,
     }
 }
 
 /// An older module may lack the setting. That is a finding of the rule `version`.
-fn difference(name: &str, server: &Facts, model: &Facts) -> Option<Finding> {
+fn difference(name: &str, server: &Facts, reference: &Facts) -> Option<Finding> {
     let setting = format!("lock.{name}");
     let value = server.setting(&setting)?;
-    let expected = model.setting(&setting).filter(|expected| *expected != value)?;
+    let expected = reference.setting(&setting).filter(|expected| *expected != value)?;
 
     let unit = if IN_MILLISECONDS.contains(&name) { " ms" } else { "" };
-    let problem = format!("{setting} is {value}{unit} here, and {expected}{unit} on {}", model.name);
+    let problem = format!("{setting} is {value}{unit} here, and {expected}{unit} on {}", reference.name);
 
     let (cure, commands) = if OPERATORS_CHOICE.contains(&name) {
         (
@@ -74,7 +76,7 @@ fn difference(name: &str, server: &Facts, model: &Facts) -> Option<Finding> {
             Vec::new(),
         )
     } else {
-        ("Give all of them the same value.".to_owned(), server.set_module(name, expected))
+        ("Give all of them the same value.".to_owned(), server.module_config_commands(name, expected))
     };
     let why = format!(
         "Settings are not replicated, and a failover can make any server of this group the primary. {cure} During a \

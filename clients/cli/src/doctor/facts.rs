@@ -1,4 +1,4 @@
-//! What one server says of itself.
+//! What doctor knows about one server. The rules read only this, so their tests need no server.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,27 +11,27 @@ pub(super) struct Facts {
     /// Its address, without a login.
     pub(super) name: String,
     /// The options with which `redis-cli` reaches it.
-    pub(super) options: Vec<String>,
-    /// Whether a `--node` names it, and not just another server.
+    pub(super) cli_options: Vec<String>,
+    /// Whether a `--node` names it directly. Other servers were discovered.
     pub(super) is_node: bool,
     /// Whether Sentinels or a cluster send clients to it.
     pub(super) is_named_as_primary: bool,
     /// The position of the `--node` that leads to it.
     pub(super) node: usize,
-    /// The fields of INFO; a module is the field `module:` and its name.
+    /// The fields of INFO and CLUSTER INFO. Each module has a field of its own, such as `module:lock`.
     pub(super) info: HashMap<String, String>,
-    /// What CONFIG GET knows.
+    /// The server's settings, and the module's under names such as `lock.max-ttl`.
     pub(super) settings: HashMap<String, String>,
     /// The text of its configuration file, if it is retired and runs on this machine.
     pub(super) configuration: Option<String>,
     /// Its users, as ACL LIST shows them.
     pub(super) users: Vec<String>,
-    /// The members of its cluster, as CLUSTER NODES shows them.
-    pub(super) members: String,
-    /// The ACL categories of commands that it has, such as `@write`.
+    /// The reply to CLUSTER NODES. It is empty outside of a cluster.
+    pub(super) cluster_nodes: String,
+    /// The ACL categories, such as `@write`, of each command that `access.rs` checks and that the server has.
     pub(super) categories: HashMap<String, Vec<String>>,
     pub(super) clock: Option<Clock>,
-    /// The usual time from a request to its answer.
+    /// The median time from a request to its reply.
     pub(super) round_trip: Duration,
     pub(super) trial: Trial,
 }
@@ -44,16 +44,16 @@ pub(super) enum Trial {
     Unknown,
     Accepted,
     UnknownCommand,
-    /// With the error.
+    /// The request has failed with this error.
     Refused(String),
 }
 
-/// A server's wall clock beside that of this machine, in milliseconds.
+/// The offset of a server's wall clock from this machine's, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     /// How far it is ahead; negative when it is behind.
     pub(super) ahead: i64,
-    /// By how much that may be wrong: half of the round trip.
+    /// The largest possible error of the measurement: half of the round trip.
     pub(super) error: i64,
 }
 
@@ -67,10 +67,10 @@ pub(super) struct ReplicaLink<'a> {
 
 impl<'a> ReplicaLink<'a> {
     /// After so many seconds without an acknowledgement, the module takes a replica for unresponsive.
-    const SILENT_AFTER: i64 = 4;
+    const UNRESPONSIVE_LAG: i64 = 4;
 
     /// Reads a line such as `ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`.
-    pub(super) fn read(line: &'a str) -> Option<Self> {
+    pub(super) fn parse(line: &'a str) -> Option<Self> {
         let field =
             |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
         let lag = field("lag").and_then(|lag| lag.parse().ok()).unwrap_or(0);
@@ -78,50 +78,54 @@ impl<'a> ReplicaLink<'a> {
         Some(Self {
             host: field("ip")?,
             port: field("port")?.parse().ok()?,
-            is_online: field("state") == Some("online") && lag < Self::SILENT_AFTER,
+            is_online: field("state") == Some("online") && lag < Self::UNRESPONSIVE_LAG,
         })
     }
 }
 
 impl Facts {
-    /// Reads the answer to INFO.
-    pub(super) fn read_info(text: &str) -> HashMap<String, String> {
-        let field = |line: &str| {
-            let (name, value) = line.split_once(':')?;
-            let module = value.strip_prefix("name=").filter(|_| name == "module");
-            let name = match module.and_then(|fields| fields.split(',').next()) {
-                Some(module) => format!("module:{module}"),
-                None => name.to_owned(),
+    /// Parses the reply to INFO.
+    pub(super) fn parse_info(text: &str) -> HashMap<String, String> {
+        let mut fields = HashMap::new();
+
+        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
+            // All modules have the same field, as in `module:name=lock,ver=901`, so their names are added to it.
+            let module = value.strip_prefix("name=").and_then(|rest| rest.split(',').next());
+            let name = match module {
+                Some(module) if name == "module" => format!("module:{module}"),
+                _ => name.to_owned(),
             };
-            Some((name, value.to_owned()))
-        };
-        text.lines().filter_map(field).collect()
+
+            fields.insert(name, value.to_owned());
+        }
+
+        fields
     }
 
-    /// The module's settings, which INFO tells on every server, under the names that CONFIG has for them.
+    /// The module's settings, under the names that CONFIG uses. They come from INFO, which has them on Redis 6.2, too.
     pub(super) fn settings_of_module(info: &HashMap<String, String>) -> Vec<(String, String)> {
         let settings = info.get("lock_settings").map_or("", String::as_str).split(',');
-        let setting = |setting: &str| {
-            let (name, value) = setting.split_once('=')?;
-            Some((format!("lock.{name}"), value.to_owned()))
-        };
-        settings.filter_map(setting).collect()
+        let pairs = settings.filter_map(|setting| setting.split_once('='));
+
+        pairs.map(|(name, value)| (format!("lock.{name}"), value.to_owned())).collect()
     }
 
+    /// A field of INFO. It is empty if the server lacks it, or has refused INFO.
     pub(super) fn info(&self, field: &str) -> &str {
         self.info.get(field).map_or("", String::as_str)
     }
 
-    pub(super) fn count(&self, field: &str) -> u64 {
+    /// A numeric field of INFO, or 0 if it is missing.
+    pub(super) fn info_number(&self, field: &str) -> u64 {
         self.info(field).parse().unwrap_or(0)
     }
 
-    /// A setting; `None` when the server does not have it, or does not tell.
+    /// `None` if the server lacks the setting, or has refused CONFIG GET.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
     }
 
-    pub(super) fn number(&self, setting: &str) -> Option<u64> {
+    pub(super) fn setting_number(&self, setting: &str) -> Option<u64> {
         self.setting(setting)?.parse().ok()
     }
 
@@ -142,7 +146,7 @@ impl Facts {
         !self.info("redis_version").starts_with("6.")
     }
 
-    /// Whether the AOF has each grant before a client hears of it.
+    /// Whether each grant is on disk before the client gets its reply.
     pub(super) fn syncs_every_grant(&self) -> bool {
         self.info("aof_enabled") == "1"
             && self.setting("appendfsync") == Some("always")
@@ -159,11 +163,11 @@ impl Facts {
     pub(super) fn may_reply_before_sync(&self) -> bool {
         let is_old = self.version().is_some_and(|version| version < [8, 0, 0]);
 
-        !is_old && self.number("io-threads") > Some(1)
+        !is_old && self.setting_number("io-threads") > Some(1)
     }
 
-    /// The module's version as the server knows it: 100 is 0.1.0.
-    pub(super) fn module(&self) -> Option<u32> {
+    /// The module's version as INFO shows it: 100 is 0.1.0. `None` if the module is not loaded.
+    pub(super) fn module_version(&self) -> Option<u32> {
         let version = self.info("module:lock").split(',').find_map(|field| field.strip_prefix("ver="));
         version.and_then(|version| version.parse().ok())
     }
@@ -179,12 +183,12 @@ impl Facts {
 
     /// The setting `quarantine-time`, where it is set.
     pub(super) fn quarantine_time(&self) -> Option<u64> {
-        self.number("lock.quarantine-time").filter(|time| *time > 0)
+        self.setting_number("lock.quarantine-time").filter(|time| *time > 0)
     }
 
     /// How long a quarantine lasts, in milliseconds.
     pub(super) fn quarantine_length(&self) -> Option<u64> {
-        self.quarantine_time().or_else(|| self.number("lock.max-ttl"))
+        self.quarantine_time().or_else(|| self.setting_number("lock.max-ttl"))
     }
 
     pub(super) fn is_retired(&self) -> bool {
@@ -198,7 +202,8 @@ impl Facts {
     /// The line of INFO for each connected replica. Tools that only read the replication stream announce no port, and are
     /// left out.
     pub(super) fn replica_lines(&self) -> impl Iterator<Item = &str> {
-        let lines = (0..self.count("connected_slaves")).map(|index| self.info(&format!("slave{index}")));
+        let lines =
+            (0..self.info_number("connected_slaves")).map(|index| self.info(&format!("slave{index}")));
         lines.filter(|line| !line.contains(",port=0,"))
     }
 
@@ -234,11 +239,11 @@ impl Facts {
 
     /// Whether it is a replica of this primary, directly or through other replicas.
     pub(super) fn follows(&self, primary: &Facts) -> bool {
-        let history = self.info("master_replid");
+        let replication_id = self.info("master_replid");
 
         self.is_replica()
             && !primary.is_replica()
-            && !history.is_empty()
-            && history == primary.info("master_replid")
+            && !replication_id.is_empty()
+            && replication_id == primary.info("master_replid")
     }
 }

@@ -2,7 +2,8 @@
 
 use super::facts::Facts;
 
-/// For each finding that a lone survivor shows. "Start the missing servers" alone could erase the survivor's data.
+/// A warning for each finding that can mean that only one server of a group has survived. Without it, the advice to
+/// start the missing servers could erase the survivor's data.
 pub(super) const LOST_SERVERS: &str = "If two of three servers are lost, read \"When two of three servers are lost\" in \
     docs/maintenance.md before you start any of them: an outdated one can become the primary, and erase newer data.";
 
@@ -69,12 +70,12 @@ pub(super) fn redis_cli(options: &[String], words: &[&str]) -> String {
     let options = options.iter().map(String::as_str);
     let line = ["redis-cli"].into_iter().chain(options).chain(words.iter().copied());
 
-    // Only a NUL can't be written, which no address, setting or user has.
+    // Quoting fails only for a NUL byte, which no address, setting or user name contains.
     shlex::try_join(line).unwrap_or_default()
 }
 
 impl Facts {
-    /// A danger at this server.
+    /// Creates a finding about this server, with the severity [`Severity::Danger`].
     pub(super) fn finding(
         &self,
         rule: &'static str,
@@ -85,7 +86,7 @@ impl Facts {
         let mut why = why.into();
 
         let changes_settings = commands.iter().any(|command| command.contains(" CONFIG SET "));
-        if changes_settings && self.keep().is_none() {
+        if changes_settings && self.save_config_command().is_none() {
             why += " This server has no configuration file, so a restart would undo the change. After the commands have \
                     finished, add the change to the server's command line.";
         }
@@ -101,14 +102,14 @@ impl Facts {
     }
 
     /// A line for a shell that sends a command to this server.
-    pub(super) fn send(&self, words: &[&str]) -> String {
-        redis_cli(&self.options, words)
+    pub(super) fn cli_command(&self, words: &[&str]) -> String {
+        redis_cli(&self.cli_options, words)
     }
 
-    /// The lines that change settings, now and for the next start.
-    pub(super) fn set(&self, settings: &[(&str, &str)]) -> Vec<String> {
+    /// The shell commands that change settings, and save them for the next start.
+    pub(super) fn config_commands(&self, settings: &[(&str, &str)]) -> Vec<String> {
         let line = |&(name, value): &(&str, &str)| {
-            let set = self.send(&["CONFIG", "SET", name, value]);
+            let set = self.cli_command(&["CONFIG", "SET", name, value]);
 
             match (name, value) {
                 ("appendonly", "yes") => format!("{set} && {}", self.wait_for_aof()),
@@ -116,7 +117,7 @@ impl Facts {
             }
         };
 
-        settings.iter().map(line).chain(self.keep()).collect()
+        settings.iter().map(line).chain(self.save_config_command()).collect()
     }
 
     /// A loop for a shell that ends when the first AOF is complete.
@@ -131,16 +132,16 @@ impl Facts {
             "aof_last_bgrewrite_status:ok",
         ];
 
-        let info = self.send(&["INFO", "persistence"]);
+        let info = self.cli_command(&["INFO", "persistence"]);
         let fields = COMPLETE.join("|");
 
         format!("until [ \"$({info} | grep -cE '{fields}')\" = {} ]; do sleep 1; done", COMPLETE.len())
     }
 
     /// The lines that change a setting of the module. Redis 6.2 takes it from the `loadmodule` line only.
-    pub(super) fn set_module(&self, name: &str, value: &str) -> Vec<String> {
+    pub(super) fn module_config_commands(&self, name: &str, value: &str) -> Vec<String> {
         if self.has_config_for_modules() {
-            return self.set(&[(&format!("lock.{name}"), value)]);
+            return self.config_commands(&[(&format!("lock.{name}"), value)]);
         }
 
         // The module refuses to load if a setting is given twice.
@@ -166,13 +167,14 @@ impl Facts {
     }
 
     /// The line that writes settings to the configuration file, if there is one.
-    pub(super) fn keep(&self) -> Option<String> {
-        (!self.info("config_file").is_empty()).then(|| self.send(&["CONFIG", "REWRITE"]))
+    pub(super) fn save_config_command(&self) -> Option<String> {
+        (!self.info("config_file").is_empty()).then(|| self.cli_command(&["CONFIG", "REWRITE"]))
     }
 
-    /// The line that writes users to where the server read them.
-    pub(super) fn keep_users(&self) -> Option<String> {
+    /// The shell command that saves the users: to the ACL file if there is one, and otherwise to the configuration
+    /// file.
+    pub(super) fn save_users_command(&self) -> Option<String> {
         let has_file = self.setting("aclfile").is_some_and(|file| !file.is_empty());
-        if has_file { Some(self.send(&["ACL", "SAVE"])) } else { self.keep() }
+        if has_file { Some(self.cli_command(&["ACL", "SAVE"])) } else { self.save_config_command() }
     }
 }

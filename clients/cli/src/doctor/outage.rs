@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use super::facts::{Facts, Trial};
 use super::finding::{Finding, LOST_SERVERS};
-use super::usage::Use;
+use super::usage::Usage;
 
 const SLOTS: u64 = 16_384;
 
-pub(super) fn examine(server: &Facts, usage: &Use) -> Vec<Finding> {
+pub(super) fn examine(server: &Facts, usage: &Usage) -> Vec<Finding> {
     let findings = [
         loading(server),
         demoted(server),
-        cluster(server),
-        memory(server),
+        cluster_down(server),
+        out_of_memory(server),
         too_few_replicas(server),
-        quarantine(server),
-        max_ttl(server, usage),
+        in_quarantine(server),
+        ttl_above_max(server, usage),
     ];
 
     findings.into_iter().flatten().collect()
@@ -49,9 +49,10 @@ fn demoted(server: &Facts) -> Option<Finding> {
 }
 
 /// With `cluster-require-full-coverage no`, the state is `ok` although some keys have no server.
-fn cluster(server: &Facts) -> Option<Finding> {
+fn cluster_down(server: &Facts) -> Option<Finding> {
     let state = server.info("cluster_state");
-    let served = server.count("cluster_slots_assigned").saturating_sub(server.count("cluster_slots_fail"));
+    let served =
+        server.info_number("cluster_slots_assigned").saturating_sub(server.info_number("cluster_slots_fail"));
 
     let problem = match state {
         "" => return None,
@@ -62,16 +63,18 @@ fn cluster(server: &Facts) -> Option<Finding> {
 
     let why = "Requests get CLUSTERDOWN, and holders lose their locks within one TTL. Start the cluster nodes that \
                are down, or assign the missing slots. `redis-cli --cluster check HOST:PORT` names them.";
-    let has_failed_primary = server.count("cluster_slots_fail") + server.count("cluster_slots_pfail") > 0;
+    let has_failed_primary =
+        server.info_number("cluster_slots_fail") + server.info_number("cluster_slots_pfail") > 0;
     let why = if has_failed_primary { format!("{why} {LOST_SERVERS}") } else { why.to_owned() };
 
     Some(server.finding("cluster", problem, why, Vec::new()))
 }
 
 /// A server that can evict keys makes room by itself.
-fn memory(server: &Facts) -> Option<Finding> {
-    let limit = server.count("maxmemory");
-    let used = server.count("used_memory").saturating_sub(server.count("mem_not_counted_for_evict"));
+fn out_of_memory(server: &Facts) -> Option<Finding> {
+    let limit = server.info_number("maxmemory");
+    let used =
+        server.info_number("used_memory").saturating_sub(server.info_number("mem_not_counted_for_evict"));
 
     (limit > 0 && used > limit && !server.can_evict()).then(|| {
         let why = "As a primary, this server answers OOM to requests for locks. Raise maxmemory if the machine has \
@@ -83,7 +86,7 @@ fn memory(server: &Facts) -> Option<Finding> {
 /// INFO has the number of good replicas only while `min-replicas-to-write` is in force.
 fn too_few_replicas(server: &Facts) -> Option<Finding> {
     let good: u64 = server.info("min_slaves_good_slaves").parse().ok()?;
-    let needed = server.number("min-replicas-to-write").unwrap_or(1);
+    let needed = server.setting_number("min-replicas-to-write").unwrap_or(1);
 
     (!server.is_replica() && good < needed).then(|| {
         let problem = format!("min-replicas-to-write is not met: the number of replicas in sync is {good}");
@@ -94,8 +97,8 @@ fn too_few_replicas(server: &Facts) -> Option<Finding> {
 }
 
 /// There is no command to paste, since only the operator knows whether a client can still hold a lock.
-fn quarantine(server: &Facts) -> Option<Finding> {
-    let left = server.count("lock_quarantine");
+fn in_quarantine(server: &Facts) -> Option<Finding> {
+    let left = server.info_number("lock_quarantine");
 
     (left > 0 && !server.is_replica()).then(|| {
         let time = humantime::format_duration(Duration::from_secs(left.div_ceil(1000)));
@@ -109,8 +112,8 @@ fn quarantine(server: &Facts) -> Option<Finding> {
 }
 
 /// There is no command to paste, since a higher `max-ttl` can lengthen the quarantine.
-fn max_ttl(server: &Facts, usage: &Use) -> Option<Finding> {
-    let longest = Duration::from_millis(server.number("lock.max-ttl")?);
+fn ttl_above_max(server: &Facts, usage: &Usage) -> Option<Finding> {
+    let longest = Duration::from_millis(server.setting_number("lock.max-ttl")?);
 
     (longest < usage.ttl).then(|| {
         let [longest, ttl] = [longest, usage.ttl].map(humantime::format_duration);

@@ -10,18 +10,25 @@ use super::finding::Finding;
 /// Finds what one server still lacks for one phase.
 type Phase = fn(&Facts) -> Vec<Finding>;
 
-const PHASES: [Phase; 6] = [retirement, locks, settings, files, users, directives];
+const PHASES: [Phase; 6] = [
+    not_retired,
+    remaining_locks,
+    active_settings,
+    files_with_module_data,
+    module_acl_rules,
+    module_config_lines,
+];
 
 /// Examines the servers behind one `--node`.
 pub(super) fn examine(group: &[&Facts]) -> Vec<Finding> {
-    let loaded = || group.iter().copied().filter(|server| server.module().is_some());
+    let loaded = || group.iter().copied().filter(|server| server.module_version().is_some());
     let mut obstacles: Vec<Finding> = Vec::new();
 
     for phase in PHASES {
-        let is_due = obstacles.is_empty();
+        let is_current_phase = obstacles.is_empty();
 
         for mut finding in loaded().flat_map(phase) {
-            if !is_due {
+            if !is_current_phase {
                 finding.commands.clear();
             }
             obstacles.push(finding);
@@ -29,19 +36,22 @@ pub(super) fn examine(group: &[&Facts]) -> Vec<Finding> {
     }
 
     let retired = loaded().filter(|server| server.is_retired());
-    let mut findings: Vec<Finding> = retired.map(|server| summary(server, obstacles.is_empty())).collect();
+    let summary = if obstacles.is_empty() { ready_for_removal } else { removal_in_progress };
+
+    // A retired server grants no locks, so it always has a finding, even if no obstacle is left.
+    let mut findings: Vec<Finding> = retired.map(summary).collect();
     findings.append(&mut obstacles);
     findings
 }
 
-/// A retired server grants no lock, so it is never silent, not even when the removal is ready.
-fn summary(server: &Facts, is_ready: bool) -> Finding {
-    if !is_ready {
-        let why = "The server grants no new locks. To remove the module, resolve the following findings in their \
-                   order, and run doctor again after each one. docs/maintenance.md has the procedure.";
-        return server.finding("retired", "the module is retired", why, Vec::new());
-    }
+fn removal_in_progress(server: &Facts) -> Finding {
+    let why = "The server grants no new locks. To remove the module, resolve the following findings in their \
+               order, and run doctor again after each one. docs/maintenance.md has the procedure.";
 
+    server.finding("retired", "the module is retired", why, Vec::new())
+}
+
+fn ready_for_removal(server: &Facts) -> Finding {
     let mut why = "Replace the stop hook and the readiness probe, if you use them. Then take one server at a time, \
                    replicas first: stop it, delete its loadmodule line, and start it. Don't edit the file while the \
                    server runs, because CONFIG REWRITE would restore the line."
@@ -56,12 +66,12 @@ fn summary(server: &Facts, is_ready: bool) -> Finding {
     server.finding("retired", "the module is retired, and can be removed", why, Vec::new())
 }
 
-fn retirement(server: &Facts) -> Vec<Finding> {
+fn not_retired(server: &Facts) -> Vec<Finding> {
     let (why, commands) = match server.setting("lock.retire") {
         Some("yes") => return Vec::new(),
         Some(_) => (
             "Settings are not replicated. As a primary, this server would still grant new locks.",
-            server.set_module("retire", "yes"),
+            server.module_config_commands("retire", "yes"),
         ),
         None => {
             ("This server's module lacks the setting `retire`. Upgrade it to 0.5.0 or later.", Vec::new())
@@ -71,8 +81,8 @@ fn retirement(server: &Facts) -> Vec<Finding> {
     vec![server.finding("retire-everywhere", "this server is not retired, and others are", why, commands)]
 }
 
-fn locks(server: &Facts) -> Vec<Finding> {
-    let held = server.count("lock_held");
+fn remaining_locks(server: &Facts) -> Vec<Finding> {
+    let held = server.info_number("lock_held");
     if held == 0 {
         return Vec::new();
     }
@@ -82,7 +92,7 @@ fn locks(server: &Facts) -> Vec<Finding> {
     vec![server.finding("retire-locks", format!("locks are left: {held}"), why, Vec::new())]
 }
 
-fn settings(server: &Facts) -> Vec<Finding> {
+fn active_settings(server: &Facts) -> Vec<Finding> {
     if server.info("lock_retire_needs_restart") == "1" {
         let why = format!(
             "Before Redis 7.2, a module decides at its start whether it writes into RDB files. Stop the server, make \
@@ -96,18 +106,23 @@ fn settings(server: &Facts) -> Vec<Finding> {
     let turn_off = |name: &str, value: &str| {
         let why =
             "While this setting is on, RDB files and the replication stream contain data of the module.";
-        server.finding("retire-settings", format!("{name} is still on"), why, server.set_module(name, value))
+        server.finding(
+            "retire-settings",
+            format!("{name} is still on"),
+            why,
+            server.module_config_commands(name, value),
+        )
     };
 
     let mut findings = Vec::new();
     if server.setting("lock.quarantine") == Some("yes") {
         findings.push(turn_off("quarantine", "no"));
     }
-    if failover::configured(server).is_some() {
+    if failover::replicas_setting(server).is_some() {
         findings.push(turn_off("replicas", "0"));
     }
 
-    if findings.is_empty() && server.count("lock_held") == 0 && server.info("lock_saves_plain") == "0" {
+    if findings.is_empty() && server.info_number("lock_held") == 0 && server.info("lock_saves_plain") == "0" {
         let why = "This server continues a quarantine of the previous primary, and stores it in its files. Wait \
                    until it ends.";
         findings.push(server.finding("retire-settings", "a quarantine still runs", why, Vec::new()));
@@ -116,26 +131,26 @@ fn settings(server: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn files(server: &Facts) -> Vec<Finding> {
+fn files_with_module_data(server: &Facts) -> Vec<Finding> {
     let why =
         "The file may contain data of the module, and a server without the module would refuse to load it.";
     let mut findings = Vec::new();
 
     if server.info("lock_aof_plain") == "0" {
-        let commands = vec![server.send(&["BGREWRITEAOF"])];
+        let commands = vec![server.cli_command(&["BGREWRITEAOF"])];
         findings.push(server.finding("retire-aof", "the append-only file needs a rewrite", why, commands));
     }
 
     if server.info("lock_dump_plain") == "0" {
         // A server has one child process at a time.
-        let commands = vec![server.send(&["BGSAVE", "SCHEDULE"])];
+        let commands = vec![server.cli_command(&["BGSAVE", "SCHEDULE"])];
         findings.push(server.finding("retire-dump", "the dump must be saved again", why, commands));
     }
 
     findings
 }
 
-fn users(server: &Facts) -> Vec<Finding> {
+fn module_acl_rules(server: &Facts) -> Vec<Finding> {
     let finding = |line: &String| {
         let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
         if !rules.split(' ').any(names_the_module) {
@@ -148,7 +163,7 @@ fn users(server: &Facts) -> Vec<Finding> {
 
         let problem = format!("the ACL rules of the user {name} name the module's commands");
         let why = "A server without the module does not start with such rules.";
-        let commands = [server.send(&words)].into_iter().chain(server.keep_users()).collect();
+        let commands = [server.cli_command(&words)].into_iter().chain(server.save_users_command()).collect();
         Some(server.finding("retire-acl", problem, why, commands))
     };
 
@@ -161,7 +176,7 @@ fn names_the_module(rule: &str) -> bool {
     rule.strip_prefix(['+', '-']).is_some_and(|name| name == "@lock" || name.starts_with("lock."))
 }
 
-/// The arguments of ACL SETUSER that give a user the same rights, without naming the module.
+/// The arguments of ACL SETUSER that give a user the same permissions, without naming the module.
 ///
 /// A rule can't be deleted. But ACL LIST begins the rules for commands with `+@all` or `-@all`, and these replace all
 /// earlier ones.
@@ -186,7 +201,7 @@ fn without_the_module(rules: &str) -> Vec<String> {
     arguments
 }
 
-fn directives(server: &Facts) -> Vec<Finding> {
+fn module_config_lines(server: &Facts) -> Vec<Finding> {
     let lines = server.configuration.iter().flat_map(|text| text.lines());
     let names = lines.filter_map(|line| line.split_whitespace().next());
     let names: Vec<&str> = names.filter(|name| name.to_ascii_lowercase().starts_with("lock.")).collect();

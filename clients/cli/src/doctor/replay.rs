@@ -1,4 +1,4 @@
-//! Servers that replay the transactions of their append-only file with the rights of the default user
+//! Servers that replay the transactions of their append-only file with the ACL permissions of the default user
 //! (valkey-io/valkey#3983).
 
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::finding::Finding;
 const AFFECTED_REDIS: Range<Version> = [7, 0, 0]..[8, 6, 0];
 const AFFECTED_VALKEY: Range<Version> = [7, 0, 0]..[9, 1, 2];
 
-/// From these versions of the server and the module on, the module lets its own records through.
+/// From these versions of the server and the module on, the module's own AOF records are replayed in spite of the bug.
 const FIRST_SERVER_THAT_KEEPS_LOCKS: Version = [7, 0, 6];
 const FIRST_MODULE_THAT_KEEPS_LOCKS: u32 = 300;
 
@@ -20,16 +20,15 @@ pub(super) fn examine(server: &Facts) -> Vec<Finding> {
 
 fn restricted_default_user(server: &Facts) -> Option<Finding> {
     let version = affected_version(server).filter(|_| server.info("aof_enabled") == "1")?;
-    let mut users = server.users.iter().filter_map(|line| User::read(line));
+    let mut users = server.users.iter().filter_map(|line| User::parse(line));
     let user = users.find(|user| user.name == "default").filter(|user| !user.is_unrestricted(server))?;
 
     let keeps_locks = version >= FIRST_SERVER_THAT_KEEPS_LOCKS
-        && server.module().is_some_and(|module| module >= FIRST_MODULE_THAT_KEEPS_LOCKS);
-    let loss = match keeps_locks {
-        true => {
-            "Grants survive, but other commands in MULTI or scripts are lost, also a RENAME or RESTORE of a lock."
-        }
-        false => "Locks are lost, and are granted again. So are other commands in MULTI or scripts.",
+        && server.module_version().is_some_and(|module| module >= FIRST_MODULE_THAT_KEEPS_LOCKS);
+    let loss = if keeps_locks {
+        "Grants survive, but other commands in MULTI or scripts are lost, also a RENAME or RESTORE of a lock."
+    } else {
+        "Locks are lost, and are granted again. So are other commands in MULTI or scripts."
     };
     let why = format!(
         "After a restart, this server skips each command in a transaction of its AOF that the default user may not \
@@ -37,13 +36,12 @@ fn restricted_default_user(server: &Facts) -> Option<Finding> {
          all permissions, which no connection can use while it is off. Or upgrade to Redis 8.6 or Valkey 9.1.2."
     );
 
-    // A user that is on would pass these rights on to its clients.
-    let commands = match user.is_on {
-        true => Vec::new(),
-        false => {
-            let change = server.send(&["ACL", "SETUSER", "default", "~*", "&*", "+@all"]);
-            [change].into_iter().chain(server.keep_users()).collect()
-        }
+    // A user that is on would pass these permissions on to its clients.
+    let commands = if user.is_on {
+        Vec::new()
+    } else {
+        let change = server.cli_command(&["ACL", "SETUSER", "default", "~*", "&*", "+@all"]);
+        [change].into_iter().chain(server.save_users_command()).collect()
     };
 
     Some(server.finding("replay", "the default user may not replay the append-only file", why, commands))
@@ -66,7 +64,7 @@ mod tests {
         let info = format!("redis_version:7.2.4\n{version}\naof_enabled:1\nmodule:name=lock,ver={module}");
 
         Facts {
-            info: Facts::read_info(&info),
+            info: Facts::parse_info(&info),
             users: vec!["user app on nopass ~* +@all".to_owned(), format!("user default {default_user}")],
             categories: [("rename".to_owned(), vec!["@keyspace".to_owned()])].into(),
             ..Facts::default()

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::detection::{ADVISED, too_slow};
+use super::detection::{ADVISED_TIMEOUT, too_slow};
+use super::discovery::Target;
 use super::facts::Facts;
 use super::failover;
 use super::finding::{Finding, LOST_SERVERS, Severity, redis_cli};
-use super::places::Place;
-use crate::ask::Fields;
 use crate::client::redis::{RedisResult, cmd, from_redis_value};
+use crate::query::Fields;
 
 /// What one Sentinel says about the group that it monitors.
 pub(super) struct Sentinel {
@@ -16,7 +16,7 @@ pub(super) struct Sentinel {
     node: usize,
     name: String,
     /// The options with which `redis-cli` reaches it.
-    pub(super) options: Vec<String>,
+    pub(super) cli_options: Vec<String>,
     has_password: bool,
     /// The name under which it monitors the group.
     service: String,
@@ -27,8 +27,13 @@ pub(super) struct Sentinel {
 }
 
 impl Sentinel {
-    pub(super) async fn ask(place: &Place, node: usize, service: &str, limit: Duration) -> RedisResult<Self> {
-        let mut connection = place.connect(limit).await?;
+    pub(super) async fn fetch(
+        target: &Target,
+        node: usize,
+        service: &str,
+        timeout: Duration,
+    ) -> RedisResult<Self> {
+        let mut connection = target.connect(timeout).await?;
         let mut send = async |subcommand: &str| {
             let reply = connection.send_packed_command(cmd("SENTINEL").arg(subcommand).arg(service)).await?;
             reply.extract_error()
@@ -45,9 +50,9 @@ impl Sentinel {
 
         Ok(Self {
             node,
-            name: place.name(),
-            options: place.options(),
-            has_password: place.has_password(),
+            name: target.name(),
+            cli_options: target.cli_options(),
+            has_password: target.has_password(),
             service: service.to_owned(),
             no_quorum,
             primary,
@@ -56,13 +61,15 @@ impl Sentinel {
 
     /// The speed of a failover matters only once the Sentinels can make one.
     pub(super) fn examine(&self, servers: &[Facts], ttl: Duration) -> Vec<Finding> {
-        match self.quorum().or_else(|| self.primary_down()) {
+        match self.missing_quorum().or_else(|| self.primary_down()) {
             Some(finding) => vec![finding],
-            None => self.down_after(ttl).into_iter().chain(self.parallel_syncs(servers)).collect(),
+            None => {
+                self.slow_detection(ttl).into_iter().chain(self.too_few_parallel_syncs(servers)).collect()
+            }
         }
     }
 
-    fn quorum(&self) -> Option<Finding> {
+    fn missing_quorum(&self) -> Option<Finding> {
         let reason = self.no_quorum.as_ref()?;
 
         let problem = format!("the Sentinels have no quorum for {}", self.service);
@@ -97,25 +104,26 @@ impl Sentinel {
     }
 
     /// A primary without replicas has no failover to wait for.
-    fn down_after(&self, ttl: Duration) -> Option<Finding> {
+    fn slow_detection(&self, ttl: Duration) -> Option<Finding> {
         const SETTING: &str = "down-after-milliseconds";
 
         self.primary.get::<u64>("num-slaves").filter(|replicas| *replicas > 0)?;
-        let timeout = self.primary.time(SETTING)?;
-        let why = too_slow(timeout, timeout.min(ADVISED), ttl)?;
+        let timeout = self.primary.duration(SETTING)?;
+        let why = too_slow(timeout, timeout.min(ADVISED_TIMEOUT), ttl)?;
 
         let problem = format!("{SETTING} is {}", timeout.as_millis());
-        let command = (timeout > ADVISED).then(|| self.set(SETTING, &ADVISED.as_millis().to_string()));
+        let command = (timeout > ADVISED_TIMEOUT)
+            .then(|| self.set_command(SETTING, &ADVISED_TIMEOUT.as_millis().to_string()));
 
         Some(self.finding("failover-time", problem, why, command))
     }
 
     /// Until Sentinel has moved enough replicas to the new primary, the old one keeps its majority and goes on granting.
-    fn parallel_syncs(&self, servers: &[Facts]) -> Option<Finding> {
+    fn too_few_parallel_syncs(&self, servers: &[Facts]) -> Option<Finding> {
         const SETTING: &str = "parallel-syncs";
 
         let group = servers.iter().filter(|server| server.node == self.node && !server.is_retired());
-        let replicas = group.filter_map(failover::configured).max()?;
+        let replicas = group.filter_map(failover::replicas_setting).max()?;
 
         // One replica is promoted, so only the others must be moved.
         let at_once = self.primary.get::<u64>(SETTING).filter(|at_once| *at_once < replicas - 1)?;
@@ -125,14 +133,14 @@ impl Sentinel {
                    primary can keep its majority, and a lease above quarantine-time that it grants can get a second \
                    holder. Move all replicas at once. If applications read from the replicas, they can then find all of \
                    them busy with a sync.";
-        let command = self.set(SETTING, &replicas.to_string());
+        let command = self.set_command(SETTING, &replicas.to_string());
 
         Some(self.finding("parallel-syncs", problem, why.to_owned(), Some(command)).into_advice())
     }
 
     /// A line for a shell that changes a setting. Sentinel writes it to its file by itself.
-    fn set(&self, setting: &str, value: &str) -> String {
-        redis_cli(&self.options, &["SENTINEL", "SET", &self.service, setting, value])
+    fn set_command(&self, setting: &str, value: &str) -> String {
+        redis_cli(&self.cli_options, &["SENTINEL", "SET", &self.service, setting, value])
     }
 
     fn finding(

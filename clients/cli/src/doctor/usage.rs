@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// How applications use the locks. Several rules compare a server's settings with it.
-pub(super) struct Use {
+pub(super) struct Usage {
     pub(super) ttl: Duration,
     /// Whether the user has named the TTL. Otherwise it is the default of the client libraries.
     pub(super) is_ttl_given: bool,

@@ -1,146 +1,199 @@
-//! Draws a view, as large as the terminal is.
+//! Draws the visible page, so that it fills the terminal.
 
 use ratatui::Frame;
-use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::layout::Constraint::{Fill, Length, Min};
+use ratatui::layout::{Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr;
 
+use super::grant::Grant;
 use super::log::Entry;
-use super::screen::{About, Page, Screen};
-use super::table::{Table, cut};
-use super::tables::{self, Subject};
-use super::view::{Name, View};
-use crate::words::text;
+use super::screen::{Page, PageKind, Screen};
+use super::subject::Subject;
+use super::table::{Table, shorten};
+use super::tables::{durations, open_lock, servers};
+use super::view::{LockId, View};
+use crate::format::escaped;
 
-const TITLE: Style = Style::new().add_modifier(Modifier::REVERSED);
-const CHOSEN: Style = Style::new().add_modifier(Modifier::BOLD).add_modifier(Modifier::UNDERLINED);
-const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
-const WARNING: Style = Style::new().fg(Color::Red);
+const PLAIN: Style = Style::new();
+const BOLD: Style = PLAIN.add_modifier(Modifier::BOLD);
+const DIM: Style = PLAIN.add_modifier(Modifier::DIM);
+const HEADER: Style = PLAIN.add_modifier(Modifier::REVERSED);
+const FOCUSED_HEADER: Style = BOLD.add_modifier(Modifier::REVERSED);
+const SELECTED: Style = BOLD.add_modifier(Modifier::UNDERLINED);
+const WARNING: Style = PLAIN.fg(Color::Red);
+const QUESTION: Style = BOLD.fg(Color::Red);
 
-/// From this width on, queues and holders stand side by side.
-const WIDE: u16 = 160;
+/// In a terminal that is at least this wide, the queues and the holds are next to each other.
+const TWO_COLUMN_WIDTH: u16 = 160;
+
+/// Shown until the first replies arrive.
+const LOADING: &str = "The servers are asked";
+
+/// A table's cursor. It is highlighted only while the table has the focus.
+#[derive(Clone, Copy, Default)]
+struct Selection {
+    row: Option<usize>,
+    has_focus: bool,
+}
 
 pub(crate) fn draw(frame: &mut Frame, view: &View, screen: &Screen) {
-    let [body, foot] = Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
+    let [body, footer] = Layout::vertical([Min(0), Length(1)]).areas(frame.area());
     let page = screen.page();
-    match &page.about {
-        About::Servers => servers(frame, body, view, page),
-        About::Lock(name) => lock(frame, body, view, page, name),
-        About::Entry(node, entry) => details(frame, body, newest(view, *node, entry)),
+
+    match &page.kind {
+        PageKind::Servers => draw_main_page(frame, body, view, page),
+        PageKind::Lock(id) => draw_lock_page(frame, body, view, page, id),
+        PageKind::Entry { node, entry } => {
+            let entry = current_version(view, *node, entry).unwrap_or(entry);
+            draw_entry_page(frame, body, entry);
+        }
     }
-    footer(frame, foot, screen);
+
+    draw_footer(frame, footer, screen);
 }
 
-fn servers(frame: &mut Frame, area: Rect, view: &View, page: &Page) {
+fn draw_main_page(frame: &mut Frame, area: Rect, view: &View, page: &Page) {
     if view.nodes.is_empty() {
-        return put(frame, area, 0, "The servers are asked", QUIET);
+        draw_line(frame, area, 0, LOADING, DIM);
+        return;
     }
-    let nodes = tables::nodes(view);
-    // In a large cluster the locks matter more than the list of its servers.
-    let most = (area.height / 4).max(2);
-    let height = u16::try_from(nodes.notes.len() + nodes.rows.len() + 1).unwrap_or(most).min(most);
-    let heights = [Constraint::Length(height), Constraint::Length(3), Constraint::Min(0)];
-    let [top, times, rest] = Layout::vertical(heights).areas(area);
-    table(frame, top, &nodes, None, false);
-    table(frame, times, &tables::times(view), None, false);
-    let third = Constraint::Fill(1);
-    let areas: [Rect; 3] = if area.width < WIDE {
-        Layout::vertical([third; 3]).areas(rest)
+
+    let servers = servers::table(view);
+
+    // In a large cluster, the locks matter more than a complete list of the servers.
+    let max_height = (area.height / 4).max(2);
+    let full_height = 1 + servers.notes.len() + servers.rows.len();
+    let height = u16::try_from(full_height).unwrap_or(u16::MAX).min(max_height);
+
+    let [servers_area, durations_area, rest] =
+        Layout::vertical([Length(height), Length(3), Min(0)]).areas(area);
+
+    draw_table(frame, servers_area, &servers, Selection::default());
+    draw_table(frame, durations_area, &durations::table(view), Selection::default());
+    draw_selectable_tables(frame, &main_table_areas(rest), view, page);
+}
+
+/// The areas for the queues, the holds and the log.
+fn main_table_areas(area: Rect) -> [Rect; 3] {
+    if area.width < TWO_COLUMN_WIDTH {
+        return Layout::vertical([Fill(1); 3]).areas(area);
+    }
+
+    let [upper_half, log] = Layout::vertical([Fill(1); 2]).areas(area);
+    let [queues, holds] = Layout::horizontal([Fill(1); 2]).spacing(2).areas(upper_half);
+    [queues, holds, log]
+}
+
+fn draw_lock_page(frame: &mut Frame, area: Rect, view: &View, page: &Page, id: &LockId) {
+    let title = match id.db {
+        0 => format!("Lock {}", escaped(&id.key)),
+        db => format!("Lock {} in database {db}", escaped(&id.key)),
+    };
+    let summary = view.details_of(id).map_or(LOADING.to_owned(), open_lock::summary);
+
+    let [heading, holders, waiters] = Layout::vertical([Length(2), Fill(1), Fill(2)]).areas(area);
+
+    draw_line(frame, heading, 0, &title, BOLD);
+    draw_line(frame, heading, 1, &summary, PLAIN);
+    draw_selectable_tables(frame, &[holders, waiters], view, page);
+}
+
+/// Finds a log entry in the latest poll, since its age and count change while its page is open.
+fn current_version<'a>(view: &'a View, node: usize, entry: &Entry) -> Option<&'a Entry> {
+    let snapshot = view.nodes.get(node)?.snapshot.as_ref().ok()?;
+
+    snapshot.log.iter().flatten().find(|current| current.id() == entry.id())
+}
+
+fn draw_entry_page(frame: &mut Frame, area: Rect, entry: &Entry) {
+    draw_line(frame, area, 0, &entry.summary(), BOLD);
+
+    for (y, (name, value)) in (2..).zip(entry.details()) {
+        draw_line(frame, area, y, &format!("{name:>10}  {value}"), PLAIN);
+    }
+}
+
+fn draw_footer(frame: &mut Frame, area: Rect, screen: &Screen) {
+    if let Some(grant) = &screen.grant_to_confirm {
+        draw_line(frame, area, 0, &revoke_question(grant, area.width.into()), QUESTION);
+    } else if let Some(message) = &screen.message {
+        draw_line(frame, area, 0, message, BOLD);
     } else {
-        let [above, log] = Layout::vertical([third; 2]).areas(rest);
-        let [left, right] = Layout::horizontal([third; 2]).spacing(2).areas(above);
-        [left, right, log]
-    };
-    for (index, (content, area)) in page.tables(view).iter().zip(areas).enumerate() {
-        table(frame, area, content, page.row(index, content), index == page.focus);
+        draw_line(frame, area, 0, key_help(&screen.page().kind), DIM);
     }
 }
 
-fn lock(frame: &mut Frame, area: Rect, view: &View, page: &Page, name: &Name) {
-    let title = match name.db {
-        0 => text(&name.key),
-        db => format!("{} in database {db}", text(&name.key)),
-    };
-    let [head, holders, waiters] =
-        Layout::vertical([Constraint::Length(2), Constraint::Fill(1), Constraint::Fill(2)]).areas(area);
-    let tables = page.tables(view);
-    let state = match view.open.iter().find(|lock| lock.name == *name) {
-        Some(lock) => tables::state(lock),
-        None => "The servers are asked".to_owned(),
-    };
-    put(frame, head, 0, &format!("Lock {title}"), Style::new().add_modifier(Modifier::BOLD));
-    put(frame, head, 1, &state, Style::new());
-    for (index, (content, area)) in tables.iter().zip([holders, waiters]).enumerate() {
-        table(frame, area, content, page.row(index, content), index == page.focus);
+/// The key and the owner are shortened to fit, since the page above shows them, too.
+fn revoke_question(grant: &Grant, width: usize) -> String {
+    let question =
+        |key: &str, owner: &str| format!("Take {key} away from {owner}? y: yes, any other key: no");
+
+    let available = width.saturating_sub(question("", "").len());
+    let key = shorten(&escaped(&grant.lock.key), available / 2);
+    let owner = shorten(&escaped(&grant.owner), available.saturating_sub(key.width()));
+
+    question(&key, &owner)
+}
+
+fn key_help(page: &PageKind) -> &'static str {
+    match page {
+        PageKind::Servers => "q quit  Tab next table  ↑↓ choose  Enter open  s sort",
+        PageKind::Lock(_) => "q quit  Esc back  Tab next table  ↑↓ choose  b take away",
+        PageKind::Entry { .. } => "q quit  Esc back  Enter open the lock",
     }
 }
 
-/// The entry as it is now: it may have happened again.
-fn newest<'a>(view: &'a View, node: usize, entry: &'a Entry) -> &'a Entry {
-    let seen = view.nodes.get(node).and_then(|node| node.seen.as_ref().ok());
-    let log = seen.into_iter().flat_map(|seen| seen.log.iter().flatten());
-    log.into_iter().find(|other| other.id() == entry.id()).unwrap_or(entry)
-}
-
-fn details(frame: &mut Frame, area: Rect, entry: &Entry) {
-    put(frame, area, 0, &entry.sentence(), Style::new().add_modifier(Modifier::BOLD));
-    for (row, (name, value)) in (2..).zip(entry.details()) {
-        put(frame, area, row, &format!("{name:>10}  {value}"), Style::new());
+fn draw_selectable_tables(frame: &mut Frame, areas: &[Rect], view: &View, page: &Page) {
+    for (index, (table, area)) in page.tables(view).iter().zip(areas).enumerate() {
+        let selection = Selection { row: page.selected_row(index, table), has_focus: index == page.focus };
+        draw_table(frame, *area, table, selection);
     }
 }
 
-fn footer(frame: &mut Frame, area: Rect, screen: &Screen) {
-    let (line, style) = match (&screen.question, &screen.message, &screen.page().about) {
-        (Some(grant), ..) => {
-            let question =
-                |key: &str, owner: &str| format!("Take {key} away from {owner}? y: yes, any other key: no");
-            // The names are in the tables above, too. Here is what fits.
-            let room = usize::from(area.width).saturating_sub(question("", "").len());
-            let key = cut(&text(&grant.name.key), room / 2);
-            let owner = cut(&text(&grant.owner), room.saturating_sub(key.width()));
-            (question(&key, &owner), WARNING.add_modifier(Modifier::BOLD))
-        }
-        (_, Some(message), _) => (message.clone(), Style::new().add_modifier(Modifier::BOLD)),
-        (.., About::Servers) => ("q quit  Tab next table  ↑↓ choose  Enter open  s sort".to_owned(), QUIET),
-        (.., About::Lock(_)) => {
-            ("q quit  Esc back  Tab next table  ↑↓ choose  b take away".to_owned(), QUIET)
-        }
-        (.., About::Entry(..)) => ("q quit  Esc back  Enter open the lock".to_owned(), QUIET),
-    };
-    put(frame, area, 0, &line, style);
-}
+/// Draws the header, the notes, and as many rows as fit.
+fn draw_table(frame: &mut Frame, area: Rect, table: &Table<Subject>, selection: Selection) {
+    let width = usize::from(area.width);
+    let (header, lines) = table.lines(width);
 
-/// Draws the titles, the notes, and as many rows as there is room for, the chosen one among them.
-fn table(frame: &mut Frame, area: Rect, table: &Table<Subject>, chosen: Option<usize>, has_focus: bool) {
-    let (titles, lines) = table.lines(area.width.into());
-    let titles = format!("{titles:<width$}", width = usize::from(area.width));
-    put(frame, area, 0, &titles, if has_focus { TITLE.add_modifier(Modifier::BOLD) } else { TITLE });
-    let mut row = 1;
+    let header_style = if selection.has_focus { FOCUSED_HEADER } else { HEADER };
+    draw_line(frame, area, 0, &format!("{header:<width$}"), header_style);
+
+    let mut y = 1;
     for note in &table.notes {
-        put(frame, area, row, &cut(note, area.width.into()), WARNING);
-        row += 1;
+        draw_line(frame, area, y, &shorten(note, width), WARNING);
+        y += 1;
     }
+
     if table.rows.is_empty() && table.notes.is_empty() {
-        put(frame, area, row, table.empty, QUIET);
+        draw_line(frame, area, y, table.placeholder, DIM);
     }
-    let room = usize::from(area.height.saturating_sub(row));
-    let first = chosen.map_or(0, |chosen| (chosen + 1).saturating_sub(room));
-    for (index, line) in lines.iter().enumerate().skip(first).take(room) {
-        let style = match &table.rows[index] {
-            _ if has_focus && chosen == Some(index) => CHOSEN,
-            row if row.cells.len() < table.columns.len() => WARNING,
-            _ => Style::new(),
-        };
-        put(frame, area, row, line, style);
-        row += 1;
+
+    // Scroll just far enough to show the selected row.
+    let visible_rows = usize::from(area.height.saturating_sub(y));
+    let first_row = selection.row.map_or(0, |row| (row + 1).saturating_sub(visible_rows));
+
+    for (row, line) in lines.iter().enumerate().skip(first_row).take(visible_rows) {
+        draw_line(frame, area, y, line, row_style(table, row, selection));
+        y += 1;
     }
 }
 
-/// Writes one line of an area, if it has so many.
-fn put(frame: &mut Frame, area: Rect, row: u16, text: &str, style: Style) {
-    if row < area.height {
-        let area = Rect { y: area.y + row, height: 1, ..area };
-        frame.render_widget(Line::styled(text, style), area);
+fn row_style(table: &Table<Subject>, row: usize, selection: Selection) -> Style {
+    if selection.has_focus && selection.row == Some(row) {
+        SELECTED
+    } else if table.ends_with_message(&table.rows[row].cells) {
+        WARNING
+    } else {
+        PLAIN
+    }
+}
+
+/// Draws a text `y` lines below the top of the area, unless that is outside of it.
+fn draw_line(frame: &mut Frame, area: Rect, y: u16, text: &str, style: Style) {
+    if y < area.height {
+        let line_area = Rect { y: area.y + y, height: 1, ..area };
+        frame.render_widget(Line::styled(text, style), line_area);
     }
 }

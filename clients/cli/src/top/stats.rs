@@ -3,68 +3,82 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// All fields, as the server writes them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stats(BTreeMap<String, String>);
+/// A counter of INFO that `top` shows as events per second.
+pub(crate) struct Rate {
+    pub(crate) title: &'static str,
+    pub(crate) field: &'static str,
+}
 
-/// What happened a second, in the order in which it is shown.
-pub(crate) const RATES: [(&str, &str); 5] = [
-    ("GRANT/s", "lock_grants"),
-    ("REFUSE/s", "lock_refusals"),
-    ("HANDOFF/s", "lock_handoffs"),
-    ("RELEASE/s", "lock_releases"),
-    ("EXPIRE/s", "lock_lapses"),
+/// In the order of their columns.
+pub(crate) const RATES: [Rate; 5] = [
+    Rate { title: "GRANT/s", field: "lock_grants" },
+    Rate { title: "REFUSE/s", field: "lock_refusals" },
+    Rate { title: "HANDOFF/s", field: "lock_handoffs" },
+    Rate { title: "RELEASE/s", field: "lock_releases" },
+    Rate { title: "EXPIRE/s", field: "lock_lapses" },
 ];
+
+/// The events per second for each of [`RATES`], if they are known.
+pub(crate) type Rates = [Option<f64>; RATES.len()];
+
+/// The reply to `INFO lock`. It is empty if the server lacks the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stats {
+    fields: BTreeMap<String, String>,
+}
 
 impl Stats {
     pub(crate) fn parse(info: &str) -> Self {
-        let fields = info.lines().filter_map(|line| line.split_once(':'));
-        Self(fields.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect())
+        let pairs = info.lines().filter_map(|line| line.split_once(':'));
+        let fields = pairs.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect();
+
+        Self { fields }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.fields.is_empty()
     }
 
-    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    /// The names and values of all fields that are numbers.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.fields.iter().filter_map(|(name, value)| Some((name.as_str(), value.parse().ok()?)))
     }
 
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
-        self.0.get(name)?.parse().ok()
+        self.fields.get(name)?.parse().ok()
     }
 
     /// Why the server grants nothing now; `None` if it does grant.
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn why_not_granting(&self) -> Option<String> {
         if self.number("lock_majority") == Some(0) {
             return Some("no majority".to_owned());
         }
 
         let left = self.number("lock_quarantine").filter(|left| *left > 0)?;
-        let cause = self.0.get("lock_quarantine_cause").map_or("", String::as_str);
+        let cause = self.fields.get("lock_quarantine_cause").map_or("", String::as_str);
         Some(format!("quarantine {}s ({})", left.div_ceil(1000), cause.escape_default()))
     }
 
-    /// How often each of [`RATES`] happened a second since then. `None` where a counter is missing, or began anew.
-    pub(crate) fn rates_since(&self, earlier: &Self, time: Duration) -> [Option<f64>; 5] {
-        RATES.map(|(_, name)| {
-            let happened = self.number(name)?.checked_sub(earlier.number(name)?)?;
-            Some(happened as f64 / time.as_secs_f64())
+    /// The rates since an earlier sample. A rate is `None` if its counter is missing or was reset.
+    pub(crate) fn rates_since(&self, earlier: &Self, elapsed: Duration) -> Rates {
+        RATES.map(|Rate { field, .. }| {
+            let events = self.number(field)?.checked_sub(earlier.number(field)?)?;
+            Some(events as f64 / elapsed.as_secs_f64())
         })
     }
 
     pub(crate) fn histogram(&self, name: &str) -> Histogram {
-        self.0.get(name).map(|text| Histogram::parse(text)).unwrap_or_default()
+        self.fields.get(name).map(|text| Histogram::parse(text)).unwrap_or_default()
     }
 }
 
-/// How long something took, by the longest time of each bucket in milliseconds.
+/// A cumulative histogram of durations, as in Prometheus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Histogram {
-    /// Cumulative: how many took no longer than that.
+    /// For each upper bound in milliseconds, how many durations were at most that long.
     up_to: BTreeMap<u64, u64>,
     pub(crate) count: u64,
-    /// Of all times, in milliseconds.
+    /// The sum of all durations, in milliseconds.
     sum: u64,
 }
 
@@ -72,52 +86,62 @@ impl Histogram {
     /// Reads `le_1=12,le_10=15,count=31,sum=48211`.
     fn parse(text: &str) -> Self {
         let mut histogram = Self::default();
+
         for (name, value) in text.split(',').filter_map(|part| part.split_once('=')) {
             let value = value.parse().unwrap_or_default();
-            match (name, name.strip_prefix("le_").and_then(|bound| bound.parse().ok())) {
-                (_, Some(bound)) => _ = histogram.up_to.insert(bound, value),
-                ("count", _) => histogram.count = value,
-                ("sum", _) => histogram.sum = value,
-                _ => {}
+            let upper_bound = name.strip_prefix("le_").and_then(|bound| bound.parse().ok());
+
+            if let Some(bound) = upper_bound {
+                histogram.up_to.insert(bound, value);
+            } else if name == "count" {
+                histogram.count = value;
+            } else if name == "sum" {
+                histogram.sum = value;
             }
         }
+
         histogram
     }
 
-    /// What came since then; all, if the server began to count anew.
+    /// The durations that were added since an earlier sample. If the counters were reset meanwhile, that is all of
+    /// them.
     pub(crate) fn since(&self, earlier: &Self) -> Self {
         if earlier.count > self.count {
             return self.clone();
         }
-        let before = |bound| earlier.up_to.get(bound).copied().unwrap_or_default();
-        Self {
-            up_to: self
-                .up_to
-                .iter()
-                .map(|(bound, count)| (*bound, count.saturating_sub(before(bound))))
-                .collect(),
-            count: self.count - earlier.count,
-            sum: self.sum.saturating_sub(earlier.sum),
+
+        let mut up_to = self.up_to.clone();
+        for (bound, count) in &mut up_to {
+            let earlier_count = earlier.up_to.get(bound).copied().unwrap_or_default();
+            *count = count.saturating_sub(earlier_count);
         }
+
+        Self { up_to, count: self.count - earlier.count, sum: self.sum.saturating_sub(earlier.sum) }
     }
 
-    /// Both together.
-    pub(crate) fn and(mut self, other: &Self) -> Self {
+    /// Adds the durations of another histogram.
+    pub(crate) fn merge(mut self, other: &Self) -> Self {
         for (bound, count) in &other.up_to {
             *self.up_to.entry(*bound).or_default() += count;
         }
+
         self.count += other.count;
         self.sum += other.sum;
         self
     }
 
-    /// Each bucket for itself, with its longest time; the last has none.
+    /// The upper bound of each bucket, and its own count, which is not cumulative. The last bucket has no bound.
     pub(crate) fn buckets(&self) -> Vec<(Option<Duration>, u64)> {
-        let mut before = 0;
-        let bounds = self.up_to.iter().map(|(bound, count)| (Some(Duration::from_millis(*bound)), *count));
-        let all = bounds.chain([(None, self.count)]);
-        all.map(|(bound, count)| (bound, count.saturating_sub(std::mem::replace(&mut before, count))))
-            .collect()
+        let mut buckets = Vec::new();
+        let mut in_lower_buckets = 0;
+
+        for (&bound, &cumulative) in &self.up_to {
+            buckets.push((Some(Duration::from_millis(bound)), cumulative.saturating_sub(in_lower_buckets)));
+            in_lower_buckets = cumulative;
+        }
+
+        buckets.push((None, self.count.saturating_sub(in_lower_buckets)));
+        buckets
     }
 
     pub(crate) fn mean(&self) -> Option<Duration> {
@@ -145,26 +169,28 @@ mod tests {
         let state = |majority, left| {
             let info =
                 format!("lock_majority:{majority}\r\nlock_quarantine:{left}\r\nlock_quarantine_cause:start");
-            Stats::parse(&info).obstacle()
+            Stats::parse(&info).why_not_granting()
         };
 
         assert_eq!(state(1, 0), None);
         assert_eq!(state(0, 0).unwrap(), "no majority");
         assert_eq!(state(1, 58_001).unwrap(), "quarantine 59s (start)");
-        assert_eq!(Stats::parse(LATER).obstacle(), None);
+        assert_eq!(Stats::parse(LATER).why_not_granting(), None);
     }
 
     #[test]
     fn buckets_are_told_apart() {
-        let (earlier, later) =
-            (Stats::parse(EARLIER).histogram("lock_waits"), Stats::parse(LATER).histogram("lock_waits"));
+        let earlier = Stats::parse(EARLIER).histogram("lock_waits");
+        let later = Stats::parse(LATER).histogram("lock_waits");
         let bound = |millis| Some(Duration::from_millis(millis));
         assert_eq!(later.buckets(), [(bound(1), 1), (bound(10), 3), (None, 1)]);
+
         let new = later.since(&earlier);
         assert_eq!(new.buckets(), [(bound(1), 0), (bound(10), 2), (None, 1)]);
         assert_eq!(new.mean(), Some(Duration::from_millis(33)));
+
         assert_eq!(earlier.since(&later), earlier, "the server began anew");
-        assert_eq!(earlier.clone().and(&new), later);
+        assert_eq!(earlier.clone().merge(&new), later);
         assert_eq!(Histogram::default().mean(), None);
     }
 }

@@ -1,61 +1,72 @@
-//! The terminal: taken, and given back as it was.
+//! Switches the terminal to raw mode and its alternate screen, and restores it afterwards.
 
 use std::io;
 use std::thread;
 
 use nix::sys::signal::{Signal, raise};
 use nix::unistd::{getpgrp, tcgetpgrp};
-use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event};
 use ratatui::crossterm::execute;
 use ratatui::crossterm::terminal::{Clear, ClearType};
+use ratatui::{DefaultTerminal, Frame};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// The whole terminal. It is given back when this is dropped, and also by a panic.
-pub(crate) struct Screen(pub(crate) DefaultTerminal);
+/// The terminal in full-screen mode. It is restored when this is dropped, and also by a panic.
+pub(crate) struct FullScreen {
+    terminal: DefaultTerminal,
+}
 
-impl Screen {
-    pub(crate) fn take() -> io::Result<Self> {
-        take().map(Self)
+impl FullScreen {
+    pub(crate) fn enter() -> io::Result<Self> {
+        Ok(Self { terminal: init_terminal()? })
     }
 
-    /// Gives the terminal back, stops as a job does at Ctrl-Z, and takes the terminal again when it goes on.
-    pub(crate) fn stop(&mut self) -> io::Result<()> {
-        self.0.show_cursor()?;
+    pub(crate) fn draw(&mut self, render: impl FnOnce(&mut Frame)) -> io::Result<()> {
+        self.terminal.draw(render)?;
+        Ok(())
+    }
+
+    /// Handles Ctrl-Z: restores the terminal and stops this process. Returns to full-screen mode when it is continued.
+    pub(crate) fn suspend(&mut self) -> io::Result<()> {
+        self.terminal.show_cursor()?;
         ratatui::try_restore()?;
         raise(Signal::SIGSTOP)?;
-        self.0 = take()?;
+
+        self.terminal = init_terminal()?;
         Ok(())
     }
 }
 
-fn take() -> io::Result<DefaultTerminal> {
-    // A job in the background would change the terminal under whoever uses it.
+fn init_terminal() -> io::Result<DefaultTerminal> {
+    // A background job waits for `fg`, or it would disturb the program that is using the terminal.
     while !is_in_foreground() {
         raise(Signal::SIGSTOP)?;
     }
+
     let terminal = ratatui::try_init()?;
-    // Some terminals keep what stood there at the last time.
+
+    // Some terminals keep the earlier contents of the alternate screen.
     execute!(io::stdout(), Clear(ClearType::All))?;
     Ok(terminal)
 }
 
-impl Drop for Screen {
+impl Drop for FullScreen {
     fn drop(&mut self) {
-        // Nobody can be told on a terminal that is gone.
-        let _ = self.0.show_cursor();
+        // These fail if the terminal has closed, and then no error can be shown either.
+        let _ = self.terminal.show_cursor();
         let _ = ratatui::try_restore();
     }
 }
 
 fn is_in_foreground() -> bool {
-    // Where there is no terminal to ask, no other job uses it.
+    // Without a controlling terminal, there is no job control.
     tcgetpgrp(io::stdout()).map_or(true, |group| group == getpgrp())
 }
 
-/// Keys and new sizes as they come. It ends when the terminal can't be read any more.
+/// Reads keys and resize events on a thread. The channel closes when the terminal can't be read any more.
 pub(crate) fn events() -> UnboundedReceiver<Event> {
     let (sender, receiver) = unbounded_channel();
+
     thread::spawn(move || {
         while let Ok(event) = event::read() {
             if sender.send(event).is_err() {
@@ -63,5 +74,6 @@ pub(crate) fn events() -> UnboundedReceiver<Event> {
             }
         }
     });
+
     receiver
 }

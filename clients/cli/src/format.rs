@@ -1,29 +1,29 @@
-//! Keys, owners and times as text and as numbers of JSON.
+//! Formats keys, owners and durations for the output.
 
 use std::time::Duration;
 
 use redislock_client::Owner;
 
-/// Any bytes, so that they can be read and cannot change the terminal.
-pub(crate) fn text(bytes: &[u8]) -> String {
+/// Escapes control characters and invalid UTF-8, so that any key is readable and can't send commands to the terminal.
+pub(crate) fn escaped(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.escape_debug().to_string(),
         Err(_) => bytes.escape_ascii().to_string(),
     }
 }
 
-/// An owner; the module does not know that of a lock of other clients.
-pub(crate) fn name(owner: &[u8]) -> String {
-    if owner.is_empty() { "somebody unknown".to_owned() } else { text(owner) }
+/// An escaped owner. For another library's lock, the module reports an empty one.
+pub(crate) fn owner(owner: &[u8]) -> String {
+    if owner.is_empty() { "somebody unknown".to_owned() } else { escaped(owner) }
 }
 
-/// A label as its author wrote it. Only what could change the terminal, or is invisible, becomes an escape.
+/// Like [`escaped`], but it leaves quotes and backslashes as they are, since a label is text for people.
 pub(crate) fn label(label: &str) -> String {
-    const PLAIN: [char; 3] = ['\\', '\'', '"'];
+    const NOT_ESCAPED: [char; 3] = ['\\', '\'', '"'];
     let mut shown = String::new();
 
-    for part in label.split_inclusive(PLAIN) {
-        let text = part.trim_end_matches(PLAIN);
+    for part in label.split_inclusive(NOT_ESCAPED) {
+        let text = part.trim_end_matches(NOT_ESCAPED);
         shown.extend(text.escape_debug());
         shown.push_str(&part[text.len()..]);
     }
@@ -40,19 +40,21 @@ pub(crate) fn without_label(owner: &[u8]) -> &[u8] {
 }
 
 /// An owner and its label, for two columns of a table.
-pub(crate) fn name_and_label(owner: &[u8]) -> [String; 2] {
-    let shown_label = Owner::new(owner).map(|owner| label(owner.label())).unwrap_or_default();
+pub(crate) fn owner_and_label(full_owner: &[u8]) -> [String; 2] {
+    let shown_label = Owner::new(full_owner).map(|owner| label(owner.label())).unwrap_or_default();
 
-    [name(without_label(owner)), shown_label]
+    [owner(without_label(full_owner)), shown_label]
 }
 
-pub(crate) fn time(duration: Duration) -> String {
+/// An exact duration, such as `3m 20s 15ms`.
+pub(crate) fn duration(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
 }
 
-/// A time in at most six characters: `42ms`, `3.1s`, `12s`, `3m20s`, `5h07m`, `12d3h`.
-pub(crate) fn short_time(duration: Duration) -> String {
+/// A duration in at most six characters: `42ms`, `3.1s`, `12s`, `3m20s`, `5h07m`, `12d3h`.
+pub(crate) fn short_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
+
     match seconds {
         0 => format!("{}ms", duration.subsec_millis()),
         1..10 => format!("{seconds}.{}s", duration.subsec_millis() / 100),
@@ -92,8 +94,9 @@ mod tests {
             (18_420_000, "5h07m"),
             (1_047_600_000, "12d3h"),
         ];
+
         for (millis, expected) in cases {
-            assert_eq!(short_time(Duration::from_millis(millis)), expected);
+            assert_eq!(short_duration(Duration::from_millis(millis)), expected);
         }
     }
 }
