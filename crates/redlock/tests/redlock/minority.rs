@@ -122,8 +122,7 @@ async fn the_retries_of_a_release_end_with_its_lease() {
     servers[0].kill9();
     drop(guard);
 
-    let runtime = tokio::runtime::Handle::current().metrics();
-    eventually(PATIENCE, || runtime.num_alive_tasks() == 0);
+    until_background_tasks_end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -61,6 +61,18 @@ async fn failed_renewals_are_retried_ever_sooner_until_the_lock_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_release_ends_the_renewing_task_without_waiting_for_its_next_renewal() {
+    let servers = start::<1>();
+    let guard = redlock(&servers).try_acquire(KEY, TTL).await.unwrap().keep_alive();
+
+    // The task begins its wait during this round trip.
+    guard.fencing_token().await.unwrap();
+    guard.release().await.unwrap();
+
+    until_background_tasks_end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_background_renewal_asks_for_the_ttl_of_the_lock() {
     let servers = start_with_command_log::<1>();
     let _guard = redlock(&servers).acquire(KEY, ms(6_000), PATIENCE).await.unwrap().keep_alive();

@@ -115,3 +115,11 @@ pub(crate) fn until_holds(servers: &[Server], holds: i64) {
 pub(crate) fn until_free(servers: &[Server]) {
     eventually(PATIENCE, || servers.iter().all(|server| LockInfo::of(&mut server.connect(), KEY).is_none()));
 }
+
+/// They can end only after the test has dropped its coordinator and its guards.
+#[track_caller]
+pub(crate) fn until_background_tasks_end() {
+    let runtime = tokio::runtime::Handle::current().metrics();
+
+    eventually(PATIENCE, || runtime.num_alive_tasks() == 0);
+}
