@@ -58,6 +58,28 @@ fn sigterm_counts_even_if_the_trap_exits_before_redislock_reads_the_signal() {
     assert_waits_for_program(job, 1);
 }
 
+/// Many programs abort their shutdown at a second SIGTERM. The group's signal does not reach a program under `setsid`.
+#[test]
+fn a_sigterm_that_has_ended_the_script_reaches_the_program_once() {
+    for script in [SCRIPT, "setsid sh program; true"] {
+        let job = start_job("", script);
+        job.signal_leader(SIGSTOP);
+        wait_until("redislock is stopped", || state(job.leader.id()) == Some('T'));
+
+        job.signal_group(SIGTERM);
+        job.wait_for_command_to_end();
+        job.signal_leader(SIGCONT);
+
+        job.wait_for_explanation();
+        assert_eq!(job.signal_count(), 1, "{script}");
+
+        job.signal_leader(SIGTERM);
+        wait_until("a later SIGTERM is passed on", || job.signal_count() == 2);
+
+        assert_waits_for_program(job, 128 + 15);
+    }
+}
+
 #[test]
 fn sigterm_after_the_command_has_exited_spares_its_daemon_even_if_redislock_is_slow() {
     let mut job = start_job("--wait-for-all", "trap 'exit 3' USR1; sh program & wait");

@@ -115,7 +115,12 @@ impl SlowJob {
     }
 
     pub(crate) fn is_program_signalled(&self) -> bool {
-        self.dir.path().join("signalled").exists()
+        self.signal_count() > 0
+    }
+
+    /// How many signals the program has handled.
+    pub(crate) fn signal_count(&self) -> usize {
+        fs::read_to_string(self.dir.path().join("signalled")).unwrap_or_default().lines().count()
     }
 
     /// Waits until redislock says that it holds the lock for the program.
