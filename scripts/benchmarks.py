@@ -24,6 +24,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "growth": server.growth,
     "other_applications": server.other_applications,
     "memory": server.memory,
+    "expiry": server.expiry,
     "libraries": libraries.by_language,
     "special_cases": libraries.special_cases,
     "overlaps": faults.overlaps,

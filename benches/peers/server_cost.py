@@ -41,12 +41,10 @@ OTHER_KEYS = 600
 MOST_COUNTED_KEYS = 200
 
 APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0")
-# LASTSAVE makes callgrind write its count to a file. The server's periodic work is left out: under callgrind it would
-# have far more than its true share.
-CALLGRIND = [
-    *("valgrind", "--tool=callgrind", "--callgrind-out-file=count", "--dump-before=lastsaveCommand"),
-    *("--toggle-collect=serverCron", "--collect-atstart=yes"),
-]
+# LASTSAVE makes callgrind write its count to a file.
+CALLGRIND_WITH_CRON = ["valgrind", "--tool=callgrind", "--callgrind-out-file=count", "--dump-before=lastsaveCommand"]
+# The server's periodic work is left out: under callgrind it would have far more than its true share.
+CALLGRIND = [*CALLGRIND_WITH_CRON, "--toggle-collect=serverCron", "--collect-atstart=yes"]
 
 
 class Load(NamedTuple):

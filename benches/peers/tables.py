@@ -14,6 +14,7 @@ import server_cost
 from contestants import LARAVEL_CASES, PYTHON_CLIENTS, Contestant
 from cores import CORES, on
 from effort import SMOKE, repeats
+from expiry import expiry
 from figures import Table
 from memory import memory
 from servers import PACKAGES, Redis, Server, StartServer, distant_redis_server, etcd, postgres, redis_server
@@ -161,6 +162,7 @@ TABLES = {
     "server": Measurement(server_cost.processor_time, []),
     "instructions": Measurement(server_cost.instructions, []),
     "memory": Measurement(memory, []),
+    "expiry": Measurement(expiry, []),
     "redlock": Measurement(redlock, ["rust", "node", "delay"]),
     **{name: Measurement(partial(uncontended, name), [name]) for name in LIBRARIES},
     "distant": Measurement(partial(uncontended, "python", distant_redis_server), ["python", "delay"]),

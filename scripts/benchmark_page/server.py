@@ -19,6 +19,7 @@ OTHER_COMMANDS = {
     "EXPIRE": "`EXPIRE`, pipelined",
     "SET EX, not pipelined": "`SET EX`, not pipelined",
 }
+EXPIRING_KEYS = {"SET": "strings", "redislock": "**locks**", "without log": "locks, with `log-max-len 0`"}
 CURVES = {
     "uncontended": "acquire and release a lock, beside N other locks",
     "renewal": "renew N keys with `LOCK.MRENEW`, for each key",
@@ -60,6 +61,18 @@ def other_applications(results: Results) -> str:
     ]
 
     return table(["command", "processor time", "instructions"], rows)
+
+
+def expiry(results: Results) -> str:
+    column = results["expiry"]["expiry"]
+
+    def cell(name: str, field: str) -> str:
+        count = f"{round(column[name][field], -2):,}"
+        return count if name == "SET" else f"{count} (×{factor(ratio(column, name, 'SET', field))})"
+
+    rows = [[label, cell(name, "instructions"), cell(name, "GETs")] for name, label in EXPIRING_KEYS.items()]
+
+    return table(["keys that expire", "instructions for each", "another client's `GET`s a second"], rows)
 
 
 def growth(results: Results) -> str:
