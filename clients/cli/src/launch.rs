@@ -3,10 +3,16 @@
 //! The command runs in the process group of redislock: there it may use the terminal, and gets Ctrl-C. Its parent, the
 //! supervisor, is in another session.
 //!
-//! A process group is orphaned if no member has its parent in another group of the same session. That is so under cron and
-//! systemd, and for a background job from the moment that its shell exits. With the supervisor in the session, the command
-//! would be such a member, so its end would orphan the group again. If any member is stopped then, the kernel sends SIGHUP
-//! and SIGCONT to the whole group.
+//! The separate session prevents a stray SIGHUP. A process group is *orphaned* if none of its members has a parent in
+//! another group of the same session. When a group becomes orphaned while a member is stopped, the kernel sends SIGHUP
+//! and SIGCONT to all members.
+//!
+//! The group of redislock is often orphaned already: under cron or systemd, or as a background job whose shell has exited.
+//! If the supervisor stayed in the session, this would happen:
+//!
+//! 1. The command joins the group. Its parent is in another group of the session, so the group stops being orphaned.
+//! 2. The command ends, and the group becomes orphaned again.
+//! 3. If any member is stopped at that moment, all get SIGHUP, including the script that has started redislock.
 
 use std::convert::Infallible;
 use std::ffi::OsString;

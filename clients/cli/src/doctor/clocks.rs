@@ -1,6 +1,6 @@
 //! Finds wall clocks that are wrong.
 //!
-//! doctor does not know the true time. It takes the median of all clocks for it, including this machine's clock.
+//! doctor does not know the true time. It uses the median of all clocks instead, including this machine's clock.
 //! All offsets are in milliseconds.
 
 use super::facts::{Clock, Facts};

@@ -158,6 +158,8 @@ fn weaker_quarantine(replica: &Facts, servers: &[Facts]) -> Option<Finding> {
     Some(replica.finding("settings", problem, why, Vec::new()))
 }
 
+/// Finds a `max-ttl` that was raised above `quarantine-time` before all servers of the group were upgraded.
+///
 /// Version 0.3.0 does not know `quarantine-time`. If it is promoted, its quarantine lasts for its primary's `max-ttl`.
 fn early_long_leases(server: &Facts, servers: &[Facts]) -> Option<Finding> {
     let quarantine_time = server.quarantine_time()?;

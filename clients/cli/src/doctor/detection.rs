@@ -53,7 +53,7 @@ pub(super) fn slow_cluster_failover(server: &Facts, ttl: Duration) -> Option<Fin
         return None;
     }
 
-    // The timeout begins with an unanswered PING, and members send one at least every half of it.
+    // The timeout begins with an unanswered PING, and up to half a timeout can pass before a node sends that PING.
     let detection = |timeout: Duration| timeout + timeout / 2;
     let timeout = Duration::from_millis(server.setting_number("cluster-node-timeout")?);
     let why = too_slow(detection(timeout), detection(timeout.min(ADVISED_TIMEOUT)), ttl)?;

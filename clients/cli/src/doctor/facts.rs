@@ -66,7 +66,7 @@ pub(super) struct ReplicaLink<'a> {
 }
 
 impl<'a> ReplicaLink<'a> {
-    /// After so many seconds without an acknowledgement, the module takes a replica for unresponsive.
+    /// After so many seconds without an acknowledgement, the module considers a replica unresponsive.
     const UNRESPONSIVE_LAG: i64 = 4;
 
     /// Reads a line such as `ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`.

@@ -9,7 +9,7 @@ use super::table::Table;
 use super::tables::{holds, incidents, open_lock, queues};
 use super::view::{LockId, View};
 
-/// No page has more tables in which a row can be selected.
+/// The most tables with selectable rows that a page has.
 const MAX_TABLES: usize = 3;
 
 /// How many rows Page Up and Page Down move the cursor.
