@@ -1,6 +1,5 @@
 //! What the server's log advises if a record in the AOF is damaged.
 
-use crate::support::say;
 use crate::support::stream::append_only_file;
 use redislock_testkit::{Fsync, Holder, Server, on_every_server};
 use std::fs;
@@ -10,7 +9,7 @@ use std::fs;
 fn zeros_at_the_end_of_the_aof_are_reported_as_damage() {
     on_every_server(|version| {
         let server = Server::builder(version).aof(Fsync::Always).start();
-        let token = say(&mut server.connect(), "LOCK.ACQUIRE k A 600000").int();
+        let token = server.connect().run("LOCK.ACQUIRE k A 600000").int();
         server.kill9();
 
         let path = append_only_file(&server);

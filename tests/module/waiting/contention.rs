@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::SOON;
+use crate::support::TIMEOUT;
 use redislock_testkit::{
     Client, HistoryChecker, LockInfo, Mode, Reply, Server, cmd, eventually, on_every_server,
 };
@@ -105,7 +105,9 @@ fn contend(server: &Server, keys: u64, shares: bool, time: Duration) {
             let mut contender = Contender { client, owner, seed, history: &history, grants: &grants };
             scope.spawn(move || {
                 // A slow machine gets more time for its grants.
-                while Instant::now() < end || (contender.history.len() <= 50 && Instant::now() < end + SOON) {
+                while Instant::now() < end
+                    || (contender.history.len() <= 50 && Instant::now() < end + TIMEOUT)
+                {
                     contender.round(keys, shares);
                 }
             });
@@ -116,7 +118,7 @@ fn contend(server: &Server, keys: u64, shares: bool, time: Duration) {
     fences_rise(&grants);
     // What was left to expire is gone by itself.
     let mut client = server.connect();
-    eventually(SOON, || (0..keys).all(|key| LockInfo::of(&mut client, format!("key-{key}")).is_none()));
+    eventually(TIMEOUT, || (0..keys).all(|key| LockInfo::of(&mut client, format!("key-{key}")).is_none()));
 }
 
 /// Hammers with the server's own benchmark, which takes no care of what it was granted. It ends at an error, so the

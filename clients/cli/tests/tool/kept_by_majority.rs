@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Output};
 
-use redislock_testkit::{Server, cmd};
+use redislock_testkit::Server;
 
 use crate::support::*;
 
@@ -28,7 +28,7 @@ fn finish(job: Child, dir: &Path) -> Output {
 }
 
 fn commands_run(server: &Server, command: &str) -> u64 {
-    let statistics = cmd!(server.connect(), "INFO", "commandstats").text().to_lowercase();
+    let statistics = server.connect().run("INFO commandstats").text().to_lowercase();
     let calls = statistics.split_once(&format!("cmdstat_{command}:calls="));
 
     calls.map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
@@ -64,7 +64,7 @@ fn a_lock_that_was_broken_during_the_job_is_still_reported_as_lost() {
     wait_until("all nodes have granted", || servers.iter().all(|server| is_locked(server, "k")));
 
     for server in &servers {
-        cmd!(server.connect(), "LOCK.BREAK", "k").int();
+        server.connect().run("LOCK.BREAK k").int();
     }
 
     assert_eq!(code(&finish(job, dir.path())), 76);
@@ -76,7 +76,7 @@ fn the_lease_reaches_all_healthy_nodes_although_one_hangs_and_one_had_a_rival() 
         let servers = servers(5);
         let (hung, contested) = (&servers[0], &servers[1]);
         hung.stop_signal();
-        cmd!(contested.connect(), "LOCK.ACQUIRE", "k", "rival", 60_000).int();
+        contested.connect().run("LOCK.ACQUIRE k rival 60000").int();
 
         let dir = tempfile::tempdir().unwrap();
         let job = start_job(&servers, "1m", dir.path());
@@ -86,12 +86,12 @@ fn the_lease_reaches_all_healthy_nodes_although_one_hangs_and_one_had_a_rival() 
             std::fs::write(dir.path().join("end"), "").unwrap();
             wait_until("the node has refused it again", || commands_run(contested, "lock.acquire") >= 3);
         }
-        cmd!(contested.connect(), "LOCK.RELEASE", "k", "rival").int();
+        contested.connect().run("LOCK.RELEASE k rival").int();
         let output = finish(job, dir.path());
 
         assert_eq!(code(&output), 3, "{output:?}");
         for server in &servers[1..] {
-            let ttl = cmd!(server.connect(), "PTTL", "k").int();
+            let ttl = server.connect().run("PTTL k").int();
             assert!(ttl > 60_000, "{} has a lease of {ttl} ms", server.url());
         }
     }

@@ -2,8 +2,6 @@
 
 use std::process::{Command, Stdio};
 
-use redislock_testkit::cmd;
-
 use crate::support::*;
 
 #[test]
@@ -42,7 +40,7 @@ fn the_usage_after_an_error_does_not_ask_for_a_node_that_the_environment_names()
 #[test]
 fn a_reader_that_has_gone_is_no_failure() {
     let server = server();
-    assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "A", 60_000).int() > 0);
+    assert!(server.connect().run("LOCK.ACQUIRE k A 60000").int() > 0);
     let calls: [&[&str]; 6] = [
         &["list"],
         &["--json", "info", "k"],
@@ -87,7 +85,7 @@ fn short_options_do_as_the_long_ones() {
     for options in ["-t 5s -w 20s -m 1m -g 1s", "-s -w forever", "-l 2 -o", "-n", "-j"] {
         assert_eq!(code(&run(options)), 3, "{options}");
     }
-    assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "other", 60_000).int() > 0);
+    assert!(server.connect().run("LOCK.ACQUIRE k other 60000").int() > 0);
     assert_eq!(code(&run("-n")), 75);
     assert_eq!(code(&run("-n -E 1")), 1);
 }
@@ -98,7 +96,7 @@ fn the_lock_is_held_under_the_given_owner() {
     let options = ["--owner", "backup@web-1"];
     let output = exec(&[&server], &options, "echo $REDISLOCK_OWNER").output().unwrap();
     assert_eq!((code(&output), text(&output.stdout).as_str()), (0, "backup@web-1\n"));
-    assert!(cmd!(server.connect(), "LOCK.ACQUIRE", "k", "backup@web-1", 60_000).int() > 0);
+    assert!(server.connect().run("LOCK.ACQUIRE k backup@web-1 60000").int() > 0);
     let output = exec(&[&server], &options, "echo ran").output().unwrap();
     assert_eq!((code(&output), text(&output.stdout).as_str()), (75, ""), "an owner is granted a lock once");
     assert_eq!(code(&exec(&[&server], &["--owner", ""], "true").output().unwrap()), 64);

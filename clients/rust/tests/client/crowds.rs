@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use redislock_client::{Error, Guard, Locker};
-use redislock_testkit::{Proxy, Server, cmd};
+use redislock_testkit::{Proxy, Server};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -40,7 +40,7 @@ async fn tries_for_a_busy_key_and_a_slow_node_delay_no_other_key() {
     caught_up(&locker).await;
 
     for server in &servers {
-        cmd!(server.connect(), "LOCK.ACQUIRE", "busy", "rival", 600_000).int();
+        server.connect().run("LOCK.ACQUIRE busy rival 600000").int();
     }
 
     // The node answers within its timeout, but only after the free key is granted.

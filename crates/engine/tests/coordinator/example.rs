@@ -5,7 +5,7 @@
 mod plain_redis;
 
 use redislock_engine::Terms;
-use redislock_testkit::{LockInfo, Server, Version, cmd, eventually, newest_module};
+use redislock_testkit::{LockInfo, Server, Version, eventually, newest_module};
 
 use crate::ms;
 
@@ -18,7 +18,7 @@ fn it_waits_takes_renews_and_releases_while_a_node_is_down() {
 
     down.kill9();
     for server in running {
-        cmd!(server.connect(), "LOCK.ACQUIRE", "k", "rival", 600_000).int();
+        server.connect().run("LOCK.ACQUIRE k rival 600000").int();
     }
 
     // It works for longer than the ttl, and fails if it loses the lock.
@@ -27,7 +27,7 @@ fn it_waits_takes_renews_and_releases_while_a_node_is_down() {
     eventually(ms(20_000), || locks().any(|lock| lock.waiters == 1));
 
     for server in running {
-        cmd!(server.connect(), "LOCK.RELEASE", "k", "rival").int();
+        server.connect().run("LOCK.RELEASE k rival").int();
     }
     eventually(ms(20_000), || locks().count() == 2);
 

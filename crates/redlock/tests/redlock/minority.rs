@@ -128,7 +128,7 @@ async fn the_retries_of_a_release_end_with_its_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_node_that_rejects_does_not_make_an_outage_permanent() {
     let servers = start::<3>();
-    cmd!(servers[0].connect(), "SET", KEY, "text").ok();
+    cmd!(servers[0].connect(), "SET", KEY, "text").assert_ok();
     servers[1].kill9();
 
     let redlock = redlock(&servers);

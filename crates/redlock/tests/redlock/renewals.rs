@@ -13,9 +13,9 @@ use crate::support::*;
 /// Changes an ACL permission of the user that the tests log in as.
 fn set_permission(server: &Server, rule: &str) {
     let mut client = server.connect();
-    let user = cmd!(client, "ACL", "WHOAMI");
+    let user = client.run("ACL WHOAMI");
 
-    cmd!(client, "ACL", "SETUSER", user.text(), rule).ok();
+    cmd!(client, "ACL", "SETUSER", user.text(), rule).assert_ok();
 }
 
 fn denied_commands(server: &Server) -> u64 {

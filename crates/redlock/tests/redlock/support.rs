@@ -74,7 +74,7 @@ pub(crate) fn break_lock(server: &Server) {
 
 pub(crate) fn raise_tokens_by_an_hour(server: &Server) {
     let mut client = server.connect();
-    let token = cmd!(client, "LOCK.ACQUIRE", "ahead", "x", 600_000).int();
+    let token = client.run("LOCK.ACQUIRE ahead x 600000").int();
     cmd!(client, "LOCK.FENCE", "ahead", "x", token + 3_600_000_000).int();
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn on_the_worker_thread<F: Future<Output: Send> + Send + 'stati
 
 /// How often a node has run a command, named in lower case.
 pub(crate) fn calls(server: &Server, command: &str) -> u64 {
-    let statistics = cmd!(server.connect(), "INFO", "commandstats").text().to_lowercase();
+    let statistics = server.connect().run("INFO commandstats").text().to_lowercase();
     let prefix = format!("cmdstat_{command}:calls=");
     let rest = statistics.lines().find_map(|line| line.strip_prefix(&prefix));
 
@@ -94,7 +94,7 @@ pub(crate) fn calls(server: &Server, command: &str) -> u64 {
 
 /// The TTLs with which a node has run a command, named in upper case. The oldest comes first.
 pub(crate) fn requested_ttls(server: &Server, command: &str) -> Vec<Duration> {
-    let log = cmd!(server.connect(), "SLOWLOG", "GET", 100_000);
+    let log = server.connect().run("SLOWLOG GET 100000");
     let requests = log.array().iter().rev().map(|entry| entry.array()[3].texts());
 
     requests.filter(|words| words[0] == command).map(|words| ms(words[3].parse().unwrap())).collect()

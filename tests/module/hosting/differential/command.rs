@@ -2,7 +2,7 @@
 
 use super::case::Case;
 use super::exceptions::Exception;
-use crate::support::SOON;
+use crate::support::TIMEOUT;
 use redislock_testkit::{Arg, Client, Reply, eventually};
 use std::fmt;
 use std::time::Duration;
@@ -96,7 +96,7 @@ fn exchange(client: &mut Client, commands: &[Command], read: fn(&mut Client) -> 
 
 /// Sends an empty line whenever the server is silent. That is no command, but it makes the server look at its buffer again.
 fn read_with_nudges(client: &mut Client) -> Reply {
-    eventually(3 * SOON, || {
+    eventually(3 * TIMEOUT, || {
         let reply = client.read_timeout(Duration::from_millis(20));
         if reply.is_none() {
             client.send_raw(b"\r\n");

@@ -1,7 +1,6 @@
 //! Labels, and who holds a lock.
 
 use redislock_client::{Error, Owner};
-use redislock_testkit::cmd;
 
 use crate::support::*;
 
@@ -24,7 +23,7 @@ async fn a_label_is_short_and_needs_a_generated_owner() {
 async fn over_several_nodes_a_holder_needs_a_majority() {
     let servers = servers(3);
     let locker = locker(&servers);
-    cmd!(servers[0].connect(), "LOCK.ACQUIRE", "k", "minority", 60_000).int();
+    servers[0].connect().run("LOCK.ACQUIRE k minority 60000").int();
     assert_eq!(locker.holders("k").await, Ok(vec![]));
 
     let guard = locker.lock("k").acquire().await.unwrap();

@@ -1,7 +1,6 @@
 //! `Guard::reenter`.
 
 use redislock_client::Error;
-use redislock_testkit::cmd;
 
 use crate::support::*;
 
@@ -27,7 +26,7 @@ async fn the_lock_is_free_when_the_last_guard_is_released() {
 async fn a_lost_lock_is_not_taken_anew() {
     let server = server();
     let guard = locker([&server]).lock("k").acquire().await.unwrap();
-    cmd!(server.connect(), "LOCK.BREAK", "k").int();
+    server.connect().run("LOCK.BREAK k").int();
 
     // The server tells the first attempt, and the guard knows it at the second.
     for _ in 0..2 {
@@ -43,14 +42,14 @@ async fn a_minority_that_has_lost_the_lock_does_not_end_it() {
     let guard = locker_behind(&proxies).lock("k").ttl(ms(600_000)).acquire().await.unwrap();
     eventually("all have it", || servers.iter().all(|server| is_locked(server, "k"))).await;
 
-    cmd!(servers[1].connect(), "LOCK.BREAK", "k").int();
+    servers[1].connect().run("LOCK.BREAK k").int();
     proxies[2].refuse(true);
     proxies[2].cut();
     let outcome = guard.reenter().await;
     assert!(matches!(outcome, Err(Error::NoQuorum { .. })), "{outcome:?}");
     assert!(!guard.is_lost() && is_locked(&servers[0], "k"));
 
-    cmd!(servers[0].connect(), "LOCK.BREAK", "k").int();
+    servers[0].connect().run("LOCK.BREAK k").int();
     assert!(matches!(guard.reenter().await, Err(Error::Lost(_))));
 }
 

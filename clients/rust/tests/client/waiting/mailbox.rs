@@ -2,17 +2,17 @@
 
 use futures_util::future::join_all;
 use redislock_client::{Guard, LockRequest, Locker, Owner};
-use redislock_testkit::{Server, cmd, until_waiting, waiters};
+use redislock_testkit::{Server, until_waiting, waiters};
 use tokio::task::JoinHandle;
 
 use crate::support::*;
 
 fn held_by_a_rival(server: &Server) {
-    cmd!(server.connect(), "LOCK.ACQUIRE", "k", "rival", 600_000).int();
+    server.connect().run("LOCK.ACQUIRE k rival 600000").int();
 }
 
 fn rival_releases(server: &Server) {
-    cmd!(server.connect(), "LOCK.RELEASE", "k", "rival").int();
+    server.connect().run("LOCK.RELEASE k rival").int();
 }
 
 /// Each task gives the lock back at once, and returns its fence.
@@ -48,7 +48,7 @@ async fn a_ttl_above_30_seconds_is_reached_by_one_renewal() {
     rival_releases(&server);
     let guard: Guard = waiter.await.unwrap().unwrap();
     assert!(guard.validity() > ms(500_000));
-    assert!(cmd!(server.connect(), "PTTL", "k").int() > 500_000);
+    assert!(server.connect().run("PTTL k").int() > 500_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
