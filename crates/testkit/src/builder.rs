@@ -1,4 +1,4 @@
-//! How a server is to be started.
+//! The configuration of a test server.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,14 +9,14 @@ use crate::login;
 use crate::server::Server;
 use crate::version::Version;
 
-/// When the append-only file is forced to disk.
+/// The `appendfsync` policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
-    /// Before each answer.
+    /// Before each reply.
     Always,
     /// Once a second.
     EverySec,
-    /// When the system likes.
+    /// Left to the operating system.
     No,
 }
 
@@ -59,7 +59,8 @@ impl Builder {
             .config("appendonly", "no")
             .config("repl-diskless-sync", "yes")
             .config("repl-diskless-sync-delay", "0")
-            // So FAILOVER needs a TIMEOUT. Without one it pings ten times a second, and may never see a replica catch up.
+            // With this period, FAILOVER needs a TIMEOUT. Without one, the primary pings ten times a second, and may
+            // never see a replica catch up.
             .config("repl-ping-replica-period", "1");
         if version.is_redis_6() {
             return builder;
@@ -72,7 +73,7 @@ impl Builder {
         if version.is_production() { builder.production() } else { builder }
     }
 
-    /// Adds arguments of the module, after those added before: `["max-ttl", "1000"]`.
+    /// Appends module arguments, such as `["max-ttl", "1000"]`.
     #[must_use]
     pub fn module_args<A: Into<String>>(mut self, args: impl IntoIterator<Item = A>) -> Self {
         self.module_args.extend(args.into_iter().map(Into::into));
@@ -93,9 +94,9 @@ impl Builder {
         self
     }
 
-    /// Loads another module beside, which runs a command of its own whenever it hears this event of a key:
-    /// `listener("lock.released", "LOCK.ACQUIRE k B 60000")`. `LISTENER.REPLIES` answers how often it did, and how
-    /// many of the replies were errors.
+    /// Also loads a module that runs `command` on each keyspace notification named `event`:
+    /// `listener("lock.released", "LOCK.ACQUIRE k B 60000")`. `LISTENER.REPLIES` returns the number of calls, and how
+    /// many of them failed.
     #[must_use]
     pub fn listener(self, event: &str, command: &str) -> Self {
         self.config("loadmodule", format!("{} {event} {command}", env!("REDISLOCK_LISTENER_MODULE")))
@@ -107,8 +108,8 @@ impl Builder {
         self.config("loadmodule", env!("REDISLOCK_SEARCH_MODULE"))
     }
 
-    /// Sets a line of the configuration; the value is written as in a configuration file, quotes included. A setting
-    /// named again replaces the former one, except `loadmodule`, `user` and others that add up.
+    /// Sets a configuration directive. Write the value as in `redis.conf`, quotes included. It replaces an earlier
+    /// value, except for repeatable directives such as `loadmodule` and `user`.
     #[must_use]
     pub fn config(mut self, name: impl Into<String>, value: impl ToString) -> Self {
         let name = name.into();
@@ -120,7 +121,7 @@ impl Builder {
         self
     }
 
-    /// Keeps an append-only file. `Always` turns I/O threads off, since they can reply before the sync.
+    /// Enables the AOF. `Always` turns I/O threads off, since they can reply before the fsync.
     #[must_use]
     pub fn aof(self, fsync: Fsync) -> Self {
         let word = match fsync {
@@ -136,19 +137,19 @@ impl Builder {
         }
     }
 
-    /// Whether a rewrite of the append-only file begins with an RDB image (the default), or is commands alone.
+    /// Sets whether a rewritten AOF begins with an RDB preamble (the default), or contains only commands.
     #[must_use]
     pub fn aof_preamble(self, preamble: bool) -> Self {
         self.config("aof-use-rdb-preamble", if preamble { "yes" } else { "no" })
     }
 
-    /// Keeps an RDB file, written when the server is terminated in order (and by `SAVE` in any case).
+    /// Saves an RDB file on a graceful shutdown.
     #[must_use]
     pub fn save(self) -> Self {
         self.config("save", "86400 1000000")
     }
 
-    /// Gives it so many threads for I/O, counting the main thread, and makes it use them under a light load, too.
+    /// Sets the number of I/O threads, including the main thread, and makes the server use them even under light load.
     #[must_use]
     pub fn io_threads(self, count: u32) -> Self {
         let version = self.version;
@@ -179,7 +180,7 @@ impl Builder {
         self
     }
 
-    /// Makes it a node of a cluster, without slots and without peers. See [`Cluster`](crate::Cluster).
+    /// Enables cluster mode. The node starts without slots or peers. See [`Cluster`](crate::Cluster).
     #[must_use]
     pub fn cluster(self) -> Self {
         self.config("cluster-enabled", "yes")
@@ -187,7 +188,7 @@ impl Builder {
             .config("cluster-node-timeout", "3000")
     }
 
-    /// Makes it a replica. [`wait_in_sync`](crate::wait_in_sync) tells when it has everything.
+    /// Starts the server as a replica. [`wait_in_sync`](crate::wait_in_sync) waits until it has caught up.
     #[must_use]
     pub fn replica_of(self, primary: &Server) -> Self {
         let replica = match primary.password() {
@@ -197,13 +198,13 @@ impl Builder {
         replica.config("replicaof", format!("127.0.0.1 {}", primary.port()))
     }
 
-    /// Makes it a replica of whatever is behind a port of loopback, such as that of a [`Proxy`](crate::Proxy).
+    /// Starts the server as a replica of a loopback port, such as that of a [`Proxy`](crate::Proxy).
     #[must_use]
     pub fn replica_of_port(self, port: u16) -> Self {
         self.config("replicaof", format!("127.0.0.1 {port}"))
     }
 
-    /// Makes it a Sentinel, without the module, that alone decides when a replica takes the place of this primary.
+    /// Starts a Sentinel, without the module, that monitors `primary` with a quorum of 1.
     #[must_use]
     pub fn sentinel_of(mut self, primary: &Server) -> Self {
         self.is_sentinel = true;
@@ -224,7 +225,7 @@ impl Builder {
             .config("sentinel auth-pass", format!("primary {}", login::PASSWORD))
     }
 
-    /// Has the server ask clients for a password. [`Server::connect`] gives it.
+    /// Sets `requirepass`. [`Server::connect`] authenticates with this password.
     #[must_use]
     pub fn requires_password(mut self, password: &str) -> Self {
         self.password = Some(password.to_owned());
@@ -246,24 +247,24 @@ impl Builder {
         self
     }
 
-    /// Sets how long the server may take until it answers (30 seconds, under a wrapper 120).
+    /// Sets the startup timeout. The default is 30 seconds, or 120 under a wrapper.
     #[must_use]
     pub fn start_within(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Lets the log tell of bugs: of panics that a test causes on purpose. Otherwise one fails the test.
+    /// Allows panics and crash reports in the log, for tests that cause them on purpose. By default they fail the test.
     #[must_use]
     pub fn allow_bugs(mut self) -> Self {
         self.bugs_allowed = true;
         self
     }
 
-    /// Starts it and waits until it has loaded its data and answers.
+    /// Starts the server, and waits until it has loaded its data and replies to PING.
     ///
     /// # Panics
-    /// When it doesn't, with the end of its log.
+    /// If the server fails to start. The message includes its log.
     #[track_caller]
     pub fn start(self) -> Server {
         let version = self.version;
@@ -273,10 +274,10 @@ impl Builder {
         }
     }
 
-    /// Starts it and waits until it has loaded its data and answers.
+    /// Like [`start`](Builder::start), for a server that may fail to start.
     ///
     /// # Errors
-    /// When it doesn't: its log.
+    /// Returns the server's log if it fails to start.
     pub fn try_start(self) -> Result<Server, String> {
         Server::from_builder(self)
     }

@@ -1,4 +1,4 @@
-//! Counting the instructions of a server. They are the same on a busy machine and on an idle one, as times are not.
+//! Counts the instructions that a server executes. Unlike timings, these counts don't depend on the machine's load.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,8 +10,8 @@ use crate::wait::poll_until;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 impl Builder {
-    /// Runs the server under valgrind's callgrind, so that [`Server::instructions`] can be read. It does all its work
-    /// and is slower: about 10 times, and 50 times once its instructions are counted.
+    /// Runs the server under callgrind, for [`Server::instructions`]. This slows it down about 10 times, and 50 times
+    /// once counting has started.
     #[must_use]
     pub fn callgrind(self) -> Self {
         self.wrapper([
@@ -25,20 +25,20 @@ impl Builder {
 }
 
 impl Server {
-    /// Begins to count its instructions. What came before, such as a crowd of connections, is not counted.
+    /// Starts counting instructions. Call it after the setup, which should not be counted.
     ///
     /// # Panics
-    /// When it doesn't run under [`Builder::callgrind`].
+    /// If the server was not started with [`Builder::callgrind`].
     #[track_caller]
     pub fn count_instructions(&self) {
         self.ask_callgrind(&["instrumentation", "on"]);
     }
 
-    /// How many instructions its main thread has carried out since [`Server::count_instructions`]. One reading takes
-    /// about a tenth of a second, and wakes the server: two of them with nothing between differ by about 1,000.
+    /// The instructions that the main thread has executed since [`Server::count_instructions`]. Each call takes about
+    /// 100 ms and wakes the server, which adds about 1,000 instructions.
     ///
     /// # Panics
-    /// When they are not counted.
+    /// If callgrind reports no count.
     #[track_caller]
     pub fn instructions(&self) -> u64 {
         let status = self.ask_callgrind(&["status", "internal"]);
@@ -59,7 +59,7 @@ impl Server {
             if answer.status.success() {
                 return Some(String::from_utf8_lossy(&answer.stdout).into_owned());
             }
-            // On a busy machine it may find itself locked out by the one before, which has ended.
+            // Retry: on a busy machine, the previous vgdb can still lock this one out after it has exited.
             refusal = String::from_utf8_lossy(&answer.stderr).into_owned();
             None
         });

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use tempfile::TempDir;
 
-/// Built by build.rs.
+/// The preload library that offsets the wall clock. `build.rs` builds it.
 pub(crate) const LIBRARY: &str = env!("REDISLOCK_CLOCK_LIBRARY");
 
-/// The wall clock of some servers, kept apart from the real one by an offset. Their monotonic clocks stay real.
+/// A wall clock for one or more servers: the real time plus an offset. Their monotonic clocks are not affected.
 #[derive(Debug)]
 pub struct Clock {
     dir: TempDir,
@@ -25,10 +25,10 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// A clock that shows the real time, so far.
+    /// Creates a clock with an offset of zero.
     ///
     /// # Panics
-    /// When its file can't be written.
+    /// If the offset file can't be written.
     pub fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("redislock-clock-").tempdir().expect("a temporary folder");
         let file = File::create(dir.path().join("offset")).expect("a file for the clock");
@@ -37,20 +37,20 @@ impl Clock {
         clock
     }
 
-    /// The file that servers on this clock have mapped.
+    /// The file that holds the offset. Servers map it into memory.
     pub fn file(&self) -> PathBuf {
         self.dir.path().join("offset")
     }
 
-    /// How far it is ahead of the real time, in milliseconds.
+    /// The offset from the real time, in milliseconds.
     pub fn offset_ms(&self) -> i64 {
         self.offset_ms.load(Ordering::SeqCst)
     }
 
-    /// Sets it to the real time plus `offset_ms`, at once, for running servers too.
+    /// Sets the offset from the real time. Running servers see it immediately.
     ///
     /// # Panics
-    /// When that is more than 292 years off, or the file can't be written.
+    /// If the offset exceeds 292 years, or the file can't be written.
     pub fn set(&self, offset_ms: i64) {
         let nanos = offset_ms.checked_mul(1_000_000).expect("an offset below 292 years");
         self.offset_ms.store(offset_ms, Ordering::SeqCst);
@@ -59,7 +59,7 @@ impl Clock {
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
 
-    /// Steps it by `step_ms`, back when that is negative.
+    /// Steps the clock forward by `step_ms`, or back if that is negative.
     ///
     /// # Panics
     /// As [`set`](Clock::set).

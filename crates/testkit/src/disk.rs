@@ -1,19 +1,19 @@
-//! Disks that lose what was not synced, and disks that are full.
+//! Simulates power loss and full disks.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Built by build.rs.
+/// The preload library that records each fsync. `build.rs` builds it.
 pub(crate) const LIBRARY: &str = env!("REDISLOCK_DISK_LIBRARY");
 
-/// Where the server with this folder records what it has synced.
+/// The file in which [`LIBRARY`] records the inode and length of each synced file.
 pub(crate) fn record(dir: &Path) -> PathBuf {
     dir.join("synced")
 }
 
-/// Cuts the append-only files below a folder to what was synced.
+/// Truncates a server's append-only files to their last synced length.
 pub(crate) fn cut_to_synced(dir: &Path) -> io::Result<()> {
     let record = fs::read(record(dir))?;
     let numbers: Vec<_> =
@@ -21,7 +21,7 @@ pub(crate) fn cut_to_synced(dir: &Path) -> io::Result<()> {
     for path in append_only_files(dir)? {
         let file = path.metadata()?;
         let mut entries = numbers.chunks_exact(2).filter(|entry| entry[0] == file.ino());
-        // Nothing is known of a file that was never synced.
+        // A file that was never synced loses all its contents.
         let synced = entries.next_back().map_or(0, |entry| entry[1]);
         if synced < file.len() {
             File::options().write(true).open(&path)?.set_len(synced)?;
@@ -30,7 +30,7 @@ pub(crate) fn cut_to_synced(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The append-only files: one in the folder itself before Redis 7, several in one of their own since.
+/// A server's append-only files: one in `dir` before Redis 7, several in `appendonlydir` from then on.
 pub(crate) fn append_only_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for folder in [dir.to_owned(), dir.join("appendonlydir")] {

@@ -1,4 +1,4 @@
-//! Judging what many threads believed to hold, and when.
+//! Checks the holds that concurrent clients record for mutual exclusion and increasing fencing tokens.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -7,20 +7,20 @@ use std::time::Instant;
 /// How a lock was held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Alone.
+    /// With no other holder.
     Exclusive,
     /// Together with other shared holders.
     Shared,
 }
 
-/// One recorded hold.
+/// Identifies a hold in a [`HistoryChecker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldId(usize);
 
-/// A record of holds from many threads.
+/// A thread-safe history of holds.
 ///
-/// A hold is the time in which its owner may act: from when it had the answer, to when it sent the release or when its
-/// own clock told it that the lease may be over, whichever was first.
+/// A hold is the interval in which its owner may act. It begins when the owner receives the grant. It ends when the
+/// owner sends the release, or when the lease may have expired by the owner's clock, whichever is first.
 #[derive(Debug, Default)]
 pub struct HistoryChecker {
     holds: Mutex<Vec<Hold>>,
@@ -37,7 +37,7 @@ struct Hold {
 }
 
 impl HistoryChecker {
-    /// An empty record.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self::default()
     }
@@ -46,7 +46,7 @@ impl HistoryChecker {
         self.holds.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Records a grant: when its answer was there, and when its owner would stop by itself.
+    /// Records a grant whose reply arrived at `granted_at`, and on which its owner relies until `valid_until`.
     pub fn granted(
         &self,
         key: &str,
@@ -65,32 +65,32 @@ impl HistoryChecker {
     /// Records a renewal that was confirmed.
     ///
     /// # Panics
-    /// When the hold is from another checker.
+    /// If the hold is from another checker.
     pub fn renewed(&self, hold: HoldId, valid_until: Instant) {
         self.holds()[hold.0].until = valid_until;
     }
 
-    /// Records that the owner stopped: `at` is from before it sent the release, or when it learned of the loss.
+    /// Ends a hold. `at` is a time before the owner sent the release, or the time when it learned of the loss.
     ///
     /// # Panics
-    /// When the hold is from another checker.
+    /// If the hold is from another checker.
     pub fn released(&self, hold: HoldId, at: Instant) {
         let mut holds = self.holds();
         let until = &mut holds[hold.0].until;
         *until = at.min(*until);
     }
 
-    /// How many grants were recorded.
+    /// The number of recorded grants.
     pub fn len(&self) -> usize {
         self.holds().len()
     }
 
-    /// Whether none was.
+    /// Whether no grant was recorded.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What is wrong with the record: an exclusive holder that overlaps another one, or a fence that does not rise.
+    /// Describes each exclusive hold that overlaps another hold, and each fencing token that fails to increase.
     pub fn violations(&self) -> Vec<String> {
         let mut by_key: HashMap<String, Vec<Hold>> = HashMap::new();
         for hold in self.holds().iter() {
@@ -99,10 +99,10 @@ impl HistoryChecker {
         by_key.into_values().flat_map(violations_of_key).collect()
     }
 
-    /// Asserts that nothing is wrong with the record.
+    /// Asserts that the history has no [violations](Self::violations).
     ///
     /// # Panics
-    /// When something is.
+    /// If it has any. The message lists them.
     #[track_caller]
     pub fn check(&self) {
         let violations = self.violations();
@@ -112,7 +112,7 @@ impl HistoryChecker {
 
 fn violations_of_key(mut holds: Vec<Hold>) -> Vec<String> {
     let mut found = Vec::new();
-    // The clock of a Debug line is hard to read: times are told from the first grant.
+    // An `Instant` is hard to read, so times are printed relative to the first grant.
     let Some(start) = holds.iter().map(|hold| hold.from).min() else { return found };
     let told = |hold: &Hold| {
         let ms = |at: Instant| at.saturating_duration_since(start).as_secs_f64() * 1e3;
@@ -130,10 +130,10 @@ fn violations_of_key(mut holds: Vec<Hold>) -> Vec<String> {
             ));
         }
     }
-    // A grant that was over when its answer came was never acted on, and its place in time is unknown.
+    // A lease that expired before its reply arrived was never used, and the time of its grant is unknown.
     holds.retain(|hold| hold.from < hold.until);
     holds.sort_by_key(|hold| hold.from);
-    // Of the holds before: the one that lasts longest, and the highest fence, of exclusive ones and of all.
+    // The earlier holds with the latest end and the highest token: [among exclusive holds, among all holds].
     let mut longest: [Option<&Hold>; 2] = [None; 2];
     let mut highest: [Option<&Hold>; 2] = [None; 2];
     for hold in &holds {
@@ -164,54 +164,132 @@ fn violations_of_key(mut holds: Vec<Hold>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::ops::Range;
+    use std::sync::LazyLock;
     use std::time::Duration;
 
-    /// Holds as (mode, fence, from, until), and the violation expected, or "".
-    fn check(holds: &[(Mode, i64, u64, u64)], expected: &str) {
-        let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
+    use super::Mode::{Exclusive, Shared};
+    use super::*;
+
+    const OVERLAP: &str = "two holders at a time";
+    const TOKEN_OUT_OF_ORDER: &str = "a fence that does not rise";
+    const DUPLICATE_TOKEN: &str = "one fence twice";
+
+    fn at(ms: u64) -> Instant {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+        *START + Duration::from_millis(ms)
+    }
+
+    /// Records holds of one lock, each given as its mode, its token and its interval in milliseconds.
+    fn history_of(holds: &[(Mode, i64, Range<u64>)]) -> HistoryChecker {
         let history = HistoryChecker::new();
-        for (mode, fence, from, until) in holds {
-            history.granted("k", &format!("owner {fence}"), *mode, *fence, at(*from), at(*until));
+        for (mode, token, interval) in holds {
+            let owner = format!("owner {token}");
+            history.granted("k", &owner, *mode, *token, at(interval.start), at(interval.end));
         }
+
+        history
+    }
+
+    #[track_caller]
+    fn assert_violation(history: &HistoryChecker, expected: &str) {
         let violations = history.violations().join("\n");
-        assert_eq!(violations.is_empty(), expected.is_empty(), "{holds:?}: {violations}");
-        assert!(violations.contains(expected), "{holds:?}: {violations}");
+
+        assert!(violations.contains(expected), "expected {expected:?}, got {violations:?}");
     }
 
     #[test]
-    fn judges_overlap_and_fences() {
-        use Mode::{Exclusive, Shared};
-        check(&[], "");
-        check(&[(Exclusive, 1, 0, 10), (Exclusive, 2, 10, 20)], "");
-        check(&[(Exclusive, 1, 0, 11), (Exclusive, 2, 10, 20)], "two holders at a time");
-        check(
-            &[(Exclusive, 1, 0, 30), (Exclusive, 2, 10, 10), (Exclusive, 3, 20, 40)],
-            "two holders at a time",
-        );
-        check(&[(Exclusive, 2, 0, 10), (Exclusive, 1, 10, 20)], "a fence that does not rise");
-        check(&[(Exclusive, 2, 0, 10), (Exclusive, 2, 10, 20)], "one fence twice");
-        check(&[(Shared, 2, 0, 10), (Shared, 1, 5, 20), (Exclusive, 3, 20, 21)], "");
-        check(&[(Shared, 1, 0, 10), (Shared, 2, 5, 8), (Exclusive, 3, 9, 21)], "two holders at a time");
-        check(&[(Shared, 5, 0, 10), (Exclusive, 3, 10, 21)], "a fence that does not rise");
-        check(&[(Exclusive, 3, 0, 10), (Shared, 4, 9, 21)], "two holders at a time");
-        check(&[(Exclusive, 1, 10, 5)], "");
+    fn an_empty_history_is_valid() {
+        history_of(&[]).check();
     }
 
     #[test]
-    fn a_release_shortens_and_a_renewal_moves() {
-        let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
+    fn exclusive_holds_must_not_overlap() {
+        let adjacent = history_of(&[(Exclusive, 1, 0..10), (Exclusive, 2, 10..20)]);
+        let overlapping = history_of(&[(Exclusive, 1, 0..11), (Exclusive, 2, 10..20)]);
+
+        adjacent.check();
+        assert_violation(&overlapping, OVERLAP);
+    }
+
+    #[test]
+    fn an_empty_hold_does_not_hide_an_overlap() {
+        let history = history_of(&[(Exclusive, 1, 0..30), (Exclusive, 2, 10..10), (Exclusive, 3, 20..40)]);
+
+        assert_violation(&history, OVERLAP);
+    }
+
+    #[test]
+    fn shared_holds_may_overlap_in_any_token_order() {
+        history_of(&[(Shared, 2, 0..10), (Shared, 1, 5..20), (Exclusive, 3, 20..21)]).check();
+    }
+
+    #[test]
+    fn shared_and_exclusive_holds_must_not_overlap() {
+        let shared_first = history_of(&[(Shared, 1, 0..10), (Shared, 2, 5..8), (Exclusive, 3, 9..21)]);
+        let exclusive_first = history_of(&[(Exclusive, 3, 0..10), (Shared, 4, 9..21)]);
+
+        assert_violation(&shared_first, OVERLAP);
+        assert_violation(&exclusive_first, OVERLAP);
+    }
+
+    #[test]
+    fn an_exclusive_hold_needs_a_higher_token_than_earlier_holds() {
+        let after_exclusive = history_of(&[(Exclusive, 2, 0..10), (Exclusive, 1, 10..20)]);
+        let after_shared = history_of(&[(Shared, 5, 0..10), (Exclusive, 3, 10..21)]);
+
+        assert_violation(&after_exclusive, TOKEN_OUT_OF_ORDER);
+        assert_violation(&after_shared, TOKEN_OUT_OF_ORDER);
+    }
+
+    #[test]
+    fn a_token_must_not_be_granted_twice() {
+        let history = history_of(&[(Exclusive, 2, 0..10), (Exclusive, 2, 10..20)]);
+
+        assert_violation(&history, DUPLICATE_TOKEN);
+    }
+
+    #[test]
+    fn a_lease_may_expire_before_its_reply_arrives() {
         let history = HistoryChecker::new();
-        let first = history.granted("k", "A", Mode::Exclusive, 1, at(0), at(100));
-        history.released(first, at(10));
-        history.released(first, at(50));
-        let second = history.granted("k", "B", Mode::Exclusive, 2, at(10), at(20));
-        history.renewed(second, at(40));
-        history.granted("other", "B", Mode::Exclusive, 1, at(10), at(20));
+
+        history.granted("k", "A", Exclusive, 1, at(10), at(5));
+
         history.check();
-        history.granted("k", "C", Mode::Exclusive, 3, at(39), at(50));
+    }
+
+    #[test]
+    fn different_locks_are_checked_independently() {
+        let history = history_of(&[(Exclusive, 1, 0..10), (Exclusive, 2, 10..40)]);
+
+        history.granted("other", "owner 2", Exclusive, 1, at(10), at(20));
+
+        history.check();
+    }
+
+    #[test]
+    fn a_hold_ends_at_its_earliest_release() {
+        let history = HistoryChecker::new();
+        let hold = history.granted("k", "A", Exclusive, 1, at(0), at(100));
+
+        history.released(hold, at(10));
+        history.released(hold, at(50));
+        history.granted("k", "B", Exclusive, 2, at(10), at(20));
+
+        history.check();
+    }
+
+    #[test]
+    fn a_renewal_extends_a_hold() {
+        let history = history_of(&[(Exclusive, 1, 0..10)]);
+        let hold = history.granted("k", "B", Exclusive, 2, at(10), at(20));
+
+        history.renewed(hold, at(40));
+        history.check();
+
+        history.granted("k", "C", Exclusive, 3, at(39), at(50));
         assert_eq!(history.violations().len(), 1);
+        assert_violation(&history, OVERLAP);
     }
 }

@@ -1,53 +1,53 @@
-//! A lock, as LOCK.INFO shows it.
+//! Parses the reply of LOCK.INFO.
 
 use crate::client::{Arg, Client};
 use crate::cmd;
 use crate::reply::Reply;
 
-/// What LOCK.INFO says of a lock.
+/// The state of a lock, as LOCK.INFO reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockInfo {
     /// `exclusive`, `shared` or `free`.
     pub mode: String,
-    /// The smallest limit, where one is set.
+    /// The smallest LIMIT, if any is set.
     pub limit: Option<i64>,
-    /// How many wait.
+    /// The number of waiting requests.
     pub waiters: i64,
-    /// Who holds it.
+    /// The current holders.
     pub holders: Vec<Holder>,
 }
 
-/// What LOCK.INFO says of a holder.
+/// A holder, as LOCK.INFO reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Who.
+    /// The owner id.
     pub owner: Vec<u8>,
-    /// How many nested holds.
+    /// The hold count, which reentry increases.
     pub holds: i64,
     /// The fencing token.
     pub fence: i64,
-    /// How much is left of the lease, in milliseconds.
+    /// The remaining TTL of the lease, in milliseconds.
     pub ttl: i64,
-    /// How long it has held, in milliseconds.
+    /// The time since the grant, in milliseconds.
     pub held: i64,
     /// Whether the lease is bound to a connection.
     pub session: bool,
 }
 
 impl LockInfo {
-    /// What LOCK.INFO says of a key; `None` when nobody holds or waits.
+    /// Runs LOCK.INFO. Returns `None` if the lock has neither holders nor waiters.
     ///
     /// # Panics
-    /// When the reply is no such thing.
+    /// If the reply is an error or malformed.
     #[track_caller]
     pub fn of(client: &mut Client, key: impl Arg) -> Option<LockInfo> {
         Self::read(&cmd!(client, "LOCK.INFO", key))
     }
 
-    /// What a reply of LOCK.INFO says; `None` for Null.
+    /// Parses a reply of LOCK.INFO. Returns `None` for Null.
     ///
     /// # Panics
-    /// When the reply is no such thing.
+    /// If the reply is an error or malformed.
     #[track_caller]
     pub fn read(reply: &Reply) -> Option<LockInfo> {
         if reply.is_nil() {
@@ -74,10 +74,10 @@ impl LockInfo {
 }
 
 impl Holder {
-    /// The one holder of a key.
+    /// The only holder of a lock.
     ///
     /// # Panics
-    /// When there is none, or more than one.
+    /// If there is none, or more than one.
     #[track_caller]
     pub fn of(client: &mut Client, key: impl Arg) -> Holder {
         let info = LockInfo::of(client, key);

@@ -1,10 +1,10 @@
-//! The login for servers whose default user is off. A [`Client`](crate::Client) sends it by itself, so that a test
-//! reads the same with and without that user.
+//! Credentials for servers whose default user is off. A [`Client`](crate::Client) authenticates automatically, so
+//! the same test works with and without that user.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The user with all rights on such a server.
+/// The user with all permissions on such a server.
 pub const USER: &str = "tester";
 
 /// The password of [`USER`].
@@ -30,14 +30,14 @@ pub(crate) fn set_needed(port: u16, is_needed: bool) {
     }
 }
 
-/// The URL of a server or a proxy, with the login where it is needed.
+/// The URL of a server or a proxy, with credentials if it needs them.
 pub fn url(port: u16) -> String {
     let login = if is_needed(port) { format!("{USER}:{PASSWORD}@") } else { String::new() };
 
     format!("redis://{login}127.0.0.1:{port}/")
 }
 
-/// The last arguments of a MIGRATE to this port.
+/// The authentication options for a MIGRATE to this port.
 pub fn migrate_options(port: u16) -> Vec<&'static str> {
     if is_needed(port) { vec!["AUTH2", USER, PASSWORD] } else { Vec::new() }
 }

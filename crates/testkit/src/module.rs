@@ -1,11 +1,11 @@
-//! Where the module under test is.
+//! Locates the module under test, and builds it if necessary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-/// The folder of the workspace.
+/// The root directory of the workspace.
 pub(crate) fn workspace() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.ancestors().nth(2).expect("this package lies two folders below the workspace")
@@ -16,13 +16,13 @@ pub(crate) fn workspace() -> &'static Path {
 /// `cargo test` does not build it, so in the second case it is built first if it is missing or a source is newer.
 ///
 /// # Panics
-/// When there is none.
+/// If the module is missing or fails to build.
 pub fn module_path() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| match std::env::var_os("REDISLOCK_MODULE") {
         Some(path) => {
             let path = PathBuf::from(path);
-            // Tests run in the folder of their package, while developers name the file from that of the workspace.
+            // Tests run in their package's directory, but developers give paths relative to the workspace.
             let path = if path.is_relative() && !path.exists() { workspace().join(path) } else { path };
             path.canonicalize().unwrap_or_else(|error| panic!("REDISLOCK_MODULE={}: {error}", path.display()))
         }
@@ -59,10 +59,10 @@ fn build(profile_dir: &Path) {
     assert!(status.success(), "the module does not build");
 }
 
-/// A file that `scripts/variants.sh` has built: a release such as `0.4.0`, or today's source with a patch.
+/// The path of a build by `scripts/variants.sh`: a release such as `0.4.0`, or the current source with a patch.
 ///
 /// # Panics
-/// When it isn't there.
+/// If it has not been built.
 pub fn variant(name: &str) -> PathBuf {
     let path = target().join("variants").join(name);
     assert!(path.exists(), "{} is missing: run `make variants`", path.display());

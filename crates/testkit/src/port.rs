@@ -1,4 +1,4 @@
-//! Free ports of loopback, unique across test processes.
+//! Reserves loopback ports across test processes.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,27 +8,27 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Below the ports that the system gives to outgoing connections, and so is the cluster bus at 10000 above.
+/// These ports, and their cluster bus ports (10000 higher), are below the system's ephemeral range.
 const FIRST: u32 = 11_000;
 /// The suites of other languages have the ports from 10000 to 10999, and their cluster buses begin at 20000.
 const COUNT: u32 = 9_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A port that no other test process takes while this lives, also while its server is down.
+/// A port that is reserved until this value is dropped, even while its server is down.
 #[derive(Debug)]
 pub struct Port {
-    /// Its number.
+    /// The port number.
     pub number: u16,
-    /// Locked; the system lets go when the process ends, however it ends.
+    /// Holds a file lock, which the system releases even if the process crashes.
     _lock: File,
 }
 
 impl Port {
-    /// Takes one on which nothing listens.
+    /// Reserves an unused port.
     ///
     /// # Panics
-    /// When none is free.
+    /// If none is free.
     pub fn take() -> Port {
         let user = rustix::process::getuid();
         let dir = std::env::temp_dir().join(format!("redislock-ports-{user}"));
@@ -54,7 +54,7 @@ impl Port {
 
 fn is_free(port: u16) -> bool {
     let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) else { return false };
-    // A child that another thread starts now has a copy of the socket, which would listen on after a close.
+    // Closing is not enough: a child that another thread has just forked would keep the socket listening.
     let _ = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
     true
 }

@@ -1,4 +1,4 @@
-//! A child process that ends with the test process, however that one ends.
+//! Child processes that don't outlive the test process.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -12,10 +12,10 @@ use crate::wait::poll_until;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Starts the command so that the system kills it when this process ends, by a signal or abort too.
+/// Spawns a child that the system kills when this process exits, even by a signal or an abort.
 ///
-/// The system watches the thread that started a child, not the process, and test threads come and go: so one thread
-/// that never ends starts them all.
+/// The parent-death signal is tied to the spawning thread, and test threads are short-lived. So one permanent thread
+/// spawns all children.
 pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
     static STARTER: OnceLock<Mutex<mpsc::Sender<Job>>> = OnceLock::new();
     let starter = STARTER.get_or_init(|| {
@@ -24,7 +24,7 @@ pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
         Mutex::new(jobs)
     });
     if cfg!(target_os = "linux") {
-        // A SIGCONT to the group of the tests, as from `fg`, must not wake a server that a test has stopped.
+        // A SIGCONT to the tests' process group, as from `fg`, must not resume a server that a test has stopped.
         command.process_group(0);
 
         // SAFETY: prctl and signal are async-signal-safe, touch no memory of ours, and the closure does nothing else.
@@ -38,16 +38,16 @@ pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
     child.recv().expect("the starter answers")
 }
 
-/// Lets the process end with this one, and see a file that can't grow as an error: by default a signal ends it.
+/// Sets the parent-death signal. Also ignores SIGXFSZ, so that exceeding the file size limit only fails the write.
 fn prepare() -> io::Result<()> {
-    // SAFETY: no handler of ours is set.
+    // SAFETY: ignoring a signal installs no handler.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     Ok(())
 }
 
-/// A child, and how it ended.
+/// A child process and its cached exit status.
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
@@ -63,7 +63,7 @@ impl Process {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// The exit status, or `None` while the process runs.
     pub(crate) fn status(&mut self) -> Option<ExitStatus> {
         if self.status.is_none() {
             self.status = self.child.try_wait().expect("a child can be waited for");
@@ -71,16 +71,16 @@ impl Process {
         self.status
     }
 
-    /// Sends a signal, unless the process has ended: its number may belong to another one then.
+    /// Sends a signal, unless the process has exited: its PID may have been reused.
     pub(crate) fn signal(&mut self, signal: libc::c_int) {
         if self.status().is_none() {
             let signal = Signal::from_named_raw(signal).expect("a signal with a name");
-            // The child has not been waited for, so the number is still its own.
+            // The child has not been reaped, so its PID is still valid.
             let _ = kill_process(Pid::from_child(&self.child), signal);
         }
     }
 
-    /// Lets no file of the process grow beyond this length.
+    /// Sets the file size limit (`RLIMIT_FSIZE`).
     #[cfg(target_os = "linux")]
     pub(crate) fn limit_files(&mut self, bytes: u64) {
         use rustix::process::{Resource, Rlimit, prlimit};
@@ -104,8 +104,8 @@ impl Process {
     }
 }
 
-/// Lets this process and those that it starts end by SIGHUP, SIGINT and SIGQUIT. Background jobs of a shell ignore some of
-/// them, and would pass that on.
+/// Restores the default actions of SIGHUP, SIGINT and SIGQUIT. A shell's background jobs ignore some of these signals,
+/// and child processes would inherit that.
 pub fn heed_signals() {
     for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
         // SAFETY: the default action runs no code of this process.

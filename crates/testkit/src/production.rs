@@ -1,4 +1,4 @@
-//! The production configuration: what busy servers set, and what changes when or on which thread they call a module.
+//! The production configuration: settings of busy servers that affect when, or on which thread, a module is called.
 //!
 //! Every server of a [`Version`](crate::Version) with a name such as `redis-8.8+production` starts with it.
 
@@ -14,7 +14,7 @@ const LAZY_FREEING: [&str; 6] = [
     "replica-lazy-flush",
 ];
 
-/// The `user` line that locks anonymous clients out. It also takes all rights from that user.
+/// The `user` directive that rejects anonymous clients. It also removes all permissions of the default user.
 const DEFAULT_USER_OFF: &str = "default off";
 
 impl Builder {
@@ -58,7 +58,7 @@ impl Builder {
             .config("masterauth", PASSWORD)
     }
 
-    /// Keeps the default user on in the production configuration, too: for a test about that user.
+    /// Keeps the default user on, even in the production configuration. For tests that depend on that user.
     #[must_use]
     pub fn default_user_on(mut self) -> Self {
         if std::mem::take(&mut self.needs_login) {

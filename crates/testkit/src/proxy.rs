@@ -1,4 +1,4 @@
-//! A TCP proxy that delays, swallows, freezes and cuts.
+//! A TCP proxy that injects network faults: delays, data loss, stalls and disconnects.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use crate::login;
 
-/// A proxy on loopback in front of a server. Its controls act on open connections too.
-/// A direction of a connection that has swallowed something carries nothing more.
+/// A loopback proxy in front of a server. Faults also apply to connections that are already open.
+/// Once a connection has dropped data in one direction, it forwards nothing more in that direction.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -43,10 +43,10 @@ impl Direction {
 }
 
 impl Proxy {
-    /// A proxy in front of an address.
+    /// Starts a proxy that forwards to `target`.
     ///
     /// # Panics
-    /// When no port can be had.
+    /// If no port is available.
     pub fn new(target: SocketAddr) -> Proxy {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port for the proxy");
         let port = listener.local_addr().expect("a bound socket has an address").port();
@@ -65,22 +65,22 @@ impl Proxy {
         Proxy { port, shared }
     }
 
-    /// Its port.
+    /// The port that the proxy listens on.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its address.
+    /// The address that the proxy listens on.
     pub fn addr(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.port))
     }
 
-    /// Its address as a URL.
+    /// The proxy's URL, with the [`login`] if it is needed.
     pub fn url(&self) -> String {
         login::url(self.port)
     }
 
-    /// How many connections it took so far.
+    /// The number of connections accepted so far.
     pub fn connections(&self) -> usize {
         self.shared.accepted.load(Ordering::SeqCst)
     }
@@ -88,38 +88,38 @@ impl Proxy {
     /// Sends new connections to another address.
     ///
     /// # Panics
-    /// Never.
+    /// If a thread of the proxy has poisoned the mutex.
     pub fn retarget(&self, target: SocketAddr) {
         *self.shared.target.lock().expect("nobody panics with it") = target;
     }
 
-    /// Delays what goes either way, each way by so much. Order and throughput stay.
+    /// Adds this latency in each direction. Order and throughput are not affected.
     pub fn delay(&self, delay: Duration) {
         self.delay_requests(delay);
         self.delay_replies(delay);
     }
 
-    /// Delays what goes to the server.
+    /// Delays traffic to the server.
     pub fn delay_requests(&self, delay: Duration) {
         self.shared.requests.delay(delay);
     }
 
-    /// Delays what comes from the server.
+    /// Delays traffic from the server.
     pub fn delay_replies(&self, delay: Duration) {
         self.shared.replies.delay(delay);
     }
 
-    /// Swallows what goes to the server, the end of a connection included.
+    /// Drops traffic to the server, including EOF.
     pub fn drop_requests(&self, drops: bool) {
         self.shared.requests.drops.store(drops, Ordering::SeqCst);
     }
 
-    /// Swallows what comes from the server, the end of a connection included.
+    /// Drops traffic from the server, including EOF.
     pub fn drop_replies(&self, drops: bool) {
         self.shared.replies.drops.store(drops, Ordering::SeqCst);
     }
 
-    /// Holds back everything both ways, the end of a connection included, until thawed.
+    /// Buffers traffic in both directions, including EOF, until `freeze(false)`.
     pub fn freeze(&self, frozen: bool) {
         self.shared.requests.frozen.store(frozen, Ordering::SeqCst);
         self.shared.replies.frozen.store(frozen, Ordering::SeqCst);
@@ -130,10 +130,10 @@ impl Proxy {
         self.shared.refuses.store(refuses, Ordering::SeqCst);
     }
 
-    /// Closes all connections, to both sides. New ones are served.
+    /// Closes both sides of all open connections. New connections are still accepted.
     ///
     /// # Panics
-    /// Never.
+    /// If a thread of the proxy has poisoned the mutex.
     pub fn cut(&self) {
         for stream in self.shared.open.lock().expect("nobody panics with it").drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
@@ -146,7 +146,7 @@ impl Drop for Proxy {
         login::set_needed(self.port, false);
         self.shared.ended.store(true, Ordering::SeqCst);
         self.cut();
-        // Wakes the acceptor, so that it sees the end.
+        // Unblock the accepting thread, so that it exits.
         let _ = TcpStream::connect(self.addr());
     }
 }
@@ -179,7 +179,7 @@ fn join(client: TcpStream, server: TcpStream, shared: &Arc<Shared>) -> std::io::
     Ok(())
 }
 
-/// Carries bytes one way: a reader that stamps what comes, and a writer that passes it on when it is due.
+/// Forwards one direction. A reader thread timestamps each chunk, and a writer thread sends it after the delay.
 fn pump(from: TcpStream, to: TcpStream, shared: &Arc<Shared>, direction: fn(&Shared) -> &Direction) {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || read_all(from, &sender));
@@ -187,7 +187,7 @@ fn pump(from: TcpStream, to: TcpStream, shared: &Arc<Shared>, direction: fn(&Sha
     thread::spawn(move || write_all(to, &receiver, &shared, direction(&shared)));
 }
 
-/// An empty chunk is the end.
+/// The arrival time and the data. Empty data means EOF.
 type Chunk = (Instant, Vec<u8>);
 
 fn read_all(mut from: TcpStream, chunks: &mpsc::Sender<Chunk>) {
@@ -200,11 +200,11 @@ fn read_all(mut from: TcpStream, chunks: &mpsc::Sender<Chunk>) {
     }
 }
 
-/// How often a link that holds bytes back reads its controls.
+/// How often a delayed or frozen connection checks whether the settings have changed.
 const CONTROL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared, direction: &Direction) {
-    // TCP leaves no holes in a stream. After one, a client would take each reply for that to an earlier request.
+    // A TCP stream has no gaps. If forwarding resumed after a loss, clients would match replies to the wrong requests.
     let mut has_lost = false;
     for (came, bytes) in chunks {
         let due = |now: Instant| {
@@ -220,7 +220,6 @@ fn write_all(mut to: TcpStream, chunks: &mpsc::Receiver<Chunk>, shared: &Shared,
                 break;
             }
 
-            // In small steps, since the controls may change meanwhile.
             thread::sleep(if left.is_zero() { CONTROL_INTERVAL } else { left.min(CONTROL_INTERVAL) });
         }
         has_lost |= direction.drops.load(Ordering::SeqCst);

@@ -1,9 +1,9 @@
-//! Reports of tests that try again.
+//! Makes retries visible in the test output.
 
 use std::fmt::Display;
 use std::io::{Write, stderr};
 
-/// Prints that the current test tries again, and why.
+/// Prints that the current test is retrying, and why.
 ///
 /// It writes to standard error directly. The test runner hides the output of `eprintln!` if the test passes in the end.
 pub fn report_retry(cause: impl Display) {

@@ -1,4 +1,4 @@
-//! Repairs the `nodes.conf` of a member that was stopped while the members still differed about shard ids.
+//! Repairs the `nodes.conf` of a node that was stopped before the cluster agreed on shard ids.
 //!
 //! Such a file gives a replica another shard id than its primary, and Valkey 8.0 then refuses to start
 //! (<https://github.com/valkey-io/valkey/issues/2171>). Later versions take the primary's id, as this module does.

@@ -1,4 +1,4 @@
-//! Servers whose memory is watched.
+//! Checks servers for memory errors and leaks with valgrind.
 
 use std::fs;
 
@@ -16,19 +16,19 @@ const COMMAND: [&str; 8] = [
     "--log-file=valgrind.%p.log",
 ];
 
-/// Starts a server under valgrind. Valgrind follows an allocator only in a library, as Debian's Redis has it.
+/// Starts a server under valgrind. Its allocator must be a shared library, as in Debian's Redis, to be tracked.
 ///
 /// # Panics
-/// When it doesn't start.
+/// If the server fails to start.
 #[track_caller]
 pub fn start_under_valgrind(settings: Builder) -> Server {
     settings.wrapper(COMMAND).start()
 }
 
-/// Ends a server that was started under valgrind.
+/// Shuts down a server that runs under valgrind, and asserts that the report is clean.
 ///
 /// # Panics
-/// When freed memory was used, or memory was lost.
+/// If valgrind found a memory error or a leak.
 #[track_caller]
 pub fn assert_clean_memory(server: &Server) {
     let status = server.terminate();

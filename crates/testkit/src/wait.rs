@@ -1,18 +1,18 @@
-//! Waiting for what takes a while.
+//! Polling with a timeout.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The pause between two polls grows with the wait, within these bounds. Most polls open a connection, and hundreds of them a
-/// second would take the processors from the other tests.
+/// second would starve the other tests of CPU time.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(25);
 
-/// What a polled closure gives: whether it is done, and with what.
+/// The result of a poll: `true` or `Some` ends the wait.
 pub trait Outcome {
-    /// What is there when it is done.
+    /// The value of a successful poll.
     type Value;
 
-    /// The value, when it is done.
+    /// Returns the value, or `None` to keep polling.
     fn done(self) -> Option<Self::Value>;
 }
 
@@ -32,10 +32,10 @@ impl<T> Outcome for Option<T> {
     }
 }
 
-/// Asks `poll` again and again until it gives `true` or `Some`; returns what it gave.
+/// Calls `poll` until it returns `true` or `Some`, and returns the value.
 ///
 /// # Panics
-/// When that doesn't happen within the time.
+/// On timeout.
 #[track_caller]
 pub fn eventually<O: Outcome>(within: Duration, poll: impl FnMut() -> O) -> O::Value {
     match poll_until(Instant::now() + within, poll) {
@@ -48,7 +48,7 @@ pub(crate) fn poll_until<O: Outcome>(end: Instant, mut poll: impl FnMut() -> O) 
     let start = Instant::now();
 
     loop {
-        // Read first: a thread that stands still until the end must look once more.
+        // Read the clock first, so that a thread that stalls past the deadline still polls once more.
         let is_last = Instant::now() >= end;
         if let Some(value) = poll().done() {
             return Some(value);
@@ -61,7 +61,7 @@ pub(crate) fn poll_until<O: Outcome>(end: Instant, mut poll: impl FnMut() -> O) 
     }
 }
 
-/// Milliseconds of this machine's wall clock since 1970.
+/// The current Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
     u64::try_from(since.as_millis()).expect("the clock is before the year 500 million")

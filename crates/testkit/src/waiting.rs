@@ -1,4 +1,4 @@
-//! Looking at who holds a lock and who waits for it.
+//! Inspects the holders and waiters of a lock.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use crate::wait::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The owners that wait for a key of database 0, in order.
+/// The owners that wait for a lock, in queue order.
 ///
 /// # Panics
-/// When the server refuses.
+/// If the server replies with an error.
 #[track_caller]
 pub fn waiters(client: &mut Client, key: impl Arg) -> Vec<String> {
     let queue = cmd!(client, "LOCK.WAITERS", key);
     queue.array().iter().map(|waiter| lossy(waiter.field("owner"))).collect()
 }
 
-/// The owners that hold a key of database 0.
+/// The owners that hold a lock.
 ///
 /// # Panics
-/// When the server refuses.
+/// If the server replies with an error.
 #[track_caller]
 pub fn holders(client: &mut Client, key: impl Arg) -> Vec<String> {
     let info = cmd!(client, "LOCK.INFO", key);
@@ -34,20 +34,20 @@ pub fn holders(client: &mut Client, key: impl Arg) -> Vec<String> {
     holders.map(|holder| lossy(holder.field("owner"))).collect()
 }
 
-/// Waits until so many requests wait for a key of database 0.
+/// Waits until exactly `count` requests are queued for a lock in database 0.
 ///
 /// # Panics
-/// When that takes more than half a minute.
+/// If that takes more than 30 seconds.
 #[track_caller]
 pub fn until_waiting(server: &Server, key: impl Arg, count: usize) {
     let mut client = server.connect();
     eventually(PATIENCE, || waiters(&mut client, &key).len() == count);
 }
 
-/// Waits until so many clients are blocked in the server, whatever they wait for.
+/// Waits until exactly `count` clients are blocked, by any command.
 ///
 /// # Panics
-/// When that takes more than half a minute.
+/// If that takes more than 30 seconds.
 #[track_caller]
 pub fn until_blocked(server: &Server, count: usize) {
     let mut client = server.connect();
