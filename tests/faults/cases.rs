@@ -1,4 +1,4 @@
-//! Small histories, each with one thing wrong, or nothing: the judge finds just that.
+//! Tests of the history checker, with small hand-written histories that are valid or contain one violation.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use redislock_testkit::Reply;
 use crate::history::{Event, History, Mode, Request, Verb};
 use crate::judge::{Promises, judge};
 
-/// Judges a history of the key `k`, one request a line, in milliseconds: `<sent> <ended> <owner> <verb> [ttl] [wait] =
-/// <reply>`. Expects a violation that contains these words, or none for "".
+/// Checks a history of the key `k`. Each line is `<sent> <ended> <owner> <verb> [ttl] [wait] = <reply>`, with times in
+/// milliseconds. Expects a violation that contains `expected`, or no violation if that is empty.
 #[track_caller]
 fn check(lines: &[&str], expected: &str) {
     check_with(Promises::ALL, lines, expected);
@@ -112,7 +112,7 @@ fn more_permits_than_the_limit() {
 #[test]
 fn leases_that_end_with_their_connection() {
     let (a, b) = ("0 1 A binding 100 = 5", "50 51 B acquire 10 = 6");
-    // Nobody knows whether the connection was still there.
+    // A's connection may have closed before B's grant, unless a later reply proves that it was open.
     check(&[a, b], "");
     check(&[a, b, "60 61 A nest 100 = lost", "61 61 A close = lost"], "");
     check(&[a, b, "55 56 A renew 100 = 5", "61 61 A close = lost"], "hold it together");
@@ -160,7 +160,7 @@ fn waiters_that_are_passed() {
     let (a, b) = ("0 1 A acquire 100 = 5", "10 200 B acquire 100 500 = 7");
     check(&[a, b, "20 21 W waiters = B", "30 400 C acquire 100 500 = 8"], "");
     check(&[a, b, "20 21 W waiters = B", "30 100 C acquire 10 500 = 6"], "passed");
-    // It may have been there first.
+    // C sent its request before B was seen in the queue, so C may have been first.
     check(&[a, b, "20 21 W waiters = B", "15 100 C acquire 10 500 = 6"], "");
     check(
         &[a, "10 510 B acquire 100 500 = null", "20 21 W waiters = B", "30 101 C acquire 100 = 6"],
@@ -225,7 +225,7 @@ fn a_long_lease_is_safe_unless_it_is_lost_and_then_for_the_time_of_a_quarantine(
     let check = |lines: &[&str], expected| check_with(promises, lines, expected);
     let (grant, renewal) = ("0 1 A acquire 300 = 5", "200 201 A renew 300 = 5");
 
-    // The server of B has the grant, or lacks it.
+    // The receipts show whether B's server has A's grant.
     check(&[grant, "148 149 B receipts = A 0", "150 151 B acquire 10 = 6"], "hold it together");
     check(&[grant, "148 149 B receipts = C 0", "150 151 B acquire 10 = 6"], "");
     check(&[grant, "48 49 B receipts = C 0", "50 51 B acquire 10 = 6"], "hold it together");

@@ -1,4 +1,4 @@
-//! Users of one lock over several servers who leave everything to the Rust client.
+//! Simulated users of the Rust client, which acquires and renews locks on a majority of independent nodes.
 
 use std::thread;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use redislock_testkit::{Reply, login};
 use crate::history::{At, Event, Mode, Request, Verb};
 use crate::stage::Stage;
 
-/// Fewer keys than users, so that there is always somebody who wants the same.
+/// There are fewer keys than users, so that the locks are contended.
 pub(crate) const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// One user with a client of its own.
+/// A user with its own `Locker`.
 pub(crate) struct Guardian<'s> {
     stage: &'s Stage,
     index: usize,
@@ -36,7 +36,7 @@ impl<'s> Guardian<'s> {
         Self { stage, index, rng, life: 0, locker, events: Vec::new() }
     }
 
-    /// Uses locks until the run ends. Returns what the guards said.
+    /// Uses locks until the run ends. Returns the history as the guards reported it.
     pub(crate) fn live(mut self) -> Vec<Event> {
         while !self.stage.is_over() {
             self.use_a_lock();
@@ -59,14 +59,14 @@ impl<'s> Guardian<'s> {
         let guard = match outcome {
             Ok(guard) => guard,
             Err(error) => {
-                // No fault makes the request itself wrong.
+                // Injected faults must cause only retryable errors.
                 assert!(error.is_retryable(), "{error}");
                 return self.write_down(take, sent, granted, Reply::Nil);
             }
         };
 
         let (end, mut sure) = (granted + Duration::from_millis(self.rng.u64(0..500)), granted);
-        // It renews by itself, at times between two looks, so only what it says counts.
+        // The guard renews in the background, so the lease's deadline is known only by polling `validity`.
         loop {
             let (now, validity) = (self.stage.now(), guard.validity());
             if validity.is_zero() {
@@ -79,13 +79,13 @@ impl<'s> Guardian<'s> {
             thread::sleep(Duration::from_millis(10));
         }
 
-        // The judge sees one lease that lasted until then.
+        // Record the grant and its renewals as one lease.
         let until = sure.min(self.stage.now());
         let ttl = u64::try_from((until - sent).as_millis()).expect("a short run");
         let fence = i64::try_from(guard.fence()).expect("below 2^53");
         self.write_down(Request { ttl, ..take.clone() }, sent, granted, Reply::Int(fence));
 
-        // Servers that can't be reached have it for the rest of its ttl.
+        // The release may fail. Unreachable nodes then keep the lease until it expires.
         let _ = guard.release();
         self.write_down(Request { verb: Verb::Release, ..take }, until, self.stage.now(), Reply::Int(0));
     }

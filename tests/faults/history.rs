@@ -1,4 +1,4 @@
-//! What every client asked, when, and what it was told.
+//! The history of a run: every request, with its timing and its reply.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::receipts;
 /// Time since the run began, on one monotonic clock.
 pub(crate) type At = Duration;
 
-/// What a client asks for.
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// LOCK.ACQUIRE, or LOCK.MACQUIRE for several keys.
     Acquire,
-    /// LOCK.REENTER with this hold.
+    /// LOCK.REENTER with this value of HOLD.
     Reenter(u32),
     /// LOCK.RENEW or LOCK.MRENEW.
     Renew,
@@ -29,13 +29,13 @@ pub(crate) enum Verb {
     Waiters,
     /// A read of the key's [`receipts`].
     Receipts,
-    /// ECHO of the owner's name: whether answers still belong to their questions.
+    /// ECHO of the owner, to detect replies that are matched to the wrong request.
     Echo,
-    /// The end of the connection, by whichever side.
+    /// A disconnect, by either side.
     Close,
 }
 
-/// How a lock is asked for.
+/// The requested lock mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     Exclusive,
@@ -43,7 +43,7 @@ pub(crate) enum Mode {
     Shared(Option<u32>),
 }
 
-/// One request. What its verb has no use for is ignored.
+/// A request. Fields that don't apply to its verb are ignored.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) verb: Verb,
@@ -55,12 +55,12 @@ pub(crate) struct Request {
     pub(crate) permits: u32,
     pub(crate) wait: Option<u64>,
     pub(crate) session: bool,
-    /// The token that a renewal names after RECLAIM.
+    /// The token for the RECLAIM option of a renewal.
     pub(crate) reclaim: Option<i64>,
 }
 
 impl Request {
-    /// The command as it is sent; empty for the end of a connection.
+    /// The command and its arguments. Empty for a disconnect.
     pub(crate) fn words(&self) -> Vec<String> {
         let several = self.keys.len() > 1;
         let (name, has_owner, has_ttl) = match self.verb {
@@ -89,7 +89,7 @@ impl Request {
 
     fn guarded_write(&self) -> Vec<String> {
         let lock = &self.keys[0];
-        // In the slot of the lock.
+        // The hash tag puts the counter into the lock's slot.
         let counter =
             if lock.contains('{') { format!("{lock}:writes") } else { format!("{{{lock}}}:writes") };
 
@@ -122,44 +122,44 @@ impl Request {
         }
     }
 
-    /// Whether it may be granted a lock.
+    /// Whether the request acquires or reenters a lock.
     pub(crate) fn takes(&self) -> bool {
         matches!(self.verb, Verb::Acquire | Verb::Reenter(_))
     }
 }
 
-/// What a request came to at one of its keys.
+/// The result of a request for one of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The owner holds, under this token.
+    /// The owner holds the lock with this fencing token.
     Held(i64),
-    /// The owner holds no longer: it gave back.
+    /// The owner has released the lock.
     GivenBack,
     /// The guarded command ran.
     Ran,
-    /// Null, or `NOTHELD`.
+    /// Null or `NOTHELD`. Also the valid reply to any read-only request.
     No,
     /// An error: nothing has changed.
     Error,
-    /// No answer came. It may have been carried out, or still be.
+    /// No reply arrived. The request may have been executed, or may be executed later.
     Lost,
 }
 
-/// A request and its answer.
+/// A request and its reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) client: usize,
     pub(crate) request: Request,
     pub(crate) sent: At,
-    /// When the answer was there, or the client gave up.
+    /// When the reply arrived, or the client gave up.
     pub(crate) ended: At,
     pub(crate) reply: Option<Reply>,
-    /// Whether the client waited in vain while nothing was wrong with its connection.
+    /// Whether the request timed out on a connection without network faults.
     pub(crate) ignored: bool,
 }
 
 impl Event {
-    /// What it came to at its key number `nth`; `None` when that is no answer to such a request.
+    /// The result for the request's `nth` key, or `None` if the reply is not valid for this verb.
     pub(crate) fn outcome(&self, nth: usize) -> Option<Outcome> {
         let Some(reply) = &self.reply else { return Some(Outcome::Lost) };
         let several = self.request.keys.len() > 1;
@@ -210,18 +210,18 @@ impl fmt::Display for Event {
     }
 }
 
-/// All that happened in a run.
+/// The requests, faults and server states of a run.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// In the order in which they were sent.
+    /// Sorted by send time.
     pub(crate) events: Vec<Event>,
-    /// What was done to the servers and links.
+    /// The log of injected faults.
     pub(crate) faults: Vec<(At, String)>,
-    /// What each member of a group with `sync-long-leases` said of itself, in the order of time.
+    /// The samples of each member, in chronological order. Only groups with `sync-long-leases` are sampled.
     pub(crate) samples: Vec<Vec<Sample>>,
 }
 
-/// What a server said of itself at one time.
+/// A server's state at one time, from INFO.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) at: At,
@@ -249,17 +249,17 @@ impl History {
         self.events.iter().filter(is_held).map(|event| &event.request)
     }
 
-    /// Whether a slot was on the move at some time of this request.
+    /// Whether a slot migration overlapped this request.
     pub(crate) fn moves_slot_during(&self, event: &Event) -> bool {
         self.has_fault(&["MoveSlot"], event.sent, event.ended)
     }
 
-    /// Whether a replica took the place of a dead primary at some time in this stretch.
+    /// Whether a failover after a primary's crash overlapped this interval.
     pub(crate) fn promotes_between(&self, from: At, until: At) -> bool {
         self.has_fault(&["Promote", "Sentinel"], from, until)
     }
 
-    /// Whether a primary was still stopped shortly before the client gave up. On a busy machine that can take so long.
+    /// Whether a primary was paused in the last second of this request. On a busy machine, a pause can outlast a timeout.
     pub(crate) fn is_stopped_at_end_of(&self, event: &Event) -> bool {
         self.has_fault(&["SIGSTOP"], event.ended.saturating_sub(Duration::from_secs(1)), event.ended)
     }
@@ -271,7 +271,7 @@ impl History {
         last.is_some_and(|(at, note)| note.ends_with("begins") || *at >= from)
     }
 
-    /// What concerns a key in a stretch of time, and every fault until its end, one a line.
+    /// Formats the requests for `key` in this interval, and all faults up to `until`, one per line.
     pub(crate) fn excerpt(&self, key: &str, from: At, until: At) -> String {
         let near = |event: &&Event| {
             event.sent <= until && event.ended >= from && event.request.keys.iter().any(|name| name == key)

@@ -1,4 +1,4 @@
-//! Who held what, and when: what each owner may believe, and what the server may at most have had on record.
+//! Derives holds from a history: how long each owner could rely on its lock, and how long the server may have kept it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::judge::Promises;
 
-/// How long after its client gave up a request may still be carried out: it lies in a frozen link, or before a stopped
-/// server. Longer than any fault.
+/// How long after a client's timeout its request may still be executed, because a frozen proxy or a paused server has
+/// buffered it. This is longer than any fault.
 pub(crate) const LINGER: Duration = Duration::from_secs(4);
 
-/// By how much a lease may outlast its ttl, and a wait end too early: the server counts whole milliseconds, and this
+/// The tolerance for a lease that ends late, or a wait that ends early: the server counts whole milliseconds, and this
 /// process may be late to read the clock.
 pub(crate) const ROUNDING: Duration = Duration::from_millis(20);
 
@@ -23,19 +23,19 @@ pub(crate) struct Hold {
     pub(crate) mode: Mode,
     pub(crate) permits: u32,
     pub(crate) fence: i64,
-    /// When the request for it was sent.
+    /// When the request was sent.
     pub(crate) asked: At,
-    /// From when to when the owner may rely on it: empty when its answer came too late.
+    /// The owner may rely on the lock during `from..until`. That is empty if the reply came too late.
     pub(crate) from: At,
     pub(crate) until: At,
-    /// The longest lease that it was given.
+    /// The longest TTL of the grant and its renewals.
     pub(crate) longest_ttl: Duration,
-    /// When the server has forgotten it at the latest.
+    /// The latest time at which the server may still have the lease.
     pub(crate) last: At,
-    /// Whether it ends with the connection, of which it is known that it was there at `alive`.
+    /// Whether the lease is bound to its connection, which was last known to be open at `alive`.
     session: bool,
     alive: At,
-    /// The latest `until`, whatever the owner is told afterwards.
+    /// An upper bound for `until`, which later replies can't raise.
     limit: At,
 }
 
@@ -50,26 +50,25 @@ impl fmt::Display for Hold {
     }
 }
 
-/// What became of one owner at one key.
+/// The state of one owner for one key.
 #[derive(Debug, Default)]
 struct Track {
     hold: Option<Hold>,
-    /// Until when an unanswered request may make it a holder, if one may.
+    /// The interval in which the owner may hold the lock through a request whose reply was lost.
     doubt: Option<(At, At)>,
 }
 
-/// All holds, and when else a key may have been taken; and what contradicts itself in the answers to one owner.
+/// The known and possible holds of a history, and the contradictions among each owner's replies.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     pub(crate) holds: Vec<Hold>,
-    /// Stretches in which somebody unknown may have held a key.
+    /// The intervals in which a key may have been held through a request whose reply was lost.
     pub(crate) doubts: Vec<(String, At, At)>,
-    /// Key, time, and what is wrong.
+    /// The key, time and description of each contradiction.
     pub(crate) wrong: Vec<(String, At, String)>,
 }
 
 impl Holds {
-    /// Reads them out of a history.
     pub(crate) fn of(history: &History, promises: Promises) -> Self {
         let mut found = Self::default();
         let mut tracks: BTreeMap<(&str, &str), Track> = BTreeMap::new();
@@ -82,8 +81,8 @@ impl Holds {
                 };
                 let track = tracks.entry((&event.request.owner, key)).or_default();
 
-                // The promoted replica may lack the end of a lease, and `quarantine yes` lets its holder renew and
-                // release. So that shows nothing about a lease that has ended for the owner.
+                // The promoted replica may have missed the end of a lease, and `quarantine yes` lets its holder renew and
+                // release. So a success does not prove that the owner has held the lock in the meantime.
                 if let Some(hold) = &mut track.hold
                     && promises.one_primary
                     && hold.until < event.ended
@@ -118,7 +117,7 @@ impl Holds {
             (_, Outcome::Ran) => return self.ran(track, key, event),
             (Verb::Acquire, Outcome::No) => return,
             (_, Outcome::No) => self.denied(track, key, event, promises.keeps),
-            // A deposed primary releases a lease that has ended elsewhere, so this shows nothing about the time before.
+            // A deposed primary can release a lease that has ended elsewhere, so this success must not extend the hold.
             (Verb::Release, Outcome::GivenBack) if !promises.one_primary => {
                 if let Some(hold) = &mut track.hold {
                     hold.until = hold.until.min(event.sent);
@@ -146,7 +145,7 @@ impl Holds {
         }
     }
 
-    /// The owner was told that it holds.
+    /// Handles a successful acquisition, reentry or renewal.
     fn held(&mut self, track: &mut Track, key: &str, event: &Event, fence: i64, transfer_delay: Duration) {
         let ttl = Duration::from_millis(event.request.ttl);
         let (until, last) = (event.sent + ttl, event.ended + ttl + ROUNDING + transfer_delay);
@@ -156,7 +155,7 @@ impl Holds {
                 let what = format!("a lease that had ended runs again: {event}");
                 self.wrong.push((key.to_owned(), event.ended, what));
             }
-            // It has been held all along, whatever the owner could be sure of meanwhile.
+            // The same token proves that the lock was held without interruption.
             (hold.until, hold.last) =
                 if renews { (until, last) } else { (hold.until.max(until), hold.last.max(last)) };
             hold.longest_ttl = hold.longest_ttl.max(ttl);
@@ -186,7 +185,7 @@ impl Holds {
         });
     }
 
-    /// A command that the owner guarded has run.
+    /// Handles a successful LOCK.GUARD.
     fn ran(&mut self, track: &Track, key: &str, event: &Event) {
         let may_hold =
             track.doubt.is_some() || track.hold.as_ref().is_some_and(|hold| event.sent <= hold.last);
@@ -197,7 +196,7 @@ impl Holds {
         }
     }
 
-    /// The owner was told that it holds nothing.
+    /// Handles a reply that says that the owner does not hold the lock.
     fn denied(&mut self, track: &mut Track, key: &str, event: &Event, keeps: bool) {
         if let Some(hold) = &mut track.hold {
             let until = if hold.session { hold.until.min(hold.alive) } else { hold.until };
@@ -217,7 +216,7 @@ impl Holds {
                     let what = format!("a lease that had ended is given back: {event}");
                     self.wrong.push((key.to_owned(), event.ended, what));
                 }
-                // It was held until the release was carried out.
+                // A successful release proves that the lock was held until then.
                 hold.until = event.sent;
                 hold.last = event.ended;
             }

@@ -1,4 +1,4 @@
-//! Whether a history keeps what the servers promise.
+//! The history checker: finds violations of the guarantees in a history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -9,31 +9,31 @@ use crate::history::{At, Event, History, Mode, Outcome, Verb};
 use crate::holds::{Hold, Holds, ROUNDING};
 use crate::receipts::may_overlap;
 
-/// For how long a lock may lie free before its waiters. A fault may last a third of it.
+/// How long a lock with waiters may stay free. A fault may last a third of this.
 const HANDED_OFF: Duration = Duration::from_secs(5);
 
-/// What holds in a world whatever is done to it. The rest of the rules holds everywhere.
+/// The guarantees that depend on the deployment. All other rules are always checked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promises {
-    /// A lease that runs is never lost: no server forgets what it has answered.
+    /// Durability: no server loses an unexpired lease that it has granted.
     pub(crate) keeps: bool,
-    /// LOCK.INFO is asked where the truth is.
+    /// LOCK.INFO never returns stale data.
     pub(crate) shows: bool,
-    /// Tokens rise from key to key, not only from grant to grant of one key: all come from one counter.
+    /// Tokens increase across keys, because all come from one counter.
     pub(crate) one_counter: bool,
-    /// Tokens of one key rise. After a quarantine that needs clocks which differ by less than its length.
+    /// The tokens of each key increase. After a quarantine, this requires a clock skew below the quarantine's length.
     pub(crate) tokens_rise: bool,
     /// There is one primary at a time, and it knows of every release. Otherwise a lock can outlast its holder, and only
-    /// two holders and falling tokens are faults.
+    /// mutual exclusion and token order are checked.
     pub(crate) one_primary: bool,
-    /// By how much a lease may grow on its way to a replica or to another shard.
+    /// How much replication or slot migration may extend a lease.
     pub(crate) transfer_delay: Duration,
-    /// For how long a lease is protected at least, if a failover loses it.
+    /// The minimum time for which a lease stays protected if a failover loses it.
     pub(crate) quarantine_time: Duration,
 }
 
 impl Promises {
-    /// What one server promises that forgets nothing.
+    /// The guarantees of a single server that loses no data.
     pub(crate) const ALL: Self = Self {
         keeps: true,
         shows: true,
@@ -45,7 +45,7 @@ impl Promises {
     };
 }
 
-/// What is wrong, with which key, and when.
+/// A broken guarantee.
 #[derive(Clone, Debug)]
 pub(crate) struct Violation {
     pub(crate) key: String,
@@ -54,7 +54,7 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
-    /// What is wrong, and all that happened around it.
+    /// Describes the violation, with the surrounding history of its key.
     pub(crate) fn report(&self, history: &History) -> String {
         let second = Duration::from_secs(1);
         let around = history.excerpt(&self.key, self.at.saturating_sub(second), self.at + second / 20);
@@ -62,7 +62,7 @@ impl Violation {
     }
 }
 
-/// Everything that is wrong with a history, earliest first.
+/// Returns all violations in a history, earliest first.
 pub(crate) fn judge(history: &History, promises: Promises) -> Vec<Violation> {
     let Holds { holds, doubts, wrong } = Holds::of(history, promises);
     let wrong = if promises.one_primary { wrong } else { Vec::new() };
@@ -116,7 +116,7 @@ pub(crate) fn allowed_overlaps(history: &History, promises: Promises) -> Vec<Vio
     overlaps
 }
 
-/// An answer that never came, or one that no working server gives.
+/// Reports a timeout or an `ERR` reply that no injected fault explains.
 fn bad_answer(event: &Event, history: &History, promises: Promises) -> Option<Violation> {
     // A promoted replica may have the lease, but lack a nested hold.
     let is_explained = |text: &str| !promises.keeps && text.starts_with("ERR HOLD does not fit");
@@ -134,7 +134,7 @@ fn bad_answer(event: &Event, history: &History, promises: Promises) -> Option<Vi
 
 type Wrong = Vec<(At, String)>;
 
-/// Tokens that are no higher than one that was known before the lock was asked for.
+/// Finds grants whose token does not exceed one that was returned before their request was sent.
 fn falling_fences(holds: &[&Hold]) -> Wrong {
     let mut known = holds.to_vec();
     known.sort_by_key(|hold| hold.from);
@@ -156,18 +156,18 @@ fn falling_fences(holds: &[&Hold]) -> Wrong {
     wrong
 }
 
-/// All that concerns one key.
+/// The history of one key.
 #[derive(Default)]
 struct OneKey<'h> {
-    /// By the time of their answers.
+    /// Sorted by the time of the grant's reply.
     holds: Vec<&'h Hold>,
     doubts: Vec<(At, At)>,
-    /// By the time when they were sent.
+    /// Sorted by send time.
     events: Vec<&'h Event>,
 }
 
 impl OneKey<'_> {
-    /// Holders that could not stand together, each sure of its lease.
+    /// Finds overlapping holds that violate mutual exclusion or a semaphore's limit.
     fn together(&self, quarantine_time: Duration) -> Wrong {
         let mut wrong = Vec::new();
         let mut now: Vec<&Hold> = Vec::new();
@@ -191,7 +191,7 @@ impl OneKey<'_> {
         wrong
     }
 
-    /// Refusals while nobody could hold it and nobody waited: a lock that stays after its end.
+    /// Finds refusals while the lock can have had no holder or waiter, which means that it outlived its lease.
     fn refused(&self) -> Wrong {
         let waits = self.events.iter().filter(|event| event.request.takes() && event.request.wait.is_some());
         let taken = self.holds.iter().map(|hold| (hold.asked, hold.last));
@@ -204,7 +204,7 @@ impl OneKey<'_> {
         };
         let refused = self.events.iter().filter(|event| {
             let request = &event.request;
-            // One of several keys may be the reason.
+            // A multi-key request may have been refused because of another key.
             request.verb == Verb::Acquire
                 && request.wait.is_none()
                 && request.keys.len() == 1
@@ -216,11 +216,11 @@ impl OneKey<'_> {
             .collect()
     }
 
-    /// Waiters that somebody passed who asked after they were seen in the queue.
+    /// Finds FIFO violations: a waiter was seen in the queue, and a request sent after that was granted first.
     fn passed(&self, history: &History) -> Wrong {
         let mut later: Vec<&Hold> = self.holds.clone();
         later.sort_by_key(|hold| hold.asked);
-        // Of all who asked from here on: the first token, and the first answer.
+        // For each suffix of `later`: the lowest token and the earliest reply.
         let mut first: Vec<(i64, At)> = vec![(i64::MAX, At::MAX); later.len() + 1];
         for (index, hold) in later.iter().enumerate().rev() {
             first[index] = (first[index + 1].0.min(hold.fence), first[index + 1].1.min(hold.from));
@@ -240,7 +240,7 @@ impl OneKey<'_> {
                     let end = wait.sent + Duration::from_millis(wait.request.wait.unwrap_or(0));
                     let is_passed = match wait.outcome(0) {
                         Some(Outcome::Held(own)) => fence < own,
-                        // A queue does not move with its slot. A wait may time out before the old node sends it away.
+                        // A queue does not move with its slot. A wait may time out before the old node redirects it.
                         Some(Outcome::No) => {
                             answer < end.saturating_sub(ROUNDING) && !history.moves_slot_during(wait)
                         }
@@ -257,11 +257,11 @@ impl OneKey<'_> {
         wrong
     }
 
-    /// Waiters before a lock that nobody can have held for long.
+    /// Finds missed hand-offs: a request kept waiting while the lock was free for longer than [`HANDED_OFF`].
     fn left_free(&self) -> Wrong {
         let waits = |event: &&&Event| event.request.takes() && event.request.wait.is_some();
         let several = |event: &&&Event| event.request.keys.len() > 1;
-        // Who waits for several keys keeps this one free for itself.
+        // A multi-key waiter reserves this key while it waits for the others.
         let blocks = self.events.iter().filter(waits).filter(several).map(|event| (event.sent, event.ended));
         let taken = self.holds.iter().map(|hold| (hold.from, hold.last));
         let taken = merged(taken.chain(self.doubts.iter().copied()).chain(blocks).collect());
@@ -279,7 +279,7 @@ impl OneKey<'_> {
         wrong
     }
 
-    /// Looks at the lock that don't show a lease that runs, or show one that has ended.
+    /// Finds LOCK.INFO replies that omit a valid lease, or show one that has ended.
     fn unseen(&self) -> Wrong {
         let mut wrong = Vec::new();
         for look in self.events.iter().filter(|event| event.request.verb == Verb::Info) {
@@ -308,7 +308,7 @@ impl OneKey<'_> {
     }
 }
 
-/// The same time in stretches that don't touch.
+/// Sorts intervals, and merges those that overlap or touch.
 fn merged(mut stretches: Vec<(At, At)>) -> Vec<(At, At)> {
     stretches.sort();
     let mut merged: Vec<(At, At)> = Vec::new();

@@ -1,8 +1,8 @@
-//! Says why a group with `sync-long-leases` has lost a long lease.
+//! Explains why a group with `sync-long-leases` has lost a long lease.
 //!
 //! The guarantee allows such a loss only for certain causes. The replies to clients don't show these, so each server is
-//! asked about itself ten times a second. Samples can miss a short event. So a loss without a known cause fails no
-//! run, but is printed in full for a person to examine.
+//! sampled with INFO ten times a second. Samples can miss a short event. So an unexplained loss does not fail the
+//! run, but is printed in full for manual review.
 
 use std::collections::BTreeMap;
 use std::thread;

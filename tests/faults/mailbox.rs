@@ -1,4 +1,4 @@
-//! A request that goes through a mailbox, and looks to the judge like one that blocks.
+//! Sends a request through a mailbox, and presents it to the history checker as a blocking request.
 
 use std::io;
 use std::time::Duration;
@@ -8,28 +8,28 @@ use redislock_testkit::{Client, Reply};
 use crate::history::{At, Request, Verb};
 use crate::stage::Stage;
 
-/// The longest that a read blocks.
+/// The longest time for which LOCK.NEXT blocks.
 const LONGEST_READ: Duration = Duration::from_secs(2);
 
 /// The id of the only request of a mailbox.
 const ID: i64 = 1;
 
-/// What a request came to.
+/// The result of a request.
 pub(crate) struct Answer {
     /// The reply that the request would have got if it had blocked.
     pub(crate) reply: Reply,
     pub(crate) lease: Option<Lease>,
 }
 
-/// What the outcome of a grant promises: the lease lasts for so many milliseconds from when its read was sent.
+/// The lease of a grant. It is valid for `millis` from when the LOCK.NEXT that returned it was sent.
 pub(crate) struct Lease {
     pub(crate) read_sent: At,
     pub(crate) millis: u64,
     pub(crate) token: i64,
 }
 
-/// Sends the request with a new mailbox, and reads until its outcome is there. An error means that nobody knows
-/// whether it was granted.
+/// Sends the request through a new mailbox, and waits for its outcome. After an error, the request may or may not
+/// have been granted.
 pub(crate) fn ask(
     client: &mut Client,
     request: &Request,
@@ -77,7 +77,7 @@ fn read_outcome(
         return match outcome[1].text() {
             "granted" => Ok(granted(request, outcome, read_sent)),
             "refused" => Ok(Answer { reply: Reply::Nil, lease: None }),
-            // It did hold the lock for a while.
+            // The owner did hold the lock for a while, so treat this as a lost reply, not as a refusal.
             _ if outcome[2].text().contains("lease ended") => {
                 Err(io::Error::other(outcome[2].text().to_owned()))
             }

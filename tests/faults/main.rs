@@ -1,6 +1,6 @@
-//! Real servers and real clients under faults that a seed draws, and a judge of all that they were told.
+//! Fault injection: clients use real servers under random faults, and a history checker verifies all replies.
 //!
-//! Each world is run once with a fixed seed. `make faults` goes on with other seeds for as long as it is told to.
+//! Each deployment ("world") runs once with a fixed seed. `make faults` runs more seeds for a given time.
 
 mod cases;
 mod group;
@@ -21,7 +21,7 @@ mod world;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How long users live in the tests of every day, and in runs with new seeds.
+/// The length of a run with a fixed seed (`SHORT`), and with a new seed (`LONG`).
 const SHORT: Duration = Duration::from_secs(5);
 const LONG: Duration = Duration::from_secs(10);
 
@@ -38,7 +38,7 @@ macro_rules! worlds {
     };
 }
 
-// The seed decides on which version of the server a world runs, too. Seed 95 begins with a newcomer, and
+// The seed also selects the server version. Seed 95 begins with the `Newcomer` fault, and
 // seed 17 with a promotion during a partition.
 worlds! {
     one_server_that_lasts 1
@@ -65,7 +65,7 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}, which is no number")))
 }
 
-/// All worlds with one seed (`SEED`), and with those after it until `MINUTES` are over. `WORLD` names one of them.
+/// Runs all worlds with consecutive seeds, starting at `SEED`, for `MINUTES`. `WORLD` filters the worlds by name.
 #[test]
 #[ignore = "takes MINUTES: make faults"]
 fn new_seeds() {
@@ -86,7 +86,7 @@ fn new_seeds() {
     }
 }
 
-/// Faults that the patches in `planted/` build in: the judge finds each of them.
+/// The history checker must detect each seeded bug: a patch in `planted/`, a missing setting or a faulty client.
 mod planted {
     use std::env;
     use std::process::Command;
@@ -102,7 +102,7 @@ mod planted {
         find(&World { planted: Some(planted), ..world }, SHORT);
     }
 
-    /// A fault of the Rust client is in a copy of this program. The test has the name of its fault, and runs again there.
+    /// A bug in the Rust client needs a patched build of this test program. This runs the test named `planted` in it.
     fn plant_in_client(planted: &str) {
         if env::current_exe().is_ok_and(|tester| tester.ends_with(planted)) {
             return find(&world::majority_without_a_common_clock(), SHORT);
@@ -158,7 +158,7 @@ mod planted {
 
     #[test]
     fn no_quarantine() {
-        // The whole fault is that the setting is missing.
+        // The seeded bug is the missing `quarantine` setting.
         let settings = |builder: Builder| builder;
         find(&World { settings, ..world::one_server_that_forgets() }, SHORT);
     }
@@ -176,7 +176,7 @@ mod planted {
 
     #[test]
     fn no_setting_replicas() {
-        // With the same faults, the same judge finds two holders.
+        // Token order is not checked here, so the checker must find a violation of mutual exclusion.
         for world in
             [world::replicas_promoted_by_hand, world::replicas_under_sentinel, world::replicas_in_a_cluster]
         {

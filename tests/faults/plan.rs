@@ -1,34 +1,34 @@
-//! Which faults happen when: drawn from a seed, so that a run can be made again.
+//! The schedule of faults. It is generated from a seed, so that a run can be repeated.
 
 use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
 
-/// What is done to a node, its disk, its clock or its links.
+/// A kind of fault in a server, its disk, its clock or its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// SIGKILL, and a new start with what its files hold.
+    /// SIGKILL, and a restart from the data on disk.
     Kill,
-    /// SIGKILL, and what was not synced is gone from its append-only file.
+    /// Like `Kill`, but the AOF loses what was not synced.
     PowerLoss,
-    /// Its append-only file can't grow any more; the server ends, and starts again when there is room.
+    /// The AOF can't grow, so the server exits. It restarts with free disk space.
     FullDisk,
-    /// It can't save, so it refuses writes.
+    /// BGSAVE fails, so the server refuses writes.
     FailedSave,
     /// SIGSTOP, and later SIGCONT.
     Stop,
-    /// Its memory is full, and it evicts what it can.
+    /// The server reaches `maxmemory`, and evicts keys.
     Evict,
-    /// Its wall clock is stepped.
+    /// The server's wall clock jumps.
     Clock,
-    /// Its links are cut.
+    /// The server's proxy closes all connections.
     Cut,
-    /// Its links are slow.
+    /// The server's proxy adds latency.
     Slow,
-    /// What it answers is lost, and then its links are cut.
+    /// The server's proxy drops replies, and then closes all connections.
     HalfOpen,
-    /// Who depends on the links reaches one server only.
+    /// Clients that connect through the proxies can reach only one server.
     Partition,
     /// The first node of a majority has leases that no other node has, until the end of the run.
     StaleLease,
@@ -36,19 +36,19 @@ pub(crate) enum Kind {
     Promote,
     /// The primary is killed, and a Sentinel promotes its replica.
     Sentinel,
-    /// The primary and its replica change places in order.
+    /// The primary and its replica swap roles with FAILOVER.
     Failover,
     /// The slot of a key moves to another node.
     MoveSlot,
-    /// The same in one step, on servers that can do that.
+    /// An atomic slot migration, on servers that support it.
     MoveSlotAtomically,
-    /// A replica of a group loses its link for a while.
+    /// A replica of a group loses its replication link for a while.
     Lag,
     /// The primary of a group is killed, and comes back empty when it has been replaced.
     Crash,
-    /// The primary of a group stands still until it has been replaced, and then goes on.
+    /// The primary of a group is paused until it has been replaced, and then resumes.
     Freeze,
-    /// A replica that lacks the last grants is promoted, while the primary goes on.
+    /// A replica that lacks the last grants is promoted, while the old primary keeps running.
     PromoteLagging,
     /// A replica that is in sync is promoted, and the others follow it a moment later, as in SENTINEL FAILOVER.
     PromoteInSync,
@@ -56,39 +56,39 @@ pub(crate) enum Kind {
     PromoteInPartition,
     /// A replica is promoted, and then has to follow its old primary again.
     UndoPromotion,
-    /// A member of a group starts again at once, without data.
+    /// A member of a group restarts immediately, without data.
     RestartEmpty,
-    /// A member of a group starts again from a dump that lacks the last grants.
+    /// A member of a group restarts from an RDB file that lacks the last grants.
     RestartFromOldDump,
-    /// The planned failover that the group's manager offers.
+    /// A manual failover: FAILOVER, SENTINEL FAILOVER or CLUSTER FAILOVER.
     Switch,
     /// A replica is replaced by one that has another group's state. The primary may crash before that one has synced.
     Newcomer,
     /// The only replica restarts after LOCK.SPARE.
     RestartSpared,
-    /// The only replica is promoted after LOCK.SPARE, of which it may not have heard. The primary goes on.
+    /// The only replica is promoted after a LOCK.SPARE that it may have missed. The old primary keeps running.
     PromoteSpared,
 }
 
 impl Kind {
-    /// Whether it happens beside those that end servers or change their places.
+    /// Whether the fault is on a second schedule, which runs concurrently with crashes and role changes.
     pub(crate) fn is_small(self) -> bool {
         matches!(self, Kind::Evict | Kind::Cut | Kind::Slow | Kind::HalfOpen | Kind::Partition | Kind::Lag)
     }
 }
 
-/// One fault.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault {
     pub(crate) at: Duration,
     pub(crate) lasts: Duration,
     pub(crate) kind: Kind,
-    /// Decides which node, and the rest.
+    /// The seed for this fault's random choices, such as its target.
     pub(crate) dice: u64,
 }
 
 impl Fault {
-    /// One of `count` choices; each question has its own number.
+    /// Returns a repeatable random number below `count`. Use a different `question` for each independent choice.
     pub(crate) fn pick(&self, question: u64, count: usize) -> usize {
         Rng::with_seed(self.dice ^ question).usize(..count)
     }
@@ -100,11 +100,11 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Draws the faults of a run, in their order.
+/// Generates the faults of a run, sorted by start time.
 pub(crate) fn draw(seed: u64, kinds: &[Kind], length: Duration) -> Vec<Fault> {
     let mut plan = Vec::new();
     for small in [false, true] {
-        // A longer run begins with the faults of a shorter one.
+        // Each schedule has its own generator, so a longer run begins with the same faults as a shorter one.
         let mut rng = Rng::with_seed(2 * seed + u64::from(small));
         let kinds: Vec<_> = kinds.iter().filter(|kind| kind.is_small() == small).collect();
         let mut at = Duration::from_millis(rng.u64(300..900));

@@ -1,9 +1,9 @@
 //! Which overlaps the guarantee allows for a lease that is longer than `quarantine-time`.
 //!
 //! Such a lease is safe unless a failover loses its grant or renewal. If one does, it is protected for
-//! `quarantine-time`. Receipts tell the judge what was lost. After each grant and renewal, the holder writes a receipt
-//! on the same connection, so a server that has the receipt also has the lease. Whoever asks for the lock reads the
-//! receipts first.
+//! `quarantine-time`. Receipts tell the history checker what was lost. After each grant and renewal, the holder writes
+//! a receipt on the same connection, so a server that has the receipt also has the lease. Each client reads the
+//! receipts before it requests the lock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One run: a world, a seed, a plan of faults; and what the judge says of it.
+//! Runs a world with a schedule of faults, and checks the resulting history.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
@@ -25,26 +25,26 @@ const WATCHERS: usize = 2;
 const KEEPERS: usize = 12;
 const SCHEDULERS: usize = 2;
 
-/// Where a majority decides, more users would only take votes from one another.
+/// With independent nodes, more users would only cause split votes.
 const GUARDIANS: usize = 10;
 const REDLOCK_USERS: usize = 4;
 
-/// Crowds have keys of their own. One of them is behind the links that fail.
+/// A crowd is many tasks that share a coordinator. Crowds use separate keys, and one connects through the proxies.
 const CROWDS: usize = 2;
 
 /// How long after the run the last lock may be held.
 const SETTLED: Duration = Duration::from_secs(20);
 
-/// How often a failed run is made again to find the faults that it needs.
+/// The maximum number of reruns for shrinking a failed schedule.
 const REPEATS: usize = 8;
 
-/// How long a planted fault may stay unfound. The search is random, and usually takes less than a minute.
+/// The time limit for detecting a seeded bug. The search is random, and usually takes less than a minute.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Runs a world in which a fault is planted until the judge finds it.
+/// Runs a world that has a seeded bug with one seed after another, until the history checker finds a violation.
 ///
 /// # Panics
-/// When that takes more than ten minutes.
+/// If that takes more than ten minutes.
 pub(crate) fn find(world: &World, length: Duration) {
     let length = world.stretch(length);
     let began = Instant::now();
@@ -59,10 +59,10 @@ pub(crate) fn find(world: &World, length: Duration) {
     }
 }
 
-/// Runs a world with a seed for so long. A failure tells how to have it again, what happened around it, and which faults it needs.
+/// Runs a world with one seed. On failure, prints the history, the command to reproduce it, and a shrunk schedule.
 ///
 /// # Panics
-/// When a promise is broken.
+/// If a guarantee is violated.
 pub(crate) fn check(world: &World, seed: u64, length: Duration) {
     let length = world.stretch(length);
     let plan = plan::draw(seed, world.kinds, length);
@@ -79,7 +79,7 @@ pub(crate) fn check(world: &World, seed: u64, length: Duration) {
     }
 }
 
-/// Runs a world, and reports the first promises that it broke.
+/// Runs a world once. The error describes the first violations.
 fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(), String> {
     let outcome = catch_unwind(AssertUnwindSafe(|| play(world, seed, length, plan)));
     let Ok((history, violations)) = outcome else {
@@ -109,7 +109,7 @@ fn run(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> Result<(),
     Err(format!("{} violations, the first of them:\n\n{}", violations.len(), reports.join("\n\n")))
 }
 
-/// Leaves out half of the faults for as long as the run still fails.
+/// Halves the schedule for as long as the run still fails.
 fn shrink(world: &World, seed: u64, length: Duration, mut plan: Vec<Fault>) -> Vec<Fault> {
     let mut repeats = 0;
     while !plan.is_empty() {
@@ -127,7 +127,7 @@ fn shrink(world: &World, seed: u64, length: Duration, mut plan: Vec<Fault>) -> V
     plan
 }
 
-/// The selected servers take turns.
+/// Consecutive seeds rotate through the selected servers.
 fn version_for(seed: u64) -> Version {
     let versions = Version::selected();
 
@@ -186,7 +186,7 @@ fn play(world: &World, seed: u64, length: Duration, plan: &[Fault]) -> (History,
     (history, violations)
 }
 
-/// Locks that are held or waited for long after everybody has gone.
+/// Finds a lock that still has holders or waiters [`SETTLED`] after all clients have finished.
 fn left_over(stage: &Stage) -> Option<Violation> {
     let end = Instant::now() + SETTLED;
     loop {

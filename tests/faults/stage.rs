@@ -1,4 +1,4 @@
-//! The servers of a run, the links to them, and who serves what.
+//! The servers of a run, their proxies, and the routing of keys.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,34 +13,34 @@ use crate::history::At;
 use crate::plan::Fault;
 use crate::trouble;
 
-/// The servers, as they stand to each other.
+/// The servers, by topology.
 #[derive(Debug)]
 pub(crate) enum Servers {
-    /// Each for itself.
+    /// Independent servers.
     Apart(Vec<Server>),
     /// The first one is a primary, the others are its replicas.
     Replicated(Vec<Server>),
     /// All are primaries of one cluster.
     Clustered(Cluster),
-    /// A primary and its replicas, any of which may be the primary later, or believe so.
+    /// A primary and its replicas. Roles change, and several members may act as primary at once.
     Grouped(Group),
 }
 
-/// Where a run takes place.
+/// The state that the clients and the fault injectors of a run share.
 #[derive(Debug)]
 pub(crate) struct Stage {
     servers: Servers,
-    /// Before each server a link that fails.
+    /// One proxy for each server, to inject network faults.
     pub(crate) links: Vec<Proxy>,
     /// The wall clock of each server.
     pub(crate) clocks: Vec<Clock>,
     /// The longest lease that the servers allow, in milliseconds.
     pub(crate) max_ttl: u64,
-    /// Held by whoever sets what the main server evicts.
+    /// Serializes changes of the main server's `maxmemory-policy`.
     policy: Mutex<()>,
     began: Instant,
     length: Duration,
-    /// Which server has a key, where it is not the main one.
+    /// The server of each key, as learned from MOVED. Other keys go to `main`.
     homes: Mutex<HashMap<String, usize>>,
     main: Mutex<usize>,
     log: Mutex<Vec<(At, String)>>,
@@ -89,24 +89,24 @@ impl Stage {
         self.now() >= self.length
     }
 
-    /// How long a request may wait so that it ends soon after the run.
+    /// Caps a WAIT, in milliseconds, so that it ends soon after the run.
     pub(crate) fn wait(&self, wanted: u64) -> u64 {
         let left = self.length.saturating_sub(self.now()) + Duration::from_millis(500);
         wanted.min(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// The port at which a key is served, directly or behind the link that fails.
+    /// The port of the server that serves `key`, or of its proxy if `is_far`.
     pub(crate) fn port(&self, key: &str, is_far: bool) -> u16 {
         let home = locked(&self.homes).get(key).copied().unwrap_or_else(|| self.main());
         self.port_of(home, is_far)
     }
 
-    /// The port of a server, or of the link before it.
+    /// The port of a server, or of its proxy if `is_far`.
     pub(crate) fn port_of(&self, server: usize, is_far: bool) -> u16 {
         if is_far { self.links[server].port() } else { self.servers()[server].port() }
     }
 
-    /// The server that has what has no home of its own: the primary, where there is one.
+    /// The index of the default server for requests: the primary, if there is one.
     pub(crate) fn main(&self) -> usize {
         *locked(&self.main)
     }
@@ -115,14 +115,14 @@ impl Stage {
         *locked(&self.main) = server;
     }
 
-    /// Sets what the main server evicts. While the answer lives, nobody else does.
+    /// Sets the main server's `maxmemory-policy`. No other thread can change it until the guard is dropped.
     pub(crate) fn set_policy(&self, policy: &str) -> io::Result<MutexGuard<'_, ()>> {
         let guard = locked(&self.policy);
         self.servers()[self.main()].try_connect()?.try_cmd(&["CONFIG", "SET", "maxmemory-policy", policy])?;
         Ok(guard)
     }
 
-    /// Learns from an error where a key is: `MOVED <slot> <host>:<port>`.
+    /// Updates the key's route if the error is `MOVED <slot> <host>:<port>`.
     pub(crate) fn heard(&self, key: &str, error: &str) {
         let port = error.strip_prefix("MOVED ").and_then(|rest| rest.rsplit_once(':'));
         let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
@@ -133,12 +133,12 @@ impl Stage {
         }
     }
 
-    /// Carries faults out, each at its time.
+    /// Injects each fault at its scheduled time.
     pub(crate) fn trouble(&self, plan: &[&Fault]) {
         for fault in plan {
             thread::sleep(fault.at.saturating_sub(self.now()));
 
-            // The faults of a group take longer than their plan says.
+            // A group's faults take longer than scheduled, so the run can end before the schedule does.
             if self.group().is_some() && self.is_over() {
                 return;
             }
@@ -149,7 +149,7 @@ impl Stage {
         }
     }
 
-    /// Writes into the log of faults.
+    /// Appends an entry to the fault log.
     pub(crate) fn note(&self, what: String) {
         locked(&self.log).push((self.now(), what));
     }

@@ -1,4 +1,4 @@
-//! The faults of a [`Group`]: they change who the primary is, or what a server remembers.
+//! The faults of a [`Group`]: failovers, replication lag and restarts with data loss.
 
 use std::fs;
 use std::thread;
@@ -10,25 +10,25 @@ use crate::group::{Group, Manager, is_primary, order};
 use crate::plan::{Fault, Kind};
 use crate::stage::Stage;
 
-/// How long a Sentinel or a cluster gets to replace a primary. They may fail, which is a history like any other.
+/// How long to wait for Sentinel or the cluster to elect a primary. If the election fails, the run continues.
 const ELECTION: Duration = Duration::from_secs(4);
 
-/// How long a group gets to recover before the next fault. A quarter of the faults come at once.
+/// How long a group may take to recover before the next fault. A quarter of the faults skip this wait.
 const RECOVERY: Duration = Duration::from_secs(9);
 
-/// How long it then grants, so that the next fault has leases to lose.
+/// How long a recovered group runs undisturbed, so that the next fault has leases to lose.
 const CALM: Duration = Duration::from_secs(2);
 
-/// How long a primary is cut off from its replicas. It awaits a missing one for 3 s.
+/// How long a primary is partitioned from its replicas: just over the 3 s for which it awaits a missing one.
 const PARTITION: Duration = Duration::from_millis(3_100);
 
-/// How long a primary gets to spare its replica.
+/// How long to wait for LOCK.SPARE to take effect.
 const SPARING: Duration = Duration::from_millis(500);
 
-/// A user that no server has. A replica that logs in with it has no link.
+/// An ACL user that does not exist. A replica with this `masteruser` can't connect to its primary.
 const NOBODY: &str = "nobody";
 
-/// Causes a fault, and returns when all members run and follow one primary.
+/// Injects a fault, and returns when all members run and follow one primary.
 pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
     let count = group.members.len();
     let primary = group.primary(stage.main());
@@ -37,7 +37,7 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
     let rest = || thread::sleep(fault.lasts);
 
     match fault.kind {
-        // This one happens beside the others, and leaves the roles to them.
+        // Lag runs concurrently with other faults, so it must not change any roles.
         Kind::Lag => return without_link(&[&group.members[replica]], rest),
 
         Kind::Crash => {
@@ -60,7 +60,7 @@ pub(crate) fn cause(stage: &Stage, group: &Group, fault: &Fault) {
                 stage.set_main(replica);
             });
 
-            // The old primary goes on for a while, and may lose its other replicas first.
+            // The old primary keeps serving for a while, and may lose its other replicas first.
             let successor = await_successor(stage, group, primary);
             let others = (0..count).filter(|member| *member != primary && fault.pick(4, 2) == 0);
             others.for_each(|member| group.point(member, successor));
@@ -176,7 +176,7 @@ pub(crate) fn settle(stage: &Stage, group: &Group) {
     group.gather(primary);
 }
 
-/// The primary does not answer. A person promotes a replica, the others choose their own.
+/// Replaces an unresponsive primary. An operator promotes `replica`; Sentinel and the cluster choose for themselves.
 fn replace(stage: &Stage, group: &Group, primary: usize, replica: usize) {
     if group.manager == Manager::Person {
         group.promote(replica);
@@ -195,7 +195,7 @@ fn await_successor(stage: &Stage, group: &Group, primary: usize) -> usize {
     group.primary(stage.main())
 }
 
-/// Promotes a replica while the primary has none, and returns when the others have given that primary a majority again.
+/// Promotes a replica while all are partitioned from the primary. Then waits until that primary regains its majority.
 fn promote_in_partition(stage: &Stage, group: &Group, primary: usize, replica: usize) {
     let others = group.members.iter().enumerate().filter(|(member, _)| *member != primary);
     let replicas: Vec<&Server> = others.map(|(_, server)| server).collect();
@@ -230,14 +230,14 @@ fn newcomer(stage: &Stage, group: &Group, fault: &Fault, replica: usize) {
     });
 }
 
-/// Asks a primary to grant alone. The fault goes on even if it does not.
+/// Sends LOCK.SPARE until the primary grants without its replica. The fault continues even if that times out.
 fn spare(stage: &Stage, primary: &Server) {
     let is_alone =
         || order(primary, &["LOCK.SPARE"]).is_some_and(|reply| !reply.is_error() && reply.int() == 1);
     wait_for(stage, SPARING, is_alone);
 }
 
-/// A planned failover.
+/// Performs a manual failover.
 fn switch(stage: &Stage, group: &Group, primary: usize, replica: usize) {
     let (old, new) = (&group.members[primary], &group.members[replica]);
 
@@ -256,7 +256,7 @@ fn switch(stage: &Stage, group: &Group, primary: usize, replica: usize) {
     await_successor(stage, group, primary);
 }
 
-/// Kills a server, and starts it with this dump or with none.
+/// Kills a server, and restarts it from this RDB file, or empty.
 fn restart(server: &Server, dump: Option<Vec<u8>>) {
     server.kill9();
 
@@ -266,7 +266,7 @@ fn restart(server: &Server, dump: Option<Vec<u8>>) {
         None => _ = fs::remove_file(file),
     }
 
-    // A Sentinel may have had it save its configuration while it had no link.
+    // Sentinel's CONFIG REWRITE may have saved the invalid credentials of `without_link`.
     let configuration = server.config_file();
     let text = fs::read_to_string(&configuration).expect("the server has a configuration");
     let lines: Vec<&str> = text.lines().filter(|line| !line.contains(NOBODY)).collect();
@@ -275,8 +275,8 @@ fn restart(server: &Server, dump: Option<Vec<u8>>) {
     server.restart();
 }
 
-/// Keeps these replicas from every primary for a while. Sentinels and clusters use the servers' real addresses, so a
-/// proxy can't do that.
+/// Breaks the replication links of these replicas during `meanwhile`, by giving them invalid credentials. A proxy
+/// can't do that, because Sentinel and the cluster use the servers' real addresses.
 fn without_link(replicas: &[&Server], meanwhile: impl FnOnce()) {
     let log_in_as = |replica, name| {
         order(replica, &["CONFIG", "SET", "masteruser", name]);

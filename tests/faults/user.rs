@@ -18,20 +18,20 @@ use crate::history::{At, Event, Mode, Outcome, Request, Verb};
 use crate::mailbox::{self, Answer, Lease};
 use crate::stage::Stage;
 
-/// The longest lease that anybody asks for, in milliseconds.
+/// The longest TTL of an ordinary request, in milliseconds.
 pub(crate) const MAX_TTL: u64 = 600;
 
 /// The length of a group's quarantine, and the longest lease at its [`KEYS`]. A lease that a failover has lost must
-/// still run when the next primary could grant.
+/// still be valid when the next primary could grant.
 pub(crate) const QUARANTINE_TIME: u64 = 4_000;
 
-/// The keys that all users fight for. Those of a pair are in one slot of a cluster.
+/// The keys that all users contend for. The last two share a slot, for multi-key requests.
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "{p}x", "{p}y"];
 
-/// Most requests for this key are for permits, so that their holders meet.
+/// Most requests for this key are for permits, so that semaphore holders often overlap.
 const SEMAPHORE: &str = KEYS[3];
 
-/// How much longer than its WAIT a request may take. Beyond a link that fails, clients give up sooner.
+/// The reply timeout, in addition to a request's WAIT. Clients behind a proxy use the shorter `PATIENCE_FAR`.
 const PATIENCE: Duration = Duration::from_secs(12);
 const PATIENCE_FAR: Duration = Duration::from_millis(800);
 
@@ -41,7 +41,7 @@ enum Action {
     Work,
     Renew,
     Reenter,
-    /// The whole process is paused for longer than the lease.
+    /// Simulates a process pause that is longer than the lease.
     OutsleepLease,
     Disconnect,
     Echo,
@@ -82,21 +82,21 @@ fn draw<T: Copy>(rng: &mut Rng, choices: &[(T, u8)]) -> T {
     tickets.nth(usize::from(ticket)).expect("it is below the total")
 }
 
-/// Returns true once in so many calls, on average.
+/// Returns true with a probability of `1 / calls`.
 fn one_in(rng: &mut Rng, calls: u8) -> bool {
     rng.u8(..calls) == 0
 }
 
-/// One user: a name, a connection, and habits that its seed decides.
+/// A simulated user with one connection. Its seed determines its random choices.
 pub(crate) struct User<'s> {
     stage: &'s Stage,
     index: usize,
-    /// Whether its link is one of those that fail.
+    /// Whether the user connects through a proxy, and so is subject to network faults.
     is_far: bool,
-    /// In a group: the member that it asks for as long as that one serves it, whoever else is a primary.
+    /// In a group: the member that gets this user's requests until one fails, even if another member has been promoted.
     member: usize,
     rng: Rng,
-    /// Counts its names. Each lock is taken under a new one, so a request that was lost is never taken for another.
+    /// Numbers the user's owner ids. Each acquisition has a new one, so a lost request can't be confused with a later one.
     life: u32,
     connection: Option<(u16, Client)>,
     events: Vec<Event>,
@@ -117,7 +117,7 @@ impl<'s> User<'s> {
         }
     }
 
-    /// Uses locks until the run ends. Returns what it asked.
+    /// Uses locks until the run ends, and returns the recorded events.
     pub(crate) fn live(mut self) -> Vec<Event> {
         while !self.stage.is_over() {
             self.use_a_lock();
@@ -127,7 +127,7 @@ impl<'s> User<'s> {
         self.events
     }
 
-    /// Looks at who holds and who waits until the run ends. Returns what it saw.
+    /// Polls LOCK.INFO and LOCK.WAITERS until the run ends, and returns the recorded events.
     pub(crate) fn watch(mut self) -> Vec<Event> {
         self.is_far = false;
         while !self.stage.is_over() {
@@ -163,7 +163,7 @@ impl<'s> User<'s> {
         format!("u{}.{}", self.index, self.life)
     }
 
-    /// Acquires a lock, uses it, and releases it, as well or badly as users do.
+    /// Acquires a lock, uses it, and releases it, with the mistakes that real applications make.
     fn use_a_lock(&mut self) {
         self.life += 1;
         let take = self.draw_acquisition();
@@ -216,7 +216,7 @@ impl<'s> User<'s> {
 
     /// Takes up to three actions under the lock that `take` was granted, and usually releases it.
     fn hold(&mut self, take: &Request) {
-        // After a wait that has blocked, nobody knows how much is left of the lease.
+        // After a blocking wait, the client doesn't know when its lease began, so it renews first.
         if take.wait.is_some() && !self.uses_mailbox(take) && !self.renew(take, take.ttl) {
             return;
         }
@@ -235,7 +235,7 @@ impl<'s> User<'s> {
         }
     }
 
-    /// Takes one action as a holder with so many holds. Returns whether the user goes on with this lock.
+    /// Performs one action. `holds` is the hold count. Returns whether the user continues with this lock.
     fn act(&mut self, action: Action, take: &Request, holds: &mut u32) -> bool {
         match action {
             Action::Work => {
@@ -276,9 +276,9 @@ impl<'s> User<'s> {
         self.holds_on(Request { verb: Verb::Renew, ttl, wait: None, ..take.clone() })
     }
 
-    /// Asks as a holder, once more when the answer is lost. Returns whether it still holds.
+    /// Sends a renewal or reentry, and retries once if the reply is lost. Returns whether the user still holds the lock.
     fn holds_on(&mut self, request: Request) -> bool {
-        // In a group it looks for the new primary, as clients do.
+        // In a group, retry on other members to find the new primary, as real clients do.
         if self.stage.group().is_some() {
             let is_answer = |outcome: &Outcome| !matches!(outcome, Outcome::Lost | Outcome::Error);
             let answer = (0..40).find_map(|_| self.ask(request.clone()).filter(is_answer));
@@ -297,8 +297,8 @@ impl<'s> User<'s> {
         request.takes() && may_wait && !request.session && self.index % 4 != 3
     }
 
-    /// Locks jobs for as long as `max-ttl` allows, and releases none. Ten jobs a second are new, so every failover meets
-    /// long grants. It also asks for earlier jobs, whose leases a quarantine has not outlasted.
+    /// Locks jobs for `max-ttl`, and never releases them. There are ten new jobs a second, so every failover has recent
+    /// long leases to lose. It also requests earlier jobs, whose leases are still valid after a quarantine.
     pub(crate) fn schedule_jobs(mut self) -> Vec<Event> {
         while !self.stage.is_over() {
             let age = if self.rng.bool() { 0 } else { self.rng.u64(..self.stage.max_ttl) };
@@ -314,7 +314,7 @@ impl<'s> User<'s> {
         self.events
     }
 
-    /// Asks, and writes down what came of it at the first key; `None` when nothing could be sent.
+    /// Sends and records a request. Returns the outcome for its first key, or `None` without a connection or a valid reply.
     fn ask(&mut self, request: Request) -> Option<Outcome> {
         let port = match self.stage.group() {
             Some(_) => self.stage.port_of(self.member, self.is_far),
@@ -352,7 +352,7 @@ impl<'s> User<'s> {
         outcome
     }
 
-    /// The lease of an outcome promises what a renewal would have promised, had it been sent in place of the read.
+    /// Records a mailbox's lease as a renewal sent at the time of the LOCK.NEXT, since both give the same guarantee.
     fn write_down_lease(&mut self, take: Request, lease: &Lease, ended: At) {
         let reply = match take.keys.len() {
             1 => Reply::Int(lease.token),
@@ -394,7 +394,7 @@ impl<'s> User<'s> {
         }
     }
 
-    /// Ends the connection, while it may hold these keys.
+    /// Disconnects, and records that for `keys`, which the user may still hold.
     fn hang_up(&mut self, keys: &[String]) {
         if self.connection.take().is_none() {
             return;

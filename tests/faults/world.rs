@@ -1,4 +1,4 @@
-//! The worlds: which servers there are, what happens to them, and what they promise.
+//! The deployments under test ("worlds"): their topology, faults and guarantees.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::plan::Kind::{self, Clock as Step, *};
 use crate::stage::Servers;
 use crate::user::{MAX_TTL, QUARANTINE_TIME};
 
-/// How the servers of a world stand to each other.
+/// The topology of a world.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shape {
     One,
     Replicated,
     Cluster,
-    /// So many servers that know nothing of one another: a majority of them decides.
+    /// This many independent nodes. A lock needs a majority of them.
     Voting(usize),
     /// A primary and its replicas, whose wall clocks are off by up to `skew` milliseconds either way.
     Group {
@@ -27,7 +27,7 @@ pub(crate) enum Shape {
     },
 }
 
-/// A kind of installation.
+/// A deployment, with the faults to inject and the guarantees to check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct World {
     pub(crate) name: &'static str,
@@ -35,19 +35,19 @@ pub(crate) struct World {
     pub(crate) settings: fn(Builder) -> Builder,
     pub(crate) kinds: &'static [Kind],
     pub(crate) promises: Promises,
-    /// A fault that is built into the module, for the judge to find.
+    /// The name of a module build with a seeded bug, which the history checker must detect.
     pub(crate) planted: Option<&'static str>,
     /// Whether the members of a group have the setting `replicas`.
     pub(crate) has_setting: bool,
     /// Whether they have the setting `sync-long-leases`.
     pub(crate) syncs_long_leases: bool,
-    /// A fault that is built into the users of a group, for the judge to find.
+    /// A seeded bug in the users of a group: they reclaim expired leases.
     pub(crate) reclaims_too_late: bool,
 }
 
 const ALL: Promises = Promises::ALL;
 
-/// One server that lives on, whatever happens to its memory, its clock and its links.
+/// One server that never restarts, with memory, disk, clock and network faults.
 pub(crate) fn one_server_that_lasts() -> World {
     World {
         name: "one_server_that_lasts",
@@ -62,7 +62,7 @@ pub(crate) fn one_server_that_lasts() -> World {
     }
 }
 
-/// One server that ends at any moment, and comes back with all that it has answered.
+/// One server with `appendfsync always`, which must keep every acknowledged write through a crash.
 pub(crate) fn one_server_that_syncs() -> World {
     World {
         name: "one_server_that_syncs",
@@ -77,7 +77,7 @@ pub(crate) fn one_server_that_syncs() -> World {
     }
 }
 
-/// One server that forgets everything when it ends, and then sits out.
+/// One server without persistence, which relies on a quarantine after each restart.
 pub(crate) fn one_server_that_forgets() -> World {
     World {
         name: "one_server_that_forgets",
@@ -92,14 +92,14 @@ pub(crate) fn one_server_that_forgets() -> World {
     }
 }
 
-/// A primary and a replica that change places in order.
+/// A primary and a replica that swap roles with FAILOVER.
 pub(crate) fn failover() -> World {
     World {
         name: "failover",
         shape: Shape::Replicated,
         settings: |builder| builder,
         kinds: &[Failover, Evict, Cut, Slow, HalfOpen],
-        // Who looks may still ask the old primary.
+        // LOCK.INFO may still go to the old primary.
         promises: Promises { shows: false, transfer_delay: LINGER, ..ALL },
         planted: None,
         has_setting: false,
@@ -108,7 +108,7 @@ pub(crate) fn failover() -> World {
     }
 }
 
-/// A primary that dies, and a replica that takes its place with what it has, and sits out.
+/// A primary that crashes, and a replica that may lag, and so begins a quarantine when it is promoted.
 pub(crate) fn promotion() -> World {
     World {
         name: "promotion",
@@ -123,7 +123,7 @@ pub(crate) fn promotion() -> World {
     }
 }
 
-/// A cluster whose slots move. Its nodes have room: a full one takes no key from another.
+/// A cluster with slot migrations. There is no `Evict` fault, because a node at `maxmemory` refuses migrated keys.
 pub(crate) fn cluster() -> World {
     World {
         name: "cluster",
@@ -138,7 +138,7 @@ pub(crate) fn cluster() -> World {
     }
 }
 
-/// Servers that forget everything when they end, and then sit out.
+/// Three independent nodes without persistence, which rely on a quarantine after each restart.
 pub(crate) fn majority_that_forgets() -> World {
     World {
         name: "majority_that_forgets",
@@ -153,12 +153,12 @@ pub(crate) fn majority_that_forgets() -> World {
     }
 }
 
-/// The same with five.
+/// Like [`majority_that_forgets`], with five nodes.
 pub(crate) fn majority_of_five_that_forgets() -> World {
     World { name: "majority_of_five_that_forgets", shape: Shape::Voting(5), ..majority_that_forgets() }
 }
 
-/// Servers whose clocks tell different times.
+/// Five independent nodes whose wall clocks jump.
 pub(crate) fn majority_without_a_common_clock() -> World {
     World {
         name: "majority_without_a_common_clock",
@@ -183,7 +183,7 @@ pub(crate) fn majority_with_stale_leases() -> World {
     }
 }
 
-/// What happens to a group. [`Newcomer`] is the first, so that a world can leave it out.
+/// The faults of a group. [`Newcomer`] is first, so that a world can leave it out.
 const GROUP_FAULTS: &[Kind] = &[
     Newcomer,
     Crash,
@@ -199,7 +199,7 @@ const GROUP_FAULTS: &[Kind] = &[
     HalfOpen,
 ];
 
-/// A primary and two replicas with the setting `replicas`, which somebody promotes without looking.
+/// A primary and two replicas with the setting `replicas`. An operator promotes replicas without checking their lag.
 pub(crate) fn replicas_promoted_by_hand() -> World {
     World {
         name: "replicas_promoted_by_hand",
@@ -220,13 +220,13 @@ pub(crate) fn replicas_promoted_by_hand() -> World {
     }
 }
 
-/// The same with one replica, which grants alone after its promotion.
+/// Like [`replicas_promoted_by_hand`], with one replica, which grants alone after its promotion.
 pub(crate) fn replicas_only_one() -> World {
     let shape = Shape::Group { manager: Manager::Person, replicas: 1, skew: 1_500 };
     World { name: "replicas_only_one", shape, ..replicas_promoted_by_hand() }
 }
 
-/// One replica, which the primary is often asked to spare.
+/// A primary with one replica, and frequent use of LOCK.SPARE.
 pub(crate) fn replicas_only_one_spared() -> World {
     let kinds = &[RestartSpared, PromoteSpared, Switch, Crash, RestartFromOldDump, Lag, Cut, Slow, HalfOpen];
     World { name: "replicas_only_one_spared", kinds, ..replicas_only_one() }
@@ -279,8 +279,8 @@ pub(crate) fn long_leases_in_a_switch() -> World {
 }
 
 impl World {
-    /// How long a run of this world takes, where others take `length`. A failover and its quarantine take seconds,
-    /// and so does a wait that the judge finds too long.
+    /// Extends `length` for worlds that need longer runs. A failover and its quarantine take seconds, and so does
+    /// detecting a missed hand-off.
     pub(crate) fn stretch(&self, length: Duration) -> Duration {
         if matches!(self.shape, Shape::Group { .. }) || self.kinds.contains(&StaleLease) {
             3 * length
@@ -294,7 +294,7 @@ impl World {
         match self.shape {
             Shape::Group { .. } if seed.is_multiple_of(5) => QUARANTINE_TIME,
             Shape::Group { .. } => 3 * QUARANTINE_TIME,
-            // A busy machine can be too slow for short leases, and then nobody gets a free lock either.
+            // On a busy machine, a short lease can expire during acquisition, which would look like a missed hand-off.
             _ if self.kinds.contains(&StaleLease) => 15 * MAX_TTL,
             _ => MAX_TTL,
         }
@@ -316,13 +316,13 @@ impl World {
         arguments.split(' ').map(str::to_owned).collect()
     }
 
-    /// Starts its servers, and the clocks that they run on.
+    /// Starts the world's servers, and returns them with their clocks.
     pub(crate) fn start(&self, version: Version, seed: u64) -> (Servers, Vec<Clock>) {
         let settings = |builder| match self.planted {
             Some(fault) => (self.settings)(builder).module(variant(fault)),
             None => (self.settings)(builder),
         };
-        // Where there are few servers, Valkey's I/O threads can work all the time.
+        // Valkey's active I/O threads spin, so force them on only in worlds with few servers.
         let has_few_servers = matches!(self.shape, Shape::One | Shape::Replicated | Shape::Cluster);
         let settings = |builder: Builder| match version.is_production() && has_few_servers {
             true => settings(builder.io_threads(2)),
@@ -344,7 +344,7 @@ impl World {
                 let mut rng = fastrand::Rng::with_seed(seed);
                 clocks.iter().for_each(|clock| clock.set(rng.i64(-skew..=skew)));
 
-                // Their faults cut a replica off by changing its login.
+                // The default user stays on, because `without_link` overwrites and then clears the replicas' credentials.
                 let arguments = self.group_arguments(replicas, seed);
                 let member = settings(Server::builder(version)).default_user_on().module_args(arguments);
                 let members = clocks.iter().map(|clock| member.clone().clock(clock)).collect();

@@ -8,7 +8,7 @@ use super::{QUARANTINE_TIME, User};
 use crate::history::{At, Event, Mode, Outcome, Request, Verb};
 use crate::receipts;
 
-/// No lease on these keys is longer than a quarantine, so they have the full promise.
+/// No lease on these keys is longer than a quarantine, so mutual exclusion must hold without exception.
 const KEYS: [&str; 5] = ["e", "f", "g", "{q}x", "{q}y"];
 const PAIR: [&str; 2] = ["{q}x", "{q}y"];
 
@@ -37,7 +37,7 @@ impl Lease {
 
 pub(crate) struct Keeper<'s> {
     user: User<'s>,
-    /// A planted fault: it also reclaims leases that have expired by its clock.
+    /// A seeded bug: the user also reclaims leases that have expired by its clock.
     reclaims_too_late: bool,
     expired: Vec<Lease>,
 }
@@ -47,7 +47,7 @@ impl<'s> Keeper<'s> {
         Self { user, reclaims_too_late, expired: Vec::new() }
     }
 
-    /// Uses locks until the run ends. Returns what it asked.
+    /// Uses locks until the run ends, and returns the recorded events.
     pub(crate) fn live(mut self) -> Vec<Event> {
         while !self.user.stage.is_over() {
             if let Some(lease) = self.take() {
@@ -80,7 +80,7 @@ impl<'s> Keeper<'s> {
             return None;
         };
 
-        // The end of an earlier connection may stand before the request.
+        // A disconnect may have been recorded before the request.
         let sent = self.user.events[first..].iter().find(|event| event.request.takes())?.sent;
         self.leave_receipt(&take, sent);
 
@@ -158,7 +158,7 @@ impl<'s> Keeper<'s> {
         false
     }
 
-    /// Sends a renewal. A reply after the deadline counts as none, and a lock is lost with any of its keys.
+    /// Sends a renewal. A reply after the deadline counts as lost, and losing any key loses the whole lock.
     fn ask_in_time(&mut self, renewal: Request, deadline: At) -> Option<Outcome> {
         let last_key = renewal.keys.len() - 1;
         let outcome = self.user.ask(renewal)?;
@@ -180,7 +180,7 @@ impl<'s> Keeper<'s> {
         }
     }
 
-    /// Writes the receipt on the connection that has just brought the lease.
+    /// Writes the receipt on the connection that has just acquired or renewed the lease.
     fn leave_receipt(&mut self, take: &Request, sent: At) {
         let Some((_, client)) = self.user.connection.as_mut().filter(|_| has_receipts(take)) else { return };
 
