@@ -45,7 +45,7 @@ PLACES = [
     Place("Cargo.lock", LOCKED_CRATE),
     Place("fuzz/Cargo.lock", LOCKED_CRATE),
     Place("src/ffi/redislock.h", r"^#define REDISLOCK_VERSION (\d+)", is_number=True),
-    Place("tests/module/commands/conventions.rs", r'field\("ver"\)\.int\(\)\), \(1, (\d+)', is_number=True),
+    Place("tests/module/hosting/loading.rs", r'field\("ver"\)\.int\(\)\), \(1, (\d+)', is_number=True),
     Place("clients/python/pyproject.toml", rf'^version = "{VERSION}"'),
     Place("clients/node/package*.json", rf'"name": "redislock-client",\s*"version": "{VERSION}"'),
     Place("clients/php/composer.json", rf'"version": "{VERSION}"'),
